@@ -12,12 +12,7 @@ use crate::quotas::{parse_quota, quota_view};
 use crate::rate_limits::rate_limit_view;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    GetAccountLimits => show,
-    SetAccountQuota => set_quota,
-    SetAccountRateLimit => set_rate_limit,
-}
+handlers!(Catalog: show, set_quota, set_rate_limit);
 
 async fn show(catalog: &Catalog, call: &Call<api::GetAccountLimits>) -> Reply<AccountLimitsView> {
     view(catalog, find(catalog, &call.params.account).await?).await

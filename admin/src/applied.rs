@@ -8,11 +8,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    GetApplied => show,
-    ChangeApplied => change,
-}
+handlers!(Catalog: show, change);
 
 const SETTING: &str = "applied";
 /// A thousand nodes and ten thousand buckets are below. It is one value in the metadata.

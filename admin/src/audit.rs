@@ -13,11 +13,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    TraceRequests => trace,
-    FindAuditEvent => find,
-}
+handlers!(Catalog: trace, find);
 
 async fn trace(catalog: &Catalog, call: &Call<api::TraceRequests>) -> Reply<TraceView> {
     let asked = &call.params;

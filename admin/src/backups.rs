@@ -22,13 +22,7 @@ use crate::error::AdminError;
 use crate::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    ListBackups => list,
-    TakeBackup => take,
-    ForgetBackup => forget,
-    ConfirmRestore => confirm,
-}
+handlers!(Admin: list, take, forget, confirm);
 
 fn backup_target(request: &TakeBackup) -> Result<BackupTarget, AdminError> {
     let invalid = |error: S3Error| AdminError::invalid(error.text().to_owned());

@@ -5,16 +5,11 @@ use holdfast_admin_api::bandwidth::{BandwidthLimitView, BandwidthLimitsView, Set
 use holdfast_metadata::regions::bandwidth::{BandwidthLimit, DailyWindow, MIN_BYTES_PER_SECOND};
 use holdfast_types::Region;
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, find_region};
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    ListBandwidthLimits => list,
-    SetBandwidthLimit => set,
-    RemoveBandwidthLimit => remove,
-}
+handlers!(Catalog: list, set, remove);
 
 async fn list(catalog: &Catalog, _: &Call<api::ListBandwidthLimits>) -> Reply<BandwidthLimitsView> {
     all_limits(catalog).await
@@ -84,24 +79,8 @@ async fn remove(
 
 /// The two regions of a request's path.
 async fn regions(catalog: &Catalog, from: &str, to: &str) -> Result<(Region, Region), AdminError> {
-    let mut known = vec![catalog.facts.first_region.clone()];
-    known.extend(
-        catalog
-            .metadata
-            .regions()
-            .await?
-            .into_iter()
-            .map(|it| it.name),
-    );
-    let find = |name: &str| {
-        let found = known.iter().find(|it| it.as_str() == name).cloned();
-        found.ok_or_else(|| {
-            AdminError::not_found(format!(
-                "there is no region {name}: see `holdfast admin region list`"
-            ))
-        })
-    };
-    let (from, to) = (find(from)?, find(to)?);
+    let known = catalog.regions().await?;
+    let (from, to) = (find_region(&known, from)?, find_region(&known, to)?);
     if from == to {
         return Err(AdminError::invalid("a limit needs two different regions"));
     }

@@ -20,12 +20,7 @@ use crate::quotas::quota_view;
 use crate::rate_limits::rate_limit_view;
 use crate::route::{Call, Reply, done, handlers, page_limit};
 
-handlers! {
-    on Catalog;
-    ListBuckets => list,
-    CreateBucket => create,
-    SetBucketStoragePolicy => set_policy,
-}
+handlers!(Catalog: list, create, set_policy);
 
 /// Buckets on one page: each costs a read of its totals.
 const MAX_BUCKETS: usize = 100;

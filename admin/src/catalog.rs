@@ -49,6 +49,16 @@ impl Catalog {
     }
 }
 
+/// The region that a request names, among those of [`Catalog::regions`].
+pub(crate) fn find_region(known: &[Region], name: &str) -> Result<Region, AdminError> {
+    let found = known.iter().find(|it| it.as_str() == name).cloned();
+    found.ok_or_else(|| {
+        AdminError::not_found(format!(
+            "there is no region {name}: see `holdfast admin region list`"
+        ))
+    })
+}
+
 /// What does not change while the process runs.
 #[derive(Debug, Clone)]
 pub struct AdminFacts {

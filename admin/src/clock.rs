@@ -7,11 +7,7 @@ use holdfast_metadata::clock_guard::ClockStatus;
 use crate::route::{Call, Reply, handlers};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    GetClock => look,
-    ConfirmClock => confirm,
-}
+handlers!(Admin: look, confirm);
 
 pub(crate) fn clock_view(status: ClockStatus) -> ClockView {
     ClockView {

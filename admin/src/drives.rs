@@ -24,16 +24,7 @@ use crate::orders::Leaving;
 use crate::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    ListDrives => list,
-    AddDrive => add,
-    RemoveDrive => remove,
-    DrainDrive => drain,
-    UndrainDrive => undrain,
-    SetDriveClass => set_class,
-    ReplaceDrive => replace,
-}
+handlers!(Admin: list, add, remove, drain, undrain, set_class, replace);
 
 impl From<AddDrive> for NewFolder {
     fn from(asked: AddDrive) -> Self {

@@ -39,6 +39,14 @@ impl AdminError {
         Self::new(StatusCode::CONFLICT, "Conflict", message)
     }
 
+    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "ServiceUnavailable",
+            message,
+        )
+    }
+
     pub(crate) fn internal(message: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", message)
     }
@@ -76,15 +84,11 @@ impl From<AuthError> for AdminError {
     fn from(error: AuthError) -> Self {
         if let AuthError::Store(cause) = &error {
             tracing::error!("admin requests can't be authenticated: {error}");
-            return Self::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "ServiceUnavailable",
-                if cause.is_public {
-                    cause.reason.as_str()
-                } else {
-                    "access keys can't be read from the metadata: see `holdfast admin status`"
-                },
-            );
+            return Self::unavailable(if cause.is_public {
+                cause.reason.as_str()
+            } else {
+                "access keys can't be read from the metadata: see `holdfast admin status`"
+            });
         }
         let message = error.to_string();
         let code = S3Error::from(error).code().as_str();
@@ -94,9 +98,7 @@ impl From<AuthError> for AdminError {
 
 impl From<AuditUnavailable> for AdminError {
     fn from(_: AuditUnavailable) -> Self {
-        Self::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "ServiceUnavailable",
+        Self::unavailable(
             "the audit log can't be written, so requests are refused: `holdfast admin ready` shows the cause",
         )
     }
@@ -124,11 +126,7 @@ impl From<MetadataError> for AdminError {
             }
             (ErrorKind::NotFound, _) => Self::not_found(message),
             (ErrorKind::Conflict, _) => Self::exists(message),
-            (ErrorKind::Unavailable | ErrorKind::OutcomeUnknown, _) => Self::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "ServiceUnavailable",
-                message,
-            ),
+            (ErrorKind::Unavailable | ErrorKind::OutcomeUnknown, _) => Self::unavailable(message),
             (ErrorKind::Refused | ErrorKind::Corrupt, _) => {
                 tracing::error!("a metadata operation failed in an admin request: {error}");
                 Self::internal("a metadata operation failed; see the server's log")

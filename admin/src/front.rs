@@ -261,11 +261,7 @@ impl GatewayFront {
             true => "a worker that may have begun a verification can't be reached",
             false => "this request needs a worker, and none can be reached",
         };
-        Err(AdminError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "ServiceUnavailable",
-            format!("{what}{why}"),
-        ))
+        Err(AdminError::unavailable(format!("{what}{why}")))
     }
 }
 

@@ -18,12 +18,7 @@ use crate::error::AdminError;
 use crate::rate_limits::rate_limit_view;
 use crate::route::{Call, Reply, deleted, handlers};
 
-handlers! {
-    on Catalog;
-    ListKeys => list,
-    CreateKey => create,
-    DeleteKey => delete,
-}
+handlers!(Catalog: list, create, delete);
 
 impl Catalog {
     pub(crate) async fn key_view(&self, key: AccessKey, limit: RateLimit) -> Reply<KeyView> {

@@ -4,7 +4,7 @@
 //! JSON under `/admin/v1`, each request signed with SigV4 for the service `holdfast-admin`, so that
 //! nothing signed for S3 is worth anything here, nor the other way round. What is answered without a
 //! signature, `/healthz`, `/readyz` and `/metrics`, is in `open`. A new route is a row of `endpoints!` in
-//! `holdfast-admin-api`, and a row of `handlers!` in the file of its topic here. The signature is checked before
+//! `holdfast-admin-api`, and a name in `handlers!` in the file of its topic here. The signature is checked before
 //! the route is looked up, so a client without a key can't learn which routes exist.
 //!
 //! Imports point one way: `server`, `router`, the handlers, `state`, then the parts that the state holds.

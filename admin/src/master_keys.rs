@@ -21,13 +21,7 @@ use crate::error::AdminError;
 use crate::route::{Call, Reply, deleted, handlers};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    ListMasterKeys => list,
-    RotateMasterKey => rotate,
-    RetireMasterKey => retire,
-    EncryptSecrets => encrypt_secrets,
-}
+handlers!(Admin: list, rotate, retire, encrypt_secrets);
 
 async fn list(admin: &Admin, _: &Call<api::ListMasterKeys>) -> Reply<MasterKeysView> {
     all(admin).await

@@ -16,14 +16,7 @@ use crate::orders::NotDone;
 use crate::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    ListNodes => list,
-    AddNode => add,
-    RemoveNode => remove,
-    DrainNode => drain,
-    UndrainNode => undrain,
-}
+handlers!(Admin: list, add, remove, drain, undrain);
 
 async fn list(admin: &Admin, _: &Call<api::ListNodes>) -> Reply<NodesView> {
     let nodes = match &admin.nodes {

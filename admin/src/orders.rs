@@ -1,7 +1,5 @@
 //! An operator's orders to workers and drives, and why one may fail.
 
-use http::StatusCode;
-
 use crate::error::AdminError;
 
 /// The name of the worker that repairs.
@@ -56,9 +54,7 @@ impl From<NotDone> for AdminError {
             NotDone::NotFound(why) => Self::not_found(why),
             NotDone::Invalid(why) => Self::invalid(why),
             NotDone::Conflict(why) => Self::exists(why),
-            NotDone::Failed(why) => {
-                Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", why)
-            }
+            NotDone::Failed(why) => Self::unavailable(why),
         }
     }
 }

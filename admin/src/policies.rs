@@ -20,15 +20,7 @@ use crate::placement::{Shortfall, can_write, lacks_new_class, shortfall};
 use crate::route::{Call, Reply, deleted, handlers};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    ListStoragePolicies => list,
-    CreateStoragePolicy => create,
-    GetStoragePolicy => show,
-    UpdateStoragePolicy => update,
-    DeleteStoragePolicy => delete,
-    CheckStoragePolicy => check::check,
-}
+handlers!(Admin: list, create, show, update, delete, check::check);
 
 async fn list(admin: &Admin, _: &Call<api::ListStoragePolicies>) -> Reply<PoliciesView> {
     let policies = admin.metadata.policies().await?;

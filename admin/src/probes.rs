@@ -17,12 +17,7 @@ use crate::response::{FullResponse, json};
 use crate::route::{Call, IntoResponseOf, Reply, handlers};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    GetHealth => health,
-    GetReadiness => ready,
-    GetMetrics => metrics,
-}
+handlers!(Admin: health, ready, metrics);
 
 /// The response to `GET /healthz`.
 pub(crate) fn health_answer(view: &HealthView) -> FullResponse {

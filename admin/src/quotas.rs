@@ -9,10 +9,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    SetBucketQuota => set,
-}
+handlers!(Catalog: set);
 
 pub(crate) fn quota_view(quota: Quota) -> QuotaView {
     QuotaView {

@@ -10,11 +10,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    SetBucketRateLimit => limit_bucket,
-    SetKeyRateLimit => limit_key,
-}
+handlers!(Catalog: limit_bucket, limit_key);
 
 pub(crate) fn rate_limit_view(limit: RateLimit) -> RateLimitView {
     RateLimitView {

@@ -8,11 +8,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    GetBucketReadMode => show,
-    SetBucketReadMode => set,
-}
+handlers!(Catalog: show, set);
 
 async fn show(catalog: &Catalog, call: &Call<api::GetBucketReadMode>) -> Reply<ReadModeView> {
     read_mode(catalog, &call.params.bucket).await

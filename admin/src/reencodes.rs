@@ -11,15 +11,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    ListReencodes => list,
-    GetReencode => show,
-    StartReencode => start,
-    PauseReencode => pause,
-    ResumeReencode => resume,
-    CancelReencode => cancel,
-}
+handlers!(Catalog: list, show, start, pause, resume, cancel);
 
 /// Re-encodes that one answer lists.
 const MAX_REENCODES: usize = 1000;

@@ -23,25 +23,11 @@ use crate::route::{Call, Reply, done, handlers};
 use crate::snapshots;
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    ListRegions => list,
-    AddRegion => add,
-    RemoveRegion => remove,
-    ListVersionsOnlyInRegion => alone,
-    ForgetRegion => forget,
-    GetReplication => replication,
-    ListPendingVersions => pending,
-    ListLostVersions => lost,
-    RestoreLostObjects => restore,
-    SetBucketRegions => confine,
-}
+handlers!(Admin: list, add, remove, alone, forget, replication, pending, lost, restore, confine);
 
 async fn confine(admin: &Admin, call: &Call<api::SetBucketRegions>) -> Reply<DoneView> {
     let (bucket, BucketRegions { regions }) = (call.params.bucket.as_str(), call.body()?);
-    let added = admin.metadata.regions().await?;
-    let mut known = vec![admin.facts.first_region.clone()];
-    known.extend(added.into_iter().map(|region| region.name));
+    let mut known = admin.regions().await?;
     // One of them may have been given up since.
     known.extend(admin.metadata.bucket(bucket).await?.regions);
     for name in &regions {

@@ -3,6 +3,7 @@
 mod call;
 
 use futures::future::BoxFuture;
+use holdfast_admin_api::endpoint::Endpoint;
 use holdfast_admin_api::route::{DeletedView, DoneView, Route};
 
 pub(crate) use self::call::{Call, Incoming, IntoResponseOf, page_limit};
@@ -20,17 +21,22 @@ pub(crate) struct Binding<S> {
     pub(crate) handler: HandlerOn<S>,
 }
 
-/// Binds the endpoints of a topic to their handlers. The topic must also be listed in `router.rs`.
+/// The route of the endpoint that a handler's signature names.
+pub(crate) const fn route_of<'a, S, E: Endpoint, F>(_: fn(&'a S, &'a Call<E>) -> F) -> Route {
+    Route::of::<E>()
+}
+
+/// Lists the handlers of a topic. The topic must also be listed in `router.rs`.
 ///
-/// With `on Admin; RemoveDrive => remove,` the handler is
+/// With `handlers!(Admin: remove)` the handler is
 /// `async fn remove(&Admin, &Call<api::RemoveDrive>) -> Reply<RemovedView>`. It runs only for authorized requests.
-/// Gateways too run the handlers that are `on Catalog`.
+/// Gateways too run the handlers that take a `Catalog`.
 macro_rules! handlers {
-    (on $scope:ty; $($name:ident => $handler:path,)+) => {
+    ($scope:ty: $($handler:path),+ $(,)?) => {
         pub(crate) const HANDLERS: &[$crate::route::Binding<$scope>] = &[$($crate::route::Binding {
-            route: holdfast_admin_api::route::Route::of::<holdfast_admin_api::api::$name>(),
+            route: $crate::route::route_of($handler),
             handler: |scope, incoming| Box::pin(async move {
-                let call = $crate::route::Call::<holdfast_admin_api::api::$name>::new(incoming);
+                let call = $crate::route::Call::new(incoming);
                 let reply = $handler(scope, &call).await?;
                 Ok(call.respond(reply))
             }),

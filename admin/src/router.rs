@@ -6,6 +6,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response as AnyResponse};
 use axum::routing::{MethodFilter, on};
+use holdfast_admin_api::api::TOPICS;
 use holdfast_admin_api::route::Route;
 use http::{Method, Uri};
 
@@ -62,6 +63,20 @@ const ON_ADMIN: &[&[Binding<Admin>]] = &[
     crate::webhooks::dead_letters::HANDLERS,
     crate::workers::HANDLERS,
 ];
+
+const _: () = assert!(
+    count(ON_CATALOG) + count(ON_ADMIN) == count(TOPICS),
+    "every endpoint needs one handler"
+);
+
+const fn count<T>(mut topics: &[&[T]]) -> usize {
+    let mut total = 0;
+    while let [first, rest @ ..] = topics {
+        total += first.len();
+        topics = rest;
+    }
+    total
+}
 
 /// The routes as axum serves them: without `admin`, only those of the catalog. Any other path or method is 404.
 ///

@@ -25,10 +25,7 @@ use crate::route::{Call, Reply, handlers};
 use crate::snapshots::history::kept_view;
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    GetStatus => status,
-}
+handlers!(Admin: status);
 
 fn space_view(space: Space) -> SpaceView {
     SpaceView {

@@ -27,11 +27,7 @@ use crate::regions::metadata_loss::MetadataCopies;
 use crate::route::{Call, Reply, handlers, page_limit};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    GetTopology => topology,
-    CheckLoss => loss,
-}
+handlers!(Admin: topology, loss);
 
 /// The unreadable blobs whose objects are looked up.
 const MAX_CHECKED_BLOBS: usize = 1000;

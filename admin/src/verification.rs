@@ -8,7 +8,7 @@ pub(crate) mod live;
 use axum::body::Body;
 use holdfast_admin_api::api;
 use holdfast_admin_api::verification::{BeginVerify, VerifyState, VerifyView};
-use http::{Response, StatusCode};
+use http::Response;
 use http_body_util::BodyExt as _;
 use serde_json::Value;
 
@@ -18,19 +18,14 @@ use crate::listing::KeyFilter;
 use crate::route::{Call, Reply, handlers};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    GetVerification => look,
-    StartVerification => begin,
-    StopVerification => stop,
-}
+handlers!(Admin: look, begin, stop);
 
 /// A worker's answer, and whether it knows of a verification.
 pub(crate) async fn knows(answer: Response<Body>) -> Result<(Response<Body>, bool), AdminError> {
     let (head, body) = answer.into_parts();
     let body = body.collect().await.map_err(|error| {
         let why = format!("the worker's response was interrupted: {error}");
-        AdminError::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", why)
+        AdminError::unavailable(why)
     })?;
     let body = body.to_bytes();
     let view = serde_json::from_slice::<VerifyView>(&body);

@@ -20,14 +20,7 @@ use crate::route::{Call, Reply, deleted, handlers};
 use crate::state::Admin;
 use crate::workers::lease_holder;
 
-handlers! {
-    on Admin;
-    ListWebhooks => list,
-    CreateWebhook => create,
-    GetWebhook => show,
-    DeleteWebhook => delete,
-    TestWebhook => test,
-}
+handlers!(Admin: list, create, show, delete, test);
 
 async fn list(admin: &Admin, _: &Call<api::ListWebhooks>) -> Reply<WebhooksView> {
     let all = admin.metadata.webhooks().await?;

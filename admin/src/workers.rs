@@ -10,15 +10,7 @@ use crate::orders::WorkerOrder;
 use crate::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    ListWorkers => list,
-    SetWorkerPace => pace,
-    PauseWorker => pause,
-    ResumeWorker => resume,
-    RunWorker => run,
-    GetRepair => repair,
-}
+handlers!(Admin: list, pace, pause, resume, run, repair);
 
 /// The name of the process that has a lease now. Only that process knows the status of the work.
 pub(crate) async fn lease_holder(

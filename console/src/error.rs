@@ -41,6 +41,14 @@ impl ConsoleError {
         Self::new(StatusCode::UNAUTHORIZED, "NotSignedIn", message)
     }
 
+    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "ServiceUnavailable",
+            message,
+        )
+    }
+
     pub(crate) fn internal(cause: impl std::fmt::Display) -> Self {
         tracing::error!("a console request failed: {cause}");
         Self::new(
@@ -78,9 +86,7 @@ impl From<MetadataError> for ConsoleError {
     /// The cause may name hosts, and the client may not be signed in.
     fn from(error: MetadataError) -> Self {
         tracing::warn!("the console can't use the metadata: {error}");
-        Self::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "ServiceUnavailable",
+        Self::unavailable(
             "The metadata database is unavailable or takes no writes. `holdfast admin status` shows the cause.",
         )
     }
@@ -88,11 +94,7 @@ impl From<MetadataError> for ConsoleError {
 
 impl From<AuditUnavailable> for ConsoleError {
     fn from(error: AuditUnavailable) -> Self {
-        Self::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "ServiceUnavailable",
-            error.to_string(),
-        )
+        Self::unavailable(error.to_string())
     }
 }
 

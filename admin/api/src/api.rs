@@ -6,7 +6,8 @@ macro_rules! topics {
     ($($($module:ident)::+,)+) => {
         $(pub use crate::$($module)::+::endpoints::*;)+
 
-        const TOPICS: &[&[Route]] = &[$(crate::$($module)::+::ROUTES,)+];
+        /// The routes of each topic.
+        pub const TOPICS: &[&[Route]] = &[$(crate::$($module)::+::ROUTES,)+];
     };
 }
 

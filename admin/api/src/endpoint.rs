@@ -159,6 +159,12 @@ impl<V> ApiRequest<V> {
     }
 }
 
+impl<E: Endpoint<Request = ()>> From<E> for ApiRequest<E::Response> {
+    fn from(endpoint: E) -> Self {
+        endpoint.request()
+    }
+}
+
 /// Fills the placeholders of `template` and appends the query parameters that have a value.
 pub(crate) fn target(
     template: &str,

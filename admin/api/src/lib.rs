@@ -46,7 +46,6 @@ pub const ADMIN_SERVICE: &str = "holdfast-admin";
 
 /// The policy of buckets that are made without naming one. It is made at first start.
 pub const DEFAULT_POLICY: &str = "default";
-/// The region of a Holdfast that was not told another.
 
 /// The region of a store that names none.
 pub const DEFAULT_REGION: &str = "us-east-1";

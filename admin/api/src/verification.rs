@@ -4,8 +4,7 @@ use holdfast_model::verification::Depth;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::endpoint::WorkerChoice;
-use crate::endpoint::endpoints;
+use crate::endpoint::{WorkerChoice, endpoints};
 
 endpoints! {
     /// Shows the running or the last verification.

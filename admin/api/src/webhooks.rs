@@ -6,8 +6,7 @@ use holdfast_model::status::WebhookStatus;
 use serde::{Deserialize, Serialize};
 
 use self::dead_letters::DeadLetterView;
-use crate::endpoint::WorkerChoice;
-use crate::endpoint::endpoints;
+use crate::endpoint::{WorkerChoice, endpoints};
 use crate::route::DeletedView;
 
 endpoints! {

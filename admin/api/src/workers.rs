@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::WorkerChoice;
-use crate::endpoint::endpoints;
+use crate::endpoint::{WorkerChoice, endpoints};
 use crate::route::DoneView;
 
 endpoints! {

@@ -21,7 +21,11 @@ pub enum BackupsCommand {
     /// List the backups, and until when each pins the data that it refers to.
     List,
     /// Forget a backup, so that the data it pinned may be deleted.
-    Forget(ForgetArgs),
+    Forget {
+        /// The backup's id, as `backups list` shows it.
+        #[arg(value_name = "ID")]
+        id: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -39,13 +43,6 @@ pub struct BackupArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct ForgetArgs {
-    /// The backup's id, as `backups list` shows it.
-    #[arg(value_name = "ID")]
-    id: String,
-}
-
-#[derive(Debug, Args)]
 pub struct ReconcileArgs {
     /// Accept the result of the last comparison. Unknown fragments may be deleted from then on.
     #[arg(long)]
@@ -56,10 +53,8 @@ impl Admin {
     #[boxed(?Send)]
     pub async fn backups(&self, command: BackupsCommand) -> anyhow::Result<()> {
         match command {
-            BackupsCommand::List => self.show(api::ListBackups.request(), backups_table).await,
-            BackupsCommand::Forget(ForgetArgs { id }) => {
-                self.show(api::ForgetBackup::new(id).request(), done).await
-            }
+            BackupsCommand::List => self.show(api::ListBackups, backups_table).await,
+            BackupsCommand::Forget { id } => self.show(api::ForgetBackup::new(id), done).await,
         }
     }
 
@@ -94,9 +89,9 @@ impl Admin {
     #[boxed(?Send)]
     pub async fn reconcile(&self, args: ReconcileArgs) -> anyhow::Result<()> {
         if args.confirm {
-            return self.show(api::ConfirmRestore.request(), done).await;
+            return self.show(api::ConfirmRestore, done).await;
         }
-        let view = self.fetch(api::ListBackups.request()).await?;
+        let view = self.fetch(api::ListBackups).await?;
         if view.reconcile_pending_since_ms.is_none() {
             return match self.json {
                 true => out("{\"reconcile_pending_since_ms\":null}\n"),

@@ -34,7 +34,7 @@ pub struct LimitArgs {
 impl Admin {
     pub(super) async fn limit_bandwidth(&self, args: LimitArgs) -> anyhow::Result<()> {
         let Some((from, to)) = args.from.zip(args.to) else {
-            return self.show(api::ListBandwidthLimits.request(), limits).await;
+            return self.show(api::ListBandwidthLimits, limits).await;
         };
         let during = args.during;
         let request = match args.bytes_per_second {

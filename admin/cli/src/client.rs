@@ -62,12 +62,19 @@ impl Client {
     }
 
     /// Sends a request, and fails unless the server reports success.
-    pub(super) async fn call<V>(&self, request: ApiRequest<V>) -> anyhow::Result<Answer<V>> {
+    pub(super) async fn call<V>(
+        &self,
+        request: impl Into<ApiRequest<V>>,
+    ) -> anyhow::Result<Answer<V>> {
         self.send(request).await?.good()
     }
 
     /// Sends a request and returns the response, whatever its status.
-    pub(super) async fn send<V>(&self, request: ApiRequest<V>) -> anyhow::Result<Answer<V>> {
+    pub(super) async fn send<V>(
+        &self,
+        request: impl Into<ApiRequest<V>>,
+    ) -> anyhow::Result<Answer<V>> {
+        let request: ApiRequest<V> = request.into();
         let had_region = self.region.get().is_some();
         let answer = self.send_once(&request).await?;
         // The server refused the signature, so it did nothing and the request can be sent again.

@@ -3,7 +3,6 @@
 use clap::Args;
 use holdfast_admin_api::api;
 use holdfast_admin_api::clock::ClockView;
-use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_model::status::ClockDoubt;
 
 use super::Admin;
@@ -21,9 +20,9 @@ impl Admin {
     /// Shows the clock, and confirms it if asked to.
     pub(super) async fn clock(&self, args: &ClockArgs) -> anyhow::Result<()> {
         if !args.confirm {
-            return self.show(api::GetClock.request(), words).await;
+            return self.show(api::GetClock, words).await;
         }
-        self.show(api::ConfirmClock.request(), words).await
+        self.show(api::ConfirmClock, words).await
     }
 }
 

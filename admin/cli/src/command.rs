@@ -127,7 +127,11 @@ pub enum KeyCommand {
     /// Set a key's rate limits. A limit that you omit is removed.
     RateLimit(KeyRateArgs),
     /// Delete a key. Requests signed with it are refused from then on.
-    Delete(KeyDeleteArgs),
+    Delete {
+        /// The access key.
+        #[arg(value_name = "KEY")]
+        access_key: String,
+    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -138,20 +142,17 @@ pub enum MasterKeyCommand {
     /// key file afterwards. In a cluster, this prints the steps to follow.
     Rotate,
     /// Remove an old master key that no longer wraps any data key.
-    Retire(MasterKeyRetireArgs),
+    Retire {
+        /// The master key's id, as `list` shows it.
+        #[arg(value_name = "ID")]
+        id: String,
+        /// Declare the key permanently lost. All objects encrypted under it stay unreadable.
+        #[arg(long)]
+        lost: bool,
+    },
     /// Encrypt the secrets of access keys after a cluster's upgrade. Releases before 0.6.0 no longer start
     /// afterwards.
     EncryptSecrets,
-}
-
-#[derive(Debug, Args)]
-pub struct MasterKeyRetireArgs {
-    /// The master key's id, as `list` shows it.
-    #[arg(value_name = "ID")]
-    pub(crate) id: String,
-    /// Declare the key permanently lost. All objects encrypted under it stay unreadable.
-    #[arg(long)]
-    pub(crate) lost: bool,
 }
 
 #[derive(Debug, Args)]
@@ -185,13 +186,6 @@ pub struct KeyCreateArgs {
     pub(crate) bucket: Vec<String>,
 }
 
-#[derive(Debug, Args)]
-pub struct KeyDeleteArgs {
-    /// The access key.
-    #[arg(value_name = "KEY")]
-    pub(crate) access_key: String,
-}
-
 impl StoreCommand {
     #[boxed(?Send)]
     pub async fn run(self, connection: &dyn Connection) -> anyhow::Result<()> {
@@ -211,7 +205,7 @@ impl TopicCommand {
     pub async fn run(self, connection: &dyn Connection) -> anyhow::Result<()> {
         let admin = Admin::new(connection)?;
         match self {
-            Self::Alert(AlertCommand::Test) => admin.show(api::TestAlerts.request(), done).await,
+            Self::Alert(AlertCommand::Test) => admin.show(api::TestAlerts, done).await,
             Self::Webhook(command) => admin.webhook(command).await,
             Self::Clock(args) => admin.clock(&args).await,
             Self::Https(command) => admin.https(command, connection).await,
@@ -231,21 +225,21 @@ impl TopicCommand {
             Self::Trace(args) => admin.trace(args).await,
             Self::Policy(command) => admin.policy(command).await,
             Self::MasterKey(MasterKeyCommand::List) => {
-                admin
-                    .show(api::ListMasterKeys.request(), show::master_keys)
-                    .await
+                admin.show(api::ListMasterKeys, show::master_keys).await
             }
             Self::MasterKey(MasterKeyCommand::EncryptSecrets) => {
-                admin
-                    .show(api::EncryptSecrets.request(), show::master_keys)
-                    .await
+                admin.show(api::EncryptSecrets, show::master_keys).await
             }
-            Self::MasterKey(MasterKeyCommand::Rotate) => admin.rotate_master_key().await,
-            Self::MasterKey(MasterKeyCommand::Retire(key)) => admin.retire_master_key(&key).await,
-            Self::Key(KeyCommand::List) => admin.show(api::ListKeys.request(), show::keys).await,
+            Self::MasterKey(MasterKeyCommand::Rotate) => {
+                admin.show(api::RotateMasterKey, show::new_master_key).await
+            }
+            Self::MasterKey(MasterKeyCommand::Retire { id, lost }) => {
+                admin.retire_master_key(&id, lost).await
+            }
+            Self::Key(KeyCommand::List) => admin.show(api::ListKeys, show::keys).await,
             Self::Key(KeyCommand::Create(key)) => admin.create_key(key).await,
             Self::Key(KeyCommand::RateLimit(args)) => admin.limit_key(args).await,
-            Self::Key(KeyCommand::Delete(key)) => admin.delete_key(&key.access_key).await,
+            Self::Key(KeyCommand::Delete { access_key }) => admin.delete_key(&access_key).await,
         }
     }
 }

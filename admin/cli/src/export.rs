@@ -37,15 +37,12 @@ impl Admin {
     pub(super) async fn export(&self) -> anyhow::Result<()> {
         let mut file = Document::default();
         self.export_topology(&mut file).await?;
-        let mut policies = self
-            .fetch(api::ListStoragePolicies.request())
-            .await?
-            .policies;
+        let mut policies = self.fetch(api::ListStoragePolicies).await?.policies;
         policies.sort_by(|a, b| a.name.cmp(&b.name));
         for view in &policies {
             file.push(policy(view)?);
         }
-        let workers = self.fetch(api::ListWorkers.request()).await?;
+        let workers = self.fetch(api::ListWorkers).await?;
         for (name, pace) in workers.paces.context(OLD_SERVER)? {
             file.push(Entry::named("worker", &name).with("pace", Some(pace)));
         }
@@ -65,18 +62,18 @@ impl Admin {
     }
 
     async fn export_topology(&self, file: &mut Document) -> anyhow::Result<()> {
-        let regions = self.fetch(api::ListRegions.request()).await?;
+        let regions = self.fetch(api::ListRegions).await?;
         if regions.regions.len() > 1 {
             for region in &regions.regions {
                 file.push(Entry::named("region", &region.name));
             }
         }
-        let nodes = self.fetch(api::ListNodes.request()).await?.nodes;
+        let nodes = self.fetch(api::ListNodes).await?.nodes;
         // The drives of `serve` are set by its flags, and its one node has no address.
         for view in nodes.iter().filter(|it| it.address.is_some()) {
             file.push(node(view, &regions)?);
         }
-        let limits = self.fetch(api::ListBandwidthLimits.request()).await?.limits;
+        let limits = self.fetch(api::ListBandwidthLimits).await?.limits;
         // The limits of a forgotten region stay in the metadata.
         let exists = |name: &str| regions.regions.iter().any(|it| it.name == name);
         for limit in limits
@@ -130,13 +127,8 @@ impl Admin {
 
     async fn bucket_entry(&self, bucket: &BucketView) -> anyhow::Result<Entry> {
         let name = &bucket.name;
-        let mode = self
-            .fetch(api::GetBucketReadMode::new(name).request())
-            .await?
-            .mode;
-        let access = self
-            .fetch(api::GetBucketAccess::new(name).request())
-            .await?;
+        let mode = self.fetch(api::GetBucketReadMode::new(name)).await?.mode;
+        let access = self.fetch(api::GetBucketAccess::new(name)).await?;
         let public = match &access.published[..] {
             // Applying these prefixes would lift the block.
             _ if access.blocked => None,

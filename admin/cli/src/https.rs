@@ -60,7 +60,7 @@ impl Admin {
         connection: &dyn Connection,
     ) -> anyhow::Result<()> {
         let HttpsCommand::Set(args) = command else {
-            return self.show(api::GetHttps.request(), table).await;
+            return self.show(api::GetHttps, table).await;
         };
         let files = args.files()?;
         let pair = TlsPair::read(&files)?;
@@ -88,7 +88,7 @@ impl Admin {
         let is_pending = |it: &HttpsServerView| lacks(it) && it.fingerprint.is_some();
         let deadline = Instant::now() + TIMEOUT;
         let view = loop {
-            match self.fetch(api::GetHttps.request()).await {
+            match self.fetch(api::GetHttps).await {
                 Ok(view) if !view.servers.is_empty() && !view.servers.iter().any(is_pending) => {
                     break view;
                 }

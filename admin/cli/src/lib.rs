@@ -49,7 +49,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::client::{Answer, Client, Connection};
-use self::command::{KeyCreateArgs, MasterKeyRetireArgs};
+use self::command::KeyCreateArgs;
 
 /// A signed client of one server, and the choice of output format.
 pub struct Admin {
@@ -68,14 +68,17 @@ impl Admin {
     /// Sends a request and prints the response: as JSON, or as `table` formats it.
     async fn show<V: DeserializeOwned>(
         &self,
-        request: ApiRequest<V>,
+        request: impl Into<ApiRequest<V>>,
         table: impl FnOnce(&V) -> String,
     ) -> anyhow::Result<()> {
         self.print(&self.client.call(request).await?, table)
     }
 
     /// Sends a request and parses the response.
-    async fn fetch<V: DeserializeOwned>(&self, request: ApiRequest<V>) -> anyhow::Result<V> {
+    async fn fetch<V: DeserializeOwned>(
+        &self,
+        request: impl Into<ApiRequest<V>>,
+    ) -> anyhow::Result<V> {
         self.client.call(request).await?.json()
     }
 
@@ -91,21 +94,31 @@ impl Admin {
         Ok(())
     }
 
-    /// All pages, as one list.
-    async fn all_buckets(&self) -> anyhow::Result<BucketsView> {
-        let mut all = BucketsView {
-            buckets: Vec::new(),
-            next: None,
-        };
+    /// The items of all pages. `request` gets a cursor, and `split` returns a page's items and the next cursor.
+    async fn all_pages<V: DeserializeOwned, T, C>(
+        &self,
+        request: impl Fn(Option<C>) -> ApiRequest<V>,
+        split: impl Fn(V) -> (Vec<T>, Option<C>),
+    ) -> anyhow::Result<Vec<T>> {
+        let (mut all, mut after) = (Vec::new(), None);
         loop {
-            let list = api::ListBuckets::new().after(all.next.as_ref());
-            let page = self.fetch(list.request()).await?;
-            all.buckets.extend(page.buckets);
-            all.next = page.next;
-            if all.next.is_none() {
+            let (items, next) = split(self.fetch::<V>(request(after)).await?);
+            all.extend(items);
+            if next.is_none() {
                 return Ok(all);
             }
+            after = next;
         }
+    }
+
+    /// All pages, as one list.
+    async fn all_buckets(&self) -> anyhow::Result<BucketsView> {
+        let list = |after| api::ListBuckets::new().after(after).request();
+        let buckets = self.all_pages(list, |it| (it.buckets, it.next)).await?;
+        Ok(BucketsView {
+            buckets,
+            next: None,
+        })
     }
 
     fn print_value<V: Serialize>(
@@ -151,13 +164,8 @@ impl Admin {
         self.print(&answer, show::new_key)
     }
 
-    async fn rotate_master_key(&self) -> anyhow::Result<()> {
-        self.show(api::RotateMasterKey.request(), show::new_master_key)
-            .await
-    }
-
-    async fn retire_master_key(&self, key: &MasterKeyRetireArgs) -> anyhow::Result<()> {
-        let retire = api::RetireMasterKey::new(&key.id).lost(key.lost.then_some("accept"));
+    async fn retire_master_key(&self, id: &str, lost: bool) -> anyhow::Result<()> {
+        let retire = api::RetireMasterKey::new(id).lost(lost.then_some("accept"));
         let answer = self.client.call(retire.request()).await?;
         self.print(&answer, |retired: &DeletedView| {
             format!("retired master key {}\n", retired.deleted)

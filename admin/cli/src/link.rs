@@ -174,23 +174,16 @@ impl Admin {
                 self.show(request, |_| format!("updated link {name}\n"))
                     .await
             }
-            LinkCommand::List => self.show(api::ListLinks.request(), links).await,
-            LinkCommand::Remove { name } => {
-                self.show(api::RemoveLink::new(name).request(), done).await
-            }
+            LinkCommand::List => self.show(api::ListLinks, links).await,
+            LinkCommand::Remove { name } => self.show(api::RemoveLink::new(name), done).await,
             LinkCommand::Status { bucket } => {
-                self.show(api::GetLinkStatus::new().bucket(bucket).request(), routes)
+                self.show(api::GetLinkStatus::new().bucket(bucket), routes)
                     .await
             }
-            LinkCommand::Retry { bucket } => {
-                self.show(api::RetryLinks::new(bucket).request(), done)
-                    .await
-            }
+            LinkCommand::Retry { bucket } => self.show(api::RetryLinks::new(bucket), done).await,
             LinkCommand::Compare { bucket, replicas } => {
                 self.show(
-                    api::CompareLinks::new(bucket)
-                        .replicas(replicas.then_some("true"))
-                        .request(),
+                    api::CompareLinks::new(bucket).replicas(replicas.then_some("true")),
                     done,
                 )
                 .await

@@ -56,25 +56,17 @@ struct Listing {
 
 impl Admin {
     pub(super) async fn list_conflicts(&self, bucket: &str) -> anyhow::Result<()> {
-        let mut replicas = self
-            .fetch(api::ListConflicts::new(bucket).request())
-            .await?;
-        while replicas.next.is_some() {
-            let page = self
-                .fetch(
-                    api::ListConflicts::new(bucket)
-                        .after(replicas.next)
-                        .request(),
-                )
-                .await?;
-            replicas.conflicts.extend(page.conflicts);
-            replicas.next = page.next;
-        }
+        let list = |after| api::ListConflicts::new(bucket).after(after).request();
+        let conflicts = self.all_pages(list, |it| (it.conflicts, it.next)).await?;
+        let replicas = ConflictsView {
+            conflicts,
+            next: None,
+        };
         let (mut differences, mut after) = (Vec::new(), None::<String>);
         loop {
             let answer = self
                 .client
-                .send(api::ListLinkDifferences::new(bucket).after(after).request())
+                .send(api::ListLinkDifferences::new(bucket).after(after))
                 .await?;
             if answer.is_denied_or_missing() {
                 eprintln!(
@@ -125,7 +117,7 @@ impl Admin {
         loop {
             let answer = self
                 .client
-                .send(api::ListLinkDifferences::new(bucket).after(after).request())
+                .send(api::ListLinkDifferences::new(bucket).after(after))
                 .await?;
             if answer.is_denied_or_missing() {
                 return Ok(None);
@@ -143,25 +135,18 @@ impl Admin {
     }
 
     pub(super) async fn resolve(&self, args: ResolveArgs) -> anyhow::Result<()> {
-        let ResolveArgs {
-            bucket,
-            key,
-            setting,
-            all,
-            keep,
-            destination,
-        } = args;
-        let (keep, action) = match keep {
+        let bucket = args.bucket;
+        let (keep, action) = match args.keep {
             Keep::Here => (Choice::Here, "chose this store's side of"),
             Keep::There => (Choice::There, "chose the other store's side of"),
             Keep::Both => (Choice::Both, "accepted"),
         };
         let mut request = Resolution {
             keep,
-            key,
-            setting,
-            all,
-            destination,
+            key: args.key,
+            setting: args.setting,
+            all: args.all,
+            destination: args.destination,
             after: None,
         };
         let mut total = ResolvedView::default();

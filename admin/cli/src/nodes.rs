@@ -19,7 +19,13 @@ pub enum NodeCommand {
     /// Add a storage node, and format its empty folders as drives.
     Add(AddNodeArgs),
     /// Move all data off a node. Its drives take no new writes.
-    Drain(DrainNodeArgs),
+    Drain {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Stop the drain and use the drives again. Moved data is not moved back.
+        #[arg(long)]
+        cancel: bool,
+    },
     /// Remove a node that `node list` shows as empty.
     Remove(NodeArgs),
 }
@@ -50,46 +56,28 @@ pub struct NodeArgs {
     name: String,
 }
 
-#[derive(Debug, Args)]
-pub struct DrainNodeArgs {
-    #[command(flatten)]
-    node: NodeArgs,
-    /// Stop the drain and use the drives again. Moved data is not moved back.
-    #[arg(long)]
-    cancel: bool,
-}
-
 impl Admin {
     pub(super) async fn node(&self, command: NodeCommand) -> anyhow::Result<()> {
         match command {
-            NodeCommand::List => self.show(api::ListNodes.request(), nodes).await,
-            NodeCommand::Add(AddNodeArgs {
-                name,
-                address,
-                without_drives,
-                moved,
-                class,
-            }) => {
+            NodeCommand::List => self.show(api::ListNodes, nodes).await,
+            NodeCommand::Add(args) => {
                 let body = AddNode {
-                    name,
-                    address,
-                    without_drives,
-                    moved,
-                    class,
+                    name: args.name,
+                    address: args.address,
+                    without_drives: args.without_drives,
+                    moved: args.moved,
+                    class: args.class,
                 };
                 self.show(api::AddNode.with(&body), added).await
             }
-            NodeCommand::Drain(DrainNodeArgs { node, cancel }) => {
+            NodeCommand::Drain { node, cancel } => {
                 let request = match cancel {
                     true => api::UndrainNode::new(node.name).request(),
                     false => api::DrainNode::new(node.name).request(),
                 };
                 self.show(request, done).await
             }
-            NodeCommand::Remove(node) => {
-                self.show(api::RemoveNode::new(node.name).request(), done)
-                    .await
-            }
+            NodeCommand::Remove(node) => self.show(api::RemoveNode::new(node.name), done).await,
         }
     }
 }

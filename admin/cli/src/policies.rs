@@ -183,7 +183,14 @@ pub enum BucketCommand {
     /// Create a bucket.
     Create(BucketCreateArgs),
     /// Set the storage policy for new objects of a bucket.
-    SetPolicy(BucketPolicyArgs),
+    SetPolicy {
+        /// The bucket.
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// The policy.
+        #[arg(value_name = "POLICY")]
+        policy: String,
+    },
     /// Convert existing objects to the bucket's current policy. The bucket stays online.
     Reencode(ReencodeArgs),
     /// Restrict the data of an empty bucket to some regions.
@@ -211,16 +218,6 @@ pub struct BucketCreateArgs {
     /// The account that owns the bucket, by name or id [default: the first account].
     #[arg(long, value_name = "ACCOUNT")]
     account: Option<String>,
-}
-
-#[derive(Debug, Args)]
-pub struct BucketPolicyArgs {
-    /// The bucket.
-    #[arg(value_name = "NAME")]
-    name: String,
-    /// The policy.
-    #[arg(value_name = "POLICY")]
-    policy: String,
 }
 
 #[derive(Debug, Args)]
@@ -317,12 +314,9 @@ impl PolicySettings {
 impl Admin {
     pub(super) async fn policy(&self, command: PolicyCommand) -> anyhow::Result<()> {
         match command {
-            PolicyCommand::List => {
-                self.show(api::ListStoragePolicies.request(), policies)
-                    .await
-            }
+            PolicyCommand::List => self.show(api::ListStoragePolicies, policies).await,
             PolicyCommand::Show(args) => {
-                self.show(api::GetStoragePolicy::new(args.name).request(), policy)
+                self.show(api::GetStoragePolicy::new(args.name), policy)
                     .await
             }
             PolicyCommand::Create(args) => {
@@ -368,7 +362,7 @@ impl Admin {
         let names = match &args.name {
             Some(name) => vec![name.clone()],
             None => {
-                let all = self.fetch(api::ListStoragePolicies.request()).await?;
+                let all = self.fetch(api::ListStoragePolicies).await?;
                 all.policies.into_iter().map(|policy| policy.name).collect()
             }
         };
@@ -396,12 +390,12 @@ impl Admin {
                 };
                 self.show(api::CreateBucket.with(&change), done).await
             }
-            BucketCommand::SetPolicy(args) => {
+            BucketCommand::SetPolicy { name, policy } => {
                 let change = BucketChange {
-                    policy: Some(args.policy),
+                    policy: Some(policy),
                     ..BucketChange::default()
                 };
-                let request = api::SetBucketStoragePolicy::new(args.name).with(&change);
+                let request = api::SetBucketStoragePolicy::new(name).with(&change);
                 self.show(request, done).await
             }
             BucketCommand::Reencode(args) => self.reencode(args).await,
@@ -416,11 +410,9 @@ impl Admin {
 
     async fn reencode(&self, args: ReencodeArgs) -> anyhow::Result<()> {
         let bucket = match asked(&args)? {
-            Asked::StatusOfAll => return self.show(api::ListReencodes.request(), reencodes).await,
+            Asked::StatusOfAll => return self.show(api::ListReencodes, reencodes).await,
             Asked::Order("status", bucket) if !args.watch => {
-                return self
-                    .show(api::GetReencode::new(bucket).request(), reencode)
-                    .await;
+                return self.show(api::GetReencode::new(bucket), reencode).await;
             }
             Asked::Order("status", bucket) => bucket,
             Asked::Order(order, bucket) => {
@@ -452,7 +444,7 @@ impl Admin {
     async fn watch_reencode(&self, bucket: &str) -> anyhow::Result<()> {
         let progress = Progress::start(self.json, "re-encoding");
         loop {
-            let view = self.fetch(api::GetReencode::new(bucket).request()).await?;
+            let view = self.fetch(api::GetReencode::new(bucket)).await?;
             if view.state != JobState::Running {
                 progress.stop();
                 return out(&reencode(&view));

@@ -24,7 +24,7 @@ impl Admin {
         };
         let Some(mode) = args.mode else {
             return self
-                .show(api::GetBucketReadMode::new(&args.name).request(), describe)
+                .show(api::GetBucketReadMode::new(&args.name), describe)
                 .await;
         };
         let request = api::SetBucketReadMode::new(&args.name).with(&ReadModeView { mode });

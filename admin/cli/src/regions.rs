@@ -4,7 +4,6 @@ mod outage;
 mod status;
 
 use std::fmt::Write as _;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
@@ -113,7 +112,11 @@ pub enum ReplicationCommand {
     /// Show the replication backlog by region and bucket.
     Status,
     /// List the object versions that are not yet copied to a region.
-    Pending(PendingArgs),
+    Pending {
+        /// The region [default: the region of the endpoint].
+        #[arg(value_name = "REGION")]
+        of: Option<String>,
+    },
     /// List the object versions that were lost with `region forget`.
     Lost,
     /// Restore the previous version of each lost object, if one was kept.
@@ -134,13 +137,6 @@ pub struct RestoreArgs {
 struct Restored {
     restored: u64,
     failed: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-pub struct PendingArgs {
-    /// The region [default: the region of the endpoint].
-    #[arg(value_name = "REGION")]
-    of: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -170,20 +166,18 @@ impl Admin {
 
     pub(super) async fn region(&self, command: RegionCommand) -> anyhow::Result<()> {
         match command {
-            RegionCommand::List => self.show(api::ListRegions.request(), regions).await,
+            RegionCommand::List => self.show(api::ListRegions, regions).await,
             RegionCommand::Add(RegionArgs { name }) => {
                 self.show(api::AddRegion.with(&AddRegion { name }), done)
                     .await
             }
             RegionCommand::Remove(RegionArgs { name }) => {
-                self.show(api::RemoveRegion::new(name).request(), done)
-                    .await
+                self.show(api::RemoveRegion::new(name), done).await
             }
             RegionCommand::Plan(args) => self.plan(args).await,
             RegionCommand::Down(args) => self.region_down(args).await,
             RegionCommand::Up(RegionArgs { name }) => {
-                self.show(api::DeclareRegionUp::new(name).request(), done)
-                    .await
+                self.show(api::DeclareRegionUp::new(name), done).await
             }
             RegionCommand::Forget(args) => self.forget(args).await,
         }
@@ -191,7 +185,7 @@ impl Admin {
 
     /// Looks at all objects, a stretch at a time, and says how far it is.
     async fn plan(&self, PlanArgs { name, list }: PlanArgs) -> anyhow::Result<()> {
-        let regions = self.fetch(api::ListRegions.request()).await?;
+        let regions = self.fetch(api::ListRegions).await?;
         if !regions.regions.iter().any(|region| region.name == name) {
             bail!("there is no region {name}: see `holdfast admin region list`");
         }
@@ -262,10 +256,10 @@ impl Admin {
     pub(super) async fn replication(&self, command: ReplicationCommand) -> anyhow::Result<()> {
         match command {
             ReplicationCommand::Status => {
-                self.show(api::GetReplication::new().request(), status::describe)
+                self.show(api::GetReplication::new(), status::describe)
                     .await
             }
-            ReplicationCommand::Pending(PendingArgs { of }) => {
+            ReplicationCommand::Pending { of } => {
                 let list = api::ListPendingVersions::new().region(of);
                 self.listed(|after| list.clone().after(after).request())
                     .await
@@ -500,8 +494,7 @@ fn offline_warning(plan: &Plan) -> String {
 }
 
 fn pending(versions: &[PendingVersionView]) -> String {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now_ms = now.map_or(0, |now| now.as_millis() as u64);
+    let now_ms = crate::dates::now_ms();
     let mut text = String::new();
     for version in versions {
         let ago = duration(now_ms.saturating_sub(version.since_ms) / 1000);

@@ -51,7 +51,7 @@ impl Admin {
         // Programs that parse the full status wait for a failover, as for any other request.
         let may_stop_early = args.check || !self.json;
         let answer = tokio::select! {
-            answer = self.client.send(api::GetStatus::new().request()) => answer?,
+            answer = self.client.send(api::GetStatus::new()) => answer?,
             findings = database_outage(&unsigned), if may_stop_early => {
                 return self.partial_status(args, findings, "it did not arrive in time");
             }

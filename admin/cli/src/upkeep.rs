@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
@@ -23,7 +23,14 @@ pub enum WorkerCommand {
     /// List the workers with their activity, progress and last error.
     List,
     /// Throttle a worker to a share of the time, in all processes. Persists across restarts.
-    Pace(PaceArgs),
+    Pace {
+        /// The worker's name, as `worker list` shows it.
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// The share of the time that it may work: 1 to 100 percent.
+        #[arg(value_name = "SHARE", value_parser = share)]
+        share: u8,
+    },
     /// Pause a worker in all processes until it is resumed. Persists across restarts.
     Pause(WorkerArgs),
     /// Resume a paused worker.
@@ -37,16 +44,6 @@ pub struct WorkerArgs {
     /// The worker's name, as `worker list` shows it.
     #[arg(value_name = "NAME")]
     name: String,
-}
-
-#[derive(Debug, Args)]
-pub struct PaceArgs {
-    /// The worker's name, as `worker list` shows it.
-    #[arg(value_name = "NAME")]
-    name: String,
-    /// The share of the time that it may work: 1 to 100 percent.
-    #[arg(value_name = "SHARE", value_parser = share)]
-    share: u8,
 }
 
 #[derive(Debug, Subcommand)]
@@ -75,12 +72,35 @@ pub enum DriveCommand {
     /// Add an empty folder as a drive, without a restart.
     Add(AddArgs),
     /// Move all data off a drive. It takes no new writes, and reads continue.
-    Drain(DrainArgs),
+    Drain {
+        /// The drive's id, a prefix of its id, or its folder.
+        #[arg(value_name = "DRIVE")]
+        drive: String,
+        /// Stop the drain and use the drive again. Moved data is not moved back.
+        #[arg(long)]
+        cancel: bool,
+    },
     /// Replace a drive with an empty folder. The old drive is drained, or its data is rebuilt if it
     /// can't be read.
-    Replace(ReplaceArgs),
+    Replace {
+        /// The drive to replace: its id, a prefix of its id, or its folder.
+        #[arg(value_name = "OLD")]
+        old: String,
+        #[command(flatten)]
+        new: AddArgs,
+    },
     /// Change the class of a drive that holds no data.
-    SetClass(SetClassArgs),
+    SetClass {
+        /// The drive's id, a prefix of its id, or its folder.
+        #[arg(value_name = "DRIVE")]
+        drive: String,
+        /// Its new class: 1 to 32 of a-z, 0-9 and `-`.
+        #[arg(value_name = "CLASS")]
+        class: DriveClass,
+        /// Change it even if a policy is left with too few drives.
+        #[arg(long)]
+        force: bool,
+    },
     /// Remove a drained drive, or a failed one with --lost.
     Remove(RemoveArgs),
 }
@@ -100,38 +120,6 @@ pub struct AddArgs {
     /// Its class, such as `nvme` or `hdd` [default: `default`, or that of the replaced drive].
     #[arg(long, value_name = "CLASS")]
     class: Option<DriveClass>,
-}
-
-#[derive(Debug, Args)]
-pub struct SetClassArgs {
-    /// The drive's id, a prefix of its id, or its folder.
-    #[arg(value_name = "DRIVE")]
-    drive: String,
-    /// Its new class: 1 to 32 of a-z, 0-9 and `-`.
-    #[arg(value_name = "CLASS")]
-    class: DriveClass,
-    /// Change it even if a policy is left with too few drives.
-    #[arg(long)]
-    force: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct DrainArgs {
-    /// The drive's id, a prefix of its id, or its folder.
-    #[arg(value_name = "DRIVE")]
-    drive: String,
-    /// Stop the drain and use the drive again. Moved data is not moved back.
-    #[arg(long)]
-    cancel: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct ReplaceArgs {
-    /// The drive to replace: its id, a prefix of its id, or its folder.
-    #[arg(value_name = "OLD")]
-    old: String,
-    #[command(flatten)]
-    new: AddArgs,
 }
 
 #[derive(Debug, Args)]
@@ -171,24 +159,15 @@ impl AddArgs {
 impl Admin {
     pub(super) async fn worker(&self, command: WorkerCommand) -> anyhow::Result<()> {
         match command {
-            WorkerCommand::List => self.show(api::ListWorkers.request(), workers).await,
-            WorkerCommand::Pace(PaceArgs { name, share }) => {
+            WorkerCommand::List => self.show(api::ListWorkers, workers).await,
+            WorkerCommand::Pace { name, share } => {
                 let pace = SetPace { percent: share };
                 self.show(api::SetWorkerPace::new(name).with(&pace), done)
                     .await
             }
-            WorkerCommand::Pause(args) => {
-                self.show(api::PauseWorker::new(args.name).request(), done)
-                    .await
-            }
-            WorkerCommand::Resume(args) => {
-                self.show(api::ResumeWorker::new(args.name).request(), done)
-                    .await
-            }
-            WorkerCommand::Run(args) => {
-                self.show(api::RunWorker::new(args.name).request(), done)
-                    .await
-            }
+            WorkerCommand::Pause(args) => self.show(api::PauseWorker::new(args.name), done).await,
+            WorkerCommand::Resume(args) => self.show(api::ResumeWorker::new(args.name), done).await,
+            WorkerCommand::Run(args) => self.show(api::RunWorker::new(args.name), done).await,
         }
     }
 
@@ -196,32 +175,23 @@ impl Admin {
         match command {
             RepairCommand::Status(args) if args.watch => self.watch_repair().await,
             RepairCommand::Status(_) => {
-                self.show(api::GetRepair.request(), repair).await?;
+                self.show(api::GetRepair, repair).await?;
                 if !self.json {
                     out(&self.waited_for().await?)?;
                 }
                 Ok(())
             }
-            RepairCommand::Run => {
-                self.show(api::RunWorker::new("repair").request(), done)
-                    .await
-            }
-            RepairCommand::Pause => {
-                self.show(api::PauseWorker::new("repair").request(), done)
-                    .await
-            }
-            RepairCommand::Resume => {
-                self.show(api::ResumeWorker::new("repair").request(), done)
-                    .await
-            }
+            RepairCommand::Run => self.show(api::RunWorker::new("repair"), done).await,
+            RepairCommand::Pause => self.show(api::PauseWorker::new("repair"), done).await,
+            RepairCommand::Resume => self.show(api::ResumeWorker::new("repair"), done).await,
         }
     }
 
     pub(super) async fn drive(&self, command: DriveCommand) -> anyhow::Result<()> {
         match command {
-            DriveCommand::List => self.show(api::ListDrives.request(), show::drives).await,
+            DriveCommand::List => self.show(api::ListDrives, show::drives).await,
             DriveCommand::Add(args) => self.show(api::AddDrive.with(&args.body()?), added).await,
-            DriveCommand::Drain(DrainArgs { drive, cancel }) => {
+            DriveCommand::Drain { drive, cancel } => {
                 let drive = self.drive_named(&drive).await?;
                 let request = match cancel {
                     true => api::UndrainDrive::new(drive).request(),
@@ -229,16 +199,16 @@ impl Admin {
                 };
                 self.show(request, done).await
             }
-            DriveCommand::Replace(ReplaceArgs { old, new }) => {
+            DriveCommand::Replace { old, new } => {
                 let old = self.drive_named(&old).await?;
                 self.show(api::ReplaceDrive::new(old).with(&new.body()?), added)
                     .await
             }
-            DriveCommand::SetClass(SetClassArgs {
+            DriveCommand::SetClass {
                 drive,
                 class,
                 force,
-            }) => {
+            } => {
                 let request = api::SetDriveClass::new(self.drive_named(&drive).await?);
                 self.show(request.with(&SetDriveClass { class, force }), done)
                     .await
@@ -253,7 +223,7 @@ impl Admin {
         if let Ok(id) = name.parse() {
             return Ok(id);
         }
-        let view = self.fetch(api::ListDrives.request()).await?;
+        let view = self.fetch(api::ListDrives).await?;
         one_named(&view.drives, name)?
             .id
             .parse()
@@ -275,7 +245,7 @@ impl Admin {
 
     /// Which drive is waited for before what it holds is owed, if one is.
     async fn waited_for(&self) -> anyhow::Result<String> {
-        let view = self.fetch(api::ListWorkers.request()).await?;
+        let view = self.fetch(api::ListWorkers).await?;
         let mut lost = view.workers.iter().filter(|it| it.name == "lost-drives");
         let doing = lost.next().map_or("", |worker| worker.doing.as_str());
         Ok(match doing.contains("is away") {
@@ -291,7 +261,7 @@ impl Admin {
             ""
         };
         loop {
-            let view = self.fetch(api::GetRepair.request()).await?;
+            let view = self.fetch(api::GetRepair).await?;
             out(&format!("{clear}{}", repair(&view)))?;
             if view.as_of_ms > 0 && view.by_spares.is_empty() {
                 return Ok(());
@@ -367,10 +337,8 @@ fn workers(view: &WorkersView) -> String {
 fn run_by(worker: &WorkerView) -> String {
     match &worker.lease {
         Some(lease) => {
-            let now = SystemTime::now()
-                .duration_since(UNIX_EPOCH)
-                .unwrap_or_default();
-            let seconds = now.as_secs().saturating_sub(lease.since_ms / 1000);
+            let now = crate::dates::now_ms() / 1000;
+            let seconds = now.saturating_sub(lease.since_ms / 1000);
             let who = if lease.here {
                 "this process"
             } else {

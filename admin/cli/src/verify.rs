@@ -34,14 +34,14 @@ const PATIENCE: Duration = Duration::from_secs(60);
 impl Admin {
     pub(super) async fn verify(&self, args: &AdminVerifyArgs) -> anyhow::Result<()> {
         if args.stop {
-            let view = self.fetch(api::StopVerification.request()).await?;
+            let view = self.fetch(api::StopVerification).await?;
             return match view.state {
                 VerifyState::Running | VerifyState::Stopped => super::out("stopped\n"),
                 _ => super::out("no verification is running\n"),
             };
         }
         let mut view = if args.last {
-            self.fetch(api::GetVerification.request()).await?
+            self.fetch(api::GetVerification).await?
         } else {
             let depth = args.depth.depth();
             self.fetch(api::StartVerification.with(&BeginVerify { depth }))
@@ -73,7 +73,7 @@ impl Admin {
         let asked = Instant::now();
         loop {
             tokio::time::sleep(REDRAW_EVERY).await;
-            match self.fetch(api::GetVerification.request()).await {
+            match self.fetch(api::GetVerification).await {
                 Err(_) if asked.elapsed() < PATIENCE => {}
                 answer => return answer,
             }

@@ -1,7 +1,6 @@
 //! `holdfast admin webhook`: who is told what happens in buckets.
 
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
@@ -99,10 +98,9 @@ impl Admin {
     pub(super) async fn webhook(&self, command: WebhookCommand) -> anyhow::Result<()> {
         match command {
             WebhookCommand::Create(args) => self.create_webhook(args).await,
-            WebhookCommand::List => self.show(api::ListWebhooks.request(), list).await,
+            WebhookCommand::List => self.show(api::ListWebhooks, list).await,
             WebhookCommand::Status(WebhookName { name }) => {
-                self.show(api::GetWebhook::new(name).request(), status)
-                    .await
+                self.show(api::GetWebhook::new(name), status).await
             }
             WebhookCommand::Test(WebhookName { name }) => self.test_webhook(&name).await,
             WebhookCommand::Letters(args) => self.list_letters(args).await,
@@ -312,10 +310,8 @@ fn waiting(delivery: &WebhookStatus) -> String {
 }
 
 fn age(since_ms: u64) -> String {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    duration(now.as_secs().saturating_sub(since_ms / 1000))
+    let now = crate::dates::now_ms() / 1000;
+    duration(now.saturating_sub(since_ms / 1000))
 }
 
 /// Of the dead letters; `--json` has more, and their bodies.

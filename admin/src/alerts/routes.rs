@@ -8,10 +8,7 @@ use crate::error::AdminError;
 use crate::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    TestAlerts => test,
-}
+handlers!(Admin: test);
 
 async fn test(admin: &Admin, _: &Call<api::TestAlerts>) -> Reply<DoneView> {
     let webhook = admin.findings.webhook.get().ok_or_else(|| {

@@ -14,11 +14,7 @@ use crate::error::AdminError;
 use crate::peer::LIVES_MS;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    GetHttps => show,
-    SetHttpsCertificate => set,
-}
+handlers!(Catalog: show, set);
 
 async fn show(catalog: &Catalog, _: &Call<api::GetHttps>) -> Reply<HttpsView> {
     let servers = servers(catalog, catalog.metadata.processes().await?);

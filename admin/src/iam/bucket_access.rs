@@ -21,11 +21,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    GetBucketAccess => show,
-    ChangeBucketAccess => change,
-}
+handlers!(Catalog: show, change);
 
 /// Each failed attempt means that another change of the same bucket committed.
 const MAX_ATTEMPTS: usize = 8;

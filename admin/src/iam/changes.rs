@@ -14,10 +14,7 @@ use crate::catalog::Catalog;
 use crate::iam::roles::role_update;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    ChangeIam => change,
-}
+handlers!(Catalog: change);
 
 fn holder_of(holder: &HolderName) -> Holder<'_> {
     match holder {

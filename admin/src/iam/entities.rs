@@ -13,12 +13,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    ListIamEntities => list,
-    GetIamEntity => show,
-    ListIamKeys => keys,
-}
+handlers!(Catalog: list, show, keys);
 
 fn parse_kind(text: &str) -> Reply<EntityKind> {
     let mut kinds = [

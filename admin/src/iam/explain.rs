@@ -13,10 +13,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    ExplainAccess => explain,
-}
+handlers!(Catalog: explain);
 
 async fn explain(catalog: &Catalog, call: &Call<api::ExplainAccess>) -> Reply<ExplanationView> {
     let request: ExplainRequest = call.body()?;

@@ -10,11 +10,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    ListSessions => list,
-    RevokeSessions => revoke,
-}
+handlers!(Catalog: list, revoke);
 
 fn session_view(listed: ListedSession) -> SessionView {
     let (credential, arn) = match listed {

@@ -14,11 +14,7 @@ use crate::snapshots::{end_page, find_bucket};
 
 const MAX_PAGE: usize = 500;
 
-handlers! {
-    on Catalog;
-    ListLinkDifferences => list,
-    ResolveDifferences => resolve,
-}
+handlers!(Catalog: list, resolve);
 
 /// The source of a bucket's import, or one of its destinations.
 struct Side {

@@ -22,15 +22,7 @@ use crate::route::{Call, Reply, handlers};
 use crate::snapshots::find_bucket;
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    FindImportBuckets => source_buckets,
-    ListLinkBuckets => link_buckets,
-    PreviewImport => preview,
-    StartImport => start,
-    ListImports => list,
-    AdvanceImport => advance,
-}
+handlers!(Admin: source_buckets, link_buckets, preview, start, list, advance);
 
 fn options(
     bucket: &str,

@@ -19,14 +19,7 @@ const MAX_PARALLEL: usize = 256;
 /// With less for each transfer, stores close connections as stalled.
 const MIN_RATE_PER_KEY: u64 = 8 << 10;
 
-handlers! {
-    on Admin;
-    ListLinks => list,
-    AddLink => add,
-    UpdateLink => update,
-    CompareLinkSecret => compare_secret,
-    RemoveLink => remove,
-}
+handlers!(Admin: list, add, update, compare_secret, remove);
 
 fn link_view(name: String, settings: LinkSettings) -> LinkView {
     LinkView {

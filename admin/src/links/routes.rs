@@ -16,13 +16,7 @@ use crate::snapshots::{end_page, find_bucket};
 const MAX_PAGE: usize = 500;
 const LISTED_FAILURES: usize = 50;
 
-handlers! {
-    on Catalog;
-    GetLinkStatus => status,
-    RetryLinks => retry,
-    CompareLinks => compare,
-    ListConflicts => conflicts,
-}
+handlers!(Catalog: status, retry, compare, conflicts);
 
 async fn status(catalog: &Catalog, call: &Call<api::GetLinkStatus>) -> Reply<RoutesView> {
     let only = match &call.params.bucket {

@@ -15,12 +15,7 @@ use crate::error::AdminError;
 use crate::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    GetRegionOutage => show,
-    DeclareRegionDown => down,
-    DeclareRegionUp => up,
-}
+handlers!(Admin: show, down, up);
 
 async fn show(admin: &Admin, call: &Call<api::GetRegionOutage>) -> Reply<OutageView> {
     let region = known(admin, &call.params.name).await?;

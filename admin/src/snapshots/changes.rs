@@ -14,11 +14,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers, page_limit};
 
-handlers! {
-    on Catalog;
-    ListDifferences => diff,
-    ListChanges => feed,
-}
+handlers!(Catalog: diff, feed);
 
 /// The most changes that a page examines.
 const MAX_CHANGES: usize = 1000;

@@ -15,15 +15,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, done, handlers, page_limit};
 
-handlers! {
-    on Catalog;
-    CreateFork => create,
-    ListForks => list,
-    GetFork => show,
-    DetachFork => detach,
-    SetForkDenies => set_denies,
-    DeleteFork => delete,
-}
+handlers!(Catalog: create, list, show, detach, set_denies, delete);
 
 fn fork_view(fork: Fork) -> ForkView {
     ForkView {

@@ -12,12 +12,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers, page_limit};
 
-handlers! {
-    on Catalog;
-    ListHistories => list,
-    GetHistory => show,
-    SetHistory => set,
-}
+handlers!(Catalog: list, show, set);
 
 pub(crate) fn kept_view(kept: Kept) -> CountView {
     CountView {

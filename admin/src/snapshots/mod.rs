@@ -15,7 +15,7 @@ use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::Bucket;
 use holdfast_types::{Drive, Region};
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, find_region};
 use crate::error::AdminError;
 use crate::placement::shortfall;
 use crate::route::Reply;
@@ -41,14 +41,7 @@ async fn destinations(catalog: &Catalog, names: &[String]) -> Reply<Vec<Region>>
         return Ok(Vec::new());
     }
     let known = catalog.regions().await?;
-    let find = |name: &String| {
-        let found = known.iter().find(|it| it.as_str() == name).cloned();
-        found.ok_or_else(|| {
-            AdminError::not_found(format!(
-                "there is no region {name}: see `holdfast admin region list`"
-            ))
-        })
-    };
+    let find = |name: &String| find_region(&known, name);
     let mut regions = names.iter().map(find).collect::<Reply<Vec<Region>>>()?;
     regions.sort();
     regions.dedup();

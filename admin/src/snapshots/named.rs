@@ -14,17 +14,7 @@ use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers, page_limit};
 use crate::snapshots::history::kept_view;
 
-handlers! {
-    on Catalog;
-    CreateSnapshot => create,
-    ListSnapshots => list,
-    GetSnapshot => show,
-    GetNewestSnapshotInRegion => newest_in,
-    LockSnapshot => lock,
-    CopySnapshot => copy,
-    PreviewSnapshotDeletion => preview_deletion,
-    DeleteSnapshots => delete,
-}
+handlers!(Catalog: create, list, show, newest_in, lock, copy, preview_deletion, delete);
 
 fn parse_names(request: &SnapshotNames) -> Reply<Vec<SnapshotName>> {
     let names = request.names.iter().map(|name| SnapshotName::parse(name));

@@ -14,12 +14,7 @@ use crate::error::AdminError;
 use crate::listing::KeyFilter;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    StartRestore => start,
-    GetRestore => show,
-    CancelRestore => cancel,
-}
+handlers!(Catalog: start, show, cancel);
 
 /// The longest key of S3, in bytes.
 const MAX_PREFIX_LEN: usize = 1024;

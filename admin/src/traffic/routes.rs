@@ -8,10 +8,7 @@ use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, handlers};
 
-handlers! {
-    on Catalog;
-    GetTraffic => show,
-}
+handlers!(Catalog: show);
 
 async fn show(catalog: &Catalog, call: &Call<api::GetTraffic>) -> Reply<TrafficView> {
     let minutes = call

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_admin_api::verification::{VerifyState, VerifyView};
 use holdfast_replication::runner::WorkerTable;
 use holdfast_replication::verify::{Depth, Report, Verifier, VerifyError, Watch};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// See the module.
@@ -37,7 +37,7 @@ impl LiveVerification {
 
     /// Ends it for good, and lets go of the rooms.
     pub fn close(&self) {
-        let mut inner = self.inner();
+        let mut inner = self.0.lock();
         inner.verifier = None;
         if let Some(last) = &inner.last {
             last.stop.cancel();
@@ -46,7 +46,7 @@ impl LiveVerification {
 
     /// Begins one; `None` if one is running. If it finds damage, it wakes the repair and the census among `workers`.
     pub(crate) fn begin(&self, depth: Depth, workers: WorkerTable) -> Option<VerifyView> {
-        let mut inner = self.inner();
+        let mut inner = self.0.lock();
         if inner
             .last
             .as_ref()
@@ -80,20 +80,16 @@ impl LiveVerification {
 
     /// The one that goes on, or the last.
     pub(crate) fn look(&self) -> VerifyView {
-        self.inner().view()
+        self.0.lock().view()
     }
 
     /// Stops the one that goes on, if one does.
     pub(crate) fn stop(&self) -> VerifyView {
-        let inner = self.inner();
+        let inner = self.0.lock();
         if let Some(last) = &inner.last {
             last.stop.cancel();
         }
         inner.view()
-    }
-
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock()
     }
 }
 

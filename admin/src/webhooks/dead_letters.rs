@@ -15,12 +15,7 @@ use crate::listing::KeyFilter;
 use crate::route::{Call, Reply, handlers, page_limit};
 use crate::state::Admin;
 
-handlers! {
-    on Admin;
-    ListDeadLetters => list,
-    RetryDeadLetters => retry,
-    DiscardDeadLetters => discard,
-}
+handlers!(Admin: list, retry, discard);
 
 /// A page: `?after=ID&limit=N`.
 async fn list(admin: &Admin, call: &Call<api::ListDeadLetters>) -> Reply<DeadLettersView> {

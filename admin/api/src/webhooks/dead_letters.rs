@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::WorkerChoice;
-use crate::endpoint::endpoints;
+use crate::endpoint::{WorkerChoice, endpoints};
 
 endpoints! {
     /// Lists one page of a webhook's dead letters, oldest first.

@@ -15,9 +15,7 @@ impl Admin {
     pub(super) async fn export_access(&self, file: &mut Document) -> anyhow::Result<()> {
         for account in self.sorted_entities(EntityKind::Account, None).await? {
             let name = account.name.as_str();
-            let limits = self
-                .fetch(api::GetAccountLimits::new(name).request())
-                .await?;
+            let limits = self.fetch(api::GetAccountLimits::new(name)).await?;
             let (quota, rate_limit) = (quota(limits.quota), rate_limit(limits.rate_limit));
             if name != FIRST_NAME || quota.is_some() || rate_limit.is_some() {
                 let entry = Entry::named("account", name).with("quota", quota);

@@ -1,7 +1,6 @@
 //! The `[[link]]` entries of an export, without their secrets.
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::links::registry::{DEFAULT_PARALLEL, DEFAULT_REGION, LinkView, LinksView};
 
 use super::document::{Document, Entry, size};
@@ -10,7 +9,7 @@ use crate::Admin;
 impl Admin {
     /// An export must still work with a key or a server that has no such action.
     pub(super) async fn export_links(&self, file: &mut Document) -> anyhow::Result<()> {
-        let response = self.client.send(api::ListLinks.request()).await?;
+        let response = self.client.send(api::ListLinks).await?;
         if response.is_forbidden() {
             eprintln!("warning: the export has no links, because this key lacks admin:ListLinks");
         } else if !response.is_not_found() {

@@ -77,7 +77,7 @@ impl Admin {
     }
 
     async fn explain_past(&self, id: &str) -> anyhow::Result<()> {
-        let found = self.fetch(api::FindAuditEvent::new(id).request()).await?;
+        let found = self.fetch(api::FindAuditEvent::new(id)).await?;
         let Some(event) = found.event else {
             let missing = match found.missing_processes {
                 0 => String::new(),

@@ -1,7 +1,6 @@
 //! `holdfast admin iam key`: access keys of users, and root keys of accounts.
 
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Subcommand;
 use holdfast_admin_api::api;
@@ -83,10 +82,8 @@ impl Admin {
 
 /// Parses a duration from now or a date into milliseconds since 1970.
 pub(crate) fn expiry(text: &str) -> Result<u64, String> {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    let seconds = expiry_seconds(text, now.as_secs());
+    let now = crate::dates::now_ms() / 1000;
+    let seconds = expiry_seconds(text, now);
     seconds.and_then(|it| it.checked_mul(1000)).ok_or_else(|| {
         "give a time such as 30m, 12h or 90d, or a date such as 2030-01-31 or 2030-01-31T12:00:00Z".to_owned()
     })

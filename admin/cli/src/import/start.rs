@@ -82,11 +82,8 @@ impl Admin {
             return self.preview_imports(request, buckets).await;
         }
         self.fetch(api::AddLink::new(&link).with(&source)).await?;
-        let known = self.fetch(api::ListImports.request()).await?.imports;
-        let routes = self
-            .fetch(api::GetLinkStatus::new().request())
-            .await?
-            .routes;
+        let known = self.fetch(api::ListImports).await?.imports;
+        let routes = self.fetch(api::GetLinkStatus::new()).await?.routes;
         let new = NewImport {
             link,
             source_bucket: args

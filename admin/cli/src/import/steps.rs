@@ -148,10 +148,7 @@ impl Admin {
     async fn warn_of_other_buckets(&self) -> anyhow::Result<()> {
         let imports = self.imports_of(&[]).await?.imports;
         for link in BTreeSet::from_iter(imports.iter().filter_map(|it| it.link.as_ref())) {
-            let mut others = self
-                .fetch(api::ListLinkBuckets::new(link).request())
-                .await?
-                .buckets;
+            let mut others = self.fetch(api::ListLinkBuckets::new(link)).await?.buckets;
             others.retain(|name| {
                 let mut of_link = imports
                     .iter()
@@ -195,11 +192,7 @@ impl Admin {
 
     /// A mirror's list of failed keys ends with the mirror.
     async fn report_failed_keys(&self, buckets: &[String], yes: bool) -> anyhow::Result<()> {
-        for route in self
-            .fetch(api::GetLinkStatus::new().request())
-            .await?
-            .routes
-        {
+        for route in self.fetch(api::GetLinkStatus::new()).await?.routes {
             if route.is_mirror
                 && route.failed + route.differences > 0
                 && buckets.contains(&route.bucket)
@@ -248,7 +241,7 @@ impl Admin {
                 }
                 // The source may have lost objects that it once had, and the copies here are about to be given up.
                 for name in &buckets {
-                    self.fetch(api::CompareLinks::new(name).request()).await?;
+                    self.fetch(api::CompareLinks::new(name)).await?;
                 }
             }
             most = pending.max(most);

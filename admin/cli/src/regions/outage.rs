@@ -35,8 +35,7 @@ pub struct DownArgs {
 impl Admin {
     /// What an outage of a region means.
     pub(super) async fn outage(&self, region: &str) -> anyhow::Result<OutageView> {
-        self.fetch(api::GetRegionOutage::new(region).request())
-            .await
+        self.fetch(api::GetRegionOutage::new(region)).await
     }
 
     pub(super) async fn region_down(&self, args: DownArgs) -> anyhow::Result<()> {

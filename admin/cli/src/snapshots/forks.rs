@@ -107,9 +107,7 @@ impl Admin {
                 .await
             }
             ForkCommand::List => self.list_forks().await,
-            ForkCommand::Show { name } => {
-                self.show(api::GetFork::new(name).request(), describe).await
-            }
+            ForkCommand::Show { name } => self.show(api::GetFork::new(name), describe).await,
             ForkCommand::Detach { name, no_wait } => {
                 let job = Job {
                     start: api::DetachFork::new(&name).request(),
@@ -120,7 +118,7 @@ impl Admin {
                 self.run_fork_job(&name, job, no_wait).await
             }
             ForkCommand::Delete { name, yes, no_wait } => {
-                self.fetch(api::GetFork::new(&name).request()).await?;
+                self.fetch(api::GetFork::new(&name)).await?;
                 let list = api::ListBuckets::new().prefix(Some(&name)).limit(Some(1));
                 let bucket = self.fetch(list.request()).await?.buckets.pop();
                 let own = bucket
@@ -145,19 +143,9 @@ impl Admin {
     }
 
     async fn list_forks(&self) -> anyhow::Result<()> {
-        let mut all = ForksView {
-            forks: Vec::new(),
-            next: None,
-        };
-        loop {
-            let list = api::ListForks::new().after(all.next.as_ref());
-            let page = self.fetch(list.request()).await?;
-            all.forks.extend(page.forks);
-            all.next = page.next;
-            if all.next.is_none() {
-                return self.print_value(&all, |all| table(&all.forks));
-            }
-        }
+        let list = |after| api::ListForks::new().after(after).request();
+        let forks = self.all_pages(list, |it| (it.forks, it.next)).await?;
+        self.print_value(&ForksView { forks, next: None }, |all| table(&all.forks))
     }
 
     async fn run_fork_job(&self, name: &str, job: Job, no_wait: bool) -> anyhow::Result<()> {

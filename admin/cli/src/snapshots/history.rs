@@ -11,8 +11,9 @@ use holdfast_admin_api::units::bytes;
 use super::changes::ChangesArgs;
 use super::settings::{self, exact};
 use super::text::{fields, time, versions};
-use super::{OrOff, now_ms, seconds};
+use super::{OrOff, seconds};
 use crate::Admin;
+use crate::dates::now_ms;
 use crate::show::{headed, number};
 
 #[derive(Debug, Subcommand)]
@@ -74,10 +75,7 @@ impl Admin {
         match command {
             HistoryCommand::Show {
                 bucket: Some(bucket),
-            } => {
-                self.show(api::GetHistory::new(bucket).request(), describe)
-                    .await
-            }
+            } => self.show(api::GetHistory::new(bucket), describe).await,
             HistoryCommand::Show { bucket: None } => {
                 let all = HistoriesView {
                     histories: self.all_histories().await?,
@@ -95,17 +93,8 @@ impl Admin {
 
     /// All pages, as one list.
     pub(crate) async fn all_histories(&self) -> anyhow::Result<Vec<HistoryView>> {
-        let (mut all, mut after) = (Vec::new(), None);
-        loop {
-            let page = self
-                .fetch(api::ListHistories::new().after(after).request())
-                .await?;
-            all.extend(page.histories);
-            after = page.next;
-            if after.is_none() {
-                return Ok(all);
-            }
-        }
+        let list = |after| api::ListHistories::new().after(after).request();
+        self.all_pages(list, |it| (it.histories, it.next)).await
     }
 
     /// Reads the settings, applies `change` and writes them. A change that destroys history must be confirmed.
@@ -115,10 +104,7 @@ impl Admin {
         is_confirmed: bool,
         change: impl FnOnce(&mut HistorySettingsView) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let old = self
-            .fetch(api::GetHistory::new(bucket).request())
-            .await?
-            .settings;
+        let old = self.fetch(api::GetHistory::new(bucket)).await?.settings;
         let mut new = old.clone();
         change(&mut new)?;
         new.validate()?;

@@ -11,7 +11,7 @@ mod schedule;
 pub(super) mod settings;
 pub(super) mod text;
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use holdfast_admin_api::api;
@@ -139,11 +139,6 @@ pub(super) fn seconds(text: &str) -> Result<u64, String> {
         Ok(number) => Err(format!("give a unit, such as {number}d or {number}s")),
         Err(_) => units::seconds(text),
     }
-}
-
-fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.map_or(0, |it| it.as_millis() as u64)
 }
 
 /// How long a command that follows background work waits for a server that is unreachable.

@@ -101,16 +101,8 @@ impl Admin {
 
     /// All pages, as one list.
     pub(crate) async fn all_snapshots(&self, bucket: &str) -> anyhow::Result<Vec<SnapshotView>> {
-        let (mut all, mut after) = (Vec::new(), None);
-        loop {
-            let list = api::ListSnapshots::new(bucket).after(after);
-            let page = self.fetch(list.request()).await?;
-            all.extend(page.snapshots);
-            after = page.next;
-            if after.is_none() {
-                return Ok(all);
-            }
-        }
+        let list = |after| api::ListSnapshots::new(bucket).after(after).request();
+        self.all_pages(list, |it| (it.snapshots, it.next)).await
     }
 
     pub(super) async fn lock_snapshot(&self, args: LockArgs) -> anyhow::Result<()> {

@@ -10,9 +10,10 @@ use holdfast_admin_api::units::{count, duration};
 use holdfast_model::snapshot::RestoreState;
 use holdfast_runtime::time_left;
 
+use super::POLL_EVERY;
 use super::changes::{Listing, Totals, key_line};
 use super::text::{printable, shell_quoted, time};
-use super::{POLL_EVERY, now_ms};
+use crate::dates::now_ms;
 use crate::progress::{Position, Progress};
 use crate::{Admin, out};
 
@@ -62,12 +63,10 @@ impl Admin {
     pub(super) async fn restore_snapshot(&self, args: RestoreArgs) -> anyhow::Result<()> {
         let bucket = &args.bucket;
         if args.cancel {
-            return self
-                .show(api::CancelRestore::new(bucket).request(), describe)
-                .await;
+            return self.show(api::CancelRestore::new(bucket), describe).await;
         }
         let restore = match self.point_of(&args).await? {
-            None => self.fetch(api::GetRestore::new(bucket).request()).await?,
+            None => self.fetch(api::GetRestore::new(bucket)).await?,
             Some(point) if !args.yes => return self.preview_restore(&args, &point).await,
             Some(point) => {
                 // The warning must not keep a restore from starting.
