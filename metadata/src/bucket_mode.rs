@@ -2,7 +2,7 @@
 //!
 //! The mode is stored in `buckets.history_flags`, and changes under the bucket's exclusive lock.
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::Bucket;
 use crate::sql::{Tx, values};
 
@@ -110,7 +110,7 @@ pub(crate) enum Capability {
 
 impl Bucket {
     /// The table of allowed combinations. It is exhaustive, so a new base or capability needs a decision for each pair.
-    pub(crate) fn check_allows(&self, capability: Capability) -> Result<(), MetadataError> {
+    pub(crate) fn check_allows(&self, capability: Capability) -> Result<()> {
         use BaseMode as B;
         use Capability as C;
         let (name, mode) = (&self.name, self.mode);
@@ -161,7 +161,7 @@ impl Bucket {
         &self,
         tx: &mut Tx<'_>,
         change: impl FnOnce(&mut BucketMode),
-    ) -> Result<BucketMode, MetadataError> {
+    ) -> Result<BucketMode> {
         let mut mode = self.mode;
         change(&mut mode);
         if mode != self.mode {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::identity::{BucketContext, Caller, Context, Generation};
 
 /// How long after a confirmation [`CacheUse::Recent`] takes cached contexts.
@@ -152,7 +152,7 @@ impl Assumption {
     }
 
     /// Whether the request's next statement must read the generation.
-    pub(crate) fn needs_check(&self) -> Result<bool, MetadataError> {
+    pub(crate) fn needs_check(&self) -> Result<bool> {
         let mut state = self.state.lock();
         match *state {
             State::Assumed(_) => Ok(true),
@@ -165,7 +165,7 @@ impl Assumption {
     }
 
     /// Decides by the generation that a statement sent at `sent` has found. The first decision is final.
-    pub(crate) fn check(&self, found: Generation, sent: Instant) -> Result<(), MetadataError> {
+    pub(crate) fn check(&self, found: Generation, sent: Instant) -> Result<()> {
         self.cache.observe(found, sent, |_| ());
         let mut state = self.state.lock();
         match *state {

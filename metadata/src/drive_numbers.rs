@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use holdfast_types::{DriveId, Generation, Layout, Placement, Region};
 use parking_lot::RwLock;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 
 /// Bytes of a number in a packed placement; 0 stands for "no drive".
 pub(crate) const NUMBER_LEN: usize = 4;
@@ -79,7 +79,7 @@ impl DriveNumbers {
     }
 
     /// The number that a row has for `drive`: 0 for none.
-    pub(crate) fn stored_number(&self, drive: Option<DriveId>) -> Result<u32, MetadataError> {
+    pub(crate) fn stored_number(&self, drive: Option<DriveId>) -> Result<u32> {
         drive.map_or(Ok(0), |id| {
             self.number(id).ok_or(MetadataError::NotFound("drive"))
         })
@@ -100,7 +100,7 @@ impl DriveNumbers {
     }
 
     /// The drives of a placement as 4 bytes each, big-endian.
-    pub(crate) fn pack(&self, drives: &[Option<DriveId>]) -> Result<Vec<u8>, MetadataError> {
+    pub(crate) fn pack(&self, drives: &[Option<DriveId>]) -> Result<Vec<u8>> {
         let mut packed = Vec::with_capacity(drives.len() * NUMBER_LEN);
         for drive in drives {
             packed.extend_from_slice(&self.stored_number(*drive)?.to_be_bytes());

@@ -8,6 +8,9 @@ use crate::identity::AccessRefusal;
 use crate::model::{OpId, OverQuota};
 use crate::snapshots::HistoryError;
 
+/// The result of a command or a query.
+pub(crate) type Result<T, E = MetadataError> = std::result::Result<T, E>;
+
 /// See the module.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum MetadataError {

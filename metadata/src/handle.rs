@@ -22,7 +22,7 @@ use crate::engine::postgres::Replica;
 use crate::engine::requester::Requester;
 use crate::engine::settings_cache::Cached;
 use crate::engine::{self, Engine, Surroundings};
-use crate::error::{MetadataError, OpenError};
+use crate::error::{OpenError, Result};
 use crate::hook::StatementHook;
 use crate::identity::keys::RecentUses;
 use crate::identity::parsed::ParsedPolicies;
@@ -62,8 +62,6 @@ pub struct UploadPage {
 
 /// Rows that one query hands over at most, whatever its caller asks for.
 const MAX_ROWS: usize = 10_000;
-
-type Result<T, E = MetadataError> = std::result::Result<T, E>;
 
 /// The metadata of one Holdfast, as one region sees it.
 #[derive(Clone)]

@@ -4,7 +4,7 @@
 
 use crate::cluster::{SeenProcess, StorageNode};
 use crate::drives::DriveRecord;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::queries::duty;
 use crate::sql::{Row, Tx, values};
 
@@ -29,7 +29,7 @@ impl Membership {
         *self = newer;
     }
 
-    fn add(&mut self, row: &Row, now_ms: u64) -> Result<(), MetadataError> {
+    fn add(&mut self, row: &Row, now_ms: u64) -> Result<()> {
         match row.str(5)? {
             "drive" => self.drives.push(duty::record(row)?),
             "node" => self.nodes.push(row.json(3)?),
@@ -59,7 +59,7 @@ macro_rules! members {
 }
 
 /// The current membership, without drives if `known` has the same.
-pub(crate) async fn read(tx: &mut Tx<'_>, known: &Membership) -> Result<Membership, MetadataError> {
+pub(crate) async fn read(tx: &mut Tx<'_>, known: &Membership) -> Result<Membership> {
     let sql = tx.dialect().pick(
         members!("randomblob(16)"),
         // Covers every column that is sent. SHA-256 of whole rows took four times as long.

@@ -5,7 +5,7 @@
 
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 
 /// What the names in a command must resolve to. The default accepts anything.
@@ -16,14 +16,14 @@ pub(crate) struct Pin {
 }
 
 impl Pin {
-    pub(crate) fn check_bucket(self, found: BucketId) -> Result<(), MetadataError> {
+    pub(crate) fn check_bucket(self, found: BucketId) -> Result<()> {
         match self.bucket {
             Some(pinned) if pinned != found => Err(MetadataError::NoSuchBucket),
             _ => Ok(()),
         }
     }
 
-    pub(crate) fn check_version(self, found: Option<Uuid>) -> Result<(), MetadataError> {
+    pub(crate) fn check_version(self, found: Option<Uuid>) -> Result<()> {
         match self.version {
             Some(pinned) if Some(pinned) != found => Err(MetadataError::NoSuchVersion),
             _ => Ok(()),

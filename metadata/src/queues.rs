@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use holdfast_types::Region;
 
 use crate::command::{COMPLETED_UPLOAD_KEPT, UPLOAD_EXPIRY};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::sql::{Row, Tx, values};
 
 /// Rows that give a worker something to do.
@@ -101,10 +101,7 @@ static STATEMENT: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The queues in which the workers of `region` may find work.
-pub(crate) async fn pending(
-    tx: &mut Tx<'_>,
-    region: &Region,
-) -> Result<BTreeSet<Queue>, MetadataError> {
+pub(crate) async fn pending(tx: &mut Tx<'_>, region: &Region) -> Result<BTreeSet<Queue>> {
     let (now_ms, trusted_ms) = (tx.now_ms(), tx.trusted_ms());
     let expired_ms =
         trusted_ms.saturating_sub(UPLOAD_EXPIRY.min(COMPLETED_UPLOAD_KEPT).as_millis() as u64);
@@ -117,7 +114,7 @@ pub(crate) async fn pending(
     read(&row.ok_or(MetadataError::NotFound("queues"))?)
 }
 
-fn read(row: &Row) -> Result<BTreeSet<Queue>, MetadataError> {
+fn read(row: &Row) -> Result<BTreeSet<Queue>> {
     let mut pending = BTreeSet::new();
     for (column, (queue, _)) in CONDITIONS.iter().enumerate() {
         if row.truth(column)? {

@@ -269,7 +269,7 @@ async fn read(
 }
 
 /// Whether a database has anything of a store.
-const IS_USED: &str = "SELECT EXISTS (SELECT 1 FROM settings) OR EXISTS (SELECT 1 FROM buckets) \
+pub(crate) const IS_USED: &str = "SELECT EXISTS (SELECT 1 FROM settings) OR EXISTS (SELECT 1 FROM buckets) \
                        OR EXISTS (SELECT 1 FROM blobs) OR EXISTS (SELECT 1 FROM drives)";
 
 /// Empties a database that has an older copy of ours; refuses one that has anything else.

@@ -7,7 +7,7 @@
 
 use holdfast_types::{BlobId, BlobLocation};
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 
 /// How far a walk has come. The next page is [`crate::Metadata::next_placements`]'; a step that fails
 /// is done again as long as the page was not passed.
@@ -85,7 +85,7 @@ impl PlacementPage {
     ///
     /// # Errors
     /// `Corrupt` if one can't be read.
-    pub fn whole(self) -> Result<Vec<BlobLocation>, MetadataError> {
+    pub fn whole(self) -> Result<Vec<BlobLocation>> {
         match self.unreadable.first() {
             None => Ok(self.placed),
             Some(blob) => Err(MetadataError::Corrupt(format!(

@@ -19,6 +19,7 @@ use crate::journal::{
 };
 use crate::marks::{Claim, EPOCH_ROW};
 use crate::schema;
+use crate::transfer::IS_USED;
 
 /// What to restore, and where.
 pub struct Restore {
@@ -252,12 +253,9 @@ async fn into_postgres(
 ) -> Result<Restored, RestoreError> {
     let mut connection = Hosts::parse(url)?.connect().await?;
     schema::migrate_postgres(&mut connection).await?;
-    let used: bool = sqlx::query_scalar(
-        "SELECT EXISTS (SELECT 1 FROM settings) OR EXISTS (SELECT 1 FROM buckets) \
-         OR EXISTS (SELECT 1 FROM blobs) OR EXISTS (SELECT 1 FROM drives)",
-    )
-    .fetch_one(&mut connection)
-    .await?;
+    let used: bool = sqlx::query_scalar(IS_USED)
+        .fetch_one(&mut connection)
+        .await?;
     if used {
         return Err(RestoreError::NotEmpty);
     }

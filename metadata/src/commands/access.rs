@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use holdfast_sealing::secret_fingerprint;
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::identity::keys::{self, KeyRow};
 use crate::identity::secrets::Secrets;
 use crate::identity::writes;
@@ -27,7 +27,7 @@ pub(crate) struct SetRootKey {
 impl Apply for SetRootKey {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let root = &self.key;
         let own = secret_fingerprint(&root.access_key, &root.secret_key);
         let mut retired = lock_retired_root_keys(tx).await?;
@@ -66,7 +66,7 @@ impl Apply for SetRootKey {
 }
 
 /// The fingerprints of former root keys. The row's lock orders processes that start at the same moment.
-async fn lock_retired_root_keys(tx: &mut Tx<'_>) -> Result<BTreeSet<String>, MetadataError> {
+async fn lock_retired_root_keys(tx: &mut Tx<'_>) -> Result<BTreeSet<String>> {
     tx.execute(
         "INSERT INTO settings (name, value) VALUES ('retired_root_keys', '[]') \
          ON CONFLICT (name) DO UPDATE SET value = settings.value",

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use holdfast_identity::AccountId;
 
 use crate::commands::{Apply, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{AccountRoom, AccountUsage, Bucket, Quota, Usage};
 use crate::schema::OLDEST_WITH_IDENTITY;
 use crate::sql::{Row, Tx, values};
@@ -68,7 +68,7 @@ macro_rules! room_columns {
 pub(crate) use room_columns;
 
 /// Reads [`room_columns!`], which start at `first`.
-pub(crate) fn read_room(row: &Row, first: usize) -> Result<AccountRoom, MetadataError> {
+pub(crate) fn read_room(row: &Row, first: usize) -> Result<AccountRoom> {
     let room = |column| {
         let room = row.optional_signed(column)?;
         Ok::<_, MetadataError>(room.map(|room| room.max(0).unsigned_abs()))
@@ -80,11 +80,7 @@ pub(crate) fn read_room(row: &Row, first: usize) -> Result<AccountRoom, Metadata
 }
 
 /// Refuses what the quota of the bucket's account has no room for.
-pub(crate) async fn check(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-    more: Usage,
-) -> Result<(), MetadataError> {
+pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, more: Usage) -> Result<()> {
     if bucket.account_room.fits(more) {
         return Ok(());
     }
@@ -96,10 +92,7 @@ pub(crate) async fn check(
     }
 }
 
-pub(crate) async fn usage(
-    tx: &mut Tx<'_>,
-    account: AccountId,
-) -> Result<AccountUsage, MetadataError> {
+pub(crate) async fn usage(tx: &mut Tx<'_>, account: AccountId) -> Result<AccountUsage> {
     let sql = concat!(
         "SELECT quota_bytes, quota_objects, ",
         account_total!("bytes + part_bytes"),
@@ -133,7 +126,7 @@ pub(crate) struct SetAccountQuota {
 impl Apply for SetAccountQuota {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (id, quota) = (self.account.to_string(), self.quota);
         if !quota.is_none() {
             oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;

@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use crate::backup::Backup;
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::identity::backup_objects;
 use crate::queries::horizon;
 use crate::sql::{Tx, values};
@@ -25,7 +25,7 @@ pub(crate) struct BeginBackup {
 impl Apply for BeginBackup {
     type Outcome = Backup;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Backup, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Backup> {
         let taken_ms = tx.now_ms();
         let backup = Backup {
             id: self.id,
@@ -71,7 +71,7 @@ pub(crate) struct FinishBackup {
 impl Apply for FinishBackup {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let found = tx
             .execute(
                 "UPDATE backups SET bytes = $2 WHERE backup_id = $1",
@@ -92,7 +92,7 @@ pub(crate) struct ForgetBackup(pub(crate) Uuid);
 impl Apply for ForgetBackup {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         match forget(tx, &self.0).await? {
             0 => Err(MetadataError::NotFound("backup")),
             _ => Ok(()),
@@ -100,7 +100,7 @@ impl Apply for ForgetBackup {
     }
 }
 
-async fn forget(tx: &mut Tx<'_>, id: &Uuid) -> Result<u64, MetadataError> {
+async fn forget(tx: &mut Tx<'_>, id: &Uuid) -> Result<u64> {
     backup_objects::keep_protected(tx, id).await?;
     tx.execute("DELETE FROM backups WHERE backup_id = $1", values![id])
         .await
@@ -113,7 +113,7 @@ pub(crate) struct ConfirmReconciled;
 impl Apply for ConfirmReconciled {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let waited = tx
             .execute(
                 "DELETE FROM meta WHERE name = 'reconcile_pending'",

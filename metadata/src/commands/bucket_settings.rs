@@ -7,7 +7,7 @@ use async_trait::async_trait;
 
 use crate::commands::Apply;
 use crate::commands::buckets;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::{Tx, values};
 
 /// Gives a bucket's setting a value, or takes it away.
@@ -25,7 +25,7 @@ impl Apply for SetBucketSetting {
         self.value.is_some()
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let bucket = buckets::lock_for_publish(tx, &self.bucket).await?;
         match &self.value {
             Some(value) => {

@@ -10,7 +10,7 @@ use crate::commands::Apply;
 use crate::commands::account_quota::{self, room_columns};
 use crate::commands::locks::{self, Lock};
 use crate::commands::{rate_limits, release};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::identity::{bucket_access, reads};
 use crate::links::routes;
 use crate::model::{AccountRoom, Bucket, BucketId, BucketLock, Quota, RateLimited, Versioning};
@@ -27,7 +27,7 @@ impl Apply for CreateBucket {
         true
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Bucket, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Bucket> {
         super::policies::require(tx, &self.policy).await?;
         let access_settings = bucket_access::of_new_bucket(tx, &self.access).await?;
         let owner = self.access.owner;
@@ -97,7 +97,7 @@ pub(crate) struct DeleteBucket {
 impl Apply for DeleteBucket {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (BucketId(bucket), notification) = lock_with_notification(tx, &self.name).await?;
         let left = tx
             .fetch_one(
@@ -153,7 +153,7 @@ pub(crate) struct SetVersioning {
 impl Apply for SetVersioning {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let bucket = lock_alone(tx, &self.name).await?;
         let now = bucket.versioning;
         if self.versioning != now {
@@ -188,7 +188,7 @@ impl Apply for Confine {
     type Outcome = ();
 
     /// `BucketNotEmpty`: it may have bytes in a region that they are to leave.
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let bucket = lock_alone(tx, &self.bucket).await?;
         let goes_on = |region: &Region| self.regions.contains(region);
         let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(goes_on);
@@ -230,7 +230,7 @@ impl Apply for SetDefaultEncryption {
     type Outcome = ();
     const SHAPES_NEW_BYTES: bool = true;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.fetch_in_turn(&[Lock::bucket(&self.bucket).alone()])
             .await?;
         let changed = tx
@@ -286,7 +286,7 @@ pub(crate) fn by_id(bucket: BucketId) -> Statement<'static> {
 
 /// Takes the bucket for a publishing transaction: until it ends, nobody deletes the bucket or
 /// switches its versioning.
-pub(crate) async fn lock_for_publish(tx: &mut Tx<'_>, name: &str) -> Result<Bucket, MetadataError> {
+pub(crate) async fn lock_for_publish(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     let row = locks::fetch_under(tx, Lock::bucket(name).share(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
     tx.pin.check_bucket(bucket.id)?;
@@ -294,16 +294,13 @@ pub(crate) async fn lock_for_publish(tx: &mut Tx<'_>, name: &str) -> Result<Buck
 }
 
 /// Like [`lock_for_publish`], by the bucket's number; `None` if it is gone.
-pub(crate) async fn lock_by_id(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-) -> Result<Option<Bucket>, MetadataError> {
+pub(crate) async fn lock_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Bucket>> {
     let row = locks::fetch_under(tx, locks::share_bucket_of(bucket), by_id(bucket)).await?;
     row.as_ref().map(read_for_write).transpose()
 }
 
 /// Takes the bucket for a change of what publishing looks at: nobody publishes meanwhile.
-pub(crate) async fn lock_alone(tx: &mut Tx<'_>, name: &str) -> Result<Bucket, MetadataError> {
+pub(crate) async fn lock_alone(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     let row = locks::fetch_under(tx, Lock::bucket(name).alone(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
     tx.pin.check_bucket(bucket.id)?;
@@ -311,19 +308,13 @@ pub(crate) async fn lock_alone(tx: &mut Tx<'_>, name: &str) -> Result<Bucket, Me
 }
 
 /// Like [`lock_alone`], by the bucket's number; `None` if it is gone.
-pub(crate) async fn lock_alone_by_id(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-) -> Result<Option<Bucket>, MetadataError> {
+pub(crate) async fn lock_alone_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Bucket>> {
     let row = locks::fetch_under(tx, locks::bucket_of_alone(bucket), by_id(bucket)).await?;
     row.as_ref().map(read_for_write).transpose()
 }
 
 /// The same as [`lock_alone`]; its number, and that of the rules of who is told of its changes.
-pub(crate) async fn lock_with_notification(
-    tx: &mut Tx<'_>,
-    name: &str,
-) -> Result<(BucketId, i64), MetadataError> {
+pub(crate) async fn lock_with_notification(tx: &mut Tx<'_>, name: &str) -> Result<(BucketId, i64)> {
     let numbers = Statement::new(
         "SELECT bucket_id, notification FROM buckets WHERE name = $1",
         values![name],
@@ -336,7 +327,7 @@ pub(crate) async fn lock_with_notification(
 }
 
 /// A bucket from its row.
-pub(crate) fn read(row: &Row) -> Result<Bucket, MetadataError> {
+pub(crate) fn read(row: &Row) -> Result<Bucket> {
     Ok(Bucket {
         id: BucketId(row.signed(0)?),
         name: row.text(1)?,
@@ -360,14 +351,14 @@ pub(crate) fn read(row: &Row) -> Result<Bucket, MetadataError> {
 }
 
 /// A bucket from the row of [`by_name`] or [`by_id`], with the room in its account.
-pub(crate) fn read_for_write(row: &Row) -> Result<Bucket, MetadataError> {
+pub(crate) fn read_for_write(row: &Row) -> Result<Bucket> {
     Ok(Bucket {
         account_room: account_quota::read_room(row, 15)?,
         ..read(row)?
     })
 }
 
-fn versioning(text: &str) -> Result<Versioning, MetadataError> {
+fn versioning(text: &str) -> Result<Versioning> {
     match text {
         "unversioned" => Ok(Versioning::Unversioned),
         "enabled" => Ok(Versioning::Enabled),

@@ -7,7 +7,7 @@
 use async_trait::async_trait;
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::links::queue;
 use crate::model::ChangeCursor;
 use crate::notification::{ChangeConsumer, LogBounds, Trimmed};
@@ -23,7 +23,7 @@ pub(crate) struct PassChanges {
 impl Apply for PassChanges {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.execute(
             "UPDATE change_consumers SET transaction_id = $2, change_number = $3 \
              WHERE name = $1 AND (transaction_id, change_number) < ($2, $3)",
@@ -50,7 +50,7 @@ struct Aged {
 impl Apply for TrimChanges {
     type Outcome = Trimmed;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Trimmed, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Trimmed> {
         let passed = self.trim_passed(tx).await?;
         if passed >= self.limit as u64 {
             return Ok(Trimmed {
@@ -71,7 +71,7 @@ impl Apply for TrimChanges {
 }
 
 impl TrimChanges {
-    async fn trim_passed(&self, tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+    async fn trim_passed(&self, tx: &mut Tx<'_>) -> Result<u64> {
         // One statement, so that who registers later begins no earlier than the place it gives.
         let sql = tx.dialect().pick(
             "SELECT transaction_id, change_number FROM \
@@ -97,7 +97,7 @@ impl TrimChanges {
     }
 
     /// Cuts the log where it is longer than it may be.
-    async fn cut(&self, tx: &mut Tx<'_>) -> Result<(u64, Vec<ChangeConsumer>), MetadataError> {
+    async fn cut(&self, tx: &mut Tx<'_>) -> Result<(u64, Vec<ChangeConsumer>)> {
         let newest = tx
             .fetch_one(
                 "SELECT change_number FROM changes \
@@ -137,7 +137,7 @@ impl TrimChanges {
     }
 }
 
-fn read_aged(row: &Row) -> Result<Aged, MetadataError> {
+fn read_aged(row: &Row) -> Result<Aged> {
     Ok(Aged {
         cursor: ChangeCursor {
             transaction: row.number(0)?,
@@ -148,10 +148,7 @@ fn read_aged(row: &Row) -> Result<Aged, MetadataError> {
 }
 
 /// Takes along who has not come as far as `to`, and counts what each of them never saw.
-async fn pass_by_force(
-    tx: &mut Tx<'_>,
-    to: ChangeCursor,
-) -> Result<Vec<ChangeConsumer>, MetadataError> {
+async fn pass_by_force(tx: &mut Tx<'_>, to: ChangeCursor) -> Result<Vec<ChangeConsumer>> {
     let now_ms = tx.now_ms();
     let rows = tx
         .fetch(
@@ -178,7 +175,7 @@ async fn pass_by_force(
 }
 
 /// A consumer from its row.
-pub(crate) fn read_consumer(row: &Row) -> Result<ChangeConsumer, MetadataError> {
+pub(crate) fn read_consumer(row: &Row) -> Result<ChangeConsumer> {
     Ok(ChangeConsumer {
         name: row.text(0)?,
         cursor: ChangeCursor {
@@ -191,7 +188,7 @@ pub(crate) fn read_consumer(row: &Row) -> Result<ChangeConsumer, MetadataError> 
 }
 
 /// Rules that no row is under any more, and none will be.
-async fn forget_rules(tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+async fn forget_rules(tx: &mut Tx<'_>) -> Result<()> {
     tx.execute(
         "DELETE FROM notifications WHERE until_transaction IS NOT NULL AND NOT EXISTS \
          (SELECT 1 FROM changes WHERE (changes.transaction_id, changes.change_number) < \

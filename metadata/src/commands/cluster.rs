@@ -6,7 +6,7 @@ use uuid::Uuid;
 use crate::cluster::{ClusterProcess, MasterKeysInUse, ReadsReport, StorageNode};
 use crate::commands::locks::Lock;
 use crate::commands::{Apply, wrapping_key};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::{Reads, Statement, Tx, values};
 
 /// Adds a node, or changes what is known of it.
@@ -16,7 +16,7 @@ pub(crate) struct PutNode(pub(crate) StorageNode);
 impl Apply for PutNode {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let detail = super::json(&self.0)?;
         tx.execute(
             "INSERT INTO nodes (name, detail) VALUES ($1, $2) \
@@ -35,7 +35,7 @@ pub(crate) struct RemoveNode(pub(crate) String);
 impl Apply for RemoveNode {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let removed = tx
             .execute("DELETE FROM nodes WHERE name = $1", values![&self.0])
             .await?;
@@ -51,7 +51,7 @@ pub(crate) struct Announce(pub(crate) ClusterProcess);
 impl Apply for Announce {
     type Outcome = (MasterKeysInUse, bool);
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome> {
         let detail = super::json(&self.0)?;
         let mut lock = Reads::new();
         lock.push(Lock::wrapping_key().share());
@@ -79,7 +79,7 @@ pub(crate) struct ReportReads(pub(crate) Uuid, pub(crate) ReadsReport);
 impl Apply for ReportReads {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let report = super::json(&self.1)?;
         tx.execute(
             "UPDATE processes SET reads = $2 WHERE id = $1",
@@ -97,7 +97,7 @@ pub(crate) struct Leave(pub(crate) Uuid);
 impl Apply for Leave {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.execute("DELETE FROM processes WHERE id = $1", values![&self.0])
             .await?;
         Ok(())

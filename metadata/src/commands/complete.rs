@@ -20,7 +20,7 @@ use crate::commands::publish::published;
 use crate::commands::quota::{self, Growth};
 use crate::commands::release::{self, Place};
 use crate::commands::{condition, locks, multipart, object_lock};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::groups::GroupWrite;
 use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId};
 use crate::regions::destinations::Candidate;
@@ -57,7 +57,7 @@ impl Apply for CompleteUpload {
         Some(self.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
         let is_conditional = self.condition != WriteCondition::default();
         let mut reads = Reads::new();
         let bucket = BucketRead::add(
@@ -143,7 +143,7 @@ impl Apply for Staged<CompleteUpload> {
         Some(self.write.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
         let complete = &self.write;
         let place = (
             complete.bucket.as_str(),
@@ -198,11 +198,7 @@ impl Apply for Staged<CompleteUpload> {
 
 impl CompleteUpload {
     /// Checks the upload, whose lock the caller holds, and drops its unlisted parts.
-    pub(super) async fn content(
-        &self,
-        tx: &mut Tx<'_>,
-        bucket: &Bucket,
-    ) -> Result<Content, MetadataError> {
+    pub(super) async fn content(&self, tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Content> {
         let mut reads = Reads::new();
         let [upload, parts, lost] =
             [self.upload_row(), self.stored_parts(), self.lost_parts()].map(|it| reads.add(it));
@@ -237,9 +233,9 @@ impl CompleteUpload {
     }
 
     /// Lost parts that are not listed are dropped like any others.
-    fn check_none_listed(&self, lost: &[Row]) -> Result<(), MetadataError> {
+    fn check_none_listed(&self, lost: &[Row]) -> Result<()> {
         let lost = lost.iter().map(|row| row.uuid(0));
-        let lost = lost.collect::<Result<HashSet<Uuid>, MetadataError>>()?;
+        let lost = lost.collect::<Result<HashSet<Uuid>>>()?;
         match self.parts.iter().any(|(_, uid)| lost.contains(uid)) {
             true => Err(MetadataError::Lost),
             false => Ok(()),
@@ -257,7 +253,7 @@ impl CompleteUpload {
     }
 
     /// The upload, which must be open.
-    fn read_upload(&self, row: Option<Row>) -> Result<OpenUpload, MetadataError> {
+    fn read_upload(&self, row: Option<Row>) -> Result<OpenUpload> {
         if !mutant::active(Mutant::CompleteTwice) {
             multipart::check_open(row.as_ref())?;
         }
@@ -279,11 +275,11 @@ impl CompleteUpload {
         tx: &mut Tx<'_>,
         bucket: &Bucket,
         rows: &[Row],
-    ) -> Result<u64, MetadataError> {
+    ) -> Result<u64> {
         let stored = rows
             .iter()
             .map(|row| Ok((row.small(0)?, row.uuid(1)?, row.number(2)?)))
-            .collect::<Result<Vec<StoredPart>, MetadataError>>()?;
+            .collect::<Result<Vec<StoredPart>>>()?;
         let (size, unlisted) = compare(&stored, &self.parts)?;
         if !unlisted.is_empty() {
             let stored: u64 = stored.iter().map(|part| part.2).sum();
@@ -298,11 +294,7 @@ impl CompleteUpload {
     }
 
     /// Moves runs of parts into the release queue.
-    async fn release_parts(
-        &self,
-        tx: &mut Tx<'_>,
-        runs: &[(u32, u32)],
-    ) -> Result<(), MetadataError> {
+    async fn release_parts(&self, tx: &mut Tx<'_>, runs: &[(u32, u32)]) -> Result<()> {
         let queued = release::queue_empty(tx, Place::OfUpload(&self.upload)).await?;
         for (first, last) in runs {
             tx.execute(
@@ -340,10 +332,7 @@ impl CompleteUpload {
 }
 
 /// The bytes of the listed parts, and the runs of numbers that are stored and not listed.
-fn compare(
-    stored: &[StoredPart],
-    listed: &[(u32, Uuid)],
-) -> Result<(u64, Vec<(u32, u32)>), MetadataError> {
+fn compare(stored: &[StoredPart], listed: &[(u32, Uuid)]) -> Result<(u64, Vec<(u32, u32)>)> {
     let mut missing: HashMap<u32, Uuid> = listed.iter().copied().collect();
     let mut size = 0;
     let mut unlisted: Vec<(u32, u32)> = Vec::new();

@@ -1,7 +1,7 @@
 //! Decides conditional writes, under the key's lock.
 
 use crate::command::{EtagSet, WriteCondition};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::Version;
 use crate::versions::write::Existing;
 
@@ -28,7 +28,7 @@ impl WriteCondition {
     ///
     /// # Errors
     /// `PreconditionFailed`, `NoSuchKey`.
-    pub fn check_early(&self, current: Option<&Version>) -> Result<(), MetadataError> {
+    pub fn check_early(&self, current: Option<&Version>) -> Result<()> {
         let object = current.filter(|version| !version.is_delete_marker);
         let object = object.map(|version| Validators {
             etag: &version.etag,
@@ -40,25 +40,16 @@ impl WriteCondition {
 }
 
 /// Whether `existing` (`None`: nothing) may be overwritten.
-pub(crate) fn check(
-    condition: &WriteCondition,
-    existing: Option<&Existing>,
-) -> Result<(), MetadataError> {
+pub(crate) fn check(condition: &WriteCondition, existing: Option<&Existing>) -> Result<()> {
     check_write(condition, existing.and_then(Validators::of))
 }
 
 /// Whether `existing` (`None`: nothing) may be deleted.
-pub(crate) fn check_delete(
-    condition: &WriteCondition,
-    existing: Option<&Existing>,
-) -> Result<(), MetadataError> {
+pub(crate) fn check_delete(condition: &WriteCondition, existing: Option<&Existing>) -> Result<()> {
     evaluate(condition, existing.and_then(Validators::of))
 }
 
-fn check_write(
-    condition: &WriteCondition,
-    object: Option<Validators<'_>>,
-) -> Result<(), MetadataError> {
+fn check_write(condition: &WriteCondition, object: Option<Validators<'_>>) -> Result<()> {
     // AWS has no `If-Match: *` on writes, so RFC 9110 (13.1.1) decides.
     if object.is_none() && condition.if_match == Some(EtagSet::Any) {
         return failed("If-Match");
@@ -67,10 +58,7 @@ fn check_write(
 }
 
 /// In the order of RFC 9110 (13.2.2). A condition that needs an object is `NoSuchKey` without one, as at AWS.
-fn evaluate(
-    condition: &WriteCondition,
-    object: Option<Validators<'_>>,
-) -> Result<(), MetadataError> {
+fn evaluate(condition: &WriteCondition, object: Option<Validators<'_>>) -> Result<()> {
     let Some(object) = object else {
         let needs_object = condition.if_match.is_some()
             || condition.if_last_modified_s.is_some()
@@ -117,7 +105,7 @@ pub(crate) const fn check_unchanged(
     changed_ms: Option<u64>,
     now_ms: u64,
     apart_ms: u64,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     match changed_ms {
         Some(changed_ms) if changed_ms > began_ms + apart_ms && changed_ms <= now_ms => {
             Err(MetadataError::ChangedMeanwhile)
@@ -126,7 +114,7 @@ pub(crate) const fn check_unchanged(
     }
 }
 
-const fn failed(condition: &'static str) -> Result<(), MetadataError> {
+const fn failed(condition: &'static str) -> Result<()> {
     Err(MetadataError::PreconditionFailed { condition })
 }
 

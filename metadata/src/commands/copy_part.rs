@@ -14,7 +14,7 @@ use crate::commands::locks;
 use crate::commands::multipart::{insert_part, open_for_part};
 use crate::commands::outcomes::Recorded;
 use crate::commands::publish::count_whole;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{OpId, Part};
 use crate::regions::tables::copies;
 use crate::sql::{Statement, Tx, Writes, values};
@@ -33,7 +33,7 @@ impl Apply for CopyPart {
         Some(self.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Part, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Part> {
         let (source, range) = (&self.source, &self.range);
         let place = (self.bucket.as_str(), self.key.as_slice(), &self.upload);
         let (lock, read) = (locks::share_blobs_of(source), live_slices(source, range));

@@ -8,7 +8,7 @@
 use async_trait::async_trait;
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::ChangeCursor;
 use crate::notification::{AskedLetter, DeadLetter, LetterEnd, Letters, MAX_DEAD_LETTERS};
 use crate::sql::{Tx, values};
@@ -20,7 +20,7 @@ pub(crate) struct PutLetter(pub(crate) DeadLetter);
 impl Apply for PutLetter {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let letter = &self.0;
         tx.execute(
             "INSERT INTO dead_letters (webhook, transaction_id, change_number, bucket_id, \
@@ -79,7 +79,7 @@ pub(crate) struct Ordered {
 impl Apply for OrderLetters {
     type Outcome = Ordered;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Ordered, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Ordered> {
         match &self.letters {
             Letters::These(cursors) => {
                 for last in cursors {
@@ -102,7 +102,7 @@ impl Apply for OrderLetters {
 }
 
 impl OrderLetters {
-    async fn page(&self, tx: &mut Tx<'_>, after: ChangeCursor) -> Result<Ordered, MetadataError> {
+    async fn page(&self, tx: &mut Tx<'_>, after: ChangeCursor) -> Result<Ordered> {
         let rows = tx
             .fetch(
                 "SELECT transaction_id, change_number FROM dead_letters \
@@ -128,12 +128,7 @@ impl OrderLetters {
     }
 
     /// Those behind `after`, up to and with `last`.
-    async fn range(
-        &self,
-        tx: &mut Tx<'_>,
-        after: ChangeCursor,
-        last: ChangeCursor,
-    ) -> Result<u64, MetadataError> {
+    async fn range(&self, tx: &mut Tx<'_>, after: ChangeCursor, last: ChangeCursor) -> Result<u64> {
         let now_ms = tx.now_ms();
         let webhook = &self.webhook;
         let (from, to) = (after, last);
@@ -186,7 +181,7 @@ pub(crate) struct SettleLetter {
 impl Apply for SettleLetter {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let cursor = self.asked.letter.cursor;
         match &self.end {
             LetterEnd::Taken => {

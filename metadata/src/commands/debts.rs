@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use crate::command::ReportDebts;
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::Tx;
 use crate::tables::{debts, placements};
 
@@ -19,7 +19,7 @@ impl Apply for ReportDebts {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let blobs = self.debts.iter().map(|it| it.fragment.blob).collect();
         let locked = placements::lock_all(tx, blobs).await?;
         let mut valid = BTreeMap::new();

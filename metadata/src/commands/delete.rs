@@ -8,7 +8,7 @@ use crate::commands::condition;
 use crate::commands::group_staging::{Staged, Staging};
 use crate::commands::open::{Keys, Open, Opened};
 use crate::commands::outcomes::Recorded;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::groups::GroupWrite;
 use crate::model::{Attributes, ChangeCause, ChangeEvent, OpId, VersionId, Versioning};
 use crate::sql::{Counts, Tx, Writes};
@@ -29,7 +29,7 @@ impl Apply for DeleteObject {
         Some(self.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<DeleteOutcome, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<DeleteOutcome> {
         let version = self.version.exact();
         let keys = match version {
             Some(_) => Keys::Known,
@@ -84,7 +84,7 @@ impl Apply for Staged<DeleteObject> {
         Some(self.write.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<DeleteOutcome, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<DeleteOutcome> {
         let delete = &self.write;
         if delete.version.exact().is_some() {
             return Err(MetadataError::NoSuchVersion);
@@ -108,12 +108,7 @@ impl Apply for Staged<DeleteObject> {
 
 impl DeleteObject {
     /// Removes the version that was found, if one was.
-    async fn remove(
-        &self,
-        tx: &mut Tx<'_>,
-        opened: &Opened,
-        writes: Writes<'_>,
-    ) -> Result<Counts, MetadataError> {
+    async fn remove(&self, tx: &mut Tx<'_>, opened: &Opened, writes: Writes<'_>) -> Result<Counts> {
         let logged = self.origin.logs(match self.origin.cause {
             ChangeCause::Lifecycle => ChangeEvent::ExpireDelete,
             ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Delete,
@@ -148,7 +143,7 @@ impl DeleteObject {
         tx: &mut Tx<'_>,
         opened: &Opened,
         writes: Writes<'_>,
-    ) -> Result<(Counts, DeleteOutcome), MetadataError> {
+    ) -> Result<(Counts, DeleteOutcome)> {
         let attributes = Attributes::default();
         let logged = self.origin.logs(match self.origin.cause {
             ChangeCause::Lifecycle => ChangeEvent::ExpireMarker,

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use holdfast_types::{Drive, DriveClass, DriveId};
 
 use crate::commands::{Apply, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::schema::OLDEST_WITH_CLASSES;
 use crate::sql::{Tx, values};
 
@@ -15,7 +15,7 @@ pub(crate) struct UpsertDrives(pub(crate) Vec<Drive>);
 impl Apply for UpsertDrives {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let mut drives: Vec<&Drive> = self.0.iter().collect();
         drives.sort_by_key(|drive| drive.id);
         if drives.iter().any(|drive| !drive.class.is_default()) {
@@ -45,7 +45,7 @@ pub(crate) struct SetDriveClass(pub(crate) DriveId, pub(crate) DriveClass);
 impl Apply for SetDriveClass {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
         let changed = tx
             .execute(
@@ -67,7 +67,7 @@ pub(crate) struct NumberDrives(pub(crate) Vec<DriveId>);
 impl Apply for NumberDrives {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let mut ids = self.0.clone();
         ids.sort_unstable();
         for id in ids {

@@ -11,7 +11,7 @@ use holdfast_types::DriveId;
 
 use crate::commands::Apply;
 use crate::drives::{DriveDuty, WorkerOrders};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::sql::{Dialect, Tx, values};
 use crate::tables::strays;
 
@@ -26,7 +26,7 @@ pub(crate) struct SetDuty {
 impl Apply for SetDuty {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let number = tx.drives().stored_number(Some(self.drive))?;
         let row = tx
             .fetch_one(
@@ -60,7 +60,7 @@ pub(crate) struct ForgetStraysOf(pub(crate) DriveId);
 impl Apply for ForgetStraysOf {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let number = tx.drives().stored_number(Some(self.0))?;
         strays::forget_some_of(tx, number).await
     }
@@ -70,7 +70,7 @@ impl Apply for ForgetStraysOf {
 pub(crate) async fn removed_of(
     tx: &mut Tx<'_>,
     drives: impl IntoIterator<Item = u32>,
-) -> Result<Vec<u32>, MetadataError> {
+) -> Result<Vec<u32>> {
     let mut named = drives.into_iter().filter(|number| *number != 0).peekable();
     if named.peek().is_none() {
         return Ok(Vec::new());
@@ -103,7 +103,7 @@ pub(crate) struct PutOrders(pub(crate) WorkerOrders);
 impl Apply for PutOrders {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let WorkerOrders {
             name,
             pace_percent,

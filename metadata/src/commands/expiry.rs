@@ -7,7 +7,7 @@ use uuid::Uuid;
 use crate::command::{COMPLETED_UPLOAD_KEPT, OUTCOME_KEPT, UPLOAD_EXPIRY};
 use crate::commands::Apply;
 use crate::commands::{buckets, locks, release};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::BucketId;
 use crate::sql::{Dialect, Reads, Row, Statement, Tx, values};
 use crate::tables::{blobs, group_writes};
@@ -27,7 +27,7 @@ pub(crate) struct ExpireUploads {
 impl Apply for ExpireUploads {
     type Outcome = u64;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
         let now_ms = tx.trusted_ms();
         let before_ms = now_ms.saturating_sub(UPLOAD_EXPIRY.as_millis() as u64);
         let old = self.lock_old(tx, before_ms).await?;
@@ -73,7 +73,7 @@ macro_rules! old {
 
 impl ExpireUploads {
     /// Locks the next uploads that may be abandoned.
-    async fn lock_old(&self, tx: &mut Tx<'_>, before_ms: u64) -> Result<Vec<Uuid>, MetadataError> {
+    async fn lock_old(&self, tx: &mut Tx<'_>, before_ms: u64) -> Result<Vec<Uuid>> {
         let values = values![before_ms, self.limit.min(ABORTED_AT_ONCE)];
         let found = ids(&tx.fetch(old!(), values).await?)?;
         if found.is_empty() || tx.dialect() == Dialect::Sqlite {
@@ -90,7 +90,7 @@ impl ExpireUploads {
 }
 
 /// When a locked upload got its last part, or 0. One that a lifecycle rule will abort counts as active now.
-async fn last_active_ms(tx: &mut Tx<'_>, upload: &Uuid) -> Result<u64, MetadataError> {
+async fn last_active_ms(tx: &mut Tx<'_>, upload: &Uuid) -> Result<u64> {
     let sql = "SELECT bucket_id, key, created_ms, (SELECT MAX(last_modified_ms) FROM parts \
                WHERE parts.upload_id = $1) FROM uploads WHERE upload_id = $1";
     let Some(row) = tx.fetch_one(sql, values![upload]).await? else {
@@ -107,7 +107,7 @@ async fn last_active_ms(tx: &mut Tx<'_>, upload: &Uuid) -> Result<u64, MetadataE
     })
 }
 
-fn ids(rows: &[Row]) -> Result<Vec<Uuid>, MetadataError> {
+fn ids(rows: &[Row]) -> Result<Vec<Uuid>> {
     rows.iter().map(|row| row.uuid(0)).collect()
 }
 
@@ -120,7 +120,7 @@ pub(crate) struct ExpireOutcomes {
 impl Apply for ExpireOutcomes {
     type Outcome = u64;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
         let before = tx
             .trusted_ms()
             .saturating_sub(OUTCOME_KEPT.as_millis() as u64);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::{Tx, values};
 
 /// Folds up to `limit` deltas; how many there were.
@@ -17,7 +17,7 @@ pub(crate) struct FoldUsage {
 impl Apply for FoldUsage {
     type Outcome = u64;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
         // What is folded is what was deleted: a row that commits late is simply folded later.
         let deltas = tx
             .fetch(

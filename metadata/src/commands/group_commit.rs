@@ -14,7 +14,7 @@ use crate::commands::outcomes::Recorded;
 use crate::commands::quota::{self, Growth};
 use crate::commands::release::{self, Place};
 use crate::commands::{Apply, condition, object_lock};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::groups::{CommitGroup, GroupState, GroupWrite};
 use crate::model::{Bucket, Bypass, ChangeEvent, LockState, OpId, Origin, VersionId, Versioning};
 use crate::regions::destinations::Candidate;
@@ -44,7 +44,7 @@ impl Apply for CommitGroup {
         Some(self.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<GroupWrite>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<GroupWrite>> {
         let mut reads = Reads::new();
         let bucket = BucketRead::add(
             tx.pin,
@@ -120,11 +120,7 @@ struct Locked<'c> {
 
 impl<'c> Commit<'c> {
     /// Returns what the writes add to the bucket's totals.
-    async fn publish(
-        &self,
-        tx: &mut Tx<'_>,
-        writes: &'c [GroupWrite],
-    ) -> Result<Growth, MetadataError> {
+    async fn publish(&self, tx: &mut Tx<'_>, writes: &'c [GroupWrite]) -> Result<Growth> {
         let (mut growth, mut part_numbers) = (Growth::default(), 1..);
         let mut locked = Vec::with_capacity(writes.len());
         for writes in writes.chunks(KEYS_AT_ONCE) {
@@ -155,11 +151,7 @@ impl<'c> Commit<'c> {
         Ok(growth)
     }
 
-    async fn lock(
-        &self,
-        tx: &mut Tx<'_>,
-        writes: &'c [GroupWrite],
-    ) -> Result<Vec<Locked<'c>>, MetadataError> {
+    async fn lock(&self, tx: &mut Tx<'_>, writes: &'c [GroupWrite]) -> Result<Vec<Locked<'c>>> {
         let null = VersionId::null();
         let (mut reads, mut keys) = (Reads::new(), Vec::with_capacity(writes.len()));
         for write in writes {
@@ -186,7 +178,7 @@ impl<'c> Commit<'c> {
         rows: &mut Fetched,
         locked: KeyRead,
         null: Option<RowsHandle>,
-    ) -> Result<Locked<'c>, MetadataError> {
+    ) -> Result<Locked<'c>> {
         let (bucket, key) = (self.bucket, write.key.as_slice());
         let (head, current) = locked.read(rows)?;
         let head = head.ok_or(MetadataError::NoSuchBucket)?;
@@ -235,7 +227,7 @@ impl<'c> Commit<'c> {
         tx: &Tx<'_>,
         key: &'k Locked<'k>,
         part_number: u32,
-    ) -> Result<Option<KeyChange<'k>>, MetadataError> {
+    ) -> Result<Option<KeyChange<'k>>> {
         let disposal = Disposal::Queued {
             upload: self.released,
             part_number,

@@ -11,7 +11,7 @@ use crate::commands::locks;
 use crate::commands::multipart::{self, BeginUpload};
 use crate::commands::open::BucketRead;
 use crate::commands::{Apply, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::groups::{GROUP_KEY, GroupState, GroupWrite, MAX_GROUP_WRITES};
 use crate::model::{Attributes, Bucket, ChangeEvent, LockState, Part, VersionId, Versioning};
 use crate::pin::Pin;
@@ -34,7 +34,7 @@ impl Apply for OpenGroup {
         true
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let create = CreateUpload {
             bucket: self.bucket.clone(),
             key: GROUP_KEY.to_vec(),
@@ -95,7 +95,7 @@ impl<'s> StagingRead<'s> {
     }
 
     /// Fails unless the group is open and can take another key.
-    pub(crate) fn read(self, rows: &mut Fetched) -> Result<Staging<'s>, MetadataError> {
+    pub(crate) fn read(self, rows: &mut Fetched) -> Result<Staging<'s>> {
         let bucket = self.bucket.read(rows)?;
         if group_writes::read_state(&rows.take(self.state))? != GroupState::Open {
             return Err(MetadataError::NoSuchGroup);
@@ -120,7 +120,7 @@ impl<'s> Staging<'s> {
         tx: &mut Tx<'_>,
         place: (&'s str, &'s Uuid, &'s [u8]),
         lock: Option<Statement<'s>>,
-    ) -> Result<Self, MetadataError> {
+    ) -> Result<Self> {
         let mut reads = Reads::new();
         let staging = StagingRead::add(tx.pin, &mut reads, place, lock);
         staging.read(&mut tx.fetch_batch(&reads).await?)
@@ -149,7 +149,7 @@ impl<'s> Staging<'s> {
         tx: &mut Tx<'_>,
         write: GroupWrite,
         with: Writes<'_>,
-    ) -> Result<(Counts, Published), MetadataError> {
+    ) -> Result<(Counts, Published)> {
         let detail = super::json(&write)?;
         let part = Part {
             part_number: group_writes::upsert(tx, self.group, &write, &detail).await?,

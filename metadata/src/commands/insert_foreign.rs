@@ -7,7 +7,7 @@ use crate::commands::open::{BucketRead, Keys, Open, Opened};
 use crate::commands::outcomes::{self, Owner, Publishing};
 use crate::commands::publish::published;
 use crate::commands::{Apply, locks, object_lock};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::foreign::{Arrival, Foreign, ForeignWrite, Provenance};
 use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId, Origin};
 use crate::regions::destinations::Candidate;
@@ -20,8 +20,6 @@ use crate::versions::drop_bytes::Disposal;
 use crate::versions::write::{self, Existing, NewVersion, Writing};
 use crate::versions::{KeyChange, Kind, Position};
 use crate::{imports, links};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 pub(crate) struct InsertForeign {
     pub(crate) foreign: Foreign,

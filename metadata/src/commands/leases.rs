@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use crate::commands::Apply;
 use crate::commands::locks::{self, Lock};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::lease::{Fence, LeaseAnswer, TakeLease};
 use crate::queries::leases::{LeaseRow, read_lease};
 use crate::sql::{Reads, Statement, Tx, values};
@@ -24,7 +24,7 @@ macro_rules! lease_row {
 impl Apply for TakeLease {
     type Outcome = LeaseAnswer;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LeaseAnswer, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LeaseAnswer> {
         // Without a lock: whoever waits its turn must not be in the way of the holder's changes.
         if let Some(seen) = look(tx, &self.name).await? {
             let now_ms = tx.database_now_ms().await?;
@@ -84,7 +84,7 @@ impl TakeLease {
         !(now_ms + 1..=longest_ms).contains(&lease.until_ms) || lease.holder == self.holder
     }
 
-    async fn keep(&self, tx: &mut Tx<'_>, now_ms: u64) -> Result<bool, MetadataError> {
+    async fn keep(&self, tx: &mut Tx<'_>, now_ms: u64) -> Result<bool> {
         let kept = tx
             .execute(
                 "UPDATE worker_leases SET until_ms = $4 \
@@ -101,7 +101,7 @@ impl TakeLease {
     }
 }
 
-async fn look(tx: &mut Tx<'_>, name: &str) -> Result<Option<LeaseRow>, MetadataError> {
+async fn look(tx: &mut Tx<'_>, name: &str) -> Result<Option<LeaseRow>> {
     let row = tx.fetch_one(lease_row!(), values![name]).await?;
     row.map(|row| read_lease(&row, 0)).transpose()
 }
@@ -118,7 +118,7 @@ impl Apply for RenewLeases {
     /// Names and generations.
     type Outcome = Vec<(String, u64)>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome> {
         // As a batch, the read shares its round trip with BEGIN.
         let (_, now_ms) = tx.fetch_batch_and_time(Reads::new()).await?;
         let until_ms = now_ms.saturating_add(self.term_ms);
@@ -144,7 +144,7 @@ pub(crate) struct EndLeases {
 impl Apply for EndLeases {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         match &self.holder {
             Some(holder) => {
                 tx.execute(
@@ -175,7 +175,7 @@ pub(crate) struct RaiseLease {
 impl Apply for RaiseLease {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.execute(
             "INSERT INTO worker_leases \
              (name, generation, holder, holder_name, since_ms, until_ms) \
@@ -198,7 +198,7 @@ pub(crate) struct LeaseTerm {
 
 impl LeaseTerm {
     /// The one that is held now.
-    pub(crate) fn of(fence: &Fence) -> Result<Self, MetadataError> {
+    pub(crate) fn of(fence: &Fence) -> Result<Self> {
         let name = fence.name().to_owned();
         match fence.generation() {
             Some(generation) => Ok(Self {
@@ -211,10 +211,7 @@ impl LeaseTerm {
     }
 
     /// Keeps the lease from being taken until the transaction ends, unless it was taken already.
-    pub(crate) fn hold<'t>(
-        &'t self,
-        tx: &'t mut Tx<'_>,
-    ) -> BoxFuture<'t, Result<(), MetadataError>> {
+    pub(crate) fn hold<'t>(&'t self, tx: &'t mut Tx<'_>) -> BoxFuture<'t, Result<()>> {
         Box::pin(async move {
             let generation = Statement::new(
                 "SELECT generation FROM worker_leases WHERE name = $1",

@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_types::BlobId;
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::BucketId;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
@@ -231,7 +231,7 @@ pub(crate) async fn fetch_under(
     tx: &mut Tx<'_>,
     lock: Statement<'_>,
     read: Statement<'_>,
-) -> Result<Option<Row>, MetadataError> {
+) -> Result<Option<Row>> {
     let mut reads = Reads::new();
     reads.push(lock);
     let read = reads.add(read);

@@ -12,7 +12,7 @@ use holdfast_types::mark::{Epoch, Mark};
 use uuid::Uuid;
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::marks::{Claim, EPOCH_ROW, MarkRequest};
 use crate::queries::marks;
 use crate::sql::{Column, ListSql, Reads, Statement, Tx, list, values};
@@ -24,7 +24,7 @@ pub(crate) struct NameEpoch;
 impl Apply for NameEpoch {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let row = Claim::Held.row(Uuid::new_v4());
         tx.execute(
             "INSERT INTO meta (name, value) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
@@ -45,7 +45,7 @@ pub(crate) struct IssueMarks {
 impl Apply for IssueMarks {
     type Outcome = Vec<bool>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<bool>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<bool>> {
         let mut granted = HashSet::new();
         for (sql, is_first) in [(&ISSUE_FIRST, true), (&ISSUE_NEXT, false)] {
             let rows: Vec<_> = (self.requests.iter())
@@ -135,7 +135,7 @@ pub(crate) struct AcknowledgeMarks {
 impl Apply for AcknowledgeMarks {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let rows =
             list(self.counters.iter().map(|(drive, counter)| {
                 (hex::encode(drive.as_bytes()), MAX_COUNTER.min(*counter))
@@ -155,7 +155,7 @@ pub(crate) struct NoteRollback {
 impl Apply for NoteRollback {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let Mark { epoch, counter } = self.mark;
         if !lock_if(tx, epoch, Claim::Held).await?
             || counter <= marks::issued(tx, self.drive).await?
@@ -179,7 +179,7 @@ pub(crate) struct DecideClaim {
 impl Apply for DecideClaim {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         if !lock_if(tx, self.epoch, self.claim).await? {
             return Ok(false);
         }
@@ -201,7 +201,7 @@ pub(crate) struct ForceClaim;
 impl Apply for ForceClaim {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         set(tx, EPOCH_ROW, &Claim::Forced.row(Uuid::new_v4())).await?;
         await_reconcile(tx).await
     }
@@ -217,7 +217,7 @@ pub(crate) struct NoteCompared {
 impl Apply for NoteCompared {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.execute(
             "UPDATE drive_marks SET behind_ms = 0 WHERE drive_id = $1 AND behind_ms = $2",
             values![self.drive.as_bytes().as_slice(), self.behind_since_ms],
@@ -228,18 +228,17 @@ impl Apply for NoteCompared {
 }
 
 /// Locks the epoch's row if it still says this; whether it does.
-async fn lock_if(tx: &mut Tx<'_>, epoch: Epoch, claim: Claim) -> Result<bool, MetadataError> {
+async fn lock_if(tx: &mut Tx<'_>, epoch: Epoch, claim: Claim) -> Result<bool> {
     let row = claim.row(epoch.id);
-    let found = tx.fetch_one(LOCK_EPOCH, values![EPOCH_ROW, &row]).await?;
-    Ok(found.is_some())
+    tx.exists(LOCK_EPOCH, values![EPOCH_ROW, &row]).await
 }
 
-async fn await_reconcile(tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+async fn await_reconcile(tx: &mut Tx<'_>) -> Result<()> {
     let now_ms = tx.now_ms().to_string();
     set(tx, "reconcile_pending", &now_ms).await
 }
 
-async fn set(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<(), MetadataError> {
+async fn set(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<()> {
     tx.execute(
         "INSERT INTO meta (name, value) VALUES ($1, $2) \
          ON CONFLICT (name) DO UPDATE SET value = excluded.value",
@@ -255,7 +254,7 @@ async fn change_if_held(
     epoch: Epoch,
     change: &'static ListSql,
     rows: &str,
-) -> Result<Vec<DriveId>, MetadataError> {
+) -> Result<Vec<DriveId>> {
     let (sql, held) = (change.text(tx.dialect()), Claim::Held.row(epoch.id));
     let mut batch = Reads::new();
     batch.push(Statement::lock(LOCK_EPOCH, values![EPOCH_ROW, &held]));

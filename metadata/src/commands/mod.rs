@@ -56,7 +56,7 @@ pub(crate) mod wrapping_key;
 use async_trait::async_trait;
 use serde::Serialize;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::OpId;
 use crate::sql::Tx;
 
@@ -95,10 +95,10 @@ pub(crate) trait Apply: Send + Sync + 'static {
 
     /// Sends the statements. May be called again after a rollback. An error must be returned, never
     /// swallowed: the transaction may be gone.
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome, MetadataError>;
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome>;
 }
 
 /// A value as the JSON that its column holds.
-pub(crate) fn json<T: Serialize>(value: &T) -> Result<String, MetadataError> {
+pub(crate) fn json<T: Serialize>(value: &T) -> Result<String> {
     serde_json::to_string(value).map_err(|error| MetadataError::Corrupt(error.to_string()))
 }

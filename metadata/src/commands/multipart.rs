@@ -12,7 +12,7 @@ use crate::commands::outcomes::{self, Owner, Publishing};
 use crate::commands::quota::{self, Growth};
 use crate::commands::release::{self, Place};
 use crate::commands::{Apply, buckets, policies};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId, BucketLock, OpId, Part, Upload, UploadState, Usage};
 use crate::regions::tables::copies;
 use crate::sql::{Counts, Reads, Row, Statement, Tx, Writes, values};
@@ -34,7 +34,7 @@ impl Apply for BeginUpload {
         true
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Upload, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Upload> {
         let create = &self.create;
         let bucket = lock_for_upload(tx, create).await?;
         let created_ms = tx.now_ms();
@@ -81,7 +81,7 @@ impl Apply for BeginUpload {
 }
 
 /// Takes the bucket, and the policy that the storage class names: parts follow it until the upload ends.
-async fn lock_for_upload(tx: &mut Tx<'_>, create: &CreateUpload) -> Result<Bucket, MetadataError> {
+async fn lock_for_upload(tx: &mut Tx<'_>, create: &CreateUpload) -> Result<Bucket> {
     let class = create.attributes.storage_class.as_deref();
     let Some(policy) = class.map(storage_class::policy_name) else {
         return buckets::lock_for_publish(tx, &create.bucket).await;
@@ -114,7 +114,7 @@ impl Apply for PutPart {
         Some(self.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Part, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Part> {
         let locks = outcomes::lock_of(self.blob.as_ref());
         let place = (self.bucket.as_str(), self.key.as_slice(), &self.upload);
         let (bucket, _) = open_for_part(tx, place, locks, None).await?;
@@ -148,7 +148,7 @@ pub(crate) async fn open_for_part<'p>(
     (bucket, key, upload): (&'p str, &'p [u8], &'p Uuid),
     lock: Option<Statement<'p>>,
     read: Option<Statement<'p>>,
-) -> Result<(Bucket, Option<Row>), MetadataError> {
+) -> Result<(Bucket, Option<Row>)> {
     let mut reads = Reads::new();
     let locks = std::iter::once(locks::share_upload(upload)).chain(lock);
     let bucket_read = BucketRead::add(tx.pin, &mut reads, bucket, locks);
@@ -172,7 +172,7 @@ pub(crate) async fn insert_part(
     upload: &Uuid,
     part: &Part,
     with: Writes<'_>,
-) -> Result<Counts, MetadataError> {
+) -> Result<Counts> {
     let checksum = part.checksum.as_ref().map(super::json).transpose()?;
     let more = |than: u64| Growth {
         part_bytes: part.size.cast_signed() - than.cast_signed(),
@@ -259,7 +259,7 @@ pub(crate) struct AbortUpload {
 impl Apply for AbortUpload {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let state = Statement::new(
             "SELECT state FROM uploads WHERE upload_id = $1 AND bucket_id = $2 AND key = $3 \
              FOR UPDATE",
@@ -272,7 +272,7 @@ impl Apply for AbortUpload {
 }
 
 /// `NoSuchUpload` unless the row says that the upload is open.
-pub(crate) fn check_open(row: Option<&Row>) -> Result<(), MetadataError> {
+pub(crate) fn check_open(row: Option<&Row>) -> Result<()> {
     let state = row.ok_or(MetadataError::NoSuchUpload)?.text(0)?;
     if state == "open" {
         Ok(())

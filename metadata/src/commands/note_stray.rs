@@ -10,7 +10,7 @@ use holdfast_types::mutant::{self, Mutant};
 
 use crate::commands::Apply;
 use crate::drive_numbers::UnknownNumber;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::inventory::{FoundVerdict, NoteFound};
 use crate::queries::horizon;
 use crate::sql::Tx;
@@ -20,7 +20,7 @@ use crate::tables::{blobs, placements, strays};
 impl Apply for NoteFound {
     type Outcome = FoundVerdict;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<FoundVerdict, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<FoundVerdict> {
         let found = &self.found;
         if horizon::reconcile_pending(tx).await?.is_some() {
             // It may be of an object that is newer than the backup: an operator decides first.
@@ -69,7 +69,7 @@ impl Apply for NoteFound {
 
 impl NoteFound {
     /// Whether there was no note of it yet.
-    async fn note(&self, tx: &mut Tx<'_>, number: u32) -> Result<bool, MetadataError> {
+    async fn note(&self, tx: &mut Tx<'_>, number: u32) -> Result<bool> {
         let not_before_ms = tx.now_ms().saturating_add(self.quarantine_ms);
         strays::note_found(tx, number, &self.found.fragment, not_before_ms).await
     }

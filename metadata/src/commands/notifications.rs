@@ -10,7 +10,7 @@ use async_trait::async_trait;
 
 use crate::commands::Apply;
 use crate::commands::buckets;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 use crate::notification::{NotificationRule, Webhook, webhook_consumer};
 use crate::sql::{Tx, oldest_running, values};
@@ -23,7 +23,7 @@ impl Apply for CreateWebhook {
     /// Its number.
     type Outcome = u64;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
         let detail = super::json(&self.0.detail)?;
         let made = tx
             .fetch_one(
@@ -40,7 +40,7 @@ impl Apply for CreateWebhook {
 
 /// Lets a consumer begin with what is committed from now on: on PostgreSQL at the oldest
 /// transaction that has not ended, because rows of it are still to come.
-pub(crate) async fn register(tx: &mut Tx<'_>, name: &str) -> Result<(), MetadataError> {
+pub(crate) async fn register(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     let sql = tx.dialect().pick(
         "INSERT INTO change_consumers (name, transaction_id, change_number, skipped) \
          SELECT $1, 0, COALESCE(MAX(change_number), 0), 0 FROM changes \
@@ -65,7 +65,7 @@ impl Apply for DeleteWebhook {
     /// A bucket that still sends events to it: then nothing was removed.
     type Outcome = Option<String>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<String>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<String>> {
         let found = tx
             .fetch_one(
                 "SELECT webhook_number FROM webhooks WHERE name = $1 FOR UPDATE",
@@ -111,7 +111,7 @@ impl Apply for SetNotifications {
     /// The webhooks that are not there: then nothing was changed.
     type Outcome = Vec<String>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<String>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<String>> {
         let (BucketId(bucket), old) = buckets::lock_with_notification(tx, &self.bucket).await?;
         let webhooks: BTreeSet<&str> = self
             .rules
@@ -155,10 +155,7 @@ impl Apply for SetNotifications {
 type Numbers<'w> = BTreeMap<&'w str, u64>;
 
 /// Those of the webhooks that are there, which stay until this ends.
-async fn lock_webhooks<'w>(
-    tx: &mut Tx<'_>,
-    webhooks: &BTreeSet<&'w str>,
-) -> Result<Numbers<'w>, MetadataError> {
+async fn lock_webhooks<'w>(tx: &mut Tx<'_>, webhooks: &BTreeSet<&'w str>) -> Result<Numbers<'w>> {
     let mut numbers = BTreeMap::new();
     for webhook in webhooks {
         let found = tx
@@ -176,12 +173,7 @@ async fn lock_webhooks<'w>(
 
 impl SetNotifications {
     /// The number of the new rules; 0 for none.
-    async fn begin(
-        &self,
-        tx: &mut Tx<'_>,
-        bucket: i64,
-        numbers: &Numbers<'_>,
-    ) -> Result<i64, MetadataError> {
+    async fn begin(&self, tx: &mut Tx<'_>, bucket: i64, numbers: &Numbers<'_>) -> Result<i64> {
         if self.rules.is_empty() {
             return Ok(0);
         }
@@ -212,7 +204,7 @@ impl SetNotifications {
 
 /// Says that no change will be committed under these rules any more. The bucket is locked
 /// alone: whatever was committed under them stands before the place that is remembered here.
-pub(crate) async fn end(tx: &mut Tx<'_>, number: i64) -> Result<(), MetadataError> {
+pub(crate) async fn end(tx: &mut Tx<'_>, number: i64) -> Result<()> {
     if number == 0 {
         return Ok(());
     }
@@ -243,7 +235,7 @@ pub(crate) struct DropMessage {
 impl Apply for DropMessage {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.execute(
             "DELETE FROM webhook_messages WHERE webhook = $1 AND message_number = $2",
             values![&self.webhook, self.number],

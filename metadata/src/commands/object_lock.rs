@@ -12,7 +12,7 @@ use crate::command::{PutLegalHold, PutRetention};
 use crate::commands::Apply;
 use crate::commands::buckets;
 use crate::commands::open::{Keys, Open, Opened};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{
     Bucket, BucketLock, Bypass, ChangeEvent, DefaultRetention, LockState, Retention, RetentionMode,
     VersionLock, VersionSelector, Versioning,
@@ -37,7 +37,7 @@ pub(crate) fn release(
     bucket: &Bucket,
     existing: &Existing,
     bypass: Bypass,
-) -> Result<Unlocked, MetadataError> {
+) -> Result<Unlocked> {
     if bucket.object_lock == BucketLock::Unreadable
         || existing.lock.is_locked(tx.trusted_ms(), bypass)
     {
@@ -51,7 +51,7 @@ pub(crate) fn release_replaced(
     tx: &Tx<'_>,
     bucket: &Bucket,
     replaced: &Existing,
-) -> Result<Unlocked, MetadataError> {
+) -> Result<Unlocked> {
     if mutant::active(Mutant::SkipObjectLock) {
         return Ok(Unlocked(replaced.uid));
     }
@@ -59,11 +59,7 @@ pub(crate) fn release_replaced(
 }
 
 /// The lock of a version that is made now: what was asked for, and the bucket's default.
-pub(crate) fn of_new(
-    bucket: &Bucket,
-    head: Head,
-    asked: &LockState,
-) -> Result<LockState, MetadataError> {
+pub(crate) fn of_new(bucket: &Bucket, head: Head, asked: &LockState) -> Result<LockState> {
     match bucket.object_lock {
         BucketLock::Off if asked.is_empty() => Ok(LockState::default()),
         BucketLock::Off => Err(MetadataError::NoObjectLock),
@@ -87,7 +83,7 @@ pub(crate) fn read(row: &Row, first: usize) -> VersionLock {
     try_read(row, first).unwrap_or(VersionLock::Unreadable)
 }
 
-fn try_read(row: &Row, first: usize) -> Result<VersionLock, MetadataError> {
+fn try_read(row: &Row, first: usize) -> Result<VersionLock> {
     let mode = row.optional_text(first)?;
     let until_ms: Option<u64> = row.optional_small(first + 1)?;
     let hold: Option<u64> = row.optional_small(first + 2)?;
@@ -118,7 +114,7 @@ pub(crate) struct SetObjectLock {
 impl Apply for SetObjectLock {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let bucket = buckets::lock_alone(tx, &self.bucket).await?;
         match bucket.object_lock {
             BucketLock::Unreadable => return Err(unreadable(&bucket)),
@@ -145,7 +141,7 @@ impl Apply for PutRetention {
         vec![&self.key]
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let found = Found::new(tx, &self.bucket, &self.key, &self.version).await?;
         let existing = &found.existing;
         let new = self.retention.as_ref();
@@ -167,7 +163,7 @@ impl Apply for PutLegalHold {
         vec![&self.key]
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let found = Found::new(tx, &self.bucket, &self.key, &self.version).await?;
         let existing = &found.existing;
         if existing.lock == VersionLock::Unreadable {
@@ -192,7 +188,7 @@ impl Found {
         bucket: &str,
         key: &[u8],
         version: &VersionSelector,
-    ) -> Result<Self, MetadataError> {
+    ) -> Result<Self> {
         let absent = || match version {
             VersionSelector::Current => MetadataError::NoSuchKey,
             VersionSelector::Exact(_) => MetadataError::NoSuchVersion,

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 
 use crate::cluster::SeenProcess;
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::queries::cluster;
 use crate::schema::{OLDEST_WITH_BASE_DENIES, OLDEST_WITH_HISTORY, OLDEST_WITH_IDENTITY, at_least};
 use crate::sql::{Tx, values};
@@ -20,13 +20,13 @@ pub(crate) struct RequireRelease(pub(crate) &'static str);
 impl Apply for RequireRelease {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         require(tx, self.0).await
     }
 }
 
 /// The oldest release that may open the metadata.
-pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<String, MetadataError> {
+pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<String> {
     let row = tx
         .fetch_one(
             "SELECT value FROM meta WHERE name = 'oldest_binary'",
@@ -37,7 +37,7 @@ pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<String, MetadataError> {
 }
 
 /// Keeps binaries older than `release` from starting. `OlderProcess` while one still runs.
-pub(crate) async fn require(tx: &mut Tx<'_>, release: &'static str) -> Result<(), MetadataError> {
+pub(crate) async fn require(tx: &mut Tx<'_>, release: &'static str) -> Result<()> {
     let oldest = current(tx).await?;
     if at_least(&oldest, release) {
         return Ok(());

@@ -5,7 +5,7 @@
 
 use crate::commands::buckets;
 use crate::commands::locks::{Lock, transaction_id};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, VersionId};
 use crate::pin::Pin;
 use crate::regions::tables::copies::Policies;
@@ -70,7 +70,7 @@ impl BucketRead {
         Self(reads.add(buckets::by_name(bucket)), pin)
     }
 
-    pub(crate) fn read(self, rows: &mut Fetched) -> Result<Bucket, MetadataError> {
+    pub(crate) fn read(self, rows: &mut Fetched) -> Result<Bucket> {
         let bucket =
             buckets::read_for_write(&rows.row(self.0).ok_or(MetadataError::NoSuchBucket)?)?;
         self.1.check_bucket(bucket.id)?;
@@ -86,10 +86,7 @@ pub(crate) struct KeyRead {
 
 impl KeyRead {
     /// Returns no head if the key was not locked.
-    pub(crate) fn read(
-        self,
-        rows: &mut Fetched,
-    ) -> Result<(Option<Head>, Option<Existing>), MetadataError> {
+    pub(crate) fn read(self, rows: &mut Fetched) -> Result<(Option<Head>, Option<Existing>)> {
         let head = rows.row(self.head);
         // A key that was not known may have been written since: that write came later.
         let existing = rows.row(self.existing).filter(|_| head.is_some());
@@ -101,11 +98,7 @@ impl KeyRead {
 }
 
 impl Opened {
-    pub(crate) fn read(
-        rows: &mut Fetched,
-        bucket: BucketRead,
-        key: KeyRead,
-    ) -> Result<Self, MetadataError> {
+    pub(crate) fn read(rows: &mut Fetched, bucket: BucketRead, key: KeyRead) -> Result<Self> {
         let pin = bucket.1;
         let bucket = bucket.read(rows)?;
         let (head, existing) = key.read(rows)?;
@@ -118,7 +111,7 @@ impl Opened {
     }
 
     /// The key, to be written to.
-    pub(crate) fn writing<'w>(&'w self, key: &'w [u8]) -> Result<Writing<'w>, MetadataError> {
+    pub(crate) fn writing<'w>(&'w self, key: &'w [u8]) -> Result<Writing<'w>> {
         let headless = || MetadataError::Corrupt("a key without a head".to_owned());
         Ok(Writing {
             bucket: &self.bucket,
@@ -154,7 +147,7 @@ impl<'o> Open<'o> {
     }
 
     /// Locks the bucket and the key, and reads nothing else.
-    pub(crate) async fn run(self, tx: &mut Tx<'_>) -> Result<Opened, MetadataError> {
+    pub(crate) async fn run(self, tx: &mut Tx<'_>) -> Result<Opened> {
         let mut reads = Reads::new();
         let bucket = BucketRead::add(tx.pin, &mut reads, self.bucket, None);
         let key = self.add_to(tx, &mut reads);

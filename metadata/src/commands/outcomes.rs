@@ -13,7 +13,7 @@ use crate::command::{CondemnOutcome, NewBlob, Resolved};
 use crate::commands::Apply;
 use crate::commands::locks::Lock;
 use crate::commands::{duty, samples, sealing};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{DebtKind, OpId, Seal};
 use crate::sql::{CountHandle, Counts, Dialect, Statement, Tx, Writes, values};
 use crate::tables::{blobs, debts, placements, strays};
@@ -33,11 +33,7 @@ fn outcome<'o>(op: &'o OpId, state: &'static str, now_ms: u64) -> Statement<'o> 
     )
 }
 
-async fn insert_outcome(
-    tx: &mut Tx<'_>,
-    op: OpId,
-    state: &'static str,
-) -> Result<u64, MetadataError> {
+async fn insert_outcome(tx: &mut Tx<'_>, op: OpId, state: &'static str) -> Result<u64> {
     let outcome = outcome(&op, state, tx.now_ms());
     tx.execute_statement(&outcome).await
 }
@@ -53,7 +49,7 @@ impl Recorded {
     }
 
     /// Fails with `Fenced` unless this transaction inserted the row.
-    pub(crate) fn check(self, changed: &mut Counts) -> Result<(), MetadataError> {
+    pub(crate) fn check(self, changed: &mut Counts) -> Result<()> {
         match changed.take(self.0) {
             1 => Ok(()),
             _ => Err(MetadataError::Fenced),
@@ -113,7 +109,7 @@ impl<'p> Publishing<'p> {
         op: &'p OpId,
         blob: Option<&'p NewBlob>,
         owner: Owner<'p>,
-    ) -> Result<Self, MetadataError> {
+    ) -> Result<Self> {
         let blob = blob.map(|blob| PublishedBlob::new(tx, blob, owner));
         Ok(Self {
             op,
@@ -164,11 +160,7 @@ pub(crate) struct Publication<'p> {
 
 impl Publication<'_> {
     /// Fails unless the attempt is recorded and each placement still has its write quorum.
-    pub(crate) async fn check(
-        self,
-        tx: &mut Tx<'_>,
-        changed: &mut Counts,
-    ) -> Result<(), MetadataError> {
+    pub(crate) async fn check(self, tx: &mut Tx<'_>, changed: &mut Counts) -> Result<()> {
         if let Err(fenced) = self.fence.check(changed) {
             if let Some(seal) = self.seal {
                 sealing::check(tx, seal).await?;
@@ -188,7 +180,7 @@ impl Publication<'_> {
 }
 
 impl<'p> PublishedBlob<'p> {
-    fn new(tx: &Tx<'_>, new: &'p NewBlob, owner: Owner<'p>) -> Result<Self, MetadataError> {
+    fn new(tx: &Tx<'_>, new: &'p NewBlob, owner: Owner<'p>) -> Result<Self> {
         let own = Placed::new(tx, new.id, &new.placement, &new.debts, &new.strays);
         let mut placed = vec![own?];
         for copy in &new.copies {
@@ -266,7 +258,7 @@ impl<'p> Placed<'p> {
         placement: &'p Placement,
         debts: &[(FragmentIndex, Option<DriveId>)],
         strays: &[(FragmentIndex, DriveId)],
-    ) -> Result<Self, MetadataError> {
+    ) -> Result<Self> {
         let packed = tx.drives().pack(&placement.drives)?;
         let numbers = placements::numbers(&packed).map(|(_, number)| number);
         let numbered = |(index, drive): (FragmentIndex, Option<DriveId>)| {
@@ -279,8 +271,8 @@ impl<'p> Placed<'p> {
             placement,
             layout: placement.layout.to_string(),
             numbers: duty::number_list(tx.dialect(), numbers),
-            debts: debts.collect::<Result<_, MetadataError>>()?,
-            strays: strays.map(numbered).collect::<Result<_, MetadataError>>()?,
+            debts: debts.collect::<Result<_>>()?,
+            strays: strays.map(numbered).collect::<Result<_>>()?,
             packed,
         })
     }
@@ -299,7 +291,7 @@ pub(crate) struct Resolve {
 impl Apply for Resolve {
     type Outcome = Resolved;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Resolved, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Resolved> {
         let resolved = self.find(tx).await?;
         // Its row can be seen, and a failover could still take it back. To find it wrote nothing, so that
         // this transaction's own COMMIT would wait for no standby.
@@ -311,7 +303,7 @@ impl Apply for Resolve {
 }
 
 impl Resolve {
-    async fn find(&self, tx: &mut Tx<'_>) -> Result<Resolved, MetadataError> {
+    async fn find(&self, tx: &mut Tx<'_>) -> Result<Resolved> {
         let blob = BlobId::from_bytes(*self.op.0.as_bytes());
         // Waits for the attempt's own transaction, if that is still under way.
         if blobs::insert(tx, &blob, "aborted", 0).await? == 0
@@ -341,7 +333,7 @@ pub(crate) struct Condemn(pub(crate) BlobId);
 impl Apply for Condemn {
     type Outcome = CondemnOutcome;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<CondemnOutcome, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<CondemnOutcome> {
         if blobs::condemn_unknown(tx, &self.0).await? {
             return Ok(CondemnOutcome::Condemned);
         }
@@ -360,7 +352,7 @@ impl Apply for Condemn {
     }
 }
 
-async fn blob_state(tx: &mut Tx<'_>, blob: &BlobId) -> Result<String, MetadataError> {
+async fn blob_state(tx: &mut Tx<'_>, blob: &BlobId) -> Result<String> {
     // Its row was there a moment ago: if there is none, it has just expired.
     let state = blobs::state(tx, blob).await?;
     Ok(state.unwrap_or_else(|| "aborted".to_owned()))

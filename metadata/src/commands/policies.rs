@@ -10,7 +10,7 @@ use holdfast_types::Region;
 
 use crate::commands::locks::{self, Lock};
 use crate::commands::{Apply, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Policy, PolicyUse};
 use crate::regions::tables::searches;
 use crate::schema::{OLDEST_WITH_CLASSES, OLDEST_WITH_RULES};
@@ -23,7 +23,7 @@ pub(crate) struct CreatePolicy(pub(crate) Policy);
 impl Apply for CreatePolicy {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let detail = stored(tx, &self.0).await?;
         let made = tx
             .execute(
@@ -50,7 +50,7 @@ impl Apply for UpdatePolicy {
     type Outcome = ();
     const SHAPES_NEW_BYTES: bool = true;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let now = locked(tx, &self.0.name).await?;
         if now.generation + 1 != self.0.generation {
             return Err(MetadataError::SourceChanged);
@@ -82,7 +82,7 @@ pub(crate) struct DeletePolicy {
 impl Apply for DeletePolicy {
     type Outcome = PolicyUse;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<PolicyUse, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<PolicyUse> {
         locked(tx, &self.name).await?;
         let bucket = tx
             .fetch_one(
@@ -116,7 +116,7 @@ impl Apply for DeletePolicy {
 }
 
 /// A policy as JSON. Older releases would ignore its filters, objective and drive classes, and drop them with their next change.
-async fn stored(tx: &mut Tx<'_>, policy: &Policy) -> Result<String, MetadataError> {
+async fn stored(tx: &mut Tx<'_>, policy: &Policy) -> Result<String> {
     if !policy.filters.is_empty() || policy.objective_seconds.is_some() {
         oldest_binary::require(tx, OLDEST_WITH_RULES).await?;
     }
@@ -131,7 +131,7 @@ pub(crate) fn by_name(name: &str) -> Statement<'_> {
     Statement::new("SELECT detail FROM policies WHERE name = $1", values![name])
 }
 
-async fn locked(tx: &mut Tx<'_>, name: &str) -> Result<Policy, MetadataError> {
+async fn locked(tx: &mut Tx<'_>, name: &str) -> Result<Policy> {
     let row = locks::fetch_under(tx, Lock::policy(name).alone(), by_name(name)).await?;
     row.ok_or(MetadataError::NotFound("policy"))?.json(0)
 }
@@ -147,7 +147,7 @@ impl Apply for SetBucketPolicy {
     type Outcome = ();
     const SHAPES_NEW_BYTES: bool = true;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.fetch_in_turn(&[Lock::bucket(&self.bucket).alone()])
             .await?;
         require(tx, &self.policy).await?;
@@ -166,7 +166,7 @@ impl Apply for SetBucketPolicy {
 }
 
 /// Keeps a policy from being deleted until the transaction ends.
-pub(crate) async fn require(tx: &mut Tx<'_>, name: &str) -> Result<(), MetadataError> {
+pub(crate) async fn require(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     let row = locks::fetch_under(tx, Lock::policy(name).share(), by_name(name)).await?;
     row.map(|_| ()).ok_or(MetadataError::NotFound("policy"))
 }

@@ -9,7 +9,7 @@ use crate::commands::group_staging::{Staged, Staging, StagingRead};
 use crate::commands::open::{BucketRead, Keys, Open, Opened};
 use crate::commands::outcomes::{self, Owner, Publishing, Recorded};
 use crate::commands::{condition, locks, object_lock};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::groups::GroupWrite;
 use crate::model::{Bucket, ChangeCause, ChangeEvent, OpId, Version, VersionId, Versioning};
 use crate::queries::versions;
@@ -58,7 +58,7 @@ impl Apply for PutObject {
         Some(self.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
         let class = copies::class_of(&self.attributes);
         let mut reads = Reads::new();
         let bucket = BucketRead::add(
@@ -124,7 +124,7 @@ impl Apply for Staged<PutObject> {
         Some(self.write.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
         let (put, blob) = (&self.write, self.write.blob.as_ref());
         let place = (put.bucket.as_str(), &self.group, put.key.as_slice());
         let staging = Staging::begin(tx, place, outcomes::lock_of(blob)).await?;
@@ -161,7 +161,7 @@ impl PutObject {
     }
 
     /// The object's bytes: the blob's, or as many of them as are taken.
-    pub(super) fn size(&self) -> Result<u64, MetadataError> {
+    pub(super) fn size(&self) -> Result<u64> {
         let blob_len = self.blob.as_ref().map_or(0, NewBlob::content_len);
         match self.taken_len {
             None => Ok(blob_len),
@@ -189,7 +189,7 @@ impl Apply for CopyObject {
         Some(self.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
         self.publish(tx, HistoryLimit::Enforced).await
     }
 }
@@ -203,11 +203,7 @@ pub(crate) enum HistoryLimit {
 }
 
 impl CopyObject {
-    pub(crate) async fn publish(
-        &self,
-        tx: &mut Tx<'_>,
-        limit: HistoryLimit,
-    ) -> Result<Published, MetadataError> {
+    pub(crate) async fn publish(&self, tx: &mut Tx<'_>, limit: HistoryLimit) -> Result<Published> {
         let (source, class) = (&self.source, copies::class_of(&self.attributes));
         let mut reads = Reads::new();
         let bucket = BucketRead::add(
@@ -273,7 +269,7 @@ impl Apply for Staged<CopyObject> {
         Some(self.write.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
         let (copy, source) = (&self.write, &self.write.source);
         let place = (copy.bucket.as_str(), &self.group, copy.key.as_slice());
         let mut reads = Reads::new();
@@ -317,7 +313,7 @@ pub(super) async fn read_source(
     source: &Uuid,
     found: Option<Row>,
     slices: Option<Row>,
-) -> Result<(Version, u64), MetadataError> {
+) -> Result<(Version, u64)> {
     let found = match found {
         Some(found) => Some(found),
         None => tx.fetch_statement(&undo_log::by_uid(source)).await?.pop(),
@@ -358,7 +354,7 @@ impl Sharing {
     }
 
     /// Fails unless the attempt is recorded and the copy has all `slices` of its source.
-    pub(super) fn check(self, changed: &mut Counts, slices: u64) -> Result<(), MetadataError> {
+    pub(super) fn check(self, changed: &mut Counts, slices: u64) -> Result<()> {
         self.recorded.check(changed)?;
         if changed.take(self.slices) != slices {
             return Err(MetadataError::SourceChanged);
@@ -383,7 +379,7 @@ pub(super) fn live_slices(source: &Uuid) -> Statement<'_> {
 }
 
 /// How many slices there are, if they have all `size` bytes.
-pub(crate) fn count_whole(counted: Option<&Row>, size: u64) -> Result<u64, MetadataError> {
+pub(crate) fn count_whole(counted: Option<&Row>, size: u64) -> Result<u64> {
     let counted = counted.ok_or(MetadataError::SourceChanged)?;
     if counted.number(1)? == size {
         counted.number(0)

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 
 use crate::commands::locks::Lock;
 use crate::commands::{Apply, account_quota};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId, Quota, Usage};
 use crate::sql::{Statement, Tx, values};
 
@@ -35,11 +35,7 @@ impl Growth {
 }
 
 /// Adds to the totals, if the bucket's quota holds with it.
-pub(crate) async fn count(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-    growth: Growth,
-) -> Result<(), MetadataError> {
+pub(crate) async fn count(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> Result<()> {
     check(tx, bucket, growth).await?;
     if let Some(write) = write(bucket, growth) {
         tx.execute_all(&[write]).await?;
@@ -61,11 +57,7 @@ pub(crate) fn write(bucket: &Bucket, growth: Growth) -> Option<Statement<'static
 }
 
 /// Refuses what the quota of the bucket, or of its account, has no room for.
-pub(crate) async fn check(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-    growth: Growth,
-) -> Result<(), MetadataError> {
+pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> Result<()> {
     let more = Usage {
         versions: growth.versions.max(0).unsigned_abs(),
         bytes: (growth.bytes + growth.part_bytes).max(0).unsigned_abs(),
@@ -80,7 +72,7 @@ pub(crate) async fn check(
 }
 
 /// What counts against a bucket's quota.
-pub(crate) async fn stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage, MetadataError> {
+pub(crate) async fn stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
     let row = tx
         .fetch_one(
             "SELECT CAST(COALESCE(SUM(versions), 0) AS BIGINT), \
@@ -109,7 +101,7 @@ pub(crate) struct SetQuota {
 impl Apply for SetQuota {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.fetch_in_turn(&[Lock::bucket(&self.bucket).alone()])
             .await?;
         let changed = tx

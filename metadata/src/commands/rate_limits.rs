@@ -5,7 +5,7 @@ use async_trait::async_trait;
 
 use super::buckets::lock_for_publish;
 use crate::commands::{Apply, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
 use crate::schema::OLDEST_WITH_IDENTITY;
 use crate::sql::{Tx, values};
@@ -17,7 +17,7 @@ pub(crate) struct SetRateLimit(pub(crate) NamedRateLimit);
 impl Apply for SetRateLimit {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let NamedRateLimit { of, name, limit } = &self.0;
         if *of == RateLimited::Account {
             return set_for_account(tx, name, *limit).await;
@@ -44,7 +44,7 @@ impl Apply for SetRateLimit {
 }
 
 /// An account's limit is in its own row: see schema 13.
-async fn set_for_account(tx: &mut Tx<'_>, id: &str, limit: RateLimit) -> Result<(), MetadataError> {
+async fn set_for_account(tx: &mut Tx<'_>, id: &str, limit: RateLimit) -> Result<()> {
     if !limit.is_none() {
         oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
     }
@@ -58,7 +58,7 @@ async fn set_for_account(tx: &mut Tx<'_>, id: &str, limit: RateLimit) -> Result<
 }
 
 /// Keeps it from being deleted meanwhile: the limit would outlive it.
-async fn lock(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<(), MetadataError> {
+async fn lock(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<()> {
     if of == RateLimited::Bucket {
         return lock_for_publish(tx, name).await.map(drop);
     }
@@ -72,11 +72,7 @@ async fn lock(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<(), Metada
 }
 
 /// Takes the limit away, if there is one.
-pub(crate) async fn remove(
-    tx: &mut Tx<'_>,
-    of: RateLimited,
-    name: &str,
-) -> Result<(), MetadataError> {
+pub(crate) async fn remove(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<()> {
     tx.execute(
         "DELETE FROM rate_limits WHERE kind = $1 AND name = $2",
         values![of.as_str(), name],

@@ -7,7 +7,7 @@
 use async_trait::async_trait;
 
 use crate::commands::{Apply, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::Reclaimed;
 use crate::queries::cluster;
 use crate::schema::at_least;
@@ -37,7 +37,7 @@ impl Apply for ReclaimHeads {
     type Outcome = Reclaimed;
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Reclaimed, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
         let mut processes = cluster::processes(tx).await?.into_iter();
         if processes.any(|it| it.may_serve() && !at_least(&it.process.version, OLDEST_WITH_FLOOR)) {
             heads::restart_backfill(tx).await?;
@@ -51,7 +51,7 @@ impl Apply for ReclaimHeads {
 }
 
 impl ReclaimHeads {
-    async fn work_off_queue(&self, tx: &mut Tx<'_>) -> Result<Reclaimed, MetadataError> {
+    async fn work_off_queue(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
         let Some(oldest_ms) = heads::oldest_queued_ms(tx).await? else {
             return Ok(Reclaimed::default());
         };
@@ -68,7 +68,7 @@ impl ReclaimHeads {
         Ok(Reclaimed::default())
     }
 
-    async fn delete(&self, tx: &mut Tx<'_>, floor: Floor) -> Result<Reclaimed, MetadataError> {
+    async fn delete(&self, tx: &mut Tx<'_>, floor: Floor) -> Result<Reclaimed> {
         let keys = heads::queued(tx, floor.raised_ms, self.limit).await?;
         if keys.is_empty() {
             return Ok(Reclaimed::default());
@@ -90,9 +90,9 @@ impl ReclaimHeads {
 
 /// Returns whether heads may be deleted. Only a webhook's `sequencer` shows that an older release began a reclaimed key
 /// at 1 again, so only a store with webhooks has to lock those releases out.
-async fn protect_sequencers(tx: &mut Tx<'_>, oldest_ms: u64) -> Result<bool, MetadataError> {
+async fn protect_sequencers(tx: &mut Tx<'_>, oldest_ms: u64) -> Result<bool> {
     let sql = "SELECT 1 FROM webhooks LIMIT 1";
-    if tx.fetch_one(sql, values![]).await?.is_none()
+    if !tx.exists(sql, values![]).await?
         || at_least(&oldest_binary::current(tx).await?, OLDEST_WITH_FLOOR)
     {
         return Ok(true);

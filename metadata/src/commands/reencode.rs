@@ -9,7 +9,7 @@ use holdfast_types::{BlobId, FragmentId, Generation, Region};
 
 use crate::commands::Apply;
 use crate::commands::duty;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::DebtKind;
 use crate::reencode::{BeginMove, Begun, SettleLayoutChecks, SwitchPlacement, Switched};
 use crate::sql::Tx;
@@ -24,7 +24,7 @@ const ATTEMPT_MS: u64 = crate::command::GARBAGE_GRACE.as_millis() as u64;
 impl Apply for BeginMove {
     type Outcome = Begun;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Begun, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Begun> {
         let Some(current) = locked_placement(tx, &self.blob, &self.region).await? else {
             return Ok(Begun::Gone);
         };
@@ -65,7 +65,7 @@ impl Apply for SwitchPlacement {
     type Outcome = Switched;
 
     /// A refusal is the error `SourceChanged`, so that all that was done before it is undone.
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Switched, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Switched> {
         let region = &self.to.region;
         let current = locked_placement(tx, &self.blob, region).await?;
         let current = current.ok_or(MetadataError::SourceChanged)?;
@@ -92,7 +92,7 @@ impl Apply for SwitchPlacement {
 
 impl SwitchPlacement {
     /// Every fragment must still be reserved: one that is doomed is about to be deleted.
-    async fn take_reservations(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn take_reservations(&self, tx: &mut Tx<'_>) -> Result<()> {
         let packed = tx.drives().pack(&self.to.drives)?;
         for (index, number) in numbers(&packed).filter(|(_, number)| *number != 0) {
             let fragment = self.to.fragment_id(self.blob, index);
@@ -104,7 +104,7 @@ impl SwitchPlacement {
     }
 
     /// The old fragments go when no reader can be on its way to them any more.
-    async fn leave_strays(&self, tx: &mut Tx<'_>, drives: &[u8]) -> Result<(), MetadataError> {
+    async fn leave_strays(&self, tx: &mut Tx<'_>, drives: &[u8]) -> Result<()> {
         let old = placements::one(tx, &self.to.region, self.blob, self.from).await?;
         let (_, blob_len, old) = old.ok_or(MetadataError::SourceChanged)?;
         let mut left = strays::Left::new();
@@ -118,7 +118,7 @@ impl SwitchPlacement {
         strays::leave_all(tx, &left).await
     }
 
-    async fn owe(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn owe(&self, tx: &mut Tx<'_>) -> Result<()> {
         for (index, drive) in &self.debts {
             let number = tx.drives().stored_number(*drive)?;
             let fragment = self.to.fragment_id(self.blob, *index);
@@ -142,7 +142,7 @@ pub(crate) struct AbandonMove {
 impl Apply for AbandonMove {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         strays::hasten(tx, &self.blob, &self.region, self.generation).await
     }
 }
@@ -152,7 +152,7 @@ impl Apply for SettleLayoutChecks {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let now_ms = tx.now_ms();
         let done = self.done.iter().map(|check| layout_checks::remove(*check));
         let postponed = self.postponed.iter().map(|(check, delay_ms)| {
@@ -171,7 +171,7 @@ async fn locked_placement(
     tx: &mut Tx<'_>,
     blob: &BlobId,
     region: &Region,
-) -> Result<Option<Newest>, MetadataError> {
+) -> Result<Option<Newest>> {
     if !blobs::lock_live(tx, blob).await? {
         return Ok(None);
     }

@@ -10,7 +10,7 @@ use holdfast_types::Region;
 use uuid::Uuid;
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::queries::reencode::{job_columns, read_job};
 use crate::reencode::{JobKind, JobProgress, JobState, ReencodeJob, SaveJob};
 use crate::sql::{Tx, Value, values};
@@ -27,7 +27,7 @@ pub(crate) struct StartJob {
 impl Apply for StartJob {
     type Outcome = ReencodeJob;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<ReencodeJob, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<ReencodeJob> {
         let bucket = super::buckets::lock_for_publish(tx, &self.bucket).await?;
         tx.execute(
             "DELETE FROM reencode_jobs WHERE bucket_id = $1 AND is_open = 0",
@@ -74,7 +74,7 @@ pub(crate) struct TellJob {
 impl Apply for TellJob {
     type Outcome = ReencodeJob;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<ReencodeJob, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<ReencodeJob> {
         let bucket = super::buckets::lock_for_publish(tx, &self.bucket).await?;
         let ended_ms = (!self.state.is_open()).then_some(tx.now_ms());
         let row = tx
@@ -110,7 +110,7 @@ pub(crate) struct TakeJob {
 impl Apply for TakeJob {
     type Outcome = Option<ReencodeJob>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<ReencodeJob>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<ReencodeJob>> {
         if tx.has_regions() {
             reencode_regions::end_finished_jobs(tx).await?;
         }
@@ -151,7 +151,7 @@ impl Apply for SaveJob {
     /// How the job stands now for the holder's region; `None` if the lease is another's.
     type Outcome = Option<JobState>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<JobState>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<JobState>> {
         let row = tx
             .fetch_one(
                 "SELECT state FROM reencode_jobs WHERE job_number = $1 AND lease_holder = $2 \
@@ -212,7 +212,7 @@ const fn kind_text(kind: JobKind) -> &'static str {
 }
 
 /// A job's kind from its column.
-pub(crate) fn job_kind(text: &str) -> Result<JobKind, MetadataError> {
+pub(crate) fn job_kind(text: &str) -> Result<JobKind> {
     match text {
         "reencode" => Ok(JobKind::Reencode),
         "dry-run" => Ok(JobKind::DryRun),
@@ -221,7 +221,7 @@ pub(crate) fn job_kind(text: &str) -> Result<JobKind, MetadataError> {
 }
 
 /// A job's state from its column.
-pub(crate) fn job_state(text: &str) -> Result<JobState, MetadataError> {
+pub(crate) fn job_state(text: &str) -> Result<JobState> {
     [
         JobState::Running,
         JobState::Paused,

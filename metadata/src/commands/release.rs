@@ -15,7 +15,7 @@
 
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{Attributes, BucketId};
 use crate::sql::{Statement, Tx, values};
 use crate::versions::drop_bytes::{self, ROWS_AT_ONCE};
@@ -37,14 +37,14 @@ pub(crate) enum Place<'p> {
 }
 
 /// Aborts an upload whose row the caller has locked, and removes its first parts.
-pub(crate) async fn abort(tx: &mut Tx<'_>, upload: &Uuid) -> Result<(), MetadataError> {
+pub(crate) async fn abort(tx: &mut Tx<'_>, upload: &Uuid) -> Result<()> {
     end(tx, upload).await?;
     release(tx, upload, ROWS_AT_ONCE).await?;
     Ok(())
 }
 
 /// Puts an upload into the queue whose row the caller has locked. Its bytes count no more.
-pub(crate) async fn end(tx: &mut Tx<'_>, upload: &Uuid) -> Result<(), MetadataError> {
+pub(crate) async fn end(tx: &mut Tx<'_>, upload: &Uuid) -> Result<()> {
     tx.execute(
         "INSERT INTO usage_deltas (bucket_id, versions, bytes, part_bytes) \
          SELECT uploads.bucket_id, 0, 0, CAST(-SUM(parts.size) AS BIGINT) \
@@ -63,7 +63,7 @@ pub(crate) async fn end(tx: &mut Tx<'_>, upload: &Uuid) -> Result<(), MetadataEr
 
 /// Aborts the open uploads of a bucket that this transaction deletes, or as many as it can: the queue
 /// has the others, or leads to them. None of their bytes counts any more.
-pub(crate) async fn abort_all(tx: &mut Tx<'_>, bucket: i64) -> Result<(), MetadataError> {
+pub(crate) async fn abort_all(tx: &mut Tx<'_>, bucket: i64) -> Result<()> {
     tx.execute(
         "INSERT INTO usage_deltas (bucket_id, versions, bytes, part_bytes) \
          SELECT $1, 0, 0, CAST(-SUM(part_bytes) AS BIGINT) FROM \
@@ -80,11 +80,7 @@ pub(crate) async fn abort_all(tx: &mut Tx<'_>, bucket: i64) -> Result<(), Metada
 }
 
 /// Removes parts of several uploads in the queue, `room` rows or a few more; how much room is left.
-pub(crate) async fn release_each(
-    tx: &mut Tx<'_>,
-    uploads: &[Uuid],
-    mut room: u64,
-) -> Result<u64, MetadataError> {
+pub(crate) async fn release_each(tx: &mut Tx<'_>, uploads: &[Uuid], mut room: u64) -> Result<u64> {
     for upload in uploads {
         if room == 0 {
             break;
@@ -95,7 +91,7 @@ pub(crate) async fn release_each(
 }
 
 /// Puts the next open uploads of a deleted bucket into the queue.
-async fn end_next(tx: &mut Tx<'_>, bucket: i64) -> Result<Vec<Uuid>, MetadataError> {
+async fn end_next(tx: &mut Tx<'_>, bucket: i64) -> Result<Vec<Uuid>> {
     let rows = tx
         .fetch(
             "UPDATE uploads SET state = 'aborted', since_ms = 0 WHERE state = 'open' \
@@ -109,7 +105,7 @@ async fn end_next(tx: &mut Tx<'_>, bucket: i64) -> Result<Vec<Uuid>, MetadataErr
 }
 
 /// Does the next `room` rows of what is queued, or a few more; how many uploads that was about.
-pub(crate) async fn step(tx: &mut Tx<'_>, mut room: u64) -> Result<u64, MetadataError> {
+pub(crate) async fn step(tx: &mut Tx<'_>, mut room: u64) -> Result<u64> {
     let queued = tx
         .fetch(
             "SELECT upload_id, bucket_id FROM uploads WHERE state = 'aborted' AND since_ms = 0 \
@@ -139,11 +135,7 @@ pub(crate) async fn step(tx: &mut Tx<'_>, mut room: u64) -> Result<u64, Metadata
 }
 
 /// Queues what an owner still has, as the only part of an upload of its own.
-pub(crate) async fn queue_rest(
-    tx: &mut Tx<'_>,
-    owner: &Uuid,
-    place: Place<'_>,
-) -> Result<(), MetadataError> {
+pub(crate) async fn queue_rest(tx: &mut Tx<'_>, owner: &Uuid, place: Place<'_>) -> Result<()> {
     let upload = queue_empty(tx, place).await?;
     let part = queued_part(&upload, 1, owner, tx.now_ms());
     tx.execute_all(&[part]).await?;
@@ -166,7 +158,7 @@ pub(crate) fn queued_part<'v>(
 }
 
 /// Queues an upload without parts, for the caller to move some to it.
-pub(crate) async fn queue_empty(tx: &mut Tx<'_>, place: Place<'_>) -> Result<Uuid, MetadataError> {
+pub(crate) async fn queue_empty(tx: &mut Tx<'_>, place: Place<'_>) -> Result<Uuid> {
     let upload = Uuid::now_v7();
     let (now_ms, attributes) = (tx.now_ms(), super::json(&Attributes::default())?);
     let insertion = match place {
@@ -208,11 +200,7 @@ impl Weighed {
 /// Removes the first parts of an upload in the queue: `room` rows, but at least one part or, where
 /// that has too many rows, its end. Takes the upload out of the queue when nothing is left of it.
 /// How many rows it cost.
-pub(crate) async fn release(
-    tx: &mut Tx<'_>,
-    upload: &Uuid,
-    room: u64,
-) -> Result<u64, MetadataError> {
+pub(crate) async fn release(tx: &mut Tx<'_>, upload: &Uuid, room: u64) -> Result<u64> {
     let room = room.max(1);
     let parts = weighed(tx, upload, room).await?;
     if let Some(part) = parts.first().filter(|part| part.is_long()) {
@@ -241,11 +229,7 @@ pub(crate) async fn release(
     Ok(rows + UPLOAD_ROWS)
 }
 
-async fn weighed(
-    tx: &mut Tx<'_>,
-    upload: &Uuid,
-    limit: u64,
-) -> Result<Vec<Weighed>, MetadataError> {
+async fn weighed(tx: &mut Tx<'_>, upload: &Uuid, limit: u64) -> Result<Vec<Weighed>> {
     let rows = tx
         .fetch(
             "SELECT parts.part_number, parts.uid, \
@@ -270,7 +254,7 @@ async fn weighed(
 }
 
 /// Removes the last rows of a part; its size is what is left, so that the two always agree.
-async fn shorten(tx: &mut Tx<'_>, upload: &Uuid, part: &Weighed) -> Result<(), MetadataError> {
+async fn shorten(tx: &mut Tx<'_>, upload: &Uuid, part: &Weighed) -> Result<()> {
     drop_bytes::drop_all(tx, &part.uid).await?;
     tx.execute(
         "UPDATE parts SET size = COALESCE((SELECT slices.start + slices.len FROM slices \
@@ -283,11 +267,7 @@ async fn shorten(tx: &mut Tx<'_>, upload: &Uuid, part: &Weighed) -> Result<(), M
 }
 
 /// Removes parts that follow one another, with their references.
-async fn drop_parts(
-    tx: &mut Tx<'_>,
-    upload: &Uuid,
-    parts: &[Weighed],
-) -> Result<(), MetadataError> {
+async fn drop_parts(tx: &mut Tx<'_>, upload: &Uuid, parts: &[Weighed]) -> Result<()> {
     let (Some(first), Some(last)) = (parts.first(), parts.last()) else {
         return Ok(());
     };

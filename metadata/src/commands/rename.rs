@@ -14,7 +14,7 @@ use crate::commands::outcomes::Recorded;
 use crate::commands::publish::{Sharing, live_slices, read_source};
 use crate::commands::quota;
 use crate::commands::{Apply, object_lock, outcomes};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{
     Attributes, Bucket, Bypass, ChangeEvent, LockState, OpId, Version, VersionId, Versioning,
 };
@@ -47,7 +47,7 @@ impl Apply for RenameObject {
         Some(self.op)
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (mut reads, null) = (Reads::new(), VersionId::null());
         let bucket = BucketRead::add(
             tx.pin,
@@ -94,7 +94,7 @@ impl Apply for RenameObject {
 
 impl RenameObject {
     /// Records the client token, unless an earlier request has.
-    async fn is_repeated(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn is_repeated(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let Some(token) = &self.token else {
             return Ok(false);
         };
@@ -115,7 +115,7 @@ impl RenameObject {
         [from, to]: &[LockedKey; 2],
         source: &Version,
         slices: u64,
-    ) -> Result<(), MetadataError> {
+    ) -> Result<()> {
         let uid = Uuid::now_v7();
         let object = Candidate::new(&self.key, &source.attributes, source.size);
         let owed = match tx.has_regions() {
@@ -157,7 +157,7 @@ impl RenameObject {
 }
 
 /// Whether a rename with this token and the same parameters has been committed.
-pub(crate) async fn was_done(tx: &mut Tx<'_>, token: &ClientToken) -> Result<bool, MetadataError> {
+pub(crate) async fn was_done(tx: &mut Tx<'_>, token: &ClientToken) -> Result<bool> {
     let sql = "SELECT op_id FROM outcomes WHERE op_id IN ($1, $2)";
     let read = Statement::new(sql, values![&token.token.0, &token.request.0]);
     let rows = tx.fetch_statement(&read).await?;
@@ -167,7 +167,7 @@ pub(crate) async fn was_done(tx: &mut Tx<'_>, token: &ClientToken) -> Result<boo
 }
 
 /// By which of a token's two digests were recorded before.
-const fn is_repeated([token, request]: [bool; 2]) -> Result<bool, MetadataError> {
+const fn is_repeated([token, request]: [bool; 2]) -> Result<bool> {
     if token && !request {
         return Err(MetadataError::TokenReused);
     }
@@ -182,7 +182,7 @@ struct LockedKey {
 }
 
 impl LockedKey {
-    fn read(rows: &mut Fetched, (key, null): (KeyRead, RowsHandle)) -> Result<Self, MetadataError> {
+    fn read(rows: &mut Fetched, (key, null): (KeyRead, RowsHandle)) -> Result<Self> {
         let (head, current) = key.read(rows)?;
         Ok(Self {
             head: head.ok_or(MetadataError::NoSuchBucket)?,

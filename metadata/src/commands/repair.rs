@@ -13,7 +13,7 @@ use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 use crate::commands::Apply;
 use crate::commands::duty;
 use crate::drive_numbers::NUMBER_LEN;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::regions::tables::copies;
 use crate::repair::{Reservation, ReserveTargets, SettleDebts, Settlement};
 use crate::sql::{ListSql, Tx, values};
@@ -49,7 +49,7 @@ impl Apply for ReserveAll {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Reservation>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Reservation>> {
         let locked = placements::lock_all(tx, self.0.iter().map(|it| it.blob).collect()).await?;
         let mut requests: Vec<Option<Vec<OnDrive>>> = Vec::with_capacity(self.0.len());
         let mut allowed = BTreeSet::new();
@@ -96,7 +96,7 @@ impl Apply for SettleAll {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Settlement>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Settlement>> {
         let blobs: Vec<BlobId> = self.0.iter().map(|it| it.blob).collect();
         let mut locked = placements::lock_all(tx, blobs.clone()).await?;
         let (mut changes, mut counts) = (Vec::new(), Vec::with_capacity(self.0.len()));
@@ -136,11 +136,7 @@ impl Apply for SettleAll {
 
 /// Marks the changes that are made: the placement still names `from`, and `to` was not removed. A new drive must have no
 /// other fragment of the placement, and a reservation that is not doomed, which ends here.
-async fn decide(
-    tx: &mut Tx<'_>,
-    locked: &Locked,
-    changes: &mut [Change],
-) -> Result<(), MetadataError> {
+async fn decide(tx: &mut Tx<'_>, locked: &Locked, changes: &mut [Change]) -> Result<()> {
     let targets: BTreeSet<u32> = changes.iter().map(|it| it.to).collect();
     let removed = duty::removed_of(tx, targets).await?;
     let (mut fragments, mut filled, mut moves) =
@@ -167,11 +163,7 @@ async fn decide(
 }
 
 /// Puts the new drives into the placements, ends the debts, and records what may be left behind as strays.
-async fn make(
-    tx: &mut Tx<'_>,
-    locked: &mut Locked,
-    changes: &[&Change],
-) -> Result<(), MetadataError> {
+async fn make(tx: &mut Tx<'_>, locked: &mut Locked, changes: &[&Change]) -> Result<()> {
     let mut left = strays::Left::new();
     for change in changes.iter().filter(|it| it.to != it.from) {
         let at = usize::from(change.fragment.index.0) * NUMBER_LEN;
@@ -199,7 +191,7 @@ static LOST: ListSql = ListSql::new(
     "SELECT blob_id FROM lost_blobs WHERE blob_id {IN_LIST}",
 );
 
-async fn revive(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<(), MetadataError> {
+async fn revive(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<()> {
     let (sql, blobs) = (LOST.text(tx.dialect()), blob_list(blobs)?);
     for row in tx.fetch(sql, values![&blobs]).await? {
         copies::revive(tx, &row.blob(0)?).await?;

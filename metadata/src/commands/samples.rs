@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use holdfast_types::BlobId;
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::samples::{Sample, SampleRule};
 use crate::sql::{Statement, Tx, values};
 use crate::tables::blobs;
@@ -42,7 +42,7 @@ pub(crate) struct SettleSample(pub(crate) Sample);
 impl Apply for SettleSample {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let sample = &self.0;
         let settled = tx
             .execute(

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use crate::cluster::SeenProcess;
 use crate::commands::locks::{self, Lock};
 use crate::commands::{Apply, wrapping_key};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::identity::keys;
 use crate::model::{Rewrapped, Seal};
 use crate::queries::cluster;
@@ -23,7 +23,7 @@ pub(crate) struct AdmitMasterKeys(pub(crate) Vec<String>);
 impl Apply for AdmitMasterKeys {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let now_ms = tx.now_ms();
         for key in &self.0 {
             tx.execute(
@@ -56,7 +56,7 @@ pub(crate) enum Retiring {
 impl Apply for RetireMasterKey {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let key = &self.key;
         let mut reads = Reads::new();
         reads.extend([Lock::wrapping_key().alone(), Lock::master_key(key).alone()]);
@@ -89,7 +89,7 @@ impl Apply for RetireMasterKey {
 }
 
 /// `KeyRetired` if the key that wraps a blob's data key was retired.
-pub(crate) async fn check(tx: &mut Tx<'_>, seal: &Seal) -> Result<(), MetadataError> {
+pub(crate) async fn check(tx: &mut Tx<'_>, seal: &Seal) -> Result<()> {
     match &seal.master_key {
         Some(key) => hold_key(tx, key).await,
         None => Ok(()),
@@ -104,7 +104,7 @@ fn is_retired(key: &str) -> Statement<'_> {
 }
 
 /// Keeps a master key from being retired until the transaction ends. `KeyRetired` if it already is.
-pub(crate) async fn hold_key(tx: &mut Tx<'_>, key: &str) -> Result<(), MetadataError> {
+pub(crate) async fn hold_key(tx: &mut Tx<'_>, key: &str) -> Result<()> {
     let row = locks::fetch_under(tx, Lock::master_key(key).share(), is_retired(key)).await?;
     match row.map(|row| row.truth(0)).transpose()? {
         Some(false) => Ok(()),
@@ -122,7 +122,7 @@ pub(crate) struct Rewrap {
 impl Apply for Rewrap {
     type Outcome = u64;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
         hold_key(tx, &self.to).await?;
         let mut done = 0;
         for rewrapped in &self.keys {

@@ -3,8 +3,9 @@
 use async_trait::async_trait;
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::Policy;
+use crate::queries::access;
 use crate::sql::{Tx, values};
 
 /// Sets a setting if it has no value yet.
@@ -17,19 +18,14 @@ pub(crate) struct FixSetting {
 impl Apply for FixSetting {
     type Outcome = String;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<String, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<String> {
         tx.execute(
             "INSERT INTO settings (name, value) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
             values![&self.name, &self.value],
         )
         .await?;
-        let row = tx
-            .fetch_one(
-                "SELECT value FROM settings WHERE name = $1",
-                values![&self.name],
-            )
-            .await?;
-        row.ok_or(MetadataError::NotFound("setting"))?.text(0)
+        let value = access::setting(tx, &self.name).await?;
+        value.ok_or(MetadataError::NotFound("setting"))
     }
 }
 
@@ -43,7 +39,7 @@ pub(crate) struct PutSetting {
 impl Apply for PutSetting {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.execute(
             "INSERT INTO settings (name, value) VALUES ($1, $2) \
              ON CONFLICT (name) DO UPDATE SET value = excluded.value",
@@ -65,7 +61,7 @@ pub(crate) struct SwapSetting {
 impl Apply for SwapSetting {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let sql = "INSERT INTO settings (name, value) VALUES ($1, $2) \
                    ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE settings.value = $3";
         let changed = tx
@@ -82,7 +78,7 @@ pub(crate) struct PutPolicy(pub(crate) Policy);
 impl Apply for PutPolicy {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let detail = super::json(&self.0)?;
         tx.execute(
             "INSERT INTO policies (name, detail) VALUES ($1, $2) \

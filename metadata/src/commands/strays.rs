@@ -9,7 +9,7 @@ use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{DriveId, FragmentId};
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::queries::marks;
 use crate::repair::StrayVerdict;
 use crate::sql::Tx;
@@ -32,7 +32,7 @@ pub(crate) struct ForgetStrays(pub(crate) DriveId, pub(crate) Vec<FragmentId>);
 impl Apply for JudgeStrays {
     type Outcome = Vec<StrayVerdict>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<StrayVerdict>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<StrayVerdict>> {
         if let Some(mark) = self.mark
             && !marks::is_current(tx, self.drive, mark).await?
         {
@@ -59,7 +59,7 @@ impl JudgeStrays {
         &self,
         tx: &mut Tx<'_>,
         number: u32,
-    ) -> Result<(BTreeSet<FragmentId>, Vec<FragmentId>), MetadataError> {
+    ) -> Result<(BTreeSet<FragmentId>, Vec<FragmentId>)> {
         let ids: Vec<_> = self.fragments.iter().map(|it| it.blob).collect();
         let locked = placements::lock_all(tx, ids.clone()).await?;
         let debts = debts::of_blobs(tx, &ids).await?;
@@ -106,7 +106,7 @@ async fn doom(
     drive: u32,
     fragments: &[FragmentId],
     sooner_ms: i64,
-) -> Result<BTreeSet<FragmentId>, MetadataError> {
+) -> Result<BTreeSet<FragmentId>> {
     if fragments.is_empty() {
         return Ok(BTreeSet::new());
     }
@@ -123,7 +123,7 @@ async fn doom(
 impl Apply for ForgetStrays {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let number = tx.drives().stored_number(Some(self.0))?;
         strays::forget_deleted(tx, number, &self.1).await
     }

@@ -18,7 +18,7 @@ use uuid::Uuid;
 use crate::commands::Apply;
 use crate::commands::locks;
 use crate::drive_numbers::PackedPlacement;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::queries::horizon;
 use crate::regions::tables::{copies, objectives};
 use crate::sql::{Reads, Row, Statement, Tx, values};
@@ -48,7 +48,7 @@ impl Apply for BeginSweeps {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome> {
         let Locked { live, mut dead } = self.lock(tx).await?;
         let mut outcomes =
             BTreeMap::from_iter(self.blobs.iter().map(|it| (*it, BegunSweep::Unknown)));
@@ -92,7 +92,7 @@ struct Locked<'b> {
 }
 
 impl BeginSweeps {
-    async fn lock(&self, tx: &mut Tx<'_>) -> Result<Locked<'_>, MetadataError> {
+    async fn lock(&self, tx: &mut Tx<'_>) -> Result<Locked<'_>> {
         let (mut reads, mut handles) = (Reads::new(), Vec::with_capacity(self.blobs.len()));
         reads.extend(locks::blobs_alone(&self.blobs));
         for blob in &self.blobs {
@@ -118,7 +118,7 @@ impl BeginSweeps {
         tx: &mut Tx<'_>,
         blobs: &[&BlobId],
         due_ms: u64,
-    ) -> Result<BTreeMap<BlobId, bool>, MetadataError> {
+    ) -> Result<BTreeMap<BlobId, bool>> {
         let (mut reads, mut handles) = (Reads::new(), Vec::with_capacity(blobs.len()));
         for blob in blobs {
             let overdue = tx
@@ -165,10 +165,7 @@ impl BeginSweeps {
     }
 }
 
-async fn unreferenced<'b>(
-    tx: &mut Tx<'_>,
-    blobs: Vec<&'b BlobId>,
-) -> Result<Vec<&'b BlobId>, MetadataError> {
+async fn unreferenced<'b>(tx: &mut Tx<'_>, blobs: Vec<&'b BlobId>) -> Result<Vec<&'b BlobId>> {
     let (mut reads, mut handles) = (Reads::new(), Vec::new());
     for blob in blobs {
         let sql = "SELECT start FROM slices WHERE blob_id = $1 LIMIT 1";
@@ -223,7 +220,7 @@ fn garbage_of(blob: &BlobId) -> Statement<'_> {
     )
 }
 
-fn read_garbage(rows: &[Row]) -> Result<Vec<GarbageRow>, MetadataError> {
+fn read_garbage(rows: &[Row]) -> Result<Vec<GarbageRow>> {
     rows.iter()
         .map(|row| {
             Ok(GarbageRow {
@@ -246,7 +243,7 @@ impl Apply for FinishSweeps {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let region = &self.region;
         let (mut reads, mut handles) = (Reads::new(), Vec::with_capacity(self.blobs.len()));
         for blob in &self.blobs {

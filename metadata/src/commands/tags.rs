@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use crate::command::PutTags;
 use crate::commands::Apply;
 use crate::commands::open::{BucketRead, Keys, Open, Opened};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{ChangeEvent, VersionSelector};
 use crate::queries::versions;
 use crate::regions::tables::copies::Policies;
@@ -24,7 +24,7 @@ impl Apply for PutTags {
         !self.tags.is_empty()
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let absent = || match self.version {
             VersionSelector::Current => MetadataError::NoSuchKey,
             VersionSelector::Exact(_) => MetadataError::NoSuchVersion,

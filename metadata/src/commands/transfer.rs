@@ -8,7 +8,7 @@ use crate::commands::Apply;
 use crate::commands::cluster::PutNode;
 use crate::commands::drives::UpsertDrives;
 use crate::commands::settings::PutSetting;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::{Tx, values};
 use crate::transfer::COPY;
 
@@ -19,7 +19,7 @@ pub(crate) struct ConfirmCopy;
 impl Apply for ConfirmCopy {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let found = tx
             .execute(
                 "UPDATE meta SET value = value WHERE name = $1",
@@ -37,7 +37,7 @@ pub(crate) struct AdmitCopy;
 impl Apply for AdmitCopy {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let found = tx
             .execute("DELETE FROM meta WHERE name = $1", values![COPY])
             .await?;
@@ -57,7 +57,7 @@ pub(crate) struct HandToNode {
 impl Apply for HandToNode {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         for (name, value) in &self.settings {
             let (name, value) = (*name, value.clone());
             let name = name.to_owned();

@@ -12,7 +12,7 @@ use crate::commands::Apply;
 use crate::commands::locks::Lock;
 use crate::commands::sealing::AdmitMasterKeys;
 use crate::commands::settings::PutSetting;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::queries::{access, cluster};
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
@@ -24,7 +24,7 @@ const SETTING: &str = "wrapping_master_key";
 const UNSHARED: &str = "master_key_unshared";
 
 /// Whether processes have run with different master keys since [`ConfirmShared`].
-pub(crate) async fn was_unshared(tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+pub(crate) async fn was_unshared(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(access::setting(tx, UNSHARED).await?.is_some())
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct ConfirmShared;
 impl Apply for ConfirmShared {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
         if !Facts::read(tx).await?.is_unshared() {
             tx.execute("DELETE FROM settings WHERE name = $1", values![UNSHARED])
@@ -46,7 +46,7 @@ impl Apply for ConfirmShared {
 }
 
 /// The key that wraps by the last decision.
-pub(crate) async fn decided(tx: &mut Tx<'_>) -> Result<Option<String>, MetadataError> {
+pub(crate) async fn decided(tx: &mut Tx<'_>) -> Result<Option<String>> {
     access::setting(tx, SETTING).await
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct DecideWrappingKey;
 impl Apply for DecideWrappingKey {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         // Whoever joins is seen here, or sees what is decided.
         tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
         let facts = Facts::read(tx).await?;
@@ -81,7 +81,7 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    pub(crate) async fn read(tx: &mut Tx<'_>) -> Result<Self, MetadataError> {
+    pub(crate) async fn read(tx: &mut Tx<'_>) -> Result<Self> {
         let mut reads = Reads::new();
         let known = reads.add(Statement::new(KNOWN_KEYS, &[]));
         let decided = reads.add(Statement::new(
@@ -122,7 +122,7 @@ impl Facts {
     }
 
     /// Records it for [`was_unshared`] if the processes have different master keys.
-    pub(crate) async fn note_unshared(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    pub(crate) async fn note_unshared(&self, tx: &mut Tx<'_>) -> Result<()> {
         if self.is_unshared() && !was_unshared(tx).await? {
             let (name, value) = (UNSHARED.to_owned(), "true".to_owned());
             PutSetting { name, value }.apply(tx).await?;
@@ -184,7 +184,7 @@ const KNOWN_KEYS: &str = "SELECT master_key, retired, (SELECT COUNT(*) FROM (SEL
     AND substr(sealed_secret, 1, 16) = master_keys.master_key LIMIT 1) AS sealed) \
     FROM master_keys ORDER BY admitted_ms, master_key";
 
-fn read_known_keys(rows: &[Row]) -> Result<Vec<KnownKey>, MetadataError> {
+fn read_known_keys(rows: &[Row]) -> Result<Vec<KnownKey>> {
     rows.iter()
         .map(|row| {
             Ok(KnownKey {

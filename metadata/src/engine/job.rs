@@ -9,7 +9,7 @@ use super::requester::Requester;
 use crate::commands::Apply;
 use crate::commands::leases::LeaseTerm;
 use crate::context_cache::Assumption;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, OpId};
 use crate::pin::Pin;
 use crate::sql::{Purpose, Tx};
@@ -18,7 +18,7 @@ use crate::sql::{Purpose, Tx};
 #[async_trait]
 pub(super) trait Job: Send {
     /// Applies the command and keeps what came of it.
-    async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<(), MetadataError>;
+    async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<()>;
 
     /// Tells the caller what came of it: the group is committed.
     fn committed(&mut self);
@@ -51,8 +51,8 @@ pub(super) struct Pending<C: Apply> {
     pin: Pin,
     assumption: Option<Arc<Assumption>>,
     term: Option<LeaseTerm>,
-    outcome: Option<Result<C::Outcome, MetadataError>>,
-    waiting: Option<oneshot::Sender<Result<C::Outcome, MetadataError>>>,
+    outcome: Option<Result<C::Outcome>>,
+    waiting: Option<oneshot::Sender<Result<C::Outcome>>>,
 }
 
 impl<C: Apply> Pending<C> {
@@ -60,7 +60,7 @@ impl<C: Apply> Pending<C> {
     pub(super) fn new(
         command: C,
         term: Option<LeaseTerm>,
-    ) -> (Self, oneshot::Receiver<Result<C::Outcome, MetadataError>>) {
+    ) -> (Self, oneshot::Receiver<Result<C::Outcome>>) {
         let (sender, receiver) = oneshot::channel();
         let pending = Self {
             command,
@@ -89,7 +89,7 @@ impl<C: Apply> Pending<C> {
         self
     }
 
-    fn answer(&mut self, outcome: Result<C::Outcome, MetadataError>) {
+    fn answer(&mut self, outcome: Result<C::Outcome>) {
         if let Some(waiting) = self.waiting.take() {
             // A caller that went away is answered by the metadata itself.
             let _ = waiting.send(outcome);
@@ -99,7 +99,7 @@ impl<C: Apply> Pending<C> {
 
 #[async_trait]
 impl<C: Apply> Job for Pending<C> {
-    async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<()> {
         tx.assume(self.assumption.as_ref(), Purpose::Command);
         let held = match &self.term {
             Some(term) => term.hold(tx).await,

@@ -44,7 +44,7 @@ use crate::commands::leases::LeaseTerm;
 use crate::config::MetadataConfig;
 use crate::context_cache::Assumption;
 use crate::drive_numbers::DriveNumbers;
-use crate::error::{MetadataError, OpenError};
+use crate::error::{MetadataError, OpenError, Result};
 use crate::hook::StatementHook;
 use crate::journal::{JournalConfig, JournalStatus};
 use crate::pin::Pin;
@@ -140,7 +140,7 @@ impl Engine {
         pin: Pin,
         assumption: Option<Arc<Assumption>>,
         term: Option<LeaseTerm>,
-    ) -> Result<C::Outcome, MetadataError> {
+    ) -> Result<C::Outcome> {
         let (job, answer) = Pending::new(command, term);
         let left = matches!(requester, Requester::Clients).then(CancellationToken::new);
         let _waiting = left.clone().map(CancellationToken::drop_guard);
@@ -154,7 +154,7 @@ impl Engine {
         })
     }
 
-    fn submit(&self, job: Box<dyn Job>) -> Result<(), MetadataError> {
+    fn submit(&self, job: Box<dyn Job>) -> Result<()> {
         match self {
             Self::Sqlite(engine) => engine.submit(job),
             Self::Postgres(engine) => engine.submit(job),
@@ -166,7 +166,7 @@ impl Engine {
         &'a self,
         extent: Extent,
         requester: &'a Requester,
-    ) -> BoxFuture<'a, Result<Reader, MetadataError>> {
+    ) -> BoxFuture<'a, Result<Reader>> {
         Box::pin(async move {
             match self {
                 Self::Sqlite(engine) => engine.reader(extent).await,
@@ -180,7 +180,7 @@ impl Engine {
         &'a self,
         extent: Extent,
         requester: &'a Requester,
-    ) -> BoxFuture<'a, Result<Reader, MetadataError>> {
+    ) -> BoxFuture<'a, Result<Reader>> {
         Box::pin(async move {
             match self {
                 Self::Sqlite(engine) => engine.snapshot(extent).await,
@@ -251,7 +251,7 @@ impl Engine {
     }
 
     /// A state of the whole database, to make an image of.
-    pub(crate) async fn image_snapshot(&self) -> Result<Snapshot, MetadataError> {
+    pub(crate) async fn image_snapshot(&self) -> Result<Snapshot> {
         match self {
             Self::Sqlite(engine) => engine.image_snapshot().await,
             Self::Postgres(engine) => engine.image_snapshot().await,
@@ -346,8 +346,8 @@ impl Bounds {
     /// Awaits a query. A server whose machine has died says nothing more, not even that it is gone.
     pub(crate) async fn keep<T>(
         &self,
-        query: std::pin::Pin<&mut (dyn Future<Output = Result<T, MetadataError>> + Send)>,
-    ) -> Result<T, MetadataError> {
+        query: std::pin::Pin<&mut (dyn Future<Output = Result<T>> + Send)>,
+    ) -> Result<T> {
         match select(query, pin!(self.expire())).await {
             Either::Left((result, _)) => result,
             Either::Right((Err(error), _)) => Err(error),
@@ -355,7 +355,7 @@ impl Bounds {
     }
 
     /// Fails when a query has to be given up. It is not generic, so that its timers are compiled once.
-    async fn expire(&self) -> Result<Infallible, MetadataError> {
+    async fn expire(&self) -> Result<Infallible> {
         match self {
             Self::None => pending().await,
             Self::Replica(replica) => replica.during(pending()).await,

@@ -53,7 +53,7 @@ use crate::cluster::SlowDatabase;
 use crate::command::Resolved;
 use crate::commands::outcomes;
 use crate::config::MetadataConfig;
-use crate::error::{MetadataError, OpenError};
+use crate::error::{MetadataError, OpenError, Result};
 use crate::model::OpId;
 use crate::schema;
 use crate::servers::DatabaseProbe;
@@ -238,7 +238,7 @@ impl PostgresEngine {
     }
 
     /// Runs a command in a task of its own.
-    pub(super) fn submit(&self, mut job: Box<dyn Job>) -> Result<(), MetadataError> {
+    pub(super) fn submit(&self, mut job: Box<dyn Job>) -> Result<()> {
         if self.tasks.is_closed() {
             return Err(MetadataError::Unavailable(CLOSED.to_owned()));
         }
@@ -290,13 +290,13 @@ impl PostgresEngine {
     }
 
     /// See [`super::Engine::reader`].
-    pub(super) async fn reader(&self, requester: &Requester) -> Result<Reader, MetadataError> {
+    pub(super) async fn reader(&self, requester: &Requester) -> Result<Reader> {
         let (leader, connection) = self.shared.connection(requester).await?;
         Ok(self.lend(leader, connection))
     }
 
     /// See [`super::Engine::snapshot`].
-    pub(super) async fn snapshot(&self, requester: &Requester) -> Result<Reader, MetadataError> {
+    pub(super) async fn snapshot(&self, requester: &Requester) -> Result<Reader> {
         let (leader, connection) = self.shared.snapshot(requester).await?;
         Ok(self.lend(leader, connection))
     }
@@ -310,7 +310,7 @@ impl PostgresEngine {
     }
 
     /// See [`super::Engine::image_snapshot`].
-    pub(super) async fn image_snapshot(&self) -> Result<Snapshot, MetadataError> {
+    pub(super) async fn image_snapshot(&self) -> Result<Snapshot> {
         let (_, connection) = self.shared.snapshot(&Requester::Process).await?;
         Ok(Snapshot::Postgres(connection))
     }
@@ -387,10 +387,7 @@ impl Tries {
 
 impl Shared {
     /// A connection for queries to whichever server leads.
-    async fn connection(
-        &self,
-        requester: &Requester,
-    ) -> Result<(Arc<Leader>, Pooled), MetadataError> {
+    async fn connection(&self, requester: &Requester) -> Result<(Arc<Leader>, Pooled)> {
         let mut tries = Tries::default();
         loop {
             let leader = self.seen.leader(Need::Reads, tries.deadline).await?;
@@ -413,7 +410,7 @@ impl Shared {
         need: Need,
         requester: &Requester,
         deadline: Instant,
-    ) -> Result<Pooled, MetadataError> {
+    ) -> Result<Pooled> {
         let connection = self
             .seen
             .connection(leader, need, requester, deadline)
@@ -425,10 +422,7 @@ impl Shared {
         Ok(connection)
     }
 
-    async fn snapshot(
-        &self,
-        requester: &Requester,
-    ) -> Result<(Arc<Leader>, Pooled), MetadataError> {
+    async fn snapshot(&self, requester: &Requester) -> Result<(Arc<Leader>, Pooled)> {
         let mut tries = Tries::default();
         loop {
             let (leader, mut connection) = self.connection(requester).await?;
@@ -449,7 +443,7 @@ impl Shared {
         }
     }
 
-    async fn run(&self, job: &mut dyn Job) -> Result<(), MetadataError> {
+    async fn run(&self, job: &mut dyn Job) -> Result<()> {
         let deadline = Instant::now() + DEADLINE;
         let turns = timeout_at(deadline, self.keys.wait_for(job.queued_keys()));
         let turns = async { turns.await.unwrap_or_else(|_| Err(late())) };
@@ -589,7 +583,7 @@ impl Shared {
     }
 
     /// Finds out what became of a commit, over another connection.
-    async fn settle(&self, op: Option<OpId>, requester: Requester) -> Result<(), MetadataError> {
+    async fn settle(&self, op: Option<OpId>, requester: Requester) -> Result<()> {
         let Some(op) = op else {
             return Err(MetadataError::Unavailable(
                 "the reply to a COMMIT was lost: it may have succeeded, and is safe to repeat"

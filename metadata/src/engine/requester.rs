@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 
 /// Commands of one request that are in the queue for a connection at once. One DeleteObjects must not fill that queue.
 const QUEUED_PER_REQUEST: usize = 8;
@@ -44,7 +44,7 @@ impl Requester {
         }
     }
 
-    pub(super) fn check_present(&self) -> Result<(), MetadataError> {
+    pub(super) fn check_present(&self) -> Result<()> {
         match self {
             Self::Request(request) if request.left.is_cancelled() => Err(MetadataError::Abandoned),
             _ => Ok(()),
@@ -54,8 +54,8 @@ impl Requester {
     /// Awaits `wait` unless the client leaves first.
     pub(super) async fn while_present<T>(
         &self,
-        wait: impl Future<Output = Result<T, MetadataError>>,
-    ) -> Result<T, MetadataError> {
+        wait: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         let Self::Request(request) = self else {
             return wait.await;
         };

@@ -19,7 +19,7 @@ use sqlx::{Connection as _, SqliteConnection};
 use super::room;
 use super::sqlite::Files;
 use super::writer::{Journal, Writer};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::image::Schema;
 use crate::journal::{Capture, Position, Record, redo};
 use crate::sql::embedded::Embedded;
@@ -47,7 +47,7 @@ impl Writer {
     }
 
     /// Goes on after a stop, if that can be.
-    pub(super) async fn make_ready(&mut self) -> Result<(), MetadataError> {
+    pub(super) async fn make_ready(&mut self) -> Result<()> {
         let Some(stop) = self.stopped else {
             return Ok(());
         };
@@ -66,7 +66,7 @@ impl Writer {
         resumed
     }
 
-    async fn resume(&mut self, stop: Stop) -> Result<(), MetadataError> {
+    async fn resume(&mut self, stop: Stop) -> Result<()> {
         // First of all: to open the file takes room, too.
         if let Some(full) = room::lack(self.files.path()).await
             && self.room.reserve.give_up().await
@@ -103,7 +103,7 @@ impl Writer {
 
     /// Opens the file with nobody else in it, which recovers its log, and lets readers in if nothing
     /// of what they see can be lost.
-    async fn open_alone(&mut self) -> Result<(), MetadataError> {
+    async fn open_alone(&mut self) -> Result<()> {
         if let Some(journal) = &mut self.journal {
             // It reads as long as the database is big.
             journal.keeper.give_up_image();
@@ -123,7 +123,7 @@ impl Writer {
     }
 
     /// Brings the log into the database and empties it.
-    pub(super) async fn bring_in_log(&mut self, fresh: &mut Embedded) -> Result<(), MetadataError> {
+    pub(super) async fn bring_in_log(&mut self, fresh: &mut Embedded) -> Result<()> {
         if let Some(journal) = &mut self.journal {
             journal.keeper.give_up_image();
         }

@@ -21,7 +21,7 @@ use super::reserve::{self, Reserve};
 use super::settings_cache::SettingsCache;
 use super::writer::{Room, Writer};
 use super::{DEADLINE, Extent, Reader, Snapshot, Surroundings, room};
-use crate::error::{MetadataError, OpenError};
+use crate::error::{MetadataError, OpenError, Result};
 use crate::journal::{JournalBoard, JournalConfig, JournalStatus, Position};
 use crate::schema;
 use crate::sql::embedded::{self, BUSY_TIMEOUT, Embedded, RunOn};
@@ -148,7 +148,7 @@ impl SqliteEngine {
     }
 
     /// Queues a command for the next group.
-    pub(super) fn submit(&self, job: Box<dyn Job>) -> Result<(), MetadataError> {
+    pub(super) fn submit(&self, job: Box<dyn Job>) -> Result<()> {
         let queue = self.queue.lock().clone();
         let queue = queue.ok_or_else(closed)?;
         queue.try_send(job).map_err(|error| match error {
@@ -160,12 +160,12 @@ impl SqliteEngine {
     }
 
     /// See [`super::Engine::reader`].
-    pub(super) async fn reader(&self, extent: Extent) -> Result<Reader, MetadataError> {
+    pub(super) async fn reader(&self, extent: Extent) -> Result<Reader> {
         Ok(self.lend(self.files.readers()?.queries.acquire(extent).await?))
     }
 
     /// See [`super::Engine::snapshot`].
-    pub(super) async fn snapshot(&self, extent: Extent) -> Result<Reader, MetadataError> {
+    pub(super) async fn snapshot(&self, extent: Extent) -> Result<Reader> {
         let connection = self.files.readers()?.queries.acquire(extent).await?;
         // It touches no file before the first statement.
         connection.with(|it| it.execute_batch("BEGIN"))?;
@@ -181,7 +181,7 @@ impl SqliteEngine {
     }
 
     /// See [`super::Engine::image_snapshot`].
-    pub(super) async fn image_snapshot(&self) -> Result<Snapshot, MetadataError> {
+    pub(super) async fn image_snapshot(&self) -> Result<Snapshot> {
         self.files.image_snapshot().await
     }
 
@@ -349,11 +349,11 @@ impl Files {
     }
 
     /// A state of the whole database, to make an image of.
-    pub(super) async fn image_snapshot(&self) -> Result<Snapshot, MetadataError> {
+    pub(super) async fn image_snapshot(&self) -> Result<Snapshot> {
         Ok(Snapshot::Sqlite(self.readers()?.images.begin().await?))
     }
 
-    fn readers(&self) -> Result<Pools, MetadataError> {
+    fn readers(&self) -> Result<Pools> {
         let readers = self.readers.read();
         readers.clone().ok_or_else(|| {
             MetadataError::Unavailable("the metadata is closed or being reopened".to_owned())

@@ -34,7 +34,7 @@ use super::settings_cache::SettingsCache;
 use super::sqlite::{Files, JournalOrder};
 use super::{Surroundings, room};
 use crate::clock_guard::ClockGuard;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::image::schema_of_sqlite;
 use crate::journal::{Capture, JournalBoard, JournalConfig, Keeper, Position, Record, Savepoint};
 use crate::sql::embedded::Embedded;
@@ -211,7 +211,7 @@ impl Writer {
 
     /// On a full disk, checkpoints the write-ahead log before it has used up the reserve: a checkpoint needs free space
     /// too. SQLite's automatic checkpoint does not limit the log while a long read runs.
-    async fn limit_log(&mut self) -> Result<(), MetadataError> {
+    async fn limit_log(&mut self) -> Result<()> {
         if self.room.short.is_none()
             || room::log_bytes(self.files.path()) <= self.room.reserve.max_log_bytes()
         {
@@ -544,7 +544,7 @@ async fn apply_group(
 }
 
 /// How many rows this connection has changed so far, those that were rolled back included.
-fn total_changes(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+fn total_changes(tx: &mut Tx<'_>) -> Result<u64> {
     match tx.sqlite() {
         None => Ok(0),
         Some(connection) => Ok(connection.with(|it| Ok(it.total_changes()))?),
@@ -552,11 +552,7 @@ fn total_changes(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
 }
 
 /// Runs one command in its savepoint. An error here is the group's, not the command's.
-async fn apply_one(
-    tx: &mut Tx<'_>,
-    job: &mut dyn Job,
-    capture: Option<&Capture>,
-) -> Result<(), MetadataError> {
+async fn apply_one(tx: &mut Tx<'_>, job: &mut dyn Job, capture: Option<&Capture>) -> Result<()> {
     tx.control("SAVEPOINT command").await?;
     let savepoint = capture.map(Capture::savepoint);
     if let Err(error) = job.apply(tx).await {

@@ -5,7 +5,7 @@
 
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::Bucket;
 use crate::sql::{Tx, values};
 
@@ -18,17 +18,15 @@ pub(crate) fn place_prefix(bucket: &str) -> String {
 }
 
 /// Whether a bucket holds metadata backups, or has held one.
-pub(crate) async fn has_backups(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<bool, MetadataError> {
+pub(crate) async fn has_backups(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<bool> {
     let sql = "SELECT 1 FROM backups WHERE substr(place, 1, length($2)) = $2 UNION ALL \
                SELECT 1 FROM bucket_settings WHERE bucket_id = $1 AND substr(name, 1, 7) = 'backup:' LIMIT 1";
-    Ok(tx
-        .fetch_one(sql, values![bucket.id.0, &place_prefix(&bucket.name)])
-        .await?
-        .is_some())
+    tx.exists(sql, values![bucket.id.0, &place_prefix(&bucket.name)])
+        .await
 }
 
 /// Records the key of a complete backup in its bucket's settings, before its row is deleted.
-pub(crate) async fn keep_protected(tx: &mut Tx<'_>, backup: &Uuid) -> Result<(), MetadataError> {
+pub(crate) async fn keep_protected(tx: &mut Tx<'_>, backup: &Uuid) -> Result<()> {
     let sql = "SELECT place FROM backups WHERE backup_id = $1 AND bytes > 0";
     let Some(row) = tx.fetch_one(sql, values![backup]).await? else {
         return Ok(());

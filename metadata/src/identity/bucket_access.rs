@@ -15,12 +15,10 @@ use serde::de::DeserializeOwned;
 use super::reads::{self, AccountBy};
 use super::{AccessRefusal, BucketAccessChange, NewBucketAccess};
 use crate::commands::{Apply, buckets, json, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
 use crate::schema::{OLDEST_WITH_HISTORY, OLDEST_WITH_IDENTITY};
 use crate::sql::{Tx, values};
-
-type Result<T = ()> = std::result::Result<T, MetadataError>;
 
 pub(crate) const POLICY: &str = "bucket_policy";
 pub(crate) const WEBSITE: &str = "website";
@@ -104,7 +102,7 @@ impl Settings {
     }
 
     /// Whether an ACL may be set on the bucket or on one of its objects.
-    fn check_acl(&self, acl: &Acl) -> Result {
+    fn check_acl(&self, acl: &Acl) -> Result<()> {
         if self.ownership()?.in_force == ObjectOwnership::BucketOwnerEnforced {
             return Err(AccessRefusal::AclsDisabled.into());
         }
@@ -114,7 +112,7 @@ impl Settings {
         Ok(())
     }
 
-    fn check_policy(&self, text: &str) -> Result {
+    fn check_policy(&self, text: &str) -> Result<()> {
         let policy = AccessPolicy::parse(text, PolicyKind::Bucket)
             .map_err(|error| AccessRefusal::MalformedPolicy(error.to_string()))?;
         if policy.is_public() && self.block()?.in_force.block_public_policy {
@@ -123,7 +121,7 @@ impl Settings {
         Ok(())
     }
 
-    fn change(&mut self, owner: &Account, change: &BucketAccessChange) -> Result {
+    fn change(&mut self, owner: &Account, change: &BucketAccessChange) -> Result<()> {
         let (name, value) = match change {
             BucketAccessChange::All(changes) => {
                 return changes
@@ -222,7 +220,7 @@ fn oldest_reader(name: &str, value: &str) -> &'static str {
 }
 
 /// Checks an object's new ACL against the settings of its bucket, whose lock the caller holds.
-pub(crate) async fn check_object_acl(tx: &mut Tx<'_>, bucket: BucketId, acl: &Acl) -> Result {
+pub(crate) async fn check_object_acl(tx: &mut Tx<'_>, bucket: BucketId, acl: &Acl) -> Result<()> {
     Settings::load(tx, bucket).await?.check_acl(acl)
 }
 
@@ -236,7 +234,7 @@ pub(crate) struct ChangeBucketAccess {
 impl Apply for ChangeBucketAccess {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let bucket = self.lock(tx).await?;
         let owner = account(tx, bucket.owner).await?;
         let before = Settings::load(tx, bucket.id).await?;

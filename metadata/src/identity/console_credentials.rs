@@ -7,10 +7,8 @@ use serde::Deserialize;
 use super::SessionFilter;
 use super::keys::key_is_enabled;
 use crate::console::{RecordKind, SESSION_SECONDS, SIGN_IN_LINK_MINUTES};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::{Row, Tx, values};
-
-type Result<T = ()> = std::result::Result<T, MetadataError>;
 
 /// Sorted by name, for paging. Sessions must also be deleted before share links, because they create those.
 const KINDS: [RecordKind; 3] = [
@@ -52,7 +50,7 @@ macro_rules! selected {
 }
 
 /// Ends those of a key.
-pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result {
+pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     // `!` is the character after the space.
     let sql = "DELETE FROM console_records WHERE kind = $1 AND owner >= $2 AND owner < $3";
     let end = format!("{access_key}!");

@@ -8,7 +8,7 @@ use holdfast_sealing::SessionSalt;
 use uuid::Uuid;
 
 use super::backup_objects::TIMED_NAME;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, Policy};
 use crate::sql::Row;
 
@@ -31,7 +31,7 @@ pub(crate) const GENERATION_SQL: &str = concat!("SELECT ", generation_column!())
 
 impl Generation {
     /// The value of [`generation_column!`] in `column`.
-    pub(crate) fn read(row: &Row, column: usize) -> Result<Self, MetadataError> {
+    pub(crate) fn read(row: &Row, column: usize) -> Result<Self> {
         Uuid::try_parse(row.str(column)?)
             .map(Self)
             .map_err(|error| MetadataError::Corrupt(format!("meta.context_generation: {error}")))

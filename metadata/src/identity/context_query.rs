@@ -24,11 +24,9 @@ use super::{
     IamUser, OidcProvider, SESSION_KEY_PREFIX, SessionRecord, SessionRights, SessionSource,
 };
 use crate::commands::buckets::{self, bucket_columns};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::snapshots::base_denies;
 use crate::sql::{Row, Tx, values};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// The columns before those of the bucket.
 const PART_COLUMNS: usize = 6;

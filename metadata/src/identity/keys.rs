@@ -13,7 +13,7 @@ use super::reads::account_id;
 use super::secrets::StoredSecret;
 use super::{KEY_USE_INTERVAL, KeyUse, sessions};
 use crate::commands::{Apply, oldest_binary, rate_limits};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{AccessKey, RateLimited};
 use crate::schema::OLDEST_WITH_IDENTITY;
 use crate::sql::{Row, Tx, values};
@@ -54,7 +54,7 @@ pub(crate) struct KeyRow {
     pub(crate) secret: StoredSecret,
 }
 
-fn read(row: &Row) -> Result<AccessKey, MetadataError> {
+fn read(row: &Row) -> Result<AccessKey> {
     let stored = row.optional_text(4)?;
     let limit = stored.as_deref().map(split_limit);
     Ok(AccessKey {
@@ -71,17 +71,14 @@ fn read(row: &Row) -> Result<AccessKey, MetadataError> {
     })
 }
 
-fn read_with_secret(row: &Row) -> Result<KeyRow, MetadataError> {
+fn read_with_secret(row: &Row) -> Result<KeyRow> {
     Ok(KeyRow {
         key: read(row)?,
         secret: StoredSecret::read(row, 8)?,
     })
 }
 
-pub(crate) async fn one(
-    tx: &mut Tx<'_>,
-    access_key: &str,
-) -> Result<Option<KeyRow>, MetadataError> {
+pub(crate) async fn one(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<KeyRow>> {
     let sql = select_keys!("WHERE access_key = $1");
     let row = tx.fetch_one(sql, values![access_key]).await?;
     row.as_ref().map(read_with_secret).transpose()
@@ -92,7 +89,7 @@ pub(crate) async fn not_sealed_by(
     tx: &mut Tx<'_>,
     master_key: &str,
     with_plain: bool,
-) -> Result<Vec<KeyRow>, MetadataError> {
+) -> Result<Vec<KeyRow>> {
     let sql = if with_plain {
         select_keys!("WHERE sealed_secret IS NULL OR substr(sealed_secret, 1, 16) <> $1")
     } else {
@@ -103,17 +100,14 @@ pub(crate) async fn not_sealed_by(
 }
 
 /// Whether any secret is encrypted under `master_key`.
-pub(crate) async fn is_any_sealed_by(
-    tx: &mut Tx<'_>,
-    master_key: &str,
-) -> Result<bool, MetadataError> {
+pub(crate) async fn is_any_sealed_by(tx: &mut Tx<'_>, master_key: &str) -> Result<bool> {
     let sql = "SELECT 1 FROM access_keys WHERE substr(sealed_secret, 1, 16) = $1 \
                UNION ALL SELECT 1 FROM links WHERE substr(sealed_secret, 1, 16) = $1 LIMIT 1";
-    Ok(tx.fetch_one(sql, values![master_key]).await?.is_some())
+    tx.exists(sql, values![master_key]).await
 }
 
 /// All keys, by name.
-pub(crate) async fn rows(tx: &mut Tx<'_>) -> Result<Vec<KeyRow>, MetadataError> {
+pub(crate) async fn rows(tx: &mut Tx<'_>) -> Result<Vec<KeyRow>> {
     let rows = tx
         .fetch(select_keys!("ORDER BY access_key"), values![])
         .await?;
@@ -125,7 +119,7 @@ pub(crate) async fn of_owner(
     tx: &mut Tx<'_>,
     account: AccountId,
     user: Option<&str>,
-) -> Result<Vec<AccessKey>, MetadataError> {
+) -> Result<Vec<AccessKey>> {
     let (account, first) = (account.to_string(), AccountId::FIRST.to_string());
     let rows = if let Some(user) = user {
         let sql = select_keys!("WHERE user_id = $2 AND account_id = $1 ORDER BY access_key");
@@ -140,22 +134,14 @@ pub(crate) async fn of_owner(
 }
 
 /// Adds a key whose owner exists.
-pub(crate) async fn insert(
-    tx: &mut Tx<'_>,
-    key: &AccessKey,
-    secret: &StoredSecret,
-) -> Result<(), MetadataError> {
+pub(crate) async fn insert(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecret) -> Result<()> {
     insert_row(tx, key, secret).await?;
     // An earlier key of this name may have left sign-ins, links or a use.
     super::console_credentials::end_of_key(tx, &key.access_key).await?;
     forget_use(tx, &key.access_key).await
 }
 
-async fn insert_row(
-    tx: &mut Tx<'_>,
-    key: &AccessKey,
-    secret: &StoredSecret,
-) -> Result<(), MetadataError> {
+async fn insert_row(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecret) -> Result<()> {
     let mark = if key.has_iam_limit {
         IAM_LIMIT_MARK
     } else {
@@ -202,11 +188,7 @@ async fn insert_row(
     }
 }
 
-pub(crate) async fn set_disabled(
-    tx: &mut Tx<'_>,
-    access_key: &str,
-    disabled: bool,
-) -> Result<(), MetadataError> {
+pub(crate) async fn set_disabled(tx: &mut Tx<'_>, access_key: &str, disabled: bool) -> Result<()> {
     let key = one(tx, access_key).await?;
     let KeyRow { key, secret } = key.ok_or(MetadataError::NotFound("access key"))?;
     // The row may need the other form now.
@@ -219,14 +201,14 @@ pub(crate) async fn set_disabled(
 }
 
 /// Deletes a key with its sessions, its rate limit and its last use.
-pub(crate) async fn delete(tx: &mut Tx<'_>, access_key: &str) -> Result<(), MetadataError> {
+pub(crate) async fn delete(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     delete_row(tx, access_key).await?;
     sessions::end_of_key(tx, access_key).await?;
     forget_use(tx, access_key).await?;
     rate_limits::remove(tx, RateLimited::Key, access_key).await
 }
 
-async fn delete_row(tx: &mut Tx<'_>, access_key: &str) -> Result<(), MetadataError> {
+async fn delete_row(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     let sql = "DELETE FROM access_keys WHERE access_key = $1";
     match tx.execute(sql, values![access_key]).await? {
         0 => Err(MetadataError::NotFound("access key")),
@@ -234,15 +216,12 @@ async fn delete_row(tx: &mut Tx<'_>, access_key: &str) -> Result<(), MetadataErr
     }
 }
 
-async fn forget_use(tx: &mut Tx<'_>, access_key: &str) -> Result<(), MetadataError> {
+async fn forget_use(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     let sql = "DELETE FROM key_uses WHERE access_key = $1";
     tx.execute(sql, values![access_key]).await.map(drop)
 }
 
-pub(crate) async fn last_use(
-    tx: &mut Tx<'_>,
-    access_key: &str,
-) -> Result<Option<KeyUse>, MetadataError> {
+pub(crate) async fn last_use(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<KeyUse>> {
     let sql = "SELECT used_ms, service, region FROM key_uses WHERE access_key = $1";
     let Some(row) = tx.fetch_one(sql, values![access_key]).await? else {
         return Ok(None);
@@ -269,7 +248,7 @@ impl Apply for RecordUse {
         true
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let used = &self.used;
         tx.execute(
             "INSERT INTO key_uses (access_key, used_ms, service, region) \

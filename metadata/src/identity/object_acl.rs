@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::{SetObjectAcl, bucket_access};
 use crate::commands::{Apply, buckets, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::VersionSelector;
 use crate::queries::versions;
 use crate::schema::OLDEST_WITH_IDENTITY;
@@ -22,7 +22,7 @@ impl Apply for SetObjectAcl {
         vec![&self.key]
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let absent = || match self.version {
             VersionSelector::Current => MetadataError::NoSuchKey,
             VersionSelector::Exact(_) => MetadataError::NoSuchVersion,

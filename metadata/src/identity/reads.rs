@@ -3,10 +3,8 @@
 use holdfast_identity::AccountId;
 
 use super::{AccountRecord, IamVersion, InlinePolicy, PolicyVersion};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::sql::{Row, Tx, Value, values};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// The account id in `column`. NULL is the first account.
 pub(crate) fn account_id(row: &Row, column: usize) -> Result<AccountId> {

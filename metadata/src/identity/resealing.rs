@@ -10,10 +10,8 @@ use super::keys::{self, KeyRow, key_is_enabled};
 use super::secrets::{Secrets, SecretsReport, StoredSecret};
 use super::writes;
 use crate::commands::{Apply, sealing};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::{Tx, values};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// Secrets that one transaction encrypts at most.
 const STEP: usize = 200;

@@ -9,13 +9,11 @@ use holdfast_sealing::{Keyring, MasterKey, NoWrappingKey, SecretError, secret_fi
 
 use crate::cluster::{ProcessRole, SeenProcess};
 use crate::commands::{oldest_binary, sealing, wrapping_key};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::AccessKey;
 use crate::queries::cluster;
 use crate::schema::{OLDEST_WITH_IDENTITY, at_least};
 use crate::sql::{Row, Tx, values};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// Why the secret of an access key can't be read or stored. The message holds no secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -148,7 +146,7 @@ impl Secrets {
         }
         // After the first such secret a process without the master key is not ready, and must not weaken the others.
         let sql = "SELECT 1 FROM access_keys WHERE sealed_secret IS NOT NULL AND root_fingerprint IS NULL LIMIT 1";
-        if tx.fetch_one(sql, values![]).await?.is_some() {
+        if tx.exists(sql, values![]).await? {
             return Ok(None);
         }
         let processes = cluster::processes(tx).await?;

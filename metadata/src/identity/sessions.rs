@@ -15,11 +15,9 @@ use uuid::Uuid;
 use super::keys::key_is_enabled;
 use super::{console_credentials, writes};
 use crate::commands::{Apply, json, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::schema::{OLDEST_WITH_CLAIMS, OLDEST_WITH_SESSIONS};
 use crate::sql::{Tx, Value, values};
-
-type Result<T = ()> = std::result::Result<T, MetadataError>;
 
 /// The start of every session's access key, as at AWS. An imported permanent key may have it too.
 pub const SESSION_KEY_PREFIX: &str = "ASIA";
@@ -216,7 +214,7 @@ impl Apply for CreateSession {
         let excess =
             "SELECT 1 FROM iam_sessions WHERE source = $1 AND ends_ms > $2 LIMIT 1 OFFSET $3";
         let is_full = values![&source, now_ms, MAX_SESSIONS_PER_SOURCE - 1];
-        if tx.fetch_one(excess, is_full).await?.is_some() {
+        if tx.exists(excess, is_full).await? {
             return Ok(false);
         }
         check_parents(tx, new).await?;
@@ -249,7 +247,7 @@ impl Apply for CreateSession {
 
 /// A revocation of the parent session either comes first and fails this, or waits and then finds the new row. The key
 /// needs no lock, because each request checks it.
-async fn check_parents(tx: &mut Tx<'_>, new: &SessionRecord) -> Result {
+async fn check_parents(tx: &mut Tx<'_>, new: &SessionRecord) -> Result<()> {
     let key = concat!(
         "SELECT 1 FROM access_keys WHERE access_key = $1 AND ",
         key_is_enabled!()
@@ -262,14 +260,14 @@ async fn check_parents(tx: &mut Tx<'_>, new: &SessionRecord) -> Result {
         (key, new.source.key()),
         (session, new.parent_session.as_deref()),
     ] {
-        if id.is_some() && tx.fetch_one(sql, values![id]).await?.is_none() {
+        if id.is_some() && !tx.exists(sql, values![id]).await? {
             return Err(MetadataError::NotFound("access key"));
         }
     }
     Ok(())
 }
 
-async fn remove_expired(tx: &mut Tx<'_>) -> Result {
+async fn remove_expired(tx: &mut Tx<'_>) -> Result<()> {
     macro_rules! delete {
         ($locking:literal) => {
             concat!(
@@ -316,7 +314,7 @@ impl Apply for RevokeSessions {
 }
 
 /// Ends the sessions, sign-ins and links of a key that is deleted or disabled, so that they don't come back with it.
-pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result {
+pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     console_credentials::end_of_key(tx, access_key).await?;
     // Chained sessions have the same source.
     let sql = "DELETE FROM iam_sessions WHERE source = $1";
@@ -324,7 +322,7 @@ pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result {
 }
 
 /// Ends the sessions of a role or provider that is deleted.
-pub(super) async fn end_of_entity(tx: &mut Tx<'_>, id: &str) -> Result {
+pub(super) async fn end_of_entity(tx: &mut Tx<'_>, id: &str) -> Result<()> {
     let sql = "DELETE FROM iam_sessions WHERE holder_id = $1 OR provider_id = $1";
     end(tx, sql, values![id]).await.map(drop)
 }

@@ -4,7 +4,7 @@ use holdfast_identity::{AccountId, PolicyKind};
 
 use super::IamRole;
 use super::reads::account_id;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::{Row, Tx, values};
 
 /// Where a policy is stored.
@@ -79,7 +79,7 @@ pub(crate) async fn page(
     tx: &mut Tx<'_>,
     place: PolicyPlace,
     after: &str,
-) -> Result<Vec<StoredPolicy>, MetadataError> {
+) -> Result<Vec<StoredPolicy>> {
     let read = |row: &Row| {
         Ok(StoredPolicy {
             cursor: row.text(0)?,

@@ -16,12 +16,10 @@ use super::{
     InlinePolicy, ManagedPolicy, OidcProvider, PolicyVersion, keys, sessions,
 };
 use crate::commands::{Apply, json, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::AccessKey;
 use crate::schema::{OLDEST_WITH_CLAIMS, OLDEST_WITH_IDENTITY, OLDEST_WITH_SESSIONS};
 use crate::sql::{Tx, Value, values};
-
-type Result<T = ()> = std::result::Result<T, MetadataError>;
 
 /// Applies changes in order, all or none.
 pub(crate) struct ChangeIam {
@@ -35,7 +33,7 @@ pub(crate) struct ChangeIam {
 impl Apply for ChangeIam {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         replace_version(tx, self.expected.as_ref()).await?;
         if self.changes.iter().any(creates_record) {
             oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
@@ -55,7 +53,7 @@ impl Apply for ChangeIam {
 }
 
 /// Takes the lock of all IAM writers. `IamConflict` if the version is not the expected one.
-pub(crate) async fn replace_version(tx: &mut Tx<'_>, expected: Option<&IamVersion>) -> Result {
+pub(crate) async fn replace_version(tx: &mut Tx<'_>, expected: Option<&IamVersion>) -> Result<()> {
     let sql =
         "UPDATE meta SET value = $1 WHERE name = 'iam_version' AND value = COALESCE($2, value)";
     let next = Uuid::new_v4().simple().to_string();
@@ -77,7 +75,7 @@ const fn creates_record(change: &IamChange) -> bool {
     )
 }
 
-async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result {
+async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result<()> {
     match change {
         IamChange::PutAccount(account) => put_account(tx, account).await,
         IamChange::DeleteAccount(account) => delete_account(tx, *account).await,
@@ -160,14 +158,14 @@ async fn delete(
     what: &'static str,
     sql: &'static str,
     values: &[Value<'_>],
-) -> Result {
+) -> Result<()> {
     match tx.execute(sql, values).await? {
         0 => Err(MetadataError::NotFound(what)),
         _ => Ok(()),
     }
 }
 
-async fn require_account(tx: &mut Tx<'_>, account: AccountId) -> Result {
+async fn require_account(tx: &mut Tx<'_>, account: AccountId) -> Result<()> {
     let found = reads::account(tx, AccountBy::Id(account)).await?;
     found.map(drop).ok_or(MetadataError::NotFound("account"))
 }
@@ -185,7 +183,7 @@ async fn account_of_holder(tx: &mut Tx<'_>, id: &str) -> Result<AccountId> {
     account_id(&row.ok_or(MetadataError::NotFound("user or group"))?, 0)
 }
 
-async fn require_user(tx: &mut Tx<'_>, account: AccountId, user_id: &str) -> Result {
+async fn require_user(tx: &mut Tx<'_>, account: AccountId, user_id: &str) -> Result<()> {
     if account_of(tx, IamUser::KIND, user_id).await? == account {
         Ok(())
     } else {
@@ -193,7 +191,7 @@ async fn require_user(tx: &mut Tx<'_>, account: AccountId, user_id: &str) -> Res
     }
 }
 
-async fn put_account(tx: &mut Tx<'_>, account: &AccountRecord) -> Result {
+async fn put_account(tx: &mut Tx<'_>, account: &AccountRecord) -> Result<()> {
     if account.id == AccountId::FIRST {
         return Err(AccessRefusal::FirstAccount.into());
     }
@@ -202,9 +200,8 @@ async fn put_account(tx: &mut Tx<'_>, account: &AccountRecord) -> Result {
     let clash = "SELECT 1 FROM accounts WHERE (account_id <> $1 AND (folded_name = $2 OR canonical_id = $3)) \
                  OR (account_id = $1 AND canonical_id <> $3) LIMIT 1";
     if tx
-        .fetch_one(clash, values![&id, &folded, &account.canonical_id])
+        .exists(clash, values![&id, &folded, &account.canonical_id])
         .await?
-        .is_some()
     {
         return Err(MetadataError::Exists("account"));
     }
@@ -224,7 +221,7 @@ async fn put_account(tx: &mut Tx<'_>, account: &AccountRecord) -> Result {
     .map(drop)
 }
 
-async fn delete_account(tx: &mut Tx<'_>, account: AccountId) -> Result {
+async fn delete_account(tx: &mut Tx<'_>, account: AccountId) -> Result<()> {
     if account == AccountId::FIRST {
         return Err(AccessRefusal::FirstAccount.into());
     }
@@ -238,7 +235,7 @@ async fn delete_account(tx: &mut Tx<'_>, account: AccountId) -> Result {
     )
     .await?;
     let buckets = "SELECT 1 FROM buckets WHERE owner_id = $1 LIMIT 1";
-    if tx.fetch_one(buckets, values![&id]).await?.is_some() {
+    if tx.exists(buckets, values![&id]).await? {
         return Err(AccessRefusal::AccountHasBuckets.into());
     }
     macro_rules! of_account {
@@ -298,7 +295,7 @@ impl<'e> EntityRow<'e> {
         })
     }
 
-    async fn put(self, tx: &mut Tx<'_>) -> Result {
+    async fn put(self, tx: &mut Tx<'_>) -> Result<()> {
         require_account(tx, self.account).await?;
         let account = self.account.to_string();
         // The name or ARN is taken, or the id is that of another account, kind or ARN.
@@ -306,7 +303,7 @@ impl<'e> EntityRow<'e> {
                      ((account_id = $2 AND kind = $3 AND folded_name = $4) OR arn = $5)) \
                      OR (entity_id = $1 AND (account_id <> $2 OR kind <> $3 OR arn <> $5)) LIMIT 1";
         let names = values![self.id, &account, self.kind, &self.folded_name, self.arn];
-        if tx.fetch_one(clash, names).await?.is_some() {
+        if tx.exists(clash, names).await? {
             return Err(MetadataError::Exists(self.kind));
         }
         tx.execute(
@@ -322,7 +319,7 @@ impl<'e> EntityRow<'e> {
 }
 
 /// The attachments put the documents into the contexts of its sessions, and keep the policies from being deleted.
-async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result {
+async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result<()> {
     oldest_binary::require(tx, OLDEST_WITH_SESSIONS).await?;
     if provider.settings.userinfo || !provider.settings.subject_claims.is_empty() {
         oldest_binary::require(tx, OLDEST_WITH_CLAIMS).await?;
@@ -341,7 +338,7 @@ async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result {
     Ok(())
 }
 
-async fn delete_entity(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result {
+async fn delete_entity(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result<()> {
     let account = account_of(tx, kind, id).await?;
     for key in keys::of_owner(tx, account, Some(id)).await? {
         keys::delete(tx, &key.access_key).await?;
@@ -359,7 +356,7 @@ async fn delete_entity(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result 
     Ok(())
 }
 
-async fn put_version(tx: &mut Tx<'_>, policy_id: &str, version: &PolicyVersion) -> Result {
+async fn put_version(tx: &mut Tx<'_>, policy_id: &str, version: &PolicyVersion) -> Result<()> {
     account_of(tx, ManagedPolicy::KIND, policy_id).await?;
     let sql = "INSERT INTO iam_policy_versions (policy_id, version, document, created_ms) \
                VALUES ($1, $2, $3, $4) ON CONFLICT (policy_id, version) DO NOTHING";
@@ -375,7 +372,7 @@ async fn put_version(tx: &mut Tx<'_>, policy_id: &str, version: &PolicyVersion) 
     }
 }
 
-async fn check_default_version(tx: &mut Tx<'_>, policy_id: &str) -> Result {
+async fn check_default_version(tx: &mut Tx<'_>, policy_id: &str) -> Result<()> {
     let lacks = "SELECT 1 FROM iam_entities WHERE entity_id = $1 AND NOT EXISTS \
                  (SELECT 1 FROM iam_policy_versions WHERE policy_id = $1 AND version = default_version)";
     match tx.fetch_one(lacks, values![policy_id]).await? {
@@ -384,14 +381,14 @@ async fn check_default_version(tx: &mut Tx<'_>, policy_id: &str) -> Result {
     }
 }
 
-async fn add_member(tx: &mut Tx<'_>, group_id: &str, user_id: &str) -> Result {
+async fn add_member(tx: &mut Tx<'_>, group_id: &str, user_id: &str) -> Result<()> {
     let account = account_of(tx, IamGroup::KIND, group_id).await?;
     require_user(tx, account, user_id).await?;
     let sql = "INSERT INTO iam_members (user_id, group_id) VALUES ($1, $2) ON CONFLICT DO NOTHING";
     tx.execute(sql, values![user_id, group_id]).await.map(drop)
 }
 
-async fn put_inline(tx: &mut Tx<'_>, holder_id: &str, policy: &InlinePolicy) -> Result {
+async fn put_inline(tx: &mut Tx<'_>, holder_id: &str, policy: &InlinePolicy) -> Result<()> {
     account_of_holder(tx, holder_id).await?;
     tx.execute(
         "INSERT INTO iam_inline_policies (holder_id, folded_name, name, document) VALUES ($1, $2, $3, $4) \
@@ -402,23 +399,18 @@ async fn put_inline(tx: &mut Tx<'_>, holder_id: &str, policy: &InlinePolicy) -> 
     .map(drop)
 }
 
-async fn attach(tx: &mut Tx<'_>, holder_id: &str, arn: &str) -> Result {
+async fn attach(tx: &mut Tx<'_>, holder_id: &str, arn: &str) -> Result<()> {
     let account = account_of_holder(tx, holder_id).await?.to_string();
     let is_builtin = builtin::all().iter().any(|policy| policy.arn == arn);
     let managed = "SELECT 1 FROM iam_entities WHERE arn = $1 AND account_id = $2";
-    if !is_builtin
-        && tx
-            .fetch_one(managed, values![arn, &account])
-            .await?
-            .is_none()
-    {
+    if !is_builtin && !tx.exists(managed, values![arn, &account]).await? {
         return Err(MetadataError::NotFound(ManagedPolicy::KIND));
     }
     let sql = "INSERT INTO iam_attachments (holder_id, policy_arn) VALUES ($1, $2) ON CONFLICT DO NOTHING";
     tx.execute(sql, values![holder_id, arn]).await.map(drop)
 }
 
-async fn create_key(tx: &mut Tx<'_>, key: &AccessKey, secrets: &Secrets) -> Result {
+async fn create_key(tx: &mut Tx<'_>, key: &AccessKey, secrets: &Secrets) -> Result<()> {
     match &key.user {
         Some(user_id) => require_user(tx, key.account, user_id).await?,
         None => require_account(tx, key.account).await?,

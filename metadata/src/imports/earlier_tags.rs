@@ -5,11 +5,9 @@
 use super::Seen;
 use super::seen::UPSERT;
 use crate::commands::json;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::Version;
 use crate::sql::{Tx, values};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// Precedes the version's id in that row.
 pub(super) const ID_PREFIX: &str = "earlier tags of ";

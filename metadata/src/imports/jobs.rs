@@ -6,7 +6,7 @@ use super::place::RESERVED_SEQUENCES;
 use super::{Import, ImportJob, ImportPhase, SeenSettings, seen};
 use crate::bucket_mode::{BaseMode, Capability};
 use crate::commands::{Apply, buckets, json, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::links::{Destination, RoutePlan, registry, routes};
 use crate::links::{Pair, differences};
 use crate::model::{Bucket, BucketId, Retention, RetentionMode};
@@ -15,8 +15,6 @@ use crate::sql::{Row, Tx, values};
 use crate::tables::heads;
 use crate::versions::write::{self, Writing};
 use crate::versions::{KeyChange, Kind, LockEdit};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// All imports, or that of one bucket.
 pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<Import>> {

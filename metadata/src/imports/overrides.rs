@@ -8,15 +8,13 @@ use uuid::Uuid;
 use super::KeyState;
 use super::place::RESERVED_SEQUENCES;
 use crate::commands::{Apply, buckets};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 use crate::queries::versions::{self, version_columns};
 use crate::regions::tables::intact::has_source;
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
 use crate::tables::heads;
 use crate::versions::write;
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// The caller holds the key's lock.
 pub(crate) fn insert<'w>(

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::overrides;
 use crate::commands::insert_foreign::Slot;
 use crate::commands::{Apply, buckets};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::foreign::ImportPlace;
 use crate::model::{
     BucketLock, LockState, RetentionMode, Version, VersionId, VersionSelector, Versioning,
@@ -16,8 +16,6 @@ use crate::queries::versions;
 use crate::sql::{Tx, values};
 use crate::versions::write::{self, Existing, Writing};
 use crate::versions::{KeyChange, Kind};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// Imported versions have lower sequences, and all other versions of their bucket higher ones.
 pub(crate) const RESERVED_SEQUENCES: u64 = 1 << 36;
@@ -133,10 +131,8 @@ pub(crate) async fn defer_compliance(
 /// Whether [`defer_compliance`] changed this version's lock.
 pub(crate) async fn is_deferred(tx: &mut Tx<'_>, version: &Version) -> Result<bool> {
     let sql = "SELECT 1 FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";
-    Ok(tx
-        .fetch_one(sql, values![version.bucket.0, &version.key, &version.uid])
-        .await?
-        .is_some())
+    tx.exists(sql, values![version.bucket.0, &version.key, &version.uid])
+        .await
 }
 
 /// Removes an outdated copy. Its lock is the source's: a lock that a client sets here comes with an override.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{overrides, place};
 use crate::commands::insert_foreign::Content;
 use crate::commands::{Apply, buckets, json};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::foreign::{Arrival, Foreign, ImportPlace};
 use crate::links::mirror;
 use crate::model::{
@@ -24,8 +24,6 @@ use crate::sql::{Tx, values};
 use crate::tables::heads;
 use crate::versions::write::{self, Writing};
 use crate::versions::{Edit, KeyChange, Kind, LockEdit};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// The parts of a version that can change while its id stays the same.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

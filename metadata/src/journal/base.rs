@@ -12,12 +12,11 @@ use tokio::sync::mpsc;
 use super::Position;
 use super::names::Name;
 use crate::engine::Snapshot;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::image::{About, dump};
 
 /// Gives snapshots of the database that is journaled.
-pub(crate) type Snapshots =
-    Arc<dyn Fn() -> BoxFuture<'static, Result<Snapshot, MetadataError>> + Send + Sync>;
+pub(crate) type Snapshots = Arc<dyn Fn() -> BoxFuture<'static, Result<Snapshot>> + Send + Sync>;
 
 /// Chunks that wait for the slowest drive.
 const CHUNKS: usize = 4;

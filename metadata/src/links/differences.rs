@@ -12,12 +12,10 @@ use uuid::Uuid;
 
 use super::queue;
 use crate::commands::{Apply, json, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, MOST_COUNTED};
 use crate::schema::OLDEST_WITH_DIFFERENCES;
 use crate::sql::{Column, ListSql, Row, Tx, list, values};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// A bucket, and the bucket that it is compared with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -169,10 +167,8 @@ pub(crate) async fn page(
 pub(crate) async fn count_open(tx: &mut Tx<'_>, pair: Pair) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM (SELECT 1 FROM link_differences \
                WHERE route_id = $1 AND bucket_id = $2 AND choice <> '\"both\"' LIMIT $3) AS counted";
-    let row = tx
-        .fetch_one(sql, values![&pair.route_id(), pair.bucket.0, MOST_COUNTED])
-        .await?;
-    row.map_or(Ok(0), |row| row.number(0))
+    tx.number_or_zero(sql, values![&pair.route_id(), pair.bucket.0, MOST_COUNTED])
+        .await
 }
 
 /// Deletes some of a pair's rows. Returns whether there were any.

@@ -5,10 +5,8 @@ use uuid::Uuid;
 
 use super::{RoutePlan, queue};
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::{Column, ListSql, Tx, list, values};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// `compare_after` has this byte, which sorts after every key, and then the listing's cursor.
 pub(super) const LISTING: &[u8] = &[0xff];

@@ -6,12 +6,10 @@ use uuid::Uuid;
 use super::{Receipt, queue, routes};
 use crate::commands::Apply;
 use crate::commands::insert_foreign::Content;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::foreign::Foreign;
 use crate::model::{Bucket, BucketId, LockState};
 use crate::sql::Tx;
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 async fn route_of(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Uuid>> {
     let routes = routes::list(tx, Some(bucket)).await?;

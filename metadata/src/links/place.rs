@@ -11,7 +11,7 @@ use uuid::Uuid;
 use crate::bucket_mode::Capability;
 use crate::commands::insert_foreign::Slot;
 use crate::commands::oldest_binary;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::foreign::Foreign;
 use crate::model::{BucketId, Version, Versioning};
 use crate::queries::versions;
@@ -19,8 +19,6 @@ use crate::schema::OLDEST_WITH_LINKS;
 use crate::sql::{Tx, values};
 use crate::versions::write::{self, Writing};
 use crate::versions::{KeyChange, Kind};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// The free sequences below a version that was moved, for the replicas that follow after a partition.
 const GAP: u64 = 1 << 12;
@@ -104,9 +102,8 @@ pub(crate) async fn find(
     // A replica that was deleted and is sent again must be above that delete in the change log.
     let sql = "SELECT 1 FROM changes WHERE bucket_id = $1 AND key = $2 AND version_id = $3 LIMIT 1";
     let was_deleted = tx
-        .fetch_one(sql, values![bucket.0, key, &replica.version_id.0])
-        .await?
-        .is_some();
+        .exists(sql, values![bucket.0, key, &replica.version_id.0])
+        .await?;
     let mut sequence = floor + 1;
     if sequence == newer.sequence || was_deleted {
         move_up(tx, writing, floor).await?;

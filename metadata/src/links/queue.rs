@@ -15,13 +15,11 @@ use super::routes::{self, RouteChange};
 use super::{Comparison, QueuedKey, Receipt, Route, RoutePlan};
 use crate::commands::change_log::{PassChanges, read_consumer};
 use crate::commands::{Apply, json, notifications};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, Change, ChangeCursor, Version};
 use crate::notification::ChangeConsumer;
 use crate::queries::{housekeeping, versions};
 use crate::sql::{Column, ListSql, Row, Tx, list, values};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// The reader of the change log for all routes. A webhook's name has no slash.
 pub(crate) const CONSUMER: &str = "links/";
@@ -293,8 +291,7 @@ pub(super) async fn store_receipt(
 
 async fn next_recheck_ms(tx: &mut Tx<'_>, route: &Uuid) -> Result<u64> {
     let sql = "SELECT due_ms FROM link_queue WHERE route_id = $1 ORDER BY due_ms DESC LIMIT 1";
-    let last = tx.fetch_one(sql, values![route]).await?;
-    let last_ms = last.map(|row| row.number(0)).transpose()?.unwrap_or(0);
+    let last_ms = tx.number_or_zero(sql, values![route]).await?;
     Ok((last_ms + RECHECK_SPACING_MS).max(tx.now_ms() + LONGEST_PAUSE_MS))
 }
 

@@ -8,13 +8,11 @@ use holdfast_sealing::MasterKey;
 use super::routes::{self, RouteChange};
 use super::{Comparison, Link, LinkSettings};
 use crate::commands::{Apply, json, oldest_binary, sealing};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::identity::PlainReason;
 use crate::identity::secrets::Secrets;
 use crate::schema::{OLDEST_WITH_DIFFERENCES, OLDEST_WITH_LINKS};
 use crate::sql::{Row, Tx, values};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// All links, or the one of a name.
 pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<&str>) -> Result<Vec<Link>> {

@@ -7,12 +7,10 @@ use super::queue::CONSUMER;
 use super::{Comparison, Route, RoutePlan, registry, starts};
 use crate::bucket_mode::Capability;
 use crate::commands::{Apply, json, notifications, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId, Versioning};
 use crate::schema::OLDEST_WITH_LINKS;
 use crate::sql::{Row, Tx, values};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// How long a conflict is listed.
 const CONFLICT_AGE_MS: u64 = 90 * 24 * 3_600_000;
@@ -221,7 +219,7 @@ impl Apply for RouteChange {
 pub(crate) async fn needs_pruning(tx: &mut Tx<'_>) -> Result<bool> {
     let sql = "SELECT 1 FROM link_routes WHERE bucket_id IS NULL UNION ALL SELECT 1 FROM link_conflicts WHERE at_ms < $1 LIMIT 1";
     let oldest_ms = tx.trusted_ms().saturating_sub(CONFLICT_AGE_MS);
-    Ok(tx.fetch_one(sql, values![oldest_ms]).await?.is_some())
+    tx.exists(sql, values![oldest_ms]).await
 }
 
 /// Deletes some old conflicts, and some rows of a removed route.

@@ -4,13 +4,11 @@ use uuid::Uuid;
 
 use super::queue::{self, CONSUMER};
 use super::{Conflict, Pair, Receipt, RouteStatus, Subject, differences, routes};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, MOST_COUNTED, Version};
 use crate::queries::versions;
 use crate::regions::Replication;
 use crate::sql::{Row, Tx, values};
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// Changes that are still in the log count too. The transaction must see one snapshot.
 pub(crate) async fn of_routes(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<RouteStatus>> {

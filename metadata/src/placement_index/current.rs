@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use holdfast_types::{BlobId, FragmentIndex, Generation, Region};
 
 use crate::drive_numbers::PackedPlacement;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::repair::OwedFragment;
 use crate::sql::{ListSql, Row, Tx, values};
 use crate::tables::{BLOB, blob_list, debts, placements};
@@ -40,10 +40,7 @@ static DEBTS: ListSql = ListSql::new(
 );
 
 /// The placements in all regions of those `blobs` that are live.
-pub(crate) async fn of_blobs(
-    tx: &mut Tx<'_>,
-    blobs: &[BlobId],
-) -> Result<Vec<Current>, MetadataError> {
+pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Current>> {
     if blobs.is_empty() {
         return Ok(Vec::new());
     }

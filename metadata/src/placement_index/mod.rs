@@ -18,7 +18,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 
 use holdfast_types::{BlobId, BlobLocation, DriveId, Region};
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::repair::{OwedBlob, OwedFragment};
 
 /// Blobs that lie alike.
@@ -201,7 +201,7 @@ impl SetWalk {
     ///
     /// # Errors
     /// `Corrupt`.
-    pub fn require_readable(&self) -> Result<(), MetadataError> {
+    pub fn require_readable(&self) -> Result<()> {
         match self.unreadable {
             0 => Ok(()),
             count => Err(MetadataError::Corrupt(format!(

@@ -2,7 +2,7 @@
 
 use holdfast_types::{BlobId, Region};
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::sql::Column::{Bytes, Number};
 use crate::sql::{Dialect, ListSql, Row, Tx, list, values};
 use crate::tables::{BLOB, blob_list};
@@ -16,7 +16,7 @@ pub(crate) struct IndexState {
     pub(crate) queue: Option<(i64, i64)>,
 }
 
-pub(crate) async fn state(tx: &mut Tx<'_>) -> Result<IndexState, MetadataError> {
+pub(crate) async fn state(tx: &mut Tx<'_>) -> Result<IndexState> {
     let sql = "SELECT updates, backfill_after, (SELECT MIN(change_number) FROM changed_blobs), \
                (SELECT MAX(change_number) FROM changed_blobs) FROM placement_index";
     let row = tx.fetch_one(sql, values![]).await?;
@@ -35,7 +35,7 @@ pub(crate) async fn queued(
     after: i64,
     last: i64,
     limit: usize,
-) -> Result<Vec<(i64, Option<BlobId>)>, MetadataError> {
+) -> Result<Vec<(i64, Option<BlobId>)>> {
     let sql = "SELECT change_number, blob_id FROM changed_blobs \
                WHERE change_number > $1 AND change_number <= $2 ORDER BY change_number LIMIT $3";
     let rows = tx.fetch(sql, values![after, last, limit]).await?;
@@ -49,10 +49,7 @@ static MEMBERSHIPS: ListSql = ListSql::new(
 );
 
 /// The set and the bytes of each row that the index has for `blobs`.
-pub(crate) async fn memberships(
-    tx: &mut Tx<'_>,
-    blobs: &[BlobId],
-) -> Result<Vec<(i64, u64)>, MetadataError> {
+pub(crate) async fn memberships(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<(i64, u64)>> {
     let (sql, blobs) = (MEMBERSHIPS.text(tx.dialect()), blob_list(blobs)?);
     let rows = tx.fetch(sql, values![&blobs]).await?;
     let read = |row: &Row| Ok((row.signed(0)?, row.number(1)?));
@@ -82,7 +79,7 @@ macro_rules! select_sets {
     };
 }
 
-fn read_set(row: &Row) -> Result<SetRow, MetadataError> {
+fn read_set(row: &Row) -> Result<SetRow> {
     Ok(SetRow {
         position: (row.optional_signed(0)?.unwrap_or(0), row.signed(1)?),
         layout: row.text(2)?,
@@ -101,7 +98,7 @@ pub(crate) async fn all_sets(
     region: &Region,
     after: i64,
     limit: usize,
-) -> Result<Vec<SetRow>, MetadataError> {
+) -> Result<Vec<SetRow>> {
     let sql = select_sets!("set_id > $1 AND region = $2 ORDER BY set_id LIMIT $3");
     let rows = tx
         .fetch(sql, values![after, region.as_str(), limit])
@@ -115,7 +112,7 @@ pub(crate) async fn damaged_sets(
     region: &Region,
     after: (i64, i64),
     limit: usize,
-) -> Result<Vec<SetRow>, MetadataError> {
+) -> Result<Vec<SetRow>> {
     let sql = select_sets!(
         "region = $1 AND urgency IS NOT NULL AND (urgency, set_id) > ($2, $3) \
          ORDER BY urgency, set_id LIMIT $4"
@@ -154,7 +151,7 @@ pub(crate) async fn sets_on_drives(
     drives: &[u32],
     after: i64,
     limit: usize,
-) -> Result<Vec<SetRow>, MetadataError> {
+) -> Result<Vec<SetRow>> {
     let sql = match tx.dialect() {
         Dialect::Sqlite => ON_DRIVES_SQLITE.text(Dialect::Sqlite),
         Dialect::Postgres => ON_DRIVES_POSTGRES.text(Dialect::Postgres),
@@ -173,7 +170,7 @@ pub(crate) async fn scan(
     only_damaged: bool,
     after: Option<BlobId>,
     limit: usize,
-) -> Result<Vec<BlobId>, MetadataError> {
+) -> Result<Vec<BlobId>> {
     let sql = if only_damaged {
         "SELECT blob_id FROM debts WHERE blob_id > $1 AND region = $2 \
          AND LENGTH(blob_id) = 16 ORDER BY blob_id LIMIT $3"
@@ -194,7 +191,7 @@ pub(crate) async fn members(
     set: i64,
     after: Option<BlobId>,
     limit: usize,
-) -> Result<Vec<BlobId>, MetadataError> {
+) -> Result<Vec<BlobId>> {
     // The row comparison keeps the planner from walking the primary key, which is in the same order.
     let sql = "SELECT blob_id FROM set_members WHERE (set_id, blob_id) > ($1, $2) AND set_id <= $1 \
                ORDER BY set_id, blob_id LIMIT $3";
@@ -213,7 +210,7 @@ pub(crate) async fn members_of_several(
     tx: &mut Tx<'_>,
     sets: &[i64],
     limit: usize,
-) -> Result<Vec<(i64, BlobId)>, MetadataError> {
+) -> Result<Vec<(i64, BlobId)>> {
     let sets = list(sets.iter().map(|id| [*id]))?;
     let sql = MEMBERS_OF_SEVERAL.text(tx.dialect());
     let rows = tx.fetch(sql, values![&sets, limit]).await?;

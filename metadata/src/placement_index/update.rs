@@ -11,7 +11,7 @@ use super::bit;
 use super::current::{self, Current, Placed};
 use crate::commands::Apply;
 use crate::drive_numbers::NUMBER_LEN;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::sql::Column::{Bytes, Number, Text};
 use crate::sql::{ListSql, Row, Tx, list, values};
 use crate::tables::placements::numbers;
@@ -59,7 +59,7 @@ impl Apply for UpdateIndex {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         // This row's lock lets one update run at a time.
         let sql =
             "UPDATE placement_index SET updates = updates + 1 RETURNING updates, backfill_after";
@@ -84,7 +84,7 @@ impl Apply for UpdateIndex {
 }
 
 /// `None` stands for a damaged id, which must not stop the index.
-async fn take_queued(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<Option<BlobId>>, MetadataError> {
+async fn take_queued(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<Option<BlobId>>> {
     let sql = tx.dialect().pick(
         "DELETE FROM changed_blobs WHERE change_number IN \
          (SELECT change_number FROM changed_blobs ORDER BY change_number LIMIT $1) RETURNING blob_id",
@@ -95,11 +95,7 @@ async fn take_queued(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<Option<BlobId>
     Ok(rows.iter().map(|row| row.blob(0).ok()).collect())
 }
 
-async fn take_backfill(
-    tx: &mut Tx<'_>,
-    after: &[u8],
-    limit: usize,
-) -> Result<Vec<Option<BlobId>>, MetadataError> {
+async fn take_backfill(tx: &mut Tx<'_>, after: &[u8], limit: usize) -> Result<Vec<Option<BlobId>>> {
     let sql = "SELECT blob_id FROM placements WHERE blob_id > $1 ORDER BY blob_id LIMIT $2";
     let rows = tx.fetch(sql, values![after, limit]).await?;
     match rows.last().filter(|_| rows.len() == limit) {
@@ -115,7 +111,7 @@ async fn take_backfill(
     Ok(rows.iter().map(|row| row.blob(0).ok()).collect())
 }
 
-async fn index(tx: &mut Tx<'_>, blobs: &[BlobId], update: u64) -> Result<(), MetadataError> {
+async fn index(tx: &mut Tx<'_>, blobs: &[BlobId], update: u64) -> Result<()> {
     let mut deltas = remove_members(tx, blobs).await?;
     let mut current = current::of_blobs(tx, blobs).await?;
     distrust_unknown_drives(tx, &mut current).await?;
@@ -139,10 +135,7 @@ static KEYS: ListSql = ListSql::new(
 );
 
 /// Takes the blobs out of their sets; what that does to the counters.
-async fn remove_members(
-    tx: &mut Tx<'_>,
-    blobs: &[BlobId],
-) -> Result<BTreeMap<SetKey, Delta>, MetadataError> {
+async fn remove_members(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<BTreeMap<SetKey, Delta>> {
     let (dialect, blobs) = (tx.dialect(), blob_list(blobs)?);
     let mut by_id: HashMap<i64, Delta> = HashMap::new();
     let sql = REMOVE_MEMBERS.text(dialect);
@@ -163,7 +156,7 @@ async fn remove_members(
 }
 
 /// A set's key from the columns 1 to 4.
-fn read_key(row: &Row) -> Result<SetKey, MetadataError> {
+fn read_key(row: &Row) -> Result<SetKey> {
     Ok(SetKey {
         drives: row.bytes(1)?,
         damaged: row.number(2)?,
@@ -173,10 +166,7 @@ fn read_key(row: &Row) -> Result<SetKey, MetadataError> {
 }
 
 /// A placement with a number that no drive has is damaged, and may have named any drive.
-async fn distrust_unknown_drives(
-    tx: &mut Tx<'_>,
-    current: &mut [Current],
-) -> Result<(), MetadataError> {
+async fn distrust_unknown_drives(tx: &mut Tx<'_>, current: &mut [Current]) -> Result<()> {
     let placed = current.iter().filter_map(|it| it.placed.as_ref());
     let named = placed.flat_map(|it| numbers(&it.placement.drives));
     let mut unknown: HashSet<u32> = named.map(|(_, number)| number).collect();
@@ -276,7 +266,7 @@ async fn change_sets(
     tx: &mut Tx<'_>,
     deltas: &BTreeMap<SetKey, Delta>,
     update: u64,
-) -> Result<BTreeMap<SetKey, i64>, MetadataError> {
+) -> Result<BTreeMap<SetKey, i64>> {
     let changes = list(deltas.iter().map(|(key, delta)| {
         (
             hex::encode(&key.drives),
@@ -321,7 +311,7 @@ async fn insert_members(
     tx: &mut Tx<'_>,
     members: &[Member],
     ids: &BTreeMap<SetKey, i64>,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     let mut rows = Vec::with_capacity(members.len());
     for member in members {
         let id = ids.get(&member.set);

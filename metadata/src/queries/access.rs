@@ -2,12 +2,12 @@
 
 use holdfast_types::{Drive, DriveId};
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::Policy;
 use crate::sql::{Tx, values};
 
 /// A setting's value.
-pub(crate) async fn setting(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>, MetadataError> {
+pub(crate) async fn setting(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
     let row = tx
         .fetch_one("SELECT value FROM settings WHERE name = $1", values![name])
         .await?;
@@ -15,7 +15,7 @@ pub(crate) async fn setting(tx: &mut Tx<'_>, name: &str) -> Result<Option<String
 }
 
 /// A policy.
-pub(crate) async fn policy(tx: &mut Tx<'_>, name: &str) -> Result<Option<Policy>, MetadataError> {
+pub(crate) async fn policy(tx: &mut Tx<'_>, name: &str) -> Result<Option<Policy>> {
     let row = tx
         .fetch_one("SELECT detail FROM policies WHERE name = $1", values![name])
         .await?;
@@ -23,7 +23,7 @@ pub(crate) async fn policy(tx: &mut Tx<'_>, name: &str) -> Result<Option<Policy>
 }
 
 /// All policies, by name. There are few: an operator makes each by hand.
-pub(crate) async fn policies(tx: &mut Tx<'_>) -> Result<Vec<Policy>, MetadataError> {
+pub(crate) async fn policies(tx: &mut Tx<'_>) -> Result<Vec<Policy>> {
     let rows = tx
         .fetch("SELECT detail FROM policies ORDER BY name", values![])
         .await?;
@@ -31,7 +31,7 @@ pub(crate) async fn policies(tx: &mut Tx<'_>) -> Result<Vec<Policy>, MetadataErr
 }
 
 /// All drives that were described and not removed, in the order of their ids.
-pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<Drive>, MetadataError> {
+pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<Drive>> {
     let rows = tx
         .fetch(
             "SELECT detail, COALESCE(class, 'default') FROM drives WHERE duty <> 'removed' \
@@ -44,7 +44,7 @@ pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<Drive>, MetadataError>
 }
 
 /// The numbers of all drives.
-pub(crate) async fn drive_numbers(tx: &mut Tx<'_>) -> Result<Vec<(u32, DriveId)>, MetadataError> {
+pub(crate) async fn drive_numbers(tx: &mut Tx<'_>) -> Result<Vec<(u32, DriveId)>> {
     let rows = tx
         .fetch("SELECT drive_number, drive_id FROM drives", values![])
         .await?;

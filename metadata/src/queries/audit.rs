@@ -8,7 +8,7 @@ use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 use crate::audit::{AuditSize, OwnerName, Span, VersionAudit, VersionCursor};
 use crate::commands::object_lock;
 use crate::drive_numbers::NUMBER_LEN;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, DebtKind, VersionId};
 use crate::queries::row_check::Columns;
 use crate::queries::versions::versions_after;
@@ -21,7 +21,7 @@ use crate::tables::{blobs, placements, strays};
 /// `end` of all ids.
 const BEHIND_ALL: [u8; 17] = [0xFF; 17];
 
-pub(super) fn span(row: &Row, column: usize) -> Result<Span, MetadataError> {
+pub(super) fn span(row: &Row, column: usize) -> Result<Span> {
     Ok(Span {
         count: row.number(column)?,
         bytes: row.number(column + 1)?,
@@ -30,7 +30,7 @@ pub(super) fn span(row: &Row, column: usize) -> Result<Span, MetadataError> {
 }
 
 /// How much there is. Of more than `most` versions or blobs, it is estimated from the counters.
-pub(crate) async fn size(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize, MetadataError> {
+pub(crate) async fn size(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize> {
     let row = tx
         .fetch_one(
             "SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM versions ORDER BY uid LIMIT $1) AS front), COUNT(*), \
@@ -57,7 +57,7 @@ pub(crate) async fn size(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize, Metada
 }
 
 /// What the database says of its own file: nothing where it is well or can't say.
-pub(crate) async fn database(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<String>, MetadataError> {
+pub(crate) async fn database(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<String>> {
     let sql = tx
         .dialect()
         .pick("PRAGMA integrity_check(100)", "SELECT 'ok'");
@@ -72,10 +72,7 @@ pub(crate) async fn database(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<String
 }
 
 /// The bucket number after `after`, with which versions go on.
-pub(crate) async fn next_bucket(
-    tx: &mut Tx<'_>,
-    after: BucketId,
-) -> Result<Option<BucketId>, MetadataError> {
+pub(crate) async fn next_bucket(tx: &mut Tx<'_>, after: BucketId) -> Result<Option<BucketId>> {
     // Not from `buckets`: versions of a bucket that is not there are to be found too.
     let row = tx
         .fetch_one(
@@ -92,7 +89,7 @@ pub(crate) async fn versions(
     bucket: BucketId,
     after: Option<&VersionCursor>,
     limit: usize,
-) -> Result<Vec<VersionAudit>, MetadataError> {
+) -> Result<Vec<VersionAudit>> {
     let (key, sequence): (&[u8], u64) = match after {
         Some(after) => (&after.key, after.sequence),
         None => (&[], u64::MAX),
@@ -146,7 +143,7 @@ pub(crate) async fn versions(
         .collect()
 }
 
-fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit, MetadataError> {
+fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit> {
     let sequence = row.number(2)?;
     let named = match row.optional_text(11)? {
         Some(name) => Some((name, row.text(12)?)),
@@ -283,7 +280,7 @@ pub(crate) async fn blobs(
     region: &Region,
     ids: &Ids,
     limit: usize,
-) -> Result<(Vec<PackedBlobAudit>, Option<BlobId>), MetadataError> {
+) -> Result<(Vec<PackedBlobAudit>, Option<BlobId>)> {
     let (from, to): (Vec<u8>, Vec<u8>) = match ids {
         Ids::After(None) => (Vec::new(), BEHIND_ALL.to_vec()),
         // The least string behind the id.
@@ -393,7 +390,7 @@ pub(crate) async fn found(
     tx: &mut Tx<'_>,
     number: u32,
     fragment: &FragmentId,
-) -> Result<PackedFound, MetadataError> {
+) -> Result<PackedFound> {
     let state = blobs::state(tx, &fragment.blob).await?;
     let drives =
         placements::drives_of(tx, &fragment.blob, &fragment.region, fragment.generation).await?;
@@ -410,11 +407,7 @@ pub(crate) async fn found(
 }
 
 /// Who refers to a blob: versions, then parts of uploads.
-pub(crate) async fn owners(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    limit: usize,
-) -> Result<Vec<OwnerName>, MetadataError> {
+pub(crate) async fn owners(tx: &mut Tx<'_>, blob: &BlobId, limit: usize) -> Result<Vec<OwnerName>> {
     let rows = tx
         .fetch(
             concat!("SELECT b.name, v.key, v.version_id, v.sequence FROM slices s JOIN versions v ON v.uid = s.owner \
@@ -461,7 +454,7 @@ pub(crate) async fn locked_owners(
     blob: &BlobId,
     now_ms: u64,
     limit: usize,
-) -> Result<Vec<OwnerName>, MetadataError> {
+) -> Result<Vec<OwnerName>> {
     let rows = tx
         .fetch(
             "SELECT b.name, v.key, v.version_id FROM slices s JOIN versions v ON v.uid = s.owner \

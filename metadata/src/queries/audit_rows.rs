@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::audit::span;
 use super::reencode::end_of;
 use crate::audit::{ChangeAudit, ChangePage, LimitAudit, PartAudit, Totals, UsageAudit, UsagePage};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, RemovedLock};
 use crate::notification::{LogBounds, MAX_DEAD_LETTERS};
 use crate::sql::{Row, Tx, values};
@@ -28,7 +28,7 @@ fn place(after: &After) -> (&[u8], i64) {
 }
 
 /// The place behind a page, if there may be more.
-fn next(rows: &[Row], limit: usize) -> Result<After, MetadataError> {
+fn next(rows: &[Row], limit: usize) -> Result<After> {
     match rows.last().filter(|_| rows.len() == limit) {
         Some(row) => Ok(Some((row.uuid(0)?, row.number(1)?))),
         None => Ok(None),
@@ -40,7 +40,7 @@ pub(crate) async fn ownerless_slices(
     tx: &mut Tx<'_>,
     after: After,
     limit: usize,
-) -> Result<(Vec<(Uuid, BlobId)>, After), MetadataError> {
+) -> Result<(Vec<(Uuid, BlobId)>, After)> {
     let (owner, start) = place(&after);
     let rows = tx
         .fetch(
@@ -69,7 +69,7 @@ pub(crate) async fn ownerless_parts(
     tx: &mut Tx<'_>,
     after: After,
     limit: usize,
-) -> Result<(Vec<Uuid>, After), MetadataError> {
+) -> Result<(Vec<Uuid>, After)> {
     let (owner, part) = place(&after);
     let rows = tx
         .fetch(
@@ -99,7 +99,7 @@ pub(crate) async fn bad_parts(
     tx: &mut Tx<'_>,
     after: After,
     limit: usize,
-) -> Result<(Vec<PartAudit>, After), MetadataError> {
+) -> Result<(Vec<PartAudit>, After)> {
     let (upload, part) = place(&after);
     let rows = tx
         .fetch(
@@ -142,7 +142,7 @@ pub(crate) async fn usage(
     tx: &mut Tx<'_>,
     after: BucketId,
     limit: usize,
-) -> Result<Vec<UsageAudit>, MetadataError> {
+) -> Result<Vec<UsageAudit>> {
     let rows = tx
         .fetch(
             "SELECT b.bucket_id, b.name, \
@@ -190,7 +190,7 @@ pub(crate) async fn usage_page(
     bucket: BucketId,
     after: &[u8],
     limit: usize,
-) -> Result<UsagePage, MetadataError> {
+) -> Result<UsagePage> {
     let sql =
         "SELECT key FROM versions WHERE bucket_id = $1 AND key > $2 ORDER BY key LIMIT 1 OFFSET $3";
     let last = tx.fetch_one(sql, values![bucket.0, after, limit]).await?;
@@ -207,7 +207,7 @@ pub(crate) async fn usage_page(
     })
 }
 
-fn totals(row: &Row, first: usize) -> Result<Totals, MetadataError> {
+fn totals(row: &Row, first: usize) -> Result<Totals> {
     Ok(Totals {
         versions: row.signed(first)?,
         bytes: row.signed(first + 1)?,
@@ -217,11 +217,7 @@ fn totals(row: &Row, first: usize) -> Result<Totals, MetadataError> {
 
 /// Rows of the change log after one, that the versions or heads contradict, or that tell of what
 /// might not be.
-pub(crate) async fn contradicted(
-    tx: &mut Tx<'_>,
-    after: u64,
-    limit: usize,
-) -> Result<ChangePage, MetadataError> {
+pub(crate) async fn contradicted(tx: &mut Tx<'_>, after: u64, limit: usize) -> Result<ChangePage> {
     let rows = tx
         .fetch(
             "SELECT c.change_number, c.bucket_id, c.key, c.sequence, c.kind, c.version_id, \
@@ -298,7 +294,7 @@ pub(crate) async fn limits(
     tx: &mut Tx<'_>,
     log: LogBounds,
     limit: usize,
-) -> Result<Vec<LimitAudit>, MetadataError> {
+) -> Result<Vec<LimitAudit>> {
     let rows = tx
         .fetch(
             "SELECT webhook, COUNT(*) FROM dead_letters GROUP BY webhook HAVING COUNT(*) > $1 \
@@ -315,14 +311,13 @@ pub(crate) async fn limits(
         });
     }
     let span = tx
-        .fetch_one(
+        .number_or_zero(
             "SELECT COALESCE(\
              (SELECT n.change_number FROM changes n ORDER BY n.change_number DESC LIMIT 1) - \
              (SELECT o.change_number FROM changes o ORDER BY o.change_number LIMIT 1), 0)",
             values![],
         )
         .await?;
-    let span = span.map_or(Ok(0), |row| row.number(0))?;
     // It is cut in steps, so it may be a little longer for a while.
     let most = log.rows.saturating_add(log.rows / 10);
     if span > most {

@@ -3,12 +3,12 @@
 use holdfast_identity::AccountId;
 
 use crate::commands::buckets::{bucket_columns, by_id, by_name, read};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Tx, values};
 
 /// The bucket of this name.
-pub(crate) async fn bucket(tx: &mut Tx<'_>, name: &str) -> Result<Bucket, MetadataError> {
+pub(crate) async fn bucket(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     let row = tx.fetch_statement(&by_name(name)).await?.pop();
     read(&row.ok_or(MetadataError::NoSuchBucket)?)
 }
@@ -20,7 +20,7 @@ pub(crate) async fn buckets(
     prefix: &str,
     after: Option<&str>,
     limit: usize,
-) -> Result<Vec<Bucket>, MetadataError> {
+) -> Result<Vec<Bucket>> {
     let (owner, first) = (owner.map(|id| id.to_string()), AccountId::FIRST.to_string());
     // `after` with anything behind it is the first name after it; names have no U+0000, so `>`
     // on `after` and `>=` on `prefix` are all that is needed.
@@ -57,7 +57,7 @@ pub(crate) async fn setting(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     name: &str,
-) -> Result<Option<String>, MetadataError> {
+) -> Result<Option<String>> {
     let row = tx
         .fetch_one(
             "SELECT value FROM bucket_settings WHERE bucket_id = $1 AND name = $2",
@@ -72,7 +72,7 @@ pub(crate) async fn setting_by_name(
     tx: &mut Tx<'_>,
     bucket: &str,
     name: &str,
-) -> Result<Option<String>, MetadataError> {
+) -> Result<Option<String>> {
     let row = tx
         .fetch_one(
             "SELECT own.value FROM buckets LEFT JOIN bucket_settings AS own \
@@ -84,13 +84,13 @@ pub(crate) async fn setting_by_name(
 }
 
 /// The bucket of this number, unless it was deleted.
-pub(crate) async fn of_id(tx: &mut Tx<'_>, id: BucketId) -> Result<Option<Bucket>, MetadataError> {
+pub(crate) async fn of_id(tx: &mut Tx<'_>, id: BucketId) -> Result<Option<Bucket>> {
     let row = tx.fetch_statement(&by_id(id)).await?.pop();
     row.as_ref().map(read).transpose()
 }
 
 /// The buckets that have replication rules or go on without a region, by name.
-pub(crate) async fn with_replication(tx: &mut Tx<'_>) -> Result<Vec<Bucket>, MetadataError> {
+pub(crate) async fn with_replication(tx: &mut Tx<'_>) -> Result<Vec<Bucket>> {
     let sql = concat!(
         "SELECT ",
         bucket_columns!(),

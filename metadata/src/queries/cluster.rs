@@ -1,11 +1,11 @@
 //! Which storage nodes and processes there are.
 
 use crate::cluster::{ClusterProcess, GatewayReads, ProcessRole, SeenProcess, StorageNode};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
 /// All nodes, by name.
-pub(crate) async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>, MetadataError> {
+pub(crate) async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>> {
     let rows = tx
         .fetch("SELECT detail FROM nodes ORDER BY name", values![])
         .await?;
@@ -13,7 +13,7 @@ pub(crate) async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>, MetadataE
 }
 
 /// All processes that were seen within a day.
-pub(crate) async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>, MetadataError> {
+pub(crate) async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>> {
     let mut reads = Reads::new();
     let rows = reads.add(Statement::new(PROCESSES, &[]));
     let (mut fetched, now_ms) = tx.fetch_batch_and_time(reads).await?;
@@ -23,7 +23,7 @@ pub(crate) async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>, Metad
 pub(crate) const PROCESSES: &str = "SELECT detail, seen_ms FROM processes ORDER BY id";
 
 /// Reads the rows of [`PROCESSES`].
-pub(crate) fn read_processes(rows: &[Row], now_ms: u64) -> Result<Vec<SeenProcess>, MetadataError> {
+pub(crate) fn read_processes(rows: &[Row], now_ms: u64) -> Result<Vec<SeenProcess>> {
     rows.iter()
         .map(|row| {
             Ok(SeenProcess {
@@ -35,7 +35,7 @@ pub(crate) fn read_processes(rows: &[Row], now_ms: u64) -> Result<Vec<SeenProces
 }
 
 /// The reports of all gateways that were seen within a day.
-pub(crate) async fn gateway_reads(tx: &mut Tx<'_>) -> Result<Vec<GatewayReads>, MetadataError> {
+pub(crate) async fn gateway_reads(tx: &mut Tx<'_>) -> Result<Vec<GatewayReads>> {
     let rows = tx
         .fetch(
             "SELECT detail, reads, seen_ms FROM processes ORDER BY id",

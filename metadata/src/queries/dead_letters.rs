@@ -1,6 +1,6 @@
 //! Events that their targets refused.
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, ChangeCursor};
 use crate::notification::{AskedLetter, DeadLetter, LetterCount};
 use crate::sql::{Row, Tx, values};
@@ -10,7 +10,7 @@ pub(crate) async fn newest(
     tx: &mut Tx<'_>,
     webhook: &str,
     limit: usize,
-) -> Result<Vec<DeadLetter>, MetadataError> {
+) -> Result<Vec<DeadLetter>> {
     let rows = tx
         .fetch(
             "SELECT transaction_id, change_number, bucket_id, bucket_name, key, event, body, \
@@ -28,7 +28,7 @@ pub(crate) async fn after(
     webhook: &str,
     after: ChangeCursor,
     limit: usize,
-) -> Result<Vec<DeadLetter>, MetadataError> {
+) -> Result<Vec<DeadLetter>> {
     let rows = tx
         .fetch(
             "SELECT transaction_id, change_number, bucket_id, bucket_name, key, event, body, \
@@ -47,7 +47,7 @@ pub(crate) async fn asked(
     tx: &mut Tx<'_>,
     webhook: &str,
     after: ChangeCursor,
-) -> Result<Option<AskedLetter>, MetadataError> {
+) -> Result<Option<AskedLetter>> {
     let row = tx
         .fetch_one(
             "SELECT transaction_id, change_number, bucket_id, bucket_name, key, event, body, \
@@ -72,7 +72,7 @@ pub(crate) async fn asked(
 }
 
 /// How many there are.
-pub(crate) async fn count(tx: &mut Tx<'_>, webhook: &str) -> Result<LetterCount, MetadataError> {
+pub(crate) async fn count(tx: &mut Tx<'_>, webhook: &str) -> Result<LetterCount> {
     let row = tx
         .fetch_one(
             "SELECT COUNT(*), COUNT(asked_ms) FROM dead_letters WHERE webhook = $1",
@@ -86,7 +86,7 @@ pub(crate) async fn count(tx: &mut Tx<'_>, webhook: &str) -> Result<LetterCount,
     })
 }
 
-fn read(webhook: &str, row: &Row) -> Result<DeadLetter, MetadataError> {
+fn read(webhook: &str, row: &Row) -> Result<DeadLetter> {
     Ok(DeadLetter {
         webhook: webhook.to_owned(),
         cursor: ChangeCursor {

@@ -4,11 +4,11 @@ use holdfast_types::{Drive, DriveClass, DriveId};
 
 use crate::commands::locks::transaction_id;
 use crate::drives::{DriveDuty, DriveRecord, Running, WorkerOrders};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::sql::{Row, Tx, oldest_running, values};
 
 /// All drives that ever were, in the order of their ids.
-pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Vec<DriveRecord>, MetadataError> {
+pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Vec<DriveRecord>> {
     let rows = tx
         .fetch(
             "SELECT drive_id, duty, duty_since_ms, detail, COALESCE(class, 'default') FROM drives \
@@ -19,7 +19,7 @@ pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Vec<DriveRecord>, Metadat
     rows.iter().map(record).collect()
 }
 
-pub(crate) fn record(row: &Row) -> Result<DriveRecord, MetadataError> {
+pub(crate) fn record(row: &Row) -> Result<DriveRecord> {
     let id = DriveId::try_from(row.bytes(0)?.as_slice())
         .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
     let duty = row.text(1)?;
@@ -36,7 +36,7 @@ pub(crate) fn record(row: &Row) -> Result<DriveRecord, MetadataError> {
 }
 
 /// A drive from its `detail` in column `at` and its class in the next one; `None` if only its number is known.
-pub(crate) fn described(row: &Row, at: usize) -> Result<Option<Drive>, MetadataError> {
+pub(crate) fn described(row: &Row, at: usize) -> Result<Option<Drive>> {
     let class = row.text(at + 1)?.parse::<DriveClass>();
     let class = class.map_err(|error| MetadataError::Corrupt(error.to_string()))?;
     let drive: Option<Drive> = row.optional_json(at)?;
@@ -44,7 +44,7 @@ pub(crate) fn described(row: &Row, at: usize) -> Result<Option<Drive>, MetadataE
 }
 
 /// Which transactions are under way. SQLite's one writer has ended what its readers can see.
-pub(crate) async fn running(tx: &mut Tx<'_>) -> Result<Running, MetadataError> {
+pub(crate) async fn running(tx: &mut Tx<'_>) -> Result<Running> {
     let sql = tx.dialect().pick(
         "SELECT 0, 0",
         concat!("SELECT ", oldest_running!(), ", ", transaction_id!()),
@@ -58,7 +58,7 @@ pub(crate) async fn running(tx: &mut Tx<'_>) -> Result<Running, MetadataError> {
 }
 
 /// What operators told workers.
-pub(crate) async fn orders(tx: &mut Tx<'_>) -> Result<Vec<WorkerOrders>, MetadataError> {
+pub(crate) async fn orders(tx: &mut Tx<'_>) -> Result<Vec<WorkerOrders>> {
     let rows = tx
         .fetch(
             "SELECT name, pace_percent, paused FROM worker_orders ORDER BY name",

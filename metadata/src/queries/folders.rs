@@ -4,7 +4,7 @@
 //! These look up one row after the other in the index: the next after a key, or the next behind all
 //! that a common prefix begins.
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{BucketId, ListQuery, Version, VersionId};
 use crate::queries::listing::{NEWEST, visible_from};
 use crate::queries::scan::{Entry, Page, Scan, successor};
@@ -94,7 +94,7 @@ pub(crate) async fn objects(
     scan: &Scan<'_>,
     from: &[u8],
     behind: &[u8],
-) -> Result<Page<Version>, MetadataError> {
+) -> Result<Page<Version>> {
     let (rest, limit) = (scan.prefix.len() + 1, scan.limit + 1);
     let delimiter = scan.delimiter.unwrap_or_default();
     let rows = match successor(scan.prefix) {
@@ -118,7 +118,7 @@ pub(crate) async fn versions(
     scan: &Scan<'_>,
     (from, older_than): (&[u8], Option<&VersionId>),
     behind: &[u8],
-) -> Result<Page<Version>, MetadataError> {
+) -> Result<Page<Version>> {
     let (rest, limit) = (scan.prefix.len() + 1, scan.limit + 1);
     let delimiter = scan.delimiter.unwrap_or_default();
     let id = older_than.map(|id| id.0.as_str());
@@ -134,7 +134,7 @@ pub(crate) async fn versions(
     page(tx, scan, &rows)
 }
 
-fn page(tx: &Tx<'_>, scan: &Scan<'_>, rows: &[Row]) -> Result<Page<Version>, MetadataError> {
+fn page(tx: &Tx<'_>, scan: &Scan<'_>, rows: &[Row]) -> Result<Page<Version>> {
     let shown = rows.iter().take(scan.limit).map(|row| {
         let key = row.bytes(KEY)?;
         Ok(match scan.common_prefix(&key) {
@@ -143,7 +143,7 @@ fn page(tx: &Tx<'_>, scan: &Scan<'_>, rows: &[Row]) -> Result<Page<Version>, Met
         })
     });
     Ok(Page {
-        entries: shown.collect::<Result<_, MetadataError>>()?,
+        entries: shown.collect::<Result<_>>()?,
         truncated: rows.len() > scan.limit,
         rows_visited: tx.rows_visited(),
     })

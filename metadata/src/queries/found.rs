@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use holdfast_types::Region;
 
 use crate::commands::buckets;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, Detail, Version, VersionSelector};
 use crate::queries::slices::{self, PackedSlice, placed_anywhere, placed_here, slice_columns};
 use crate::queries::versions;
@@ -128,7 +128,7 @@ pub(crate) async fn with_slice(
     at: u64,
     detail: Detail,
     region: &Region,
-) -> Result<PackedFound, MetadataError> {
+) -> Result<PackedFound> {
     let has_regions = tx.has_regions();
     let with_status = has_regions && detail == Detail::WithRegions;
     let rows = match selector {
@@ -171,7 +171,7 @@ pub(crate) async fn without_slice(
     selector: &VersionSelector,
     detail: Detail,
     hint: &ReplicationHint,
-) -> Result<PackedFound, MetadataError> {
+) -> Result<PackedFound> {
     if !tx.has_regions() {
         return Ok(fetch(tx, bucket, key, selector, Extra::Nothing).await?.0);
     }
@@ -193,7 +193,7 @@ async fn fetch(
     key: &[u8],
     selector: &VersionSelector,
     extra: Extra,
-) -> Result<(PackedFound, Row), MetadataError> {
+) -> Result<(PackedFound, Row)> {
     let dialect = tx.dialect();
     macro_rules! of_version {
         ($version:literal) => {
@@ -219,7 +219,7 @@ async fn fetch(
 
 impl PackedFound {
     /// Reads the bucket and the version, and returns the remaining columns.
-    fn read(mut rows: Vec<Row>, selector: &VersionSelector) -> Result<(Self, Row), MetadataError> {
+    fn read(mut rows: Vec<Row>, selector: &VersionSelector) -> Result<(Self, Row)> {
         let row = rows.pop().ok_or(MetadataError::NoSuchBucket)?;
         let bucket = buckets::read(&row)?;
         let row = row.without(BUCKET);
@@ -246,7 +246,7 @@ impl PackedFound {
         row: &Row,
         at: u64,
         detail: Detail,
-    ) -> Result<(), MetadataError> {
+    ) -> Result<()> {
         if at == 0 {
             self.replication =
                 replication_status::read(tx, row, &self.bucket, &self.version).await?;

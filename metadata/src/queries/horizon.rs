@@ -8,7 +8,7 @@
 use holdfast_types::mutant::{self, Mutant};
 
 use crate::backup::Backup;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::row_journal::state::{pending_ms, source};
 use crate::sql::{Row, Tx, values};
 
@@ -27,13 +27,13 @@ macro_rules! holds {
 }
 
 /// Garbage and strays whose time is not later than this may go.
-pub(crate) async fn due_ms(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+pub(crate) async fn due_ms(tx: &mut Tx<'_>) -> Result<u64> {
     due_sooner_ms(tx, 0).await
 }
 
 /// The same for bytes that may go so long before their grace is over, or only so long after it. What a
 /// backup may need waits as it always does.
-pub(crate) async fn due_sooner_ms(tx: &mut Tx<'_>, sooner_ms: i64) -> Result<u64, MetadataError> {
+pub(crate) async fn due_sooner_ms(tx: &mut Tx<'_>, sooner_ms: i64) -> Result<u64> {
     let now_ms = tx.trusted_ms();
     let sql = tx.dialect().pick(
         concat!(holds!(), "NULLIF($3, $3)"),
@@ -76,7 +76,7 @@ fn freed_before_ms(tx: &Tx<'_>, age_ms: u64) -> u64 {
 }
 
 /// Since when a restored metadata waits to be compared with the drives; `None`: it does not.
-pub(crate) async fn reconcile_pending(tx: &mut Tx<'_>) -> Result<Option<u64>, MetadataError> {
+pub(crate) async fn reconcile_pending(tx: &mut Tx<'_>) -> Result<Option<u64>> {
     let row = tx
         .fetch_one(
             "SELECT value FROM meta WHERE name = 'reconcile_pending'",
@@ -92,7 +92,7 @@ pub(crate) async fn reconcile_pending(tx: &mut Tx<'_>) -> Result<Option<u64>, Me
 }
 
 /// All backups, newest first.
-pub(crate) async fn backups(tx: &mut Tx<'_>) -> Result<Vec<Backup>, MetadataError> {
+pub(crate) async fn backups(tx: &mut Tx<'_>) -> Result<Vec<Backup>> {
     let rows = tx
         .fetch(
             "SELECT backup_id, taken_ms, expires_ms, place, bytes FROM backups \
@@ -105,11 +105,7 @@ pub(crate) async fn backups(tx: &mut Tx<'_>) -> Result<Vec<Backup>, MetadataErro
 
 /// Bytes of blobs that nothing refers to and that could have gone from `from_ms` on and before
 /// `until_ms`, which is past: only a backup holds them.
-pub(crate) async fn held_bytes(
-    tx: &mut Tx<'_>,
-    from_ms: u64,
-    until_ms: u64,
-) -> Result<u64, MetadataError> {
+pub(crate) async fn held_bytes(tx: &mut Tx<'_>, from_ms: u64, until_ms: u64) -> Result<u64> {
     let until_ms = until_ms.min(tx.trusted_ms().saturating_add(1));
     let row = tx
         .fetch_one(
@@ -126,7 +122,7 @@ pub(crate) async fn held_bytes(
         .number(0)
 }
 
-fn read_backup(row: &Row) -> Result<Backup, MetadataError> {
+fn read_backup(row: &Row) -> Result<Backup> {
     Ok(Backup {
         id: row.uuid(0)?,
         taken_ms: row.number(1)?,

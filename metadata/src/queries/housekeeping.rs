@@ -6,7 +6,7 @@ use holdfast_types::{BlobId, DriveId, FragmentId, Region};
 use uuid::Uuid;
 
 use super::{horizon, marks};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{
     BucketId, Change, ChangeCursor, ChangeEvent, ChangeKind, Garbage, Usage, VersionId,
 };
@@ -23,7 +23,7 @@ pub(crate) async fn due_garbage(
     after: Option<&Garbage>,
     limit: usize,
     sooner_ms: i64,
-) -> Result<Vec<(Garbage, bool)>, MetadataError> {
+) -> Result<Vec<(Garbage, bool)>> {
     let (not_before_ms, blob): (u64, &[u8]) = match after {
         Some(garbage) => (garbage.not_before_ms, garbage.blob.as_bytes()),
         None => (0, &[]),
@@ -59,7 +59,7 @@ pub(crate) async fn garbage_owners(
     tx: &mut Tx<'_>,
     first: &Garbage,
     last: &Garbage,
-) -> Result<Vec<(BlobId, Uuid)>, MetadataError> {
+) -> Result<Vec<(BlobId, Uuid)>> {
     let rows = tx
         .fetch(
             "SELECT blob_id, owner FROM garbage \
@@ -85,7 +85,7 @@ pub(crate) async fn due_strays(
     after: Option<&FragmentId>,
     limit: usize,
     sooner_ms: i64,
-) -> Result<StrayPage, MetadataError> {
+) -> Result<StrayPage> {
     match strays::Due::read(tx, sooner_ms).await? {
         None => Ok(StrayPage::EMPTY),
         Some(due) => strays::due_page(tx, drive, number, after, due, limit).await,
@@ -99,7 +99,7 @@ pub(crate) async fn doomed_strays(
     number: u32,
     mark: Option<Mark>,
     fragments: &[FragmentId],
-) -> Result<Vec<FragmentId>, MetadataError> {
+) -> Result<Vec<FragmentId>> {
     match mark {
         Some(mark) if !marks::is_current(tx, drive, mark).await? => Ok(Vec::new()),
         _ => strays::doomed_among(tx, number, fragments).await,
@@ -107,10 +107,7 @@ pub(crate) async fn doomed_strays(
 }
 
 /// What a bucket has.
-pub(crate) async fn bucket_usage(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-) -> Result<Usage, MetadataError> {
+pub(crate) async fn bucket_usage(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
     let row = tx
         .fetch_one(
             "SELECT CAST(COALESCE(SUM(versions), 0) AS BIGINT), \
@@ -128,10 +125,7 @@ pub(crate) async fn bucket_usage(
 }
 
 /// What the first `limit` buckets have, in the order of their names.
-pub(crate) async fn usage_by_bucket(
-    tx: &mut Tx<'_>,
-    limit: usize,
-) -> Result<Vec<(String, Usage)>, MetadataError> {
+pub(crate) async fn usage_by_bucket(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<(String, Usage)>> {
     let rows = tx
         .fetch(
             "SELECT name, CAST(COALESCE(SUM(versions), 0) AS BIGINT), \
@@ -160,7 +154,7 @@ pub(crate) async fn changes(
     tx: &mut Tx<'_>,
     after: ChangeCursor,
     limit: usize,
-) -> Result<Vec<Change>, MetadataError> {
+) -> Result<Vec<Change>> {
     let numbers_alone = "SELECT transaction_id, change_number, bucket_id, key, sequence, kind, \
          event, version_id, size, etag, principal, source_address, request_id, at_ms, notification, storage_class \
          FROM changes WHERE (transaction_id, change_number) > ($1, $2) \
@@ -186,7 +180,7 @@ pub(crate) async fn changes(
     rows.iter().map(read_change).collect()
 }
 
-fn read_change(row: &Row) -> Result<Change, MetadataError> {
+fn read_change(row: &Row) -> Result<Change> {
     let storage_class = row.optional_text(15)?;
     Ok(Change {
         cursor: ChangeCursor {
@@ -213,6 +207,6 @@ fn read_change(row: &Row) -> Result<Change, MetadataError> {
     })
 }
 
-fn named<T>(text: &str, column: &str, parse: fn(&str) -> Option<T>) -> Result<T, MetadataError> {
+fn named<T>(text: &str, column: &str, parse: fn(&str) -> Option<T>) -> Result<T> {
     parse(text).ok_or_else(|| MetadataError::Corrupt(format!("{column} is `{text}`")))
 }

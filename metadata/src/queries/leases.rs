@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::lease::{LeaseAnswer, WorkerLease};
 use crate::sql::{Row, Tx, values};
 
@@ -27,7 +27,7 @@ impl LeaseRow {
 }
 
 /// Reads generation, holder, its name, since and until, from column `first`.
-pub(crate) fn read_lease(row: &Row, first: usize) -> Result<LeaseRow, MetadataError> {
+pub(crate) fn read_lease(row: &Row, first: usize) -> Result<LeaseRow> {
     Ok(LeaseRow {
         generation: row.number(first)?,
         holder: row.uuid(first + 1)?,
@@ -38,7 +38,7 @@ pub(crate) fn read_lease(row: &Row, first: usize) -> Result<LeaseRow, MetadataEr
 }
 
 /// All leases that ever were, by name.
-pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<WorkerLease>, MetadataError> {
+pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<WorkerLease>> {
     let rows = tx
         .fetch(
             "SELECT name, generation, holder, holder_name, since_ms, until_ms \

@@ -1,6 +1,6 @@
 //! What lifecycle is to look at now, and how much of it waits.
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::lifecycle::{DueLifecycle, LifecycleBacklog, LifecycleRules, LifecycleSubject};
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Row, Tx, values};
@@ -8,10 +8,7 @@ use crate::versions::dating::rules_of;
 use std::sync::Arc;
 
 /// The rules of a bucket.
-pub(crate) async fn rules(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-) -> Result<Option<Arc<LifecycleRules>>, MetadataError> {
+pub(crate) async fn rules(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Option<Arc<LifecycleRules>>> {
     rules_of(tx, bucket).await
 }
 
@@ -20,7 +17,7 @@ pub(crate) async fn due_versions(
     tx: &mut Tx<'_>,
     after: Option<&DueLifecycle>,
     limit: usize,
-) -> Result<Vec<DueLifecycle>, MetadataError> {
+) -> Result<Vec<DueLifecycle>> {
     let now_ms = tx.trusted_ms();
     let rows = match after {
         None => {
@@ -50,7 +47,7 @@ pub(crate) async fn due_uploads(
     tx: &mut Tx<'_>,
     after: Option<&DueLifecycle>,
     limit: usize,
-) -> Result<Vec<DueLifecycle>, MetadataError> {
+) -> Result<Vec<DueLifecycle>> {
     let now_ms = tx.trusted_ms();
     let rows = match after {
         None => {
@@ -77,7 +74,7 @@ pub(crate) async fn due_uploads(
     rows.iter().map(read).collect()
 }
 
-fn read(row: &Row, subject: LifecycleSubject) -> Result<DueLifecycle, MetadataError> {
+fn read(row: &Row, subject: LifecycleSubject) -> Result<DueLifecycle> {
     Ok(DueLifecycle {
         due_ms: row.number(0)?,
         bucket: BucketId(row.signed(1)?),
@@ -88,10 +85,7 @@ fn read(row: &Row, subject: LifecycleSubject) -> Result<DueLifecycle, MetadataEr
 }
 
 /// What is due and what is still to be dated. Counts stop at `most`.
-pub(crate) async fn backlog(
-    tx: &mut Tx<'_>,
-    most: usize,
-) -> Result<LifecycleBacklog, MetadataError> {
+pub(crate) async fn backlog(tx: &mut Tx<'_>, most: usize) -> Result<LifecycleBacklog> {
     let now_ms = tx.trusted_ms();
     let row = tx
         .fetch_one(

@@ -1,6 +1,6 @@
 //! Objects and versions as they are listed.
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{BucketId, ListEntry, ListPage, ListQuery, Version, VersionId};
 use crate::queries::folders;
 use crate::queries::scan::{Entry, Page, Position, Scan, Source};
@@ -41,7 +41,7 @@ impl Source for Objects {
         from: &Position<()>,
         end: Option<&[u8]>,
         limit: usize,
-    ) -> Result<Vec<Version>, MetadataError> {
+    ) -> Result<Vec<Version>> {
         let (Position::From(from) | Position::Within(from, ())) = from;
         let rows = match end {
             Some(end) => {
@@ -165,7 +165,7 @@ impl Source for Versions {
         from: &Position<OlderThan>,
         end: Option<&[u8]>,
         limit: usize,
-    ) -> Result<Vec<Version>, MetadataError> {
+    ) -> Result<Vec<Version>> {
         let rows = match (from, end) {
             (Position::From(key), Some(end)) => {
                 let sql = concat!(versions_where!("key >= $2 AND key < $4"), " LIMIT $3");
@@ -197,7 +197,7 @@ impl Source for Versions {
     }
 }
 
-fn read_all(rows: &[Row]) -> Result<Vec<Version>, MetadataError> {
+fn read_all(rows: &[Row]) -> Result<Vec<Version>> {
     let mut versions = Vec::with_capacity(rows.len());
     for row in rows {
         versions.push(read_listed(row)?);
@@ -212,7 +212,7 @@ pub(crate) fn is_one_statement(query: &ListQuery, dialect: Dialect) -> bool {
 }
 
 /// A page of current objects.
-pub(crate) async fn objects(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListPage, MetadataError> {
+pub(crate) async fn objects(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListPage> {
     let scan = Scan::new(&query.prefix, query.delimiter.as_deref(), query.limit);
     let from = scan.start(query.after.as_deref());
     let page = match (&from, folders::behind_delimiter(query)) {
@@ -227,10 +227,7 @@ pub(crate) async fn objects(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListPa
 }
 
 /// A page of versions.
-pub(crate) async fn versions(
-    tx: &mut Tx<'_>,
-    query: &ListQuery,
-) -> Result<ListPage, MetadataError> {
+pub(crate) async fn versions(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListPage> {
     let scan = Scan::new(&query.prefix, query.delimiter.as_deref(), query.limit);
     let from = match (&query.after, &query.after_version) {
         (Some(after), Some(version)) => scan.start_within(after, OlderThan::id(version.clone())),

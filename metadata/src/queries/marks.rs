@@ -4,7 +4,7 @@ use holdfast_types::mark::{Epoch, Mark};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, DriveId, Region};
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::journal::FIRST_EPOCH;
 use crate::marks::{Claim, EPOCH_ROW, MarkRecord, MarkRecords};
 use crate::sql::{Row, Tx, values};
@@ -18,15 +18,15 @@ macro_rules! epoch_columns {
 }
 
 /// The epoch and the claim, without the drives; `None` before the first process has given the epoch an id.
-pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>, MetadataError> {
+pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>> {
     let sql = concat!("SELECT ", epoch_columns!(), " FROM meta WHERE name = $1");
     let row = tx.fetch_one(sql, values![EPOCH_ROW]).await?;
     row.as_ref().map(read_epoch).transpose()
 }
 
-fn read_epoch(row: &Row) -> Result<MarkRecords, MetadataError> {
+fn read_epoch(row: &Row) -> Result<MarkRecords> {
     let corrupt = || MetadataError::Corrupt("can't read the epoch in table meta".to_owned());
-    let number = |column| -> Result<Option<u64>, MetadataError> {
+    let number = |column| -> Result<Option<u64>> {
         let text = row.optional_text(column)?;
         let parsed = text.map(|text| text.parse().map_err(|_| corrupt()));
         parsed.transpose()
@@ -44,7 +44,7 @@ fn read_epoch(row: &Row) -> Result<MarkRecords, MetadataError> {
 }
 
 /// The same with the drives. One statement, so both are of one moment.
-pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>, MetadataError> {
+pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>> {
     let sql = concat!(
         "SELECT drive_id, issued, acknowledged, issued_ms, CASE WHEN behind_ms = 0 THEN 0 \
          WHEN (SELECT duty FROM drives WHERE drives.drive_id = marks.drive_id) = 'removed' THEN 0 \
@@ -72,23 +72,17 @@ pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>, Meta
 }
 
 /// The highest counter that was issued to a drive.
-pub(crate) async fn issued(tx: &mut Tx<'_>, drive: DriveId) -> Result<u64, MetadataError> {
-    let row = tx
-        .fetch_one(
-            "SELECT issued FROM drive_marks WHERE drive_id = $1",
-            values![drive.as_bytes().as_slice()],
-        )
-        .await?;
-    row.map_or(Ok(0), |row| row.number(0))
+pub(crate) async fn issued(tx: &mut Tx<'_>, drive: DriveId) -> Result<u64> {
+    tx.number_or_zero(
+        "SELECT issued FROM drive_marks WHERE drive_id = $1",
+        values![drive.as_bytes().as_slice()],
+    )
+    .await
 }
 
 /// Whether this database may decide what is deleted from a drive that has `mark`: it holds the drives, and
 /// has not gone back to before that mark.
-pub(crate) async fn is_current(
-    tx: &mut Tx<'_>,
-    drive: DriveId,
-    mark: Mark,
-) -> Result<bool, MetadataError> {
+pub(crate) async fn is_current(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> Result<bool> {
     if mutant::active(Mutant::DeleteBeforeMarkCheck) {
         return Ok(true);
     }
@@ -106,7 +100,7 @@ pub(crate) async fn first_blob_before(
     region: &Region,
     end: BlobId,
     count: usize,
-) -> Result<Option<BlobId>, MetadataError> {
+) -> Result<Option<BlobId>> {
     let rows = tx
         .fetch(
             "SELECT blob_id FROM placements WHERE blob_id < $1 AND region = $2 \

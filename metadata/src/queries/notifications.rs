@@ -1,7 +1,7 @@
 //! Webhooks, rules, and how far readers of the change log have come.
 
 use crate::commands::change_log::read_consumer;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, ChangeCursor};
 use crate::notification::{
     Backlog, ChangeConsumer, NotificationRule, Notifications, TestMessage, Webhook,
@@ -9,7 +9,7 @@ use crate::notification::{
 use crate::sql::{Tx, values};
 
 /// All webhooks, by name. There are few: an operator makes each by hand.
-pub(crate) async fn webhooks(tx: &mut Tx<'_>) -> Result<Vec<Webhook>, MetadataError> {
+pub(crate) async fn webhooks(tx: &mut Tx<'_>) -> Result<Vec<Webhook>> {
     let rows = tx
         .fetch(
             "SELECT name, webhook_number, detail, token FROM webhooks ORDER BY name",
@@ -29,10 +29,7 @@ pub(crate) async fn webhooks(tx: &mut Tx<'_>) -> Result<Vec<Webhook>, MetadataEr
 }
 
 /// What a bucket wants to be told of now.
-pub(crate) async fn of_bucket(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-) -> Result<Vec<NotificationRule>, MetadataError> {
+pub(crate) async fn of_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<NotificationRule>> {
     let row = tx
         .fetch_one(
             "SELECT rules FROM notifications WHERE notification_number = \
@@ -43,7 +40,7 @@ pub(crate) async fn of_bucket(
     Ok(row.map(|row| row.json(0)).transpose()?.unwrap_or_default())
 }
 
-pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<Vec<Notifications>, MetadataError> {
+pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<Vec<Notifications>> {
     let sql = "SELECT buckets.name, notifications.rules FROM buckets \
                JOIN notifications ON notification_number = buckets.notification ORDER BY buckets.name";
     let rows = tx.fetch(sql, values![]).await?;
@@ -58,10 +55,7 @@ pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<Vec<Notifications>, Metad
 }
 
 /// The rules of a number, until the last change under them was trimmed.
-pub(crate) async fn numbered(
-    tx: &mut Tx<'_>,
-    number: u64,
-) -> Result<Option<Notifications>, MetadataError> {
+pub(crate) async fn numbered(tx: &mut Tx<'_>, number: u64) -> Result<Option<Notifications>> {
     let row = tx
         .fetch_one(
             "SELECT bucket_name, rules FROM notifications WHERE notification_number = $1",
@@ -78,10 +72,7 @@ pub(crate) async fn numbered(
 }
 
 /// A consumer of the change log.
-pub(crate) async fn consumer(
-    tx: &mut Tx<'_>,
-    name: &str,
-) -> Result<Option<ChangeConsumer>, MetadataError> {
+pub(crate) async fn consumer(tx: &mut Tx<'_>, name: &str) -> Result<Option<ChangeConsumer>> {
     let row = tx
         .fetch_one(
             "SELECT name, transaction_id, change_number, skipped, skipped_ms \
@@ -93,11 +84,7 @@ pub(crate) async fn consumer(
 }
 
 /// What comes after a cursor, looking at `limit` rows at most.
-pub(crate) async fn backlog(
-    tx: &mut Tx<'_>,
-    after: ChangeCursor,
-    limit: usize,
-) -> Result<Backlog, MetadataError> {
+pub(crate) async fn backlog(tx: &mut Tx<'_>, after: ChangeCursor, limit: usize) -> Result<Backlog> {
     let row = tx
         .fetch_one(
             "SELECT COUNT(CASE WHEN notification <> 0 THEN 1 END), COUNT(*), \
@@ -121,7 +108,7 @@ pub(crate) async fn messages(
     tx: &mut Tx<'_>,
     webhook: &str,
     limit: usize,
-) -> Result<Vec<TestMessage>, MetadataError> {
+) -> Result<Vec<TestMessage>> {
     let rows = tx
         .fetch(
             "SELECT message_number, bucket_name, request_id, at_ms FROM webhook_messages \

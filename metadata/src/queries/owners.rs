@@ -3,17 +3,14 @@
 use holdfast_types::BlobId;
 
 use crate::bucket_mode::BucketMode;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::groups::GroupWrite;
 use crate::model::{Attributes, BucketLock};
 use crate::reencode::{BlobOwner, BlobOwners};
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
 /// The owners of each blob, in one round trip.
-pub(crate) async fn of_blobs(
-    tx: &mut Tx<'_>,
-    blobs: &[BlobId],
-) -> Result<Vec<BlobOwners>, MetadataError> {
+pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<BlobOwners>> {
     let mut reads = Reads::new();
     let owners: Vec<_> = blobs.iter().map(|blob| reads.add(of_blob(blob))).collect();
     let mut rows = tx.fetch_batch(&reads).await?;
@@ -38,7 +35,7 @@ fn of_blob(blob: &BlobId) -> Statement<'_> {
     )
 }
 
-fn read(rows: &[Row]) -> Result<BlobOwners, MetadataError> {
+fn read(rows: &[Row]) -> Result<BlobOwners> {
     let (mut known, mut is_protected) = (Vec::new(), false);
     for row in rows {
         let Some(bucket_policy) = row.optional_text(0)? else {

@@ -1,6 +1,6 @@
 //! Rate limits: one, or all in pages.
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
 use crate::sql::{Tx, values};
 
@@ -22,11 +22,7 @@ macro_rules! select_limits {
 }
 
 /// The limit of an account, a bucket or a key; none if it has no row.
-pub(crate) async fn one(
-    tx: &mut Tx<'_>,
-    of: RateLimited,
-    name: &str,
-) -> Result<RateLimit, MetadataError> {
+pub(crate) async fn one(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<RateLimit> {
     let row = tx
         .fetch_one(
             select_limits!(
@@ -51,7 +47,7 @@ pub(crate) async fn page(
     tx: &mut Tx<'_>,
     after: Option<(RateLimited, &str)>,
     limit: usize,
-) -> Result<Vec<NamedRateLimit>, MetadataError> {
+) -> Result<Vec<NamedRateLimit>> {
     // No kind is empty, so that `''` comes before all.
     let (kind, name) = after.map_or(("", ""), |(of, name)| (of.as_str(), name));
     let rows = tx

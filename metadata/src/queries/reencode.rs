@@ -7,7 +7,7 @@ use holdfast_types::Region;
 
 use super::scan::successor;
 use crate::commands::reencode_jobs::{job_kind, job_state};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{Attributes, BucketId};
 use crate::reencode::{Cursor, ReencodeJob};
 use crate::sql::{Row, Tx, values};
@@ -55,7 +55,7 @@ pub(crate) async fn page(
     prefix: &[u8],
     after: Option<&Cursor>,
     limit: usize,
-) -> Result<Vec<PackedMet>, MetadataError> {
+) -> Result<Vec<PackedMet>> {
     let mut found = Vec::new();
     if !matches!(after, Some(Cursor::Version { .. })) {
         found = parts(tx, region, bucket, prefix, after, limit).await?;
@@ -76,7 +76,7 @@ async fn parts(
     prefix: &[u8],
     after: Option<&Cursor>,
     limit: usize,
-) -> Result<Vec<PackedMet>, MetadataError> {
+) -> Result<Vec<PackedMet>> {
     let (upload, number, start) = match after {
         Some(Cursor::Part {
             upload,
@@ -193,7 +193,7 @@ async fn versions(
     prefix: &[u8],
     after: Option<&Cursor>,
     limit: usize,
-) -> Result<Vec<PackedMet>, MetadataError> {
+) -> Result<Vec<PackedMet>> {
     let mut found = BTreeMap::new();
     for walk in [walk!("versions"), walk!("kept_versions")] {
         for row in walk.page(tx, region, bucket, prefix, after, limit).await? {
@@ -222,7 +222,7 @@ impl Walk {
         prefix: &[u8],
         after: Option<&Cursor>,
         limit: usize,
-    ) -> Result<Vec<Row>, MetadataError> {
+    ) -> Result<Vec<Row>> {
         let (region, bucket, end) = (region.as_str(), bucket.0, end_of(prefix));
         let Some(Cursor::Version {
             key,
@@ -249,13 +249,7 @@ impl Walk {
 }
 
 /// A met blob from a row whose column `at` is the slice's start.
-fn met(
-    row: &Row,
-    at: usize,
-    region: &Region,
-    key: Vec<u8>,
-    cursor: Cursor,
-) -> Result<PackedMet, MetadataError> {
+fn met(row: &Row, at: usize, region: &Region, key: Vec<u8>, cursor: Cursor) -> Result<PackedMet> {
     let attributes: Attributes = row.json(at + 7)?;
     let made_by = row.optional_number(at + 6)?;
     Ok(PackedMet {
@@ -283,7 +277,7 @@ macro_rules! job_columns {
 pub(crate) use job_columns;
 
 /// A job from its row.
-pub(crate) fn read_job(row: &Row) -> Result<ReencodeJob, MetadataError> {
+pub(crate) fn read_job(row: &Row) -> Result<ReencodeJob> {
     Ok(ReencodeJob {
         number: row.number(0)?,
         bucket: BucketId(row.signed(1)?),
@@ -299,7 +293,7 @@ pub(crate) fn read_job(row: &Row) -> Result<ReencodeJob, MetadataError> {
 }
 
 /// The last job of each bucket that ever had one, newest first.
-pub(crate) async fn jobs(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<ReencodeJob>, MetadataError> {
+pub(crate) async fn jobs(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<ReencodeJob>> {
     let rows = tx
         .fetch(
             concat!(
@@ -316,10 +310,7 @@ pub(crate) async fn jobs(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<ReencodeJo
 }
 
 /// The newest job of a bucket.
-pub(crate) async fn job_of(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-) -> Result<Option<ReencodeJob>, MetadataError> {
+pub(crate) async fn job_of(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<ReencodeJob>> {
     let row = tx
         .fetch_one(
             concat!(

@@ -10,7 +10,7 @@
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Attributes, BucketId, Version, VersionId};
 
 /// The member's name and all that is before its digits.
@@ -99,7 +99,7 @@ fn split(attributes: &str) -> Option<(&str, &str)> {
 }
 
 /// The attributes as they are stored, with the checksum of the row that they are written to.
-pub(crate) fn sealed(row: &Columns<'_>, attributes: &Attributes) -> Result<String, MetadataError> {
+pub(crate) fn sealed(row: &Columns<'_>, attributes: &Attributes) -> Result<String> {
     let mut text = crate::commands::json(attributes)?;
     let sum = row.checksum(&text, "");
     if text.pop() != Some('}') {

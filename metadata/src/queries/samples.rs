@@ -2,18 +2,14 @@
 
 use holdfast_types::Region;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::MOST_COUNTED;
 use crate::samples::Sample;
 use crate::sql::{Tx, values};
 use crate::tables::placements::concerns_region;
 
 /// Those that are due, the longest due first. What is in other regions alone is theirs to read.
-pub(crate) async fn due(
-    tx: &mut Tx<'_>,
-    region: &Region,
-    limit: usize,
-) -> Result<Vec<Sample>, MetadataError> {
+pub(crate) async fn due(tx: &mut Tx<'_>, region: &Region, limit: usize) -> Result<Vec<Sample>> {
     let now_ms = tx.now_ms();
     let all = i64::from(!tx.has_regions());
     let rows = tx
@@ -39,7 +35,7 @@ pub(crate) async fn due(
 }
 
 /// All that wait, due or not, up to [`MOST_COUNTED`].
-pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<u64> {
     let row = tx
         .fetch_one(
             "SELECT COUNT(*) FROM (SELECT 1 FROM samples ORDER BY due_ms LIMIT $1) AS front",

@@ -8,7 +8,7 @@
 
 use std::future::Future;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::Tx;
 
 /// Entries on a page at most, as in S3.
@@ -54,7 +54,7 @@ pub(crate) trait Source {
         from: &Position<Self::Mark>,
         end: Option<&[u8]>,
         limit: usize,
-    ) -> impl Future<Output = Result<Vec<Self::Item>, MetadataError>> + Send;
+    ) -> impl Future<Output = Result<Vec<Self::Item>>> + Send;
 
     /// A row's key.
     fn key(item: &Self::Item) -> &[u8];
@@ -139,7 +139,7 @@ impl<'q> Scan<'q> {
         tx: &mut Tx<'_>,
         source: &S,
         from: Option<Position<S::Mark>>,
-    ) -> Result<Page<S::Item>, MetadataError> {
+    ) -> Result<Page<S::Item>> {
         let mut entries = Vec::new();
         let truncated = match from {
             Some(from) if self.limit > 0 => self.fill(tx, source, from, &mut entries).await?,
@@ -159,7 +159,7 @@ impl<'q> Scan<'q> {
         source: &S,
         mut from: Position<S::Mark>,
         entries: &mut Vec<Entry<S::Item>>,
-    ) -> Result<bool, MetadataError> {
+    ) -> Result<bool> {
         let end = successor(self.prefix);
         let mut batch = match self.delimiter {
             Some(_) => FIRST_BATCH,

@@ -1,11 +1,11 @@
 //! Which data keys which master keys wrap.
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::MasterKeyUse;
 use crate::sql::{Tx, values};
 
 /// Every master key that was ever admitted, and how much it wraps.
-pub(crate) async fn master_keys(tx: &mut Tx<'_>) -> Result<Vec<MasterKeyUse>, MetadataError> {
+pub(crate) async fn master_keys(tx: &mut Tx<'_>) -> Result<Vec<MasterKeyUse>> {
     let rows = tx
         .fetch(
             "SELECT master_key, retired, (SELECT COUNT(*) FROM (SELECT 1 FROM blobs \

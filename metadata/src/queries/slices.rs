@@ -10,7 +10,7 @@ use std::ops::Range;
 use holdfast_types::Region;
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::Seal;
 use crate::regions::tables::copies;
 use crate::sql::{Row, Tx, values};
@@ -91,7 +91,7 @@ pub(crate) async fn slices(
     uid: &Uuid,
     range: &Range<u64>,
     region: &Region,
-) -> Result<Vec<PackedSlice>, MetadataError> {
+) -> Result<Vec<PackedSlice>> {
     if range.is_empty() {
         return Ok(Vec::new());
     }
@@ -124,7 +124,7 @@ pub(super) async fn placed(
     row: &Row,
     uid: &Uuid,
     region: &Region,
-) -> Result<PackedSlice, MetadataError> {
+) -> Result<PackedSlice> {
     let is_nowhere = tx.has_regions() && row.optional_text(14)?.is_none();
     if is_nowhere && copies::is_lost(tx, &row.blob(3)?).await? {
         return Err(MetadataError::Lost);
@@ -132,7 +132,7 @@ pub(super) async fn placed(
     read(row, uid, region)
 }
 
-fn read(row: &Row, uid: &Uuid, region: &Region) -> Result<PackedSlice, MetadataError> {
+fn read(row: &Row, uid: &Uuid, region: &Region) -> Result<PackedSlice> {
     let blob = row.blob(3)?;
     let Some(placed_in) = row.optional_text(14)? else {
         return Err(MetadataError::Corrupt(format!(
@@ -178,7 +178,7 @@ fn check_place(row: &Row, slice: &PackedSlice) -> Result<(), String> {
 }
 
 /// How a blob is sealed: its content's length, its wrapped key and its master key from `column` on.
-fn seal(row: &Row, column: usize) -> Result<Option<Seal>, MetadataError> {
+fn seal(row: &Row, column: usize) -> Result<Option<Seal>> {
     let Some(content_len) = row.optional_small(column)? else {
         return Ok(None);
     };

@@ -1,11 +1,11 @@
 //! The counts of `status`. Objects and bytes come from counters. Each queue is counted up to a limit.
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Accuracy, Totals, Usage};
 use crate::sql::{Tx, values};
 
 /// Reads at most `most + 1` entries of each queue, in one statement and so in one state.
-pub(crate) async fn totals(tx: &mut Tx<'_>, most: u64) -> Result<Totals, MetadataError> {
+pub(crate) async fn totals(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
     let row = tx
         .fetch_one(
             "SELECT (SELECT COUNT(*) FROM buckets), used.versions, used.bytes, damaged.blobs, damaged.debts, \
@@ -51,11 +51,7 @@ pub(crate) async fn totals(tx: &mut Tx<'_>, most: u64) -> Result<Totals, Metadat
 }
 
 /// Takes the number of debts from the placement index, if that knows of more. The index lags a little.
-async fn add_indexed_debts(
-    tx: &mut Tx<'_>,
-    most: u64,
-    totals: &mut Totals,
-) -> Result<(), MetadataError> {
+async fn add_indexed_debts(tx: &mut Tx<'_>, most: u64, totals: &mut Totals) -> Result<()> {
     let sql = "SELECT CAST(COALESCE(SUM(blobs), 0) AS BIGINT), CAST(COALESCE(SUM(blobs * debts), 0) AS BIGINT), \
                COUNT(*), (SELECT COUNT(*) FROM placement_index WHERE backfill_after IS NULL) \
                FROM (SELECT blobs, debts FROM placement_sets WHERE urgency IS NOT NULL \

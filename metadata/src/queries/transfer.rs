@@ -1,11 +1,11 @@
 //! What a database says of its own past.
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::journal::FIRST_EPOCH;
 use crate::sql::{Tx, values};
 use crate::transfer::COPY;
 
-async fn meta(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>, MetadataError> {
+async fn meta(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
     let row = tx
         .fetch_one("SELECT value FROM meta WHERE name = $1", values![name])
         .await?;
@@ -13,7 +13,7 @@ async fn meta(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>, MetadataErr
 }
 
 /// The epoch of the metadata.
-pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<u64> {
     let Some(epoch) = meta(tx, "cluster_epoch").await? else {
         return Ok(FIRST_EPOCH);
     };
@@ -23,6 +23,6 @@ pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
 }
 
 /// Whether it is a copy that no store was served from yet.
-pub(crate) async fn is_copy(tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+pub(crate) async fn is_copy(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(meta(tx, COPY).await?.is_some())
 }

@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::groups::GROUP_KEY;
 use crate::model::{BucketId, Part, Upload, UploadState};
 use crate::queries::scan::{Page, Position, Scan, Source};
@@ -15,7 +15,7 @@ macro_rules! upload_columns {
     };
 }
 
-fn read(row: &Row) -> Result<Upload, MetadataError> {
+fn read(row: &Row) -> Result<Upload> {
     let state = match row.text(4)?.as_str() {
         "open" => UploadState::Open,
         "completed" => UploadState::Completed(row.json(7)?),
@@ -42,7 +42,7 @@ pub(crate) async fn upload(
     bucket: BucketId,
     key: &[u8],
     id: &Uuid,
-) -> Result<Upload, MetadataError> {
+) -> Result<Upload> {
     let row = tx.fetch_statement(&by_id(bucket, key, id)).await?.pop();
     read(&row.ok_or(MetadataError::NoSuchUpload)?)
 }
@@ -54,7 +54,7 @@ pub(crate) async fn upload_with_parts(
     key: &[u8],
     id: &Uuid,
     limit: usize,
-) -> Result<(Upload, Vec<Part>), MetadataError> {
+) -> Result<(Upload, Vec<Part>)> {
     let mut reads = Reads::new();
     // The parts come first: an upload that is still open afterwards has lost none to a Complete or an Abort.
     let parts = reads.add(parts_after(id, 0, limit));
@@ -81,7 +81,7 @@ pub(crate) async fn parts(
     upload: &Uuid,
     after_part: u32,
     limit: usize,
-) -> Result<Vec<Part>, MetadataError> {
+) -> Result<Vec<Part>> {
     read_parts(
         &tx.fetch_statement(&parts_after(upload, after_part, limit))
             .await?,
@@ -98,7 +98,7 @@ fn parts_after(upload: &Uuid, after_part: u32, limit: usize) -> Statement<'_> {
     )
 }
 
-fn read_parts(rows: &[Row]) -> Result<Vec<Part>, MetadataError> {
+fn read_parts(rows: &[Row]) -> Result<Vec<Part>> {
     rows.iter()
         .map(|row| {
             Ok(Part {
@@ -119,7 +119,7 @@ pub(crate) async fn page(
     scan: &Scan<'_>,
     bucket: BucketId,
     after: Option<(&[u8], Option<Uuid>)>,
-) -> Result<Page<Upload>, MetadataError> {
+) -> Result<Page<Upload>> {
     let from = match after {
         Some((key, Some(id))) => scan.start_within(key, id),
         Some((key, None)) => scan.start(Some(key)),
@@ -157,7 +157,7 @@ impl Source for OpenUploads {
         from: &Position<Uuid>,
         end: Option<&[u8]>,
         limit: usize,
-    ) -> Result<Vec<Upload>, MetadataError> {
+    ) -> Result<Vec<Upload>> {
         let (key, id): (&[u8], &[u8]) = match from {
             // Atomic groups stand before all keys, and are not listed.
             Position::From(key) | Position::Within(key, _) if key == GROUP_KEY => (&[0], &[]),

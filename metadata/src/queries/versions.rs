@@ -3,7 +3,7 @@
 use uuid::Uuid;
 
 use crate::commands::object_lock;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::foreign::VersionLocation;
 use crate::model::{Attributes, BucketId, ObjectPart, Version, VersionId, VersionSelector};
 use crate::queries::row_check::{self, Columns};
@@ -82,7 +82,7 @@ pub(crate) use version_columns;
 const ATTRIBUTES: usize = 11;
 
 /// A version from its row, which must agree with its checksum.
-pub(crate) fn read(row: &Row) -> Result<Version, MetadataError> {
+pub(crate) fn read(row: &Row) -> Result<Version> {
     let version = read_columns(row, Row::number, Row::text)?;
     if !Columns::from(&version).agree_with(row.str(ATTRIBUTES)?) {
         return Err(row_check::altered(&Columns::from(&version)));
@@ -96,7 +96,7 @@ pub(crate) fn read(row: &Row) -> Result<Version, MetadataError> {
 /// A version as a listing shows it. A row that does not agree with its checksum is told to the
 /// operator and listed as its columns are, without attributes: without it the others could not be
 /// listed, and a client that mirrors the bucket would take it for deleted.
-pub(crate) fn read_listed(row: &Row) -> Result<Version, MetadataError> {
+pub(crate) fn read_listed(row: &Row) -> Result<Version> {
     match read(row) {
         Err(MetadataError::Corrupt(what)) => {
             tracing::error!("a listing has a damaged row: {what}");
@@ -109,9 +109,9 @@ pub(crate) fn read_listed(row: &Row) -> Result<Version, MetadataError> {
 /// All but the attributes.
 fn read_columns(
     row: &Row,
-    number: fn(&Row, usize) -> Result<u64, MetadataError>,
-    text: fn(&Row, usize) -> Result<String, MetadataError>,
-) -> Result<Version, MetadataError> {
+    number: fn(&Row, usize) -> Result<u64>,
+    text: fn(&Row, usize) -> Result<String>,
+) -> Result<Version> {
     Ok(Version {
         uid: row.uuid(0)?,
         bucket: BucketId(row.signed(1)?),
@@ -136,7 +136,7 @@ pub(crate) async fn version(
     bucket: BucketId,
     key: &[u8],
     selector: &VersionSelector,
-) -> Result<Version, MetadataError> {
+) -> Result<Version> {
     match selector {
         VersionSelector::Current => {
             let row = tx
@@ -169,7 +169,7 @@ pub(crate) async fn version(
 }
 
 /// The version that `uid` names, if it is there.
-pub(crate) async fn of_uid(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Version>, MetadataError> {
+pub(crate) async fn of_uid(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Version>> {
     let row = tx.fetch_statement(&by_uid(uid)).await?.pop();
     row.as_ref().map(read).transpose()
 }
@@ -192,7 +192,7 @@ pub(crate) async fn object_parts(
     uid: &Uuid,
     after_part: u32,
     limit: usize,
-) -> Result<Vec<ObjectPart>, MetadataError> {
+) -> Result<Vec<ObjectPart>> {
     let rows = tx
         .fetch(
             "SELECT part_number, start, size, checksum FROM object_parts \
@@ -208,7 +208,7 @@ pub(crate) async fn object_part(
     tx: &mut Tx<'_>,
     uid: &Uuid,
     part_number: u32,
-) -> Result<Option<ObjectPart>, MetadataError> {
+) -> Result<Option<ObjectPart>> {
     let row = tx
         .fetch_one(
             "SELECT part_number, start, size, checksum, \
@@ -257,7 +257,7 @@ pub(crate) async fn next_older(
     key: &[u8],
     sequence: u64,
     until_ms: u64,
-) -> Result<Option<Version>, MetadataError> {
+) -> Result<Option<Version>> {
     let sql = of_key!("sequence < $3 AND last_modified_ms <= $4 ORDER BY sequence DESC LIMIT 1");
     tx.fetch_one(sql, values![bucket.0, key, sequence, until_ms])
         .await?
@@ -272,7 +272,7 @@ pub(crate) async fn next_newer(
     bucket: BucketId,
     key: &[u8],
     sequence: u64,
-) -> Result<Option<Version>, MetadataError> {
+) -> Result<Option<Version>> {
     let sql = of_key!("sequence > $3 ORDER BY sequence LIMIT 1");
     tx.fetch_one(sql, values![bucket.0, key, sequence])
         .await?
@@ -287,7 +287,7 @@ pub(crate) async fn all_newer(
     bucket: BucketId,
     key: &[u8],
     sequence: u64,
-) -> Result<Vec<Version>, MetadataError> {
+) -> Result<Vec<Version>> {
     let sql = of_key!("sequence > $3 ORDER BY sequence");
     tx.fetch(sql, values![bucket.0, key, sequence])
         .await?
@@ -296,7 +296,7 @@ pub(crate) async fn all_newer(
         .collect()
 }
 
-fn read_part(row: &Row) -> Result<ObjectPart, MetadataError> {
+fn read_part(row: &Row) -> Result<ObjectPart> {
     Ok(ObjectPart {
         part_number: row.small(0)?,
         start: row.number(1)?,

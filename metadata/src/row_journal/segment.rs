@@ -17,11 +17,12 @@ use super::catalog::{Catalog, decode_record, key_of, table_of};
 use super::file::{Entry, Trailer, encode_cells};
 use super::state::{self, BeginChain, MAX_LAG_ROWS, Snapshot, Walk};
 use super::{Confirmation, FileName, JournalError, RegionJournal, SegmentId};
+use crate::Metadata;
 use crate::engine::Reader;
+use crate::error::{MetadataError, Result};
 use crate::image::{Cell, Header, Malformed, Source, checksum};
 use crate::journal::Position;
 use crate::sql::{Row, Tx, values};
-use crate::{Metadata, MetadataError};
 
 const PAGE_ROWS: usize = 4000;
 /// A file is closed at this size before compression.
@@ -132,7 +133,7 @@ impl SegmentWriter {
 
     /// A lost database may return empty, and be set up as a new cluster by the first process that starts. A running
     /// worker reaches the drives until it next compares their marks, and a recovery would choose its newer, empty state.
-    fn check_cluster(&self, moment: &Moment) -> Result<(), MetadataError> {
+    fn check_cluster(&self, moment: &Moment) -> Result<()> {
         #[derive(serde::Deserialize)]
         struct Setting {
             cluster: ClusterId,
@@ -174,13 +175,13 @@ struct Moment {
     cluster_setting: String,
 }
 
-async fn read_state(reader: &mut Reader) -> Result<(Moment, Vec<RegionJournal>), MetadataError> {
+async fn read_state(reader: &mut Reader) -> Result<(Moment, Vec<RegionJournal>)> {
     let (bounds, mut tx) = (reader.bounds(), reader.tx());
     let both = pin!(async { Ok((read_moment(&mut tx).await?, state::all(&mut tx).await?)) });
     bounds.keep(both).await
 }
 
-async fn read_moment(tx: &mut Tx<'_>) -> Result<Moment, MetadataError> {
+async fn read_moment(tx: &mut Tx<'_>) -> Result<Moment> {
     let sql = "SELECT CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT), \
         CAST(ARRAY(SELECT pg_snapshot_xip(pg_current_snapshot())) AS TEXT), (SELECT last_value FROM journal_numbers), \
         CAST(date_part('epoch', clock_timestamp()) * 1000 AS BIGINT), CAST(pg_postmaster_start_time() AS TEXT), \
@@ -211,7 +212,7 @@ async fn ask<A: Send + Sync, T>(
     reader: &mut Reader,
     arguments: A,
     query: for<'c> fn(&'c mut PgConnection, &'c A) -> BoxFuture<'c, Result<T, sqlx::Error>>,
-) -> Result<T, MetadataError> {
+) -> Result<T> {
     let (bounds, mut tx) = (reader.bounds(), reader.tx());
     let connection = tx
         .postgres()

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{QUEUE_LIMIT_ROWS, SegmentId, TRIM_LOCK};
-use crate::MetadataError;
 use crate::commands::{Apply, json};
+use crate::error::{MetadataError, Result};
 use crate::image::Cell;
 use crate::sql::{Row, Tx, values};
 
@@ -174,7 +174,7 @@ impl RegionJournal {
     }
 }
 
-pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<RegionJournal>, MetadataError> {
+pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<RegionJournal>> {
     let sql = concat!(
         "SELECT next_transaction, running, change_number, region, CAST(CAST(source = ",
         source!(),
@@ -201,7 +201,7 @@ pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<RegionJournal>, MetadataE
 
 impl Snapshot {
     /// From the first three columns.
-    pub(super) fn read(row: &Row) -> Result<Self, MetadataError> {
+    pub(super) fn read(row: &Row) -> Result<Self> {
         Ok(Self {
             next_transaction: row.number(0)?,
             running: row.text(1)?,
@@ -221,7 +221,7 @@ pub(crate) struct BeginChain {
 impl Apply for BeginChain {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         // A logical copy brings rows with another server's transaction ids. They would look new for ever.
         let foreign = "DELETE FROM journal_queue WHERE transaction_id >= \
                        CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT)";
@@ -271,7 +271,7 @@ impl Apply for Confirmation {
     /// Whether the segment became the last of its chain.
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let RegionJournal {
             region,
             stamp,
@@ -311,7 +311,7 @@ impl Apply for TrimQueue {
     /// Whether more may be left.
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let give_up = "UPDATE journal_regions SET source = '' WHERE source <> '' \
                        AND change_number < (SELECT last_value FROM journal_numbers) - $1";
         tx.execute(give_up, values![MAX_LAG_ROWS]).await?;
@@ -339,7 +339,7 @@ pub(crate) struct RecordGap(pub(crate) Region, pub(crate) u64);
 impl Apply for RecordGap {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let sql = "UPDATE journal_regions SET gap = $2, \
                    since_ms = CASE WHEN base > 0 AND base >= gap THEN $3 ELSE since_ms END WHERE region = $1";
         let now_ms = tx.now_ms();

@@ -9,13 +9,11 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::{Apply, buckets, json, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::identity::bucket_access::Settings;
 use crate::model::BucketId;
 use crate::schema::OLDEST_WITH_BASE_DENIES;
 use crate::sql::{Tx, values};
-
-type Result<T = ()> = std::result::Result<T, MetadataError>;
 
 pub(crate) const SETTING: &str = "base_denies";
 
@@ -51,7 +49,7 @@ impl Stored {
         }
     }
 
-    async fn write(&self, tx: &mut Tx<'_>, fork: BucketId) -> Result {
+    async fn write(&self, tx: &mut Tx<'_>, fork: BucketId) -> Result<()> {
         let sql = "INSERT INTO bucket_settings (bucket_id, name, value) VALUES ($1, $2, $3) \
                    ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value";
         tx.execute(sql, values![fork.0, SETTING, &json(self)?])
@@ -93,7 +91,7 @@ pub(crate) async fn bases(tx: &mut Tx<'_>, fork: BucketId) -> Result<Vec<Base>> 
 }
 
 /// The caller holds the fork's lock exclusively, and then releases its base.
-pub(super) async fn copy(tx: &mut Tx<'_>, fork: BucketId) -> Result {
+pub(super) async fn copy(tx: &mut Tx<'_>, fork: BucketId) -> Result<()> {
     let bases = bases(tx, fork).await?;
     if bases.is_empty() {
         return Ok(());
@@ -101,7 +99,7 @@ pub(super) async fn copy(tx: &mut Tx<'_>, fork: BucketId) -> Result {
     Stored::Copied(bases).write(tx, fork).await
 }
 
-pub(super) async fn set(tx: &mut Tx<'_>, fork: BucketId, denies: BaseDenies) -> Result {
+pub(super) async fn set(tx: &mut Tx<'_>, fork: BucketId, denies: BaseDenies) -> Result<()> {
     if denies == BaseDenies::Drop {
         return Stored::Dropped.write(tx, fork).await;
     }
@@ -119,7 +117,7 @@ pub(crate) struct SetBaseDenies {
 impl Apply for SetBaseDenies {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let fork = buckets::lock_alone(tx, &self.name).await?;
         if !fork.mode.is_fork() {
             if bases(tx, fork.id).await?.is_empty() {

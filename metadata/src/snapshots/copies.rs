@@ -14,7 +14,7 @@ use super::histories::{HistoryRow, request_review};
 use super::view::View;
 use super::{DiffCursor, diff, listing};
 use crate::commands::{Apply, buckets, json};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{BucketId, Version};
 use crate::regions::destinations::{Candidate, Destination};
 use crate::regions::queries::regions::region;
@@ -51,11 +51,7 @@ struct Progress {
 }
 
 /// Asks for a cut's bytes in a region. The caller holds the bucket's [`HistoryRow`].
-pub(super) async fn request(
-    tx: &mut Tx<'_>,
-    cut: Cut,
-    region: &Region,
-) -> Result<(), MetadataError> {
+pub(super) async fn request(tx: &mut Tx<'_>, cut: Cut, region: &Region) -> Result<()> {
     let sql = "INSERT INTO snapshot_copies (bucket_id, region, cut, due_ms) VALUES ($1, $2, $3, 0) \
                ON CONFLICT (bucket_id, region, cut) DO NOTHING";
     tx.execute(sql, values![cut.bucket.0, region.as_str(), cut.number])
@@ -63,12 +59,9 @@ pub(super) async fn request(
         .map(drop)
 }
 
-pub(crate) async fn is_any_pending_in(
-    tx: &mut Tx<'_>,
-    region: &Region,
-) -> Result<bool, MetadataError> {
+pub(crate) async fn is_any_pending_in(tx: &mut Tx<'_>, region: &Region) -> Result<bool> {
     let sql = "SELECT 1 FROM snapshot_copies WHERE region = $1 AND complete_ms IS NULL LIMIT 1";
-    Ok(tx.fetch_one(sql, values![region.as_str()]).await?.is_some())
+    tx.exists(sql, values![region.as_str()]).await
 }
 
 /// The next step of the oldest pending snapshot of a bucket in one region.
@@ -82,10 +75,7 @@ pub(crate) struct CopyStep {
     lacking: Vec<Version>,
 }
 
-pub(crate) async fn plan(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-) -> Result<Option<CopyStep>, MetadataError> {
+pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<CopyStep>> {
     let sql = "SELECT region, cut, since_cut, progress FROM snapshot_copies AS copies WHERE bucket_id = $1 \
                AND complete_ms IS NULL AND cut <= (SELECT confirmed_cut FROM histories WHERE bucket_id = $1) \
                AND cut = (SELECT MIN(cut) FROM snapshot_copies AS oldest WHERE oldest.bucket_id = $1 \
@@ -132,7 +122,7 @@ async fn next_objects(
     cut: Cut,
     since: Option<u64>,
     at: &DiffCursor,
-) -> Result<(Vec<Version>, Option<DiffCursor>), MetadataError> {
+) -> Result<(Vec<Version>, Option<DiffCursor>)> {
     let view = View::of_cut(tx, cut.bucket, cut.number).await?;
     let Some(since) = since else {
         let (objects, next) = listing::walk(tx, &view, &at.key, OBJECTS_AT_ONCE).await?;
@@ -154,7 +144,7 @@ async fn lacking(
     tx: &mut Tx<'_>,
     region: &Region,
     mut objects: Vec<Version>,
-) -> Result<Vec<Version>, MetadataError> {
+) -> Result<Vec<Version>> {
     static LACKING: ListSql = ListSql::new(
         &[Column::Bytes("uid")],
         concat!(
@@ -180,7 +170,7 @@ impl Apply for CopyStep {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (id, region, cut) = (self.cut.bucket, self.region.as_str(), self.cut.number);
         let Some(bucket) = buckets::lock_by_id(tx, id).await? else {
             return Ok(());

@@ -11,7 +11,7 @@ use super::histories::HistoryRow;
 use super::{HistoryError, Point};
 use crate::commands::Apply;
 use crate::commands::locks;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Dialect, Reads, Statement, Tx, values};
 
@@ -47,10 +47,7 @@ macro_rules! next_cut {
 pub(super) use next_cut;
 
 /// Adds a cut. The caller has locked `history`, and saves it.
-pub(super) async fn insert(
-    tx: &mut Tx<'_>,
-    history: &mut HistoryRow,
-) -> Result<Cut, MetadataError> {
+pub(super) async fn insert(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<Cut> {
     history.last_cut += 1;
     let (bucket, number) = (history.bucket, history.last_cut);
     let sql = "INSERT INTO cuts (bucket_id, cut) VALUES ($1, $2)";
@@ -59,10 +56,7 @@ pub(super) async fn insert(
 }
 
 /// The transactions that hold the lock of one of these buckets. SQLite has none between its commands.
-pub(crate) async fn writers(
-    tx: &mut Tx<'_>,
-    buckets: &[BucketId],
-) -> Result<Vec<String>, MetadataError> {
+pub(crate) async fn writers(tx: &mut Tx<'_>, buckets: &[BucketId]) -> Result<Vec<String>> {
     if tx.dialect() == Dialect::Sqlite {
         return Ok(Vec::new());
     }
@@ -80,7 +74,7 @@ impl Apply for Confirm {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         for cut in &self.0 {
             let history = HistoryRow::lock(tx, cut.bucket).await?;
             let is_pending =
@@ -109,11 +103,7 @@ impl Apply for Confirm {
 }
 
 /// The confirmed cut that a point names.
-pub(super) async fn resolve(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-    point: &Point,
-) -> Result<u64, MetadataError> {
+pub(super) async fn resolve(tx: &mut Tx<'_>, bucket: &Bucket, point: &Point) -> Result<u64> {
     let name = match point {
         Point::Moment(seconds) => return at_moment(tx, bucket, seconds.saturating_mul(1000)).await,
         Point::Snapshot(name) => name,
@@ -130,7 +120,7 @@ pub(super) async fn resolve(
     row.ok_or_else(missing)?.number(0)
 }
 
-async fn at_moment(tx: &mut Tx<'_>, bucket: &Bucket, at_ms: u64) -> Result<u64, MetadataError> {
+async fn at_moment(tx: &mut Tx<'_>, bucket: &Bucket, at_ms: u64) -> Result<u64> {
     let (name, at) = (&bucket.name, time_text(at_ms));
     let outside = |message| Err(HistoryError::OutsideWindow(message).into());
     let history = HistoryRow::read(tx, bucket.id).await?;
@@ -163,7 +153,7 @@ pub(super) async fn newest_by(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     at_ms: u64,
-) -> Result<Option<u64>, MetadataError> {
+) -> Result<Option<u64>> {
     let sql = "SELECT cut FROM cuts WHERE bucket_id = $1 AND confirmed_ms <= $2 \
                ORDER BY confirmed_ms DESC, cut DESC LIMIT 1";
     let row = tx.fetch_one(sql, values![bucket.0, at_ms]).await?;
@@ -175,7 +165,7 @@ pub(super) async fn drop_unneeded(
     tx: &mut Tx<'_>,
     history: &HistoryRow,
     limit: usize,
-) -> Result<usize, MetadataError> {
+) -> Result<usize> {
     let (bucket, end) = (history.bucket.0, history.last_cut + 1);
     let sql = concat!(
         "SELECT cut, ",

@@ -3,7 +3,7 @@
 use super::prune::rows_after;
 use super::view::{PRESENT, View};
 use super::{DiffCursor, DiffEntry, DiffPage, Point, cuts};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{Attributes, Bucket, BucketId, Version};
 use crate::regions::tables::copies;
 use crate::sql::{Tx, values};
@@ -24,7 +24,7 @@ pub(super) async fn written(
     prefix: &[u8],
     after: Option<&DiffCursor>,
     limit: usize,
-) -> Result<Written, MetadataError> {
+) -> Result<Written> {
     let (first, until) = (from.cut().min(to), from.cut().max(to));
     let start = DiffCursor::before(first);
     let after = after.filter(|it| it.cut >= first).unwrap_or(&start);
@@ -66,10 +66,7 @@ pub(super) async fn written(
 }
 
 /// Leaves out the keys whose two objects a client can't tell apart, except by Last-Modified.
-pub(super) async fn differing(
-    tx: &mut Tx<'_>,
-    entries: Vec<DiffEntry>,
-) -> Result<Vec<DiffEntry>, MetadataError> {
+pub(super) async fn differing(tx: &mut Tx<'_>, entries: Vec<DiffEntry>) -> Result<Vec<DiffEntry>> {
     let mut differing = Vec::new();
     for entry in entries {
         let differs = match (&entry.from, &entry.to) {
@@ -105,7 +102,7 @@ pub(crate) async fn page(
     prefix: &[u8],
     after: Option<&DiffCursor>,
     limit: usize,
-) -> Result<DiffPage, MetadataError> {
+) -> Result<DiffPage> {
     let from = View::at(tx, bucket, Some(from)).await?;
     let to = match to {
         Some(to) => cuts::resolve(tx, bucket, to).await?,
@@ -124,7 +121,7 @@ pub(crate) async fn past_objects(
     bucket: &Bucket,
     key: &[u8],
     limit: usize,
-) -> Result<Vec<Version>, MetadataError> {
+) -> Result<Vec<Version>> {
     let sql = "SELECT cut FROM history WHERE bucket_id = $1 AND key = $2 ORDER BY key DESC, cut DESC LIMIT $3";
     let (present, mut objects) = (View::at(tx, bucket, None).await?, Vec::new());
     for row in tx.fetch(sql, values![bucket.id.0, key, limit]).await? {
@@ -141,7 +138,7 @@ pub(super) async fn count(
     after: &DiffCursor,
     until: u64,
     limit: usize,
-) -> Result<(u64, Option<DiffCursor>), MetadataError> {
+) -> Result<(u64, Option<DiffCursor>)> {
     let sql = concat!(
         "SELECT key, cut, COUNT(*) OVER () FROM ",
         rows_after!(),

@@ -9,7 +9,7 @@ use super::{FeedCursor, FeedPage, HistoryError};
 use crate::commands::Apply as _;
 use crate::commands::change_log::PassChanges;
 use crate::commands::notifications::register;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId, ChangeCursor};
 use crate::queries::housekeeping;
 use crate::sql::{Tx, values};
@@ -26,7 +26,7 @@ fn consumer(feed: &FeedCursor) -> String {
 }
 
 /// The oldest position of a bucket's feed.
-async fn start(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<FeedCursor>, MetadataError> {
+async fn start(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<FeedCursor>> {
     let (first, end) = (
         format!("{CONSUMER_PREFIX}{}/", bucket.0),
         format!("{CONSUMER_PREFIX}{}0", bucket.0),
@@ -51,7 +51,7 @@ async fn start(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<FeedCursor>, 
 pub(super) async fn follow_settings(
     tx: &mut Tx<'_>,
     history: &HistoryRow,
-) -> Result<Option<FeedCursor>, MetadataError> {
+) -> Result<Option<FeedCursor>> {
     match (
         start(tx, history.bucket).await?,
         history.settings.feed_seconds,
@@ -79,7 +79,7 @@ pub(super) async fn follow_settings(
 }
 
 /// Moves a feed's start past changes that are older than its retention. Returns whether more of them may follow.
-pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool, MetadataError> {
+pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool> {
     let Some((start, seconds)) = follow_settings(tx, history)
         .await?
         .zip(history.settings.feed_seconds)
@@ -109,7 +109,7 @@ pub(crate) async fn page(
     bucket: &Bucket,
     after: Option<FeedCursor>,
     limit: usize,
-) -> Result<FeedPage, MetadataError> {
+) -> Result<FeedPage> {
     let Some(start) = start(tx, bucket.id).await? else {
         let history = HistoryRow::read(tx, bucket.id).await?;
         let name = &bucket.name;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::view::{PRESENT, View};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::Version;
 use crate::queries::listing::visible_from;
 use crate::queries::scan::{Scan, successor};
@@ -98,7 +98,7 @@ pub(super) async fn candidates(
     scan: &Scan<'_>,
     (from, end): (&[u8], &[u8]),
     limit: usize,
-) -> Result<Option<VecDeque<Candidate>>, MetadataError> {
+) -> Result<Option<VecDeque<Candidate>>> {
     let Some((delimiter, behind)) = scan.delimiter.and_then(|it| Some((it, successor(it)?))) else {
         return Ok(None);
     };

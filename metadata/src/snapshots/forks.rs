@@ -15,7 +15,7 @@ use crate::bucket_mode::BaseMode;
 use crate::command::{CreateBucket, DeleteObject, WriteCondition};
 use crate::commands::buckets::{self, DeleteBucket};
 use crate::commands::{Apply, locks};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::identity::NewBucketAccess;
 use crate::identity::backup_objects::has_backups;
 use crate::model::{Bucket, BucketId, Bypass, OpId, Origin, Version, VersionSelector};
@@ -47,7 +47,7 @@ impl Apply for CreateFork {
         true
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let base = buckets::lock_for_publish(tx, &self.base).await?;
         let create = CreateBucket {
             name: self.name.clone(),
@@ -80,7 +80,7 @@ impl Apply for CreateFork {
     }
 }
 
-async fn check_base(tx: &mut Tx<'_>, base: &Bucket) -> Result<(), MetadataError> {
+async fn check_base(tx: &mut Tx<'_>, base: &Bucket) -> Result<()> {
     let reason = if !base.regions.is_empty() {
         "is confined to regions, and shares its bytes with no other bucket"
     } else if has_backups(tx, base).await? {
@@ -96,9 +96,9 @@ async fn check_base(tx: &mut Tx<'_>, base: &Bucket) -> Result<(), MetadataError>
     )))
 }
 
-pub(super) async fn any_based_on(tx: &mut Tx<'_>, base: BucketId) -> Result<bool, MetadataError> {
+pub(super) async fn any_based_on(tx: &mut Tx<'_>, base: BucketId) -> Result<bool> {
     let sql = "SELECT 1 FROM forks WHERE base_bucket_id = $1 LIMIT 1";
-    Ok(tx.fetch_one(sql, values![base.0]).await?.is_some())
+    tx.exists(sql, values![base.0]).await
 }
 
 /// The forks after a name; only `only`, if it is given.
@@ -107,7 +107,7 @@ pub(crate) async fn page(
     only: Option<&str>,
     after: &str,
     limit: usize,
-) -> Result<Vec<Fork>, MetadataError> {
+) -> Result<Vec<Fork>> {
     let sql = "SELECT buckets.name, (SELECT base.name FROM buckets AS base WHERE base.bucket_id = base_bucket_id), source, \
                state, objects_done, (SELECT value FROM bucket_settings AS own \
                WHERE own.bucket_id = forks.bucket_id AND own.name = 'base_denies') \
@@ -132,7 +132,7 @@ pub(crate) async fn page(
     rows.iter().map(fork).collect()
 }
 
-fn state(row: &Row, column: usize) -> Result<ForkState, MetadataError> {
+fn state(row: &Row, column: usize) -> Result<ForkState> {
     serde_json::from_value(row.text(column)?.into())
         .map_err(|error| MetadataError::Corrupt(error.to_string()))
 }
@@ -142,7 +142,7 @@ pub(crate) async fn inherited(
     tx: &mut Tx<'_>,
     fork: BucketId,
     keys: &[Vec<u8>],
-) -> Result<Vec<Version>, MetadataError> {
+) -> Result<Vec<Version>> {
     let objects = View::of_cut(tx, fork, PRESENT)
         .await?
         .objects(tx, keys)
@@ -165,7 +165,7 @@ impl Apply for Inherit {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         // While the fork is attached its base's cut stays, and with that the slices of these objects.
         let fork = buckets::lock_by_id(tx, self.fork).await?;
         let Some(fork) = fork.filter(|it| it.mode.is_fork() && !self.objects.is_empty()) else {
@@ -211,7 +211,7 @@ async fn copy_in(
     writing: Writing<'_>,
     object: &Version,
     policies: &Policies,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     let origin = Origin::default();
     let new = NewVersion::copy(writing.bucket, inherited_uid(), object, &origin);
     let candidate = Candidate::new(writing.key, &object.attributes, object.size);
@@ -237,7 +237,7 @@ pub(crate) struct EndFork {
 impl Apply for EndFork {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let fork = buckets::lock_alone(tx, &self.name).await?;
         if fork.mode.is_deleting() && self.state == ForkState::Deleting {
             return Ok(());
@@ -263,11 +263,7 @@ impl Apply for EndFork {
 }
 
 /// The caller holds the fork's lock exclusively.
-async fn release_base(
-    tx: &mut Tx<'_>,
-    fork: &Bucket,
-    after: BaseMode,
-) -> Result<(), MetadataError> {
+async fn release_base(tx: &mut Tx<'_>, fork: &Bucket, after: BaseMode) -> Result<()> {
     let state = match after {
         BaseMode::DeletingFork => "deleting",
         _ => "detached",
@@ -286,10 +282,7 @@ async fn release_base(
 
 /// Refuses if a fork still inherits an object, and otherwise releases its base. The caller holds the bucket's lock
 /// exclusively, has found no versions in it, and deletes it.
-pub(crate) async fn end_with_bucket(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-) -> Result<(), MetadataError> {
+pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     let fork = crate::queries::buckets::of_id(tx, bucket).await?;
     let Some(fork) = fork.filter(|it| it.mode.is_fork()) else {
         return Ok(());
@@ -317,10 +310,7 @@ pub(crate) enum ForkStep {
     Clean(BucketId, ForkState),
 }
 
-pub(crate) async fn plan(
-    tx: &mut Tx<'_>,
-    fork: BucketId,
-) -> Result<Option<ForkStep>, MetadataError> {
+pub(crate) async fn plan(tx: &mut Tx<'_>, fork: BucketId) -> Result<Option<ForkStep>> {
     let Some(row) = tx
         .fetch_one(
             "SELECT state, from_key FROM forks WHERE bucket_id = $1",
@@ -358,7 +348,7 @@ pub(crate) async fn plan(
 impl Apply for ForkStep {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         match self {
             Self::Detach(inherit, next) => {
                 inherit.apply(tx).await?;
@@ -377,7 +367,7 @@ impl Apply for ForkStep {
     }
 }
 
-async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<(), MetadataError> {
+async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<()> {
     let fork = crate::queries::buckets::of_id(tx, id)
         .await?
         .filter(|_| state == ForkState::Deleting);
@@ -402,7 +392,7 @@ async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<(), Me
 }
 
 /// Deletes the next objects of a fork, which has no other versions, and returns how many.
-async fn delete_objects(tx: &mut Tx<'_>, fork: &Bucket) -> Result<usize, MetadataError> {
+async fn delete_objects(tx: &mut Tx<'_>, fork: &Bucket) -> Result<usize> {
     let sql = "SELECT key FROM versions WHERE bucket_id = $1 ORDER BY key LIMIT $2";
     let rows = tx.fetch(sql, values![fork.id.0, OBJECTS_AT_ONCE]).await?;
     // The commands below name the bucket, whose name may be another's by now.

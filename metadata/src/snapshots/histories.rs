@@ -9,7 +9,7 @@ use holdfast_model::history_settings::check_lock_end;
 use super::{History, HistoryError, HistorySettings, Kept, cuts, feed, forks, named};
 use crate::bucket_mode::{BucketMode, Capability, HistoryMode};
 use crate::commands::{Apply, buckets, json, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
 use crate::schema::OLDEST_WITH_HISTORY;
 use crate::sql::{Row, Tx, values};
@@ -48,25 +48,19 @@ macro_rules! has_uncut_changes {
 pub(super) use has_uncut_changes;
 
 impl HistoryRow {
-    pub(super) async fn read(
-        tx: &mut Tx<'_>,
-        bucket: BucketId,
-    ) -> Result<Option<Self>, MetadataError> {
+    pub(super) async fn read(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Self>> {
         let row = tx.fetch_one(select_row!(""), values![bucket.0]).await?;
         row.as_ref().map(Self::of).transpose()
     }
 
-    pub(super) async fn lock(
-        tx: &mut Tx<'_>,
-        bucket: BucketId,
-    ) -> Result<Option<Self>, MetadataError> {
+    pub(super) async fn lock(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Self>> {
         let row = tx
             .fetch_one(select_row!(" FOR UPDATE"), values![bucket.0])
             .await?;
         row.as_ref().map(Self::of).transpose()
     }
 
-    fn of(row: &Row) -> Result<Self, MetadataError> {
+    fn of(row: &Row) -> Result<Self> {
         Ok(Self {
             bucket: BucketId(row.signed(0)?),
             settings: row.json(1)?,
@@ -84,7 +78,7 @@ impl HistoryRow {
     }
 
     /// Writes a row that was locked.
-    pub(super) async fn save(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    pub(super) async fn save(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.execute(
             "UPDATE histories SET settings = $2, last_cut = $3, confirmed_cut = $4, confirmed_ms = $5, window_cut = $6, \
              schedule_due_ms = $7, review_due_ms = $8, kept_versions = $9, kept_bytes = $10 WHERE bucket_id = $1",
@@ -106,7 +100,7 @@ impl HistoryRow {
     }
 
     /// Saves it, and has the worker review it.
-    pub(super) async fn save_for_review(&mut self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    pub(super) async fn save_for_review(&mut self, tx: &mut Tx<'_>) -> Result<()> {
         self.review_due_ms = Some(0);
         self.save(tx).await
     }
@@ -124,13 +118,13 @@ impl HistoryRow {
 }
 
 /// Has the worker review a bucket, of which a cut may no longer be needed.
-pub(super) async fn request_review(tx: &mut Tx<'_>, bucket: BucketId) -> Result<(), MetadataError> {
+pub(super) async fn request_review(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     let sql = "UPDATE histories SET review_due_ms = 0 WHERE bucket_id = $1";
     tx.execute(sql, values![bucket.0]).await.map(drop)
 }
 
 /// Switches history on, and returns the bucket with its locked row.
-async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow), MetadataError> {
+async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow)> {
     let mut bucket = buckets::lock_alone(tx, name).await?;
     bucket.check_allows(Capability::History)?;
     oldest_binary::require(tx, OLDEST_WITH_HISTORY).await?;
@@ -155,7 +149,7 @@ pub(crate) struct SwitchOn(pub(crate) String);
 impl Apply for SwitchOn {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         switch_on(tx, &self.0).await.map(drop)
     }
 }
@@ -171,7 +165,7 @@ pub(crate) struct SetHistory {
 impl Apply for SetHistory {
     type Outcome = Option<cuts::Cut>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<cuts::Cut>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<cuts::Cut>> {
         let (bucket, mut row) = switch_on(tx, &self.bucket).await?;
         if self.expected.as_ref().is_some_and(|it| *it != row.settings) {
             return Err(MetadataError::history_settings_changed());
@@ -220,10 +214,7 @@ impl SetHistory {
 
 /// Refuses if the bucket has snapshots, a window or forks, and otherwise ends its history. The caller holds the
 /// bucket's lock exclusively, and deletes the bucket.
-pub(crate) async fn end_with_bucket(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-) -> Result<(), MetadataError> {
+pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     let row = HistoryRow::lock(tx, bucket).await?;
     // The report of the last restore outlives the history.
     let sql = "DELETE FROM restores WHERE bucket_id = $1";
@@ -253,7 +244,7 @@ pub(crate) async fn states(
     only: Option<&str>,
     after: &str,
     limit: usize,
-) -> Result<Vec<History>, MetadataError> {
+) -> Result<Vec<History>> {
     let sql = concat!(
         "SELECT buckets.name, settings, histories.confirmed_ms, kept_versions, kept_bytes, history_flags, \
          (SELECT cuts.confirmed_ms FROM cuts WHERE cuts.bucket_id = histories.bucket_id AND cuts.cut = window_cut), \

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::histories::HistoryRow;
 use crate::commands::Apply;
 use crate::commands::release::{self, Place};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::BucketId;
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
 use crate::versions::drop_bytes::ROWS_AT_ONCE;
@@ -47,7 +47,7 @@ pub(crate) fn keep_version(uid: &Uuid) -> Statement<'_> {
 }
 
 /// Keeps a fallback that the same transaction removes afterwards, if history refers to it. Returns whether it does.
-pub(crate) async fn keep_fallback(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool, MetadataError> {
+pub(crate) async fn keep_fallback(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool> {
     let sql = keep_from!(
         "fallbacks WHERE uid = $1 AND EXISTS (SELECT 1 FROM history WHERE history.uid = $1)"
     );
@@ -55,7 +55,7 @@ pub(crate) async fn keep_fallback(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool, M
 }
 
 /// Has these versions checked again, if they are kept.
-pub(super) async fn mark_due(tx: &mut Tx<'_>, uids: &[Uuid]) -> Result<(), MetadataError> {
+pub(super) async fn mark_due(tx: &mut Tx<'_>, uids: &[Uuid]) -> Result<()> {
     static MARK: ListSql = ListSql::new(
         UID,
         "UPDATE kept_versions SET is_due = 1 WHERE uid {IN_LIST}",
@@ -63,11 +63,7 @@ pub(super) async fn mark_due(tx: &mut Tx<'_>, uids: &[Uuid]) -> Result<(), Metad
     run_on(tx, &MARK, uids).await
 }
 
-async fn run_on(
-    tx: &mut Tx<'_>,
-    sql: &'static ListSql,
-    uids: &[Uuid],
-) -> Result<(), MetadataError> {
+async fn run_on(tx: &mut Tx<'_>, sql: &'static ListSql, uids: &[Uuid]) -> Result<()> {
     if !uids.is_empty() {
         let uids = list(uids.iter().map(|uid| [hex::encode(uid.as_bytes())]))?;
         tx.execute(sql.text(tx.dialect()), values![&uids]).await?;
@@ -83,7 +79,7 @@ impl Apply for CheckKept {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         static COUNT: ListSql = ListSql::new(
             UID,
             "UPDATE kept_versions SET is_due = 0, is_counted = 1 WHERE uid {IN_LIST}",
@@ -128,7 +124,7 @@ impl Apply for CheckKept {
 
 impl CheckKept {
     /// Hands the versions' slices to the release queue, and does its first step.
-    async fn release(&self, tx: &mut Tx<'_>, uids: &[Uuid]) -> Result<(), MetadataError> {
+    async fn release(&self, tx: &mut Tx<'_>, uids: &[Uuid]) -> Result<()> {
         if uids.is_empty() {
             return Ok(());
         }

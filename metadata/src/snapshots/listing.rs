@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use super::folders::{self, Candidate};
 use super::view::{Objects, PRESENT, View};
 use crate::commands::{Apply, json};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId, ListEntry, ListQuery};
 use crate::queries::reencode::end_of;
 use crate::queries::scan::{Position, Scan, successor};
@@ -108,7 +108,7 @@ impl Listing {
         tx: &mut Tx<'_>,
         view: &View,
         query: &ListQuery,
-    ) -> Result<Self, MetadataError> {
+    ) -> Result<Self> {
         if *self.cut.get_or_insert(view.cut()) != view.cut() {
             return Err(MetadataError::SourceChanged);
         }
@@ -161,7 +161,7 @@ impl Listing {
         view: &View,
         from: Vec<u8>,
         end: &[u8],
-    ) -> Result<(Objects, Vec<u8>), MetadataError> {
+    ) -> Result<(Objects, Vec<u8>)> {
         if let Some((mut keys, until)) = stored_range(tx, view, &from).await? {
             keys.retain(|key| *key >= from && key.as_slice() < end);
             let until = keys.get(self.rows).cloned().unwrap_or(until);
@@ -251,7 +251,7 @@ pub(crate) async fn advance(
     point: Option<&Point>,
     query: &ListQuery,
     listing: Listing,
-) -> Result<Listing, MetadataError> {
+) -> Result<Listing> {
     let view = View::at(tx, bucket, point).await?;
     listing.read(tx, &view, query).await
 }
@@ -262,7 +262,7 @@ pub(super) async fn walk(
     view: &View,
     from: &[u8],
     limit: usize,
-) -> Result<(Vec<crate::model::Version>, Option<Vec<u8>>), MetadataError> {
+) -> Result<(Vec<crate::model::Version>, Option<Vec<u8>>)> {
     let query = ListQuery {
         bucket: view.bucket(),
         prefix: Vec::new(),
@@ -298,7 +298,7 @@ async fn stored_range(
     tx: &mut Tx<'_>,
     view: &View,
     at: &[u8],
-) -> Result<Option<(Vec<Vec<u8>>, Vec<u8>)>, MetadataError> {
+) -> Result<Option<(Vec<Vec<u8>>, Vec<u8>)>> {
     if view.cut() == PRESENT {
         return Ok(None);
     }
@@ -332,7 +332,7 @@ impl Apply for StoreRanges {
         true
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         super::histories::HistoryRow::lock(tx, self.0).await?;
         for range in &self.1 {
             tx.execute(

@@ -8,7 +8,7 @@ use super::cuts::{self, Cut};
 use super::histories::HistoryRow;
 use super::{HistoryError, Point, Snapshot, SnapshotCopy, SnapshotName, copies};
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
 use crate::queries::buckets;
 use crate::regions::queries::regions::region;
@@ -27,7 +27,7 @@ pub(super) struct Named<'n> {
 
 impl Named<'_> {
     /// Returns `false` if the name is taken. The caller holds the bucket's [`HistoryRow`].
-    pub(super) async fn insert(&self, tx: &mut Tx<'_>, cut: Cut) -> Result<bool, MetadataError> {
+    pub(super) async fn insert(&self, tx: &mut Tx<'_>, cut: Cut) -> Result<bool> {
         let now_ms = tx.now_ms();
         let inserted = tx
             .execute(
@@ -43,18 +43,13 @@ impl Named<'_> {
     }
 }
 
-pub(super) async fn count(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64, MetadataError> {
+pub(super) async fn count(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM snapshots WHERE bucket_id = $1";
-    let row = tx.fetch_one(sql, values![bucket.0]).await?;
-    row.map_or(Ok(0), |row| row.number(0))
+    tx.number_or_zero(sql, values![bucket.0]).await
 }
 
 /// Refuses regions that the bucket's bytes can't be copied to.
-pub(super) fn check_regions(
-    tx: &Tx<'_>,
-    bucket: &Bucket,
-    regions: &[Region],
-) -> Result<(), MetadataError> {
+pub(super) fn check_regions(tx: &Tx<'_>, bucket: &Bucket, regions: &[Region]) -> Result<()> {
     if !regions.is_empty() && !tx.has_regions() {
         let message = "only a cluster can copy snapshots to regions".to_owned();
         return Err(HistoryError::Invalid(message).into());
@@ -69,7 +64,7 @@ pub(super) fn check_regions(
 }
 
 /// Deletes a snapshot's name and copies. The review drops its cut. The caller holds the bucket's [`HistoryRow`].
-pub(super) async fn delete(tx: &mut Tx<'_>, cut: Cut, name: &str) -> Result<(), MetadataError> {
+pub(super) async fn delete(tx: &mut Tx<'_>, cut: Cut, name: &str) -> Result<()> {
     let sql = "DELETE FROM snapshots WHERE bucket_id = $1 AND name = $2";
     tx.execute(sql, values![cut.bucket.0, name]).await?;
     let sql = "DELETE FROM snapshot_copies WHERE bucket_id = $1 AND cut = $2 \
@@ -83,7 +78,7 @@ pub(super) async fn delete(tx: &mut Tx<'_>, cut: Cut, name: &str) -> Result<(), 
 pub(super) async fn lock_bucket(
     tx: &mut Tx<'_>,
     name: &str,
-) -> Result<(Bucket, Option<HistoryRow>), MetadataError> {
+) -> Result<(Bucket, Option<HistoryRow>)> {
     let bucket = buckets::bucket(tx, name).await?;
     tx.pin.check_bucket(bucket.id)?;
     let history = HistoryRow::lock(tx, bucket.id).await?;
@@ -91,11 +86,7 @@ pub(super) async fn lock_bucket(
 }
 
 /// A snapshot's cut, and the end of its lock if that has not passed.
-async fn find(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-    name: &SnapshotName,
-) -> Result<(Cut, Option<u64>), MetadataError> {
+async fn find(tx: &mut Tx<'_>, bucket: &Bucket, name: &SnapshotName) -> Result<(Cut, Option<u64>)> {
     let number = cuts::resolve(tx, bucket, &Point::Snapshot(name.clone())).await?;
     let sql = "SELECT locked_until_ms FROM snapshots WHERE bucket_id = $1 AND name = $2 AND locked_until_ms > $3";
     let now_ms = tx.trusted_ms();
@@ -130,7 +121,7 @@ impl Apply for DeleteSnapshots {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (bucket, history) = lock_bucket(tx, &self.bucket).await?;
         for name in &self.names {
             let cut = find_unlocked(tx, &bucket, name).await?;
@@ -148,7 +139,7 @@ pub(super) async fn find_unlocked(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
     name: &SnapshotName,
-) -> Result<Cut, MetadataError> {
+) -> Result<Cut> {
     match find(tx, bucket, name).await? {
         (_, Some(until_ms)) => Err(locked(name, until_ms)),
         (cut, None) => Ok(cut),
@@ -168,7 +159,7 @@ impl Apply for ProtectSnapshot {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (bucket, _) = lock_bucket(tx, &self.bucket).await?;
         let (cut, lock) = find(tx, &bucket, &self.name).await?;
         if let Some(until_ms) = self.locked_until_ms {
@@ -195,7 +186,7 @@ pub(crate) async fn page(
     bucket: BucketId,
     newest: u64,
     limit: usize,
-) -> Result<Vec<Snapshot>, MetadataError> {
+) -> Result<Vec<Snapshot>> {
     let rows = tx
         .fetch(
             "SELECT name, page.cut, (SELECT confirmed_ms FROM cuts WHERE cuts.bucket_id = $1 AND cuts.cut = page.cut), \
@@ -232,11 +223,7 @@ pub(crate) async fn page(
     Ok(snapshots)
 }
 
-pub(crate) async fn one(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-    name: &SnapshotName,
-) -> Result<Snapshot, MetadataError> {
+pub(crate) async fn one(tx: &mut Tx<'_>, bucket: &Bucket, name: &SnapshotName) -> Result<Snapshot> {
     let cut = cuts::resolve(tx, bucket, &Point::Snapshot(name.clone())).await?;
     let mut of_cut = page(tx, bucket.id, cut, 1).await?.into_iter();
     of_cut
@@ -249,7 +236,7 @@ pub(crate) async fn newest_complete_in(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     region: &Region,
-) -> Result<Option<Snapshot>, MetadataError> {
+) -> Result<Option<Snapshot>> {
     let sql = "SELECT MAX(cut) FROM snapshot_copies WHERE bucket_id = $1 AND region = $2 AND complete_ms IS NOT NULL";
     let row = tx
         .fetch_one(sql, values![bucket.0, region.as_str()])

@@ -9,7 +9,7 @@ use super::cuts::{is_used_by_job, next_cut};
 use super::histories::HistoryRow;
 use super::{DiffCursor, Kept, SnapshotName, kept, named};
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Column, ListSql, Tx, list, values};
 
@@ -39,7 +39,7 @@ macro_rules! rows_after {
 pub(super) use rows_after;
 
 /// The oldest dropped cuts of a bucket.
-pub(crate) async fn dropped(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<u64>, MetadataError> {
+pub(crate) async fn dropped(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<u64>> {
     let sql = "SELECT cut FROM dropped_cuts WHERE bucket_id = $1 ORDER BY cut LIMIT $2";
     let rows = tx.fetch(sql, values![bucket.0, CUTS_AT_ONCE]).await?;
     rows.iter().map(|row| row.number(0)).collect()
@@ -56,7 +56,7 @@ impl Apply for Prune {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let history = HistoryRow::lock(tx, self.bucket).await?;
         let mut room = ROWS_AT_ONCE;
         for cut in &self.cuts {
@@ -75,7 +75,7 @@ impl Apply for Prune {
 
 impl Prune {
     /// Returns how many rows it checked.
-    async fn prune(&self, tx: &mut Tx<'_>, cut: u64, limit: usize) -> Result<usize, MetadataError> {
+    async fn prune(&self, tx: &mut Tx<'_>, cut: u64, limit: usize) -> Result<usize> {
         static DELETE: ListSql = ListSql::new(
             &[
                 Column::Number("bucket_id"),
@@ -136,7 +136,7 @@ pub(crate) async fn cuts_of(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
     names: &[SnapshotName],
-) -> Result<Vec<(u64, u64)>, MetadataError> {
+) -> Result<Vec<(u64, u64)>> {
     static CUTS: ListSql = ListSql::new(
         &[Column::Text("name")],
         concat!(
@@ -171,7 +171,7 @@ pub(crate) async fn freed(
     dropping: &[(u64, u64)],
     after: &DiffCursor,
     until: u64,
-) -> Result<(Kept, Option<DiffCursor>), MetadataError> {
+) -> Result<(Kept, Option<DiffCursor>)> {
     const PAGE: usize = 2000;
     static FREED: ListSql = ListSql::new(
         &[Column::Number("dropped")],

@@ -19,7 +19,7 @@ use super::{
 use crate::command::{CopyObject, DeleteObject, WriteCondition};
 use crate::commands::publish::HistoryLimit;
 use crate::commands::{Apply, buckets, json};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::identity::bucket_access::check_object_acl;
 use crate::model::{
     Bucket, BucketId, Bypass, ChangeCause, LockState, OpId, Origin, Version, VersionSelector,
@@ -58,11 +58,7 @@ struct Job {
 }
 
 impl Job {
-    async fn read(
-        tx: &mut Tx<'_>,
-        bucket: BucketId,
-        sql: &'static str,
-    ) -> Result<Option<Self>, MetadataError> {
+    async fn read(tx: &mut Tx<'_>, bucket: BucketId, sql: &'static str) -> Result<Option<Self>> {
         let Some(row) = tx.fetch_one(sql, values![bucket.0]).await? else {
             return Ok(None);
         };
@@ -73,7 +69,7 @@ impl Job {
         }))
     }
 
-    async fn save(&self, tx: &mut Tx<'_>, bucket: BucketId) -> Result<(), MetadataError> {
+    async fn save(&self, tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
         tx.execute(
             "INSERT INTO restores (bucket_id, cut, undo_cut, is_running, progress) VALUES ($1, $2, $3, $4, $5) \
              ON CONFLICT (bucket_id) DO UPDATE SET cut = $2, undo_cut = $3, is_running = $4, progress = $5",
@@ -96,10 +92,7 @@ const READ: &str = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id
 /// After the bucket's `HistoryRow`, if that is locked too.
 const LOCK: &str = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id = $1 FOR UPDATE";
 
-pub(crate) async fn newest(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-) -> Result<Option<Restore>, MetadataError> {
+pub(crate) async fn newest(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Restore>> {
     Ok(Job::read(tx, bucket, READ)
         .await?
         .map(|it| it.progress.restore))
@@ -111,7 +104,7 @@ impl Apply for RestoreRequest {
     type Outcome = (Cut, Restore);
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(Cut, Restore), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(Cut, Restore)> {
         let (bucket, history) = named::lock_bucket(tx, &self.bucket).await?;
         let cut = cuts::resolve(tx, &bucket, &self.point).await?;
         let mut history = history.ok_or(MetadataError::SourceChanged)?;
@@ -165,7 +158,7 @@ impl Apply for RestoreRequest {
 }
 
 /// Two restores within a second get the names of consecutive seconds.
-async fn name_undo_cut(tx: &mut Tx<'_>, cut: Cut) -> Result<SnapshotName, MetadataError> {
+async fn name_undo_cut(tx: &mut Tx<'_>, cut: Cut) -> Result<SnapshotName> {
     let mut at_ms = tx.now_ms();
     loop {
         let name = SnapshotName::timed("undo", at_ms);
@@ -190,7 +183,7 @@ impl Apply for CancelRestore {
     type Outcome = Restore;
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Restore, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Restore> {
         let (bucket, _) = named::lock_bucket(tx, &self.0).await?;
         let job = Job::read(tx, bucket.id, LOCK)
             .await?
@@ -215,10 +208,7 @@ pub(crate) struct RestoreStep {
 }
 
 /// `None` if no restore is running, or its snapshot is not confirmed yet.
-pub(crate) async fn plan(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-) -> Result<Option<RestoreStep>, MetadataError> {
+pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<RestoreStep>> {
     let sql = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id = $1 AND is_running = 1 \
                AND undo_cut <= (SELECT confirmed_cut FROM histories WHERE bucket_id = $1)";
     let Some(before) = Job::read(tx, bucket, sql).await? else {
@@ -282,7 +272,7 @@ impl Apply for RestoreStep {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let Some(bucket) = buckets::lock_by_id(tx, self.bucket).await? else {
             return Ok(());
         };
@@ -320,13 +310,12 @@ impl RestoreStep {
         tx: &mut Tx<'_>,
         bucket: &Bucket,
         entry: &DiffEntry,
-    ) -> Result<Result<(), String>, MetadataError> {
+    ) -> Result<Result<(), String>> {
         write::lock_key(tx, bucket.id, &entry.key).await?;
         let sql = "SELECT 1 FROM history WHERE bucket_id = $1 AND key = $2 AND cut >= $3 ORDER BY key, cut LIMIT 1";
         if tx
-            .fetch_one(sql, values![bucket.id.0, &entry.key, self.before.undo_cut])
+            .exists(sql, values![bucket.id.0, &entry.key, self.before.undo_cut])
             .await?
-            .is_some()
         {
             return Ok(Err("it was written after the restore began".to_owned()));
         }
@@ -363,12 +352,7 @@ impl RestoreStep {
 }
 
 /// An ACL that the bucket no longer allows is not restored.
-async fn copy_back(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-    old: &Version,
-    origin: Origin,
-) -> Result<(), MetadataError> {
+async fn copy_back(tx: &mut Tx<'_>, bucket: &Bucket, old: &Version, origin: Origin) -> Result<()> {
     let mut attributes = old.attributes.clone();
     if let Some(access) = &old.attributes.access {
         match check_object_acl(tx, bucket.id, &access.acl).await {

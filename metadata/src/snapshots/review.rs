@@ -7,7 +7,7 @@ use super::histories::HistoryRow;
 use super::{HistorySettings, Schedule, feed, named};
 use crate::bucket_mode::HistoryMode;
 use crate::commands::{Apply, buckets};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::BucketId;
 use crate::queries::buckets::of_id;
 use crate::sql::{Tx, values};
@@ -30,7 +30,7 @@ pub(crate) enum Work {
 }
 
 /// Up to 20 buckets for each kind of work.
-pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>, MetadataError> {
+pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
     const KINDS: [Work; 6] = [
         Work::Review,
         Work::Prune,
@@ -70,7 +70,7 @@ impl Apply for Review {
     type Outcome = bool;
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let Some(mut history) = HistoryRow::lock(tx, self.0).await? else {
             return Ok(false);
         };
@@ -104,11 +104,7 @@ impl Apply for Review {
 ///
 /// For each region it spares the newest complete one, which a recovery needs, and the one that is being copied, which
 /// would otherwise never be complete over a slow link.
-async fn expire(
-    tx: &mut Tx<'_>,
-    history: &HistoryRow,
-    schedule: &Schedule,
-) -> Result<usize, MetadataError> {
+async fn expire(tx: &mut Tx<'_>, history: &HistoryRow, schedule: &Schedule) -> Result<usize> {
     let (bucket, now_ms) = (history.bucket, tx.trusted_ms());
     let rows = tx
         .fetch(
@@ -136,15 +132,12 @@ async fn expire(
 }
 
 /// Whether the bucket has no settings, no cuts and nothing left to prune.
-async fn is_unused(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool, MetadataError> {
+async fn is_unused(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool> {
     let sql = "SELECT 1 WHERE EXISTS (SELECT 1 FROM cuts WHERE bucket_id = $1) \
                OR EXISTS (SELECT 1 FROM dropped_cuts WHERE bucket_id = $1)";
     Ok(history.settings == HistorySettings::default()
         && history.kept.versions == 0
-        && tx
-            .fetch_one(sql, values![history.bucket.0])
-            .await?
-            .is_none())
+        && !tx.exists(sql, values![history.bucket.0]).await?)
 }
 
 /// Sets the bucket's flags by the state of its history, and ends a history that is unused.
@@ -154,7 +147,7 @@ pub(crate) struct UpdateFlags(pub(crate) BucketId);
 impl Apply for UpdateFlags {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let bucket = buckets::lock_alone_by_id(tx, self.0).await?;
         let Some(history) = HistoryRow::lock(tx, self.0).await? else {
             return Ok(());

@@ -9,7 +9,7 @@ use super::histories::{HistoryRow, has_uncut_changes};
 use super::named::{self, MAX_SNAPSHOTS, Named};
 use super::{HistoryError, NewSnapshot, Schedule};
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 use crate::queries::buckets;
 use crate::sql::{Tx, values};
@@ -26,7 +26,7 @@ impl Apply for NewSnapshot {
     type Outcome = Vec<Cut>;
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Cut>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Cut>> {
         // A schedule can't take its snapshot if the name exists.
         if self.name.is_of_schedule() {
             let message = format!("names such as {} are reserved for schedules", self.name);
@@ -81,7 +81,7 @@ impl Apply for NewSnapshot {
 }
 
 /// Fails if the bucket was deleted while its [`HistoryRow`] was awaited. It can't be deleted while that is held.
-pub(super) async fn require_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<(), MetadataError> {
+pub(super) async fn require_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     let found = buckets::of_id(tx, bucket)
         .await?
         .filter(|it| !it.mode.is_deleting());
@@ -100,7 +100,7 @@ macro_rules! is_window_due {
 }
 
 /// The buckets that need a cut or have an unconfirmed one, in order; and whether any bucket has a window.
-pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<(Vec<BucketId>, bool), MetadataError> {
+pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<(Vec<BucketId>, bool)> {
     let sql = concat!(
         "SELECT * FROM (SELECT bucket_id FROM histories WHERE confirmed_cut < last_cut \
          OR schedule_due_ms NOT BETWEEN $1 + 1 AND $1 + $3 OR ",
@@ -129,7 +129,7 @@ impl Apply for BeginDueCuts {
     type Outcome = Vec<Cut>;
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Cut>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Cut>> {
         let mut unconfirmed = Vec::new();
         for &bucket in &self.0 {
             let Some(mut history) = HistoryRow::lock(tx, bucket).await? else {
@@ -148,7 +148,7 @@ impl Apply for BeginDueCuts {
     }
 }
 
-async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<(), MetadataError> {
+async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<()> {
     let (now_ms, mut is_cut) = (tx.now_ms(), false);
     let schedules = history.settings.schedules.clone();
     for schedule in &schedules {
@@ -172,9 +172,8 @@ async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<(), Meta
     );
     if !is_cut
         && tx
-            .fetch_one(sql, values![now_ms, WINDOW_STEP_MS, history.bucket.0])
+            .exists(sql, values![now_ms, WINDOW_STEP_MS, history.bucket.0])
             .await?
-            .is_some()
     {
         cuts::insert(tx, history).await?;
     }
@@ -182,11 +181,7 @@ async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<(), Meta
 }
 
 /// Whether the schedule's newest snapshot is of its current interval.
-async fn is_taken(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-    schedule: &Schedule,
-) -> Result<bool, MetadataError> {
+async fn is_taken(tx: &mut Tx<'_>, bucket: BucketId, schedule: &Schedule) -> Result<bool> {
     let sql = "SELECT created_ms FROM snapshots WHERE bucket_id = $1 AND every_seconds = $2 ORDER BY cut DESC LIMIT 1";
     let row = tx
         .fetch_one(sql, values![bucket.0, schedule.every_seconds])

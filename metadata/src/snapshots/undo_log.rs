@@ -4,7 +4,7 @@ use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use super::HistoryError;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::Bucket;
 use crate::sql::{Statement, Tx, values};
 use crate::versions::write::{NewVersion, Writing};
@@ -20,10 +20,7 @@ pub(crate) enum AfterCut {
 
 /// The newest cut, for a transaction that changes several keys and has locked them all. With a cut for each key, a
 /// cut that is committed meanwhile would have some of the changes.
-pub(crate) async fn read_newest(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-) -> Result<AfterCut, MetadataError> {
+pub(crate) async fn read_newest(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<AfterCut> {
     if !bucket.mode.has_history() || mutant::active(Mutant::CutForEachKey) {
         return Ok(AfterCut::Newest);
     }
@@ -59,7 +56,7 @@ pub(crate) fn record<'w>(
 }
 
 /// Refuses a new version that the bucket's history has no room for. Deletes always pass.
-pub(crate) fn check_admitted(bucket: &Bucket, new: &NewVersion<'_>) -> Result<(), MetadataError> {
+pub(crate) fn check_admitted(bucket: &Bucket, new: &NewVersion<'_>) -> Result<()> {
     if bucket.mode.is_deleting() {
         return Err(MetadataError::NoSuchBucket);
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::undo_log::history_columns;
 use super::{Point, cuts};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId, Version, VersionId, VersionLock};
 use crate::queries::buckets;
 use crate::queries::listing::visible_from;
@@ -61,7 +61,7 @@ impl View {
         tx: &mut Tx<'_>,
         bucket: &Bucket,
         point: Option<&Point>,
-    ) -> Result<Self, MetadataError> {
+    ) -> Result<Self> {
         let cut = match point {
             Some(point) => cuts::resolve(tx, bucket, point).await,
             None => Ok(PRESENT),
@@ -85,7 +85,7 @@ impl View {
         tx: &mut Tx<'_>,
         mut bucket: BucketId,
         mut cut: u64,
-    ) -> Result<Self, MetadataError> {
+    ) -> Result<Self> {
         let mut layers = Vec::new();
         while layers.len() < MAX_LAYERS {
             let sql = "SELECT base_bucket_id, base_cut FROM forks WHERE bucket_id = $1 AND base_cut IS NOT NULL";
@@ -131,11 +131,7 @@ impl View {
     }
 
     /// The objects of these keys. Each has the `bucket` of the layer that it is in.
-    pub(crate) async fn objects(
-        &self,
-        tx: &mut Tx<'_>,
-        keys: &[Vec<u8>],
-    ) -> Result<Objects, MetadataError> {
+    pub(crate) async fn objects(&self, tx: &mut Tx<'_>, keys: &[Vec<u8>]) -> Result<Objects> {
         const KEY: &[Column] = &[Column::Bytes("wanted")];
         macro_rules! of_each_key {
             ($columns:expr, $table:literal, $which:expr, $also:expr) => {
@@ -224,7 +220,7 @@ impl View {
         from: &[u8],
         end: &[u8],
         rows: usize,
-    ) -> Result<Vec<u8>, MetadataError> {
+    ) -> Result<Vec<u8>> {
         let visible = tx.dialect().pick(
             concat!(
                 "SELECT key FROM versions WHERE bucket_id = $1 AND ",
@@ -264,7 +260,7 @@ impl View {
         from: &[u8],
         until: &[u8],
         rows: usize,
-    ) -> Result<Objects, MetadataError> {
+    ) -> Result<Objects> {
         let current = tx.dialect().pick(
             concat!(
                 "SELECT ",
@@ -308,8 +304,8 @@ impl View {
         &self,
         tx: &mut Tx<'_>,
         statements: impl Fn(&Layer) -> [Statement<'v>; 3],
-        read: fn(&Row) -> Result<Version, MetadataError>,
-    ) -> Result<Objects, MetadataError> {
+        read: fn(&Row) -> Result<Version>,
+    ) -> Result<Objects> {
         let (mut reads, mut layers) = (Reads::new(), Vec::new());
         for layer in self.0.iter().rev() {
             let [hidden, current, past] = statements(layer);

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Row, Statement, Tx};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 
 /// Statements whose results are of type `R`.
 pub(crate) struct Batch<'v, R> {
@@ -78,7 +78,7 @@ impl<'v, R> Batch<'v, R> {
         self.statements.extend(statements);
     }
 
-    fn results(&self, results: Vec<R>) -> Result<Results<R>, MetadataError> {
+    fn results(&self, results: Vec<R>) -> Result<Results<R>> {
         let (sent, received) = (self.statements.len(), results.len());
         if sent != received {
             let mismatch = format!("{sent} statements returned {received} results");
@@ -109,18 +109,12 @@ impl Fetched {
 
 impl Tx<'_> {
     /// Runs the statements as [`Tx::fetch_in_turn`] does.
-    pub(crate) async fn fetch_batch(
-        &mut self,
-        reads: &Reads<'_>,
-    ) -> Result<Fetched, MetadataError> {
+    pub(crate) async fn fetch_batch(&mut self, reads: &Reads<'_>) -> Result<Fetched> {
         reads.results(self.rows_in_turn(&reads.statements).await?)
     }
 
     /// Runs the statements as [`Tx::execute_all`] does.
-    pub(crate) async fn execute_batch(
-        &mut self,
-        writes: &Writes<'_>,
-    ) -> Result<Counts, MetadataError> {
+    pub(crate) async fn execute_batch(&mut self, writes: &Writes<'_>) -> Result<Counts> {
         writes.results(self.count_all(&writes.statements).await?)
     }
 }

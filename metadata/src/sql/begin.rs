@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, Either, PgConnection};
 use super::checked::Check;
 use super::statement::Form;
 use super::{Connection, Row, Statement, Tx, statement};
-use crate::error::MetadataError;
+use crate::error::Result;
 
 /// Whether a transaction has begun.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,24 +49,18 @@ impl Tx<'_> {
     /// under them.
     ///
     /// All but the [frequent ones](super::prepared) are planned each time, so they are for what is found by a key.
-    pub(crate) async fn fetch_in_turn(
-        &mut self,
-        statements: &[Statement<'_>],
-    ) -> Result<(), MetadataError> {
+    pub(crate) async fn fetch_in_turn(&mut self, statements: &[Statement<'_>]) -> Result<()> {
         self.rows_in_turn(statements).await.map(drop)
     }
 
     pub(super) fn rows_in_turn<'t>(
         &'t mut self,
         statements: &'t [Statement<'t>],
-    ) -> BoxFuture<'t, Result<Vec<Vec<Row>>, MetadataError>> {
+    ) -> BoxFuture<'t, Result<Vec<Vec<Row>>>> {
         Box::pin(self.fetch_in_turn_now(statements))
     }
 
-    async fn fetch_in_turn_now(
-        &mut self,
-        statements: &[Statement<'_>],
-    ) -> Result<Vec<Vec<Row>>, MetadataError> {
+    async fn fetch_in_turn_now(&mut self, statements: &[Statement<'_>]) -> Result<Vec<Vec<Row>>> {
         if statements.is_empty() {
             return Ok(Vec::new());
         }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{Connection, Row, Statement, Tx, Value, postgres_arguments};
 use crate::context_cache::Assumption;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::identity::{GENERATION_SQL, Generation};
 
 /// What a [`Tx`] is used for.
@@ -37,7 +37,7 @@ impl Check {
     }
 
     /// Fails with `StaleContext` unless the first column of `row` is the assumed generation.
-    pub(super) fn decide(self, row: Option<&Row>) -> Result<(), MetadataError> {
+    pub(super) fn decide(self, row: Option<&Row>) -> Result<()> {
         let missing = || MetadataError::Corrupt("the context generation is missing".to_owned());
         let found = Generation::read(row.ok_or_else(missing)?, 0)?;
         self.assumption.check(found, self.sent)
@@ -51,7 +51,7 @@ impl Tx<'_> {
     }
 
     /// The check that must go with the next statement, if any.
-    pub(super) fn due_check(&self) -> Result<Option<Check>, MetadataError> {
+    pub(super) fn due_check(&self) -> Result<Option<Check>> {
         let Some((assumption, purpose)) = &self.assumption else {
             return Ok(None);
         };
@@ -63,7 +63,7 @@ impl Tx<'_> {
     }
 
     /// Sends the check alone, if one is due.
-    pub(crate) async fn confirm_context(&mut self) -> Result<(), MetadataError> {
+    pub(crate) async fn confirm_context(&mut self) -> Result<()> {
         match self.due_check()? {
             Some(check) => check.decide(self.fetch_unchecked(GENERATION_SQL, &[]).await?.first()),
             None => Ok(()),
@@ -75,7 +75,7 @@ impl Tx<'_> {
         &mut self,
         sql: &'static str,
         values: &[Value<'_>],
-    ) -> Result<Vec<Row>, MetadataError> {
+    ) -> Result<Vec<Row>> {
         match self.due_check()? {
             None => {}
             Some(check) if check.purpose == Purpose::Query => {
@@ -91,7 +91,7 @@ impl Tx<'_> {
         check: Check,
         sql: &'static str,
         values: &[Value<'_>],
-    ) -> Result<Vec<Row>, MetadataError> {
+    ) -> Result<Vec<Row>> {
         let sql = with_generation(sql);
         self.before(&sql).await?;
         let Connection::Postgres(connection) = &mut self.connection else {

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use serde::Serialize;
 
 use super::Dialect;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 
 /// A column of a list, by its name.
 #[derive(Debug, Clone, Copy)]
@@ -31,9 +31,7 @@ pub(crate) struct ListSql {
 }
 
 /// The list of these rows, each a tuple.
-pub(crate) fn list<T: Serialize>(
-    rows: impl IntoIterator<Item = T>,
-) -> Result<String, MetadataError> {
+pub(crate) fn list<T: Serialize>(rows: impl IntoIterator<Item = T>) -> Result<String> {
     let rows: Vec<T> = rows.into_iter().collect();
     serde_json::to_string(&rows).map_err(|error| MetadataError::Corrupt(error.to_string()))
 }

@@ -38,7 +38,7 @@ use crate::clock_guard::Moment;
 use crate::context_cache::Assumption;
 use crate::drive_numbers::DriveNumbers;
 use crate::engine::database_clock;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::hook::StatementHook;
 use crate::pin::Pin;
 use crate::rule_cache::RuleCache;
@@ -208,7 +208,7 @@ impl<'c> Tx<'c> {
 
     /// What time it is by the clock of the database, which all processes share: for what they must
     /// agree on. Not the transaction's: it goes on while a lock is waited for.
-    pub(crate) async fn database_now_ms(&mut self) -> Result<u64, MetadataError> {
+    pub(crate) async fn database_now_ms(&mut self) -> Result<u64> {
         if self.clock_is_set || self.dialect() == Dialect::Sqlite {
             return Ok(self.now_ms);
         }
@@ -219,7 +219,7 @@ impl<'c> Tx<'c> {
     pub(crate) async fn fetch_batch_and_time(
         &mut self,
         mut reads: Reads<'_>,
-    ) -> Result<(Fetched, u64), MetadataError> {
+    ) -> Result<(Fetched, u64)> {
         if self.clock_is_set || self.dialect() == Dialect::Sqlite {
             return Ok((self.fetch_batch(&reads).await?, self.now_ms));
         }
@@ -264,15 +264,11 @@ impl<'c> Tx<'c> {
         &'t mut self,
         sql: &'static str,
         values: &'t [Value<'t>],
-    ) -> BoxFuture<'t, Result<u64, MetadataError>> {
+    ) -> BoxFuture<'t, Result<u64>> {
         Box::pin(self.execute_now(sql, values))
     }
 
-    async fn execute_now(
-        &mut self,
-        sql: &'static str,
-        values: &[Value<'_>],
-    ) -> Result<u64, MetadataError> {
+    async fn execute_now(&mut self, sql: &'static str, values: &[Value<'_>]) -> Result<u64> {
         let sql = self.dialect().statement(sql);
         self.confirm_context().await?;
         self.begin().await?;
@@ -291,10 +287,7 @@ impl<'c> Tx<'c> {
     /// Runs writes that do the same whether they see what those before them have changed or not.
     /// PostgreSQL gets them as one statement: one round trip, in which all
     /// see the state before it. So one that must see what a lock was waited for does not belong here.
-    pub(crate) async fn execute_all(
-        &mut self,
-        writes: &[Statement<'_>],
-    ) -> Result<(), MetadataError> {
+    pub(crate) async fn execute_all(&mut self, writes: &[Statement<'_>]) -> Result<()> {
         self.count_all(writes).await.map(drop)
     }
 
@@ -302,21 +295,15 @@ impl<'c> Tx<'c> {
     pub(crate) fn execute_statement<'t>(
         &'t mut self,
         write: &'t Statement<'t>,
-    ) -> BoxFuture<'t, Result<u64, MetadataError>> {
+    ) -> BoxFuture<'t, Result<u64>> {
         self.execute(write.sql, &write.values)
     }
 
-    fn count_all<'t>(
-        &'t mut self,
-        writes: &'t [Statement<'t>],
-    ) -> BoxFuture<'t, Result<Vec<u64>, MetadataError>> {
+    fn count_all<'t>(&'t mut self, writes: &'t [Statement<'t>]) -> BoxFuture<'t, Result<Vec<u64>>> {
         Box::pin(self.execute_all_now(writes))
     }
 
-    async fn execute_all_now(
-        &mut self,
-        writes: &[Statement<'_>],
-    ) -> Result<Vec<u64>, MetadataError> {
+    async fn execute_all_now(&mut self, writes: &[Statement<'_>]) -> Result<Vec<u64>> {
         if writes.len() > 1 && self.dialect() == Dialect::Postgres {
             self.confirm_context().await?;
             self.begin().await?;
@@ -350,7 +337,7 @@ impl<'c> Tx<'c> {
         &'t mut self,
         sql: &'static str,
         values: &'t [Value<'t>],
-    ) -> BoxFuture<'t, Result<Vec<Row>, MetadataError>> {
+    ) -> BoxFuture<'t, Result<Vec<Row>>> {
         Box::pin(self.fetch_now(sql, values))
     }
 
@@ -358,7 +345,7 @@ impl<'c> Tx<'c> {
         &mut self,
         sql: &'static str,
         values: &[Value<'_>],
-    ) -> Result<Vec<Row>, MetadataError> {
+    ) -> Result<Vec<Row>> {
         let sql = self.dialect().statement(sql);
         self.begin().await?;
         self.before(sql).await?;
@@ -380,7 +367,7 @@ impl<'c> Tx<'c> {
     pub(crate) fn fetch_statement<'t>(
         &'t mut self,
         statement: &'t Statement<'t>,
-    ) -> BoxFuture<'t, Result<Vec<Row>, MetadataError>> {
+    ) -> BoxFuture<'t, Result<Vec<Row>>> {
         self.fetch(statement.sql, &statement.values)
     }
 
@@ -389,8 +376,23 @@ impl<'c> Tx<'c> {
         &mut self,
         sql: &'static str,
         values: &[Value<'_>],
-    ) -> Result<Option<Row>, MetadataError> {
+    ) -> Result<Option<Row>> {
         Ok(self.fetch(sql, values).await?.pop())
+    }
+
+    /// Whether a statement returns a row.
+    pub(crate) async fn exists(&mut self, sql: &'static str, values: &[Value<'_>]) -> Result<bool> {
+        Ok(!self.fetch(sql, values).await?.is_empty())
+    }
+
+    /// The number that a statement returns, or 0 if it returns no row.
+    pub(crate) async fn number_or_zero(
+        &mut self,
+        sql: &'static str,
+        values: &[Value<'_>],
+    ) -> Result<u64> {
+        let row = self.fetch_one(sql, values).await?;
+        row.map_or(Ok(0), |row| row.number(0))
     }
 
     /// Sends one of the words that begin and end transactions. Its error is the database's own,
@@ -461,7 +463,7 @@ impl<'c> Tx<'c> {
 
 const CLOCK: &str = "SELECT CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000 AS BIGINT)";
 
-fn read_clock(row: Option<Row>) -> Result<u64, MetadataError> {
+fn read_clock(row: Option<Row>) -> Result<u64> {
     row.ok_or_else(|| MetadataError::Corrupt("the database has no time".to_owned()))?
         .number(0)
 }

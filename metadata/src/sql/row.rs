@@ -12,7 +12,7 @@ use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
 use super::embedded::Rows;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 
 /// A row of either database, or its columns from one of them on.
 pub(crate) struct Row {
@@ -47,7 +47,7 @@ impl Row {
         &'r self,
         column: usize,
         of_sqlite: impl FnOnce(&ValueRef<'r>) -> FromSqlResult<T>,
-    ) -> Result<T, MetadataError>
+    ) -> Result<T>
     where
         T: sqlx::Decode<'r, sqlx::Postgres> + sqlx::Type<sqlx::Postgres>,
     {
@@ -65,13 +65,13 @@ impl Row {
     }
 
     /// The TEXT in `column`, without a copy.
-    pub(crate) fn str(&self, column: usize) -> Result<&str, MetadataError> {
+    pub(crate) fn str(&self, column: usize) -> Result<&str> {
         self.get(column, |value| {
             Ok(value.as_str_or_null()?.unwrap_or_default())
         })
     }
 
-    fn slice(&self, column: usize) -> Result<Cow<'_, [u8]>, MetadataError> {
+    fn slice(&self, column: usize) -> Result<Cow<'_, [u8]>> {
         match self.cells {
             Cells::Sqlite(..) => self
                 .get(column, ValueRef::as_bytes_or_null)
@@ -90,81 +90,75 @@ impl Row {
     }
 
     /// The BIGINT in `column`.
-    pub(crate) fn signed(&self, column: usize) -> Result<i64, MetadataError> {
+    pub(crate) fn signed(&self, column: usize) -> Result<i64> {
         self.get(column, |value| {
             Ok(value.as_i64_or_null()?.unwrap_or_default())
         })
     }
 
     /// A number that may be negative, or NULL.
-    pub(crate) fn optional_signed(&self, column: usize) -> Result<Option<i64>, MetadataError> {
+    pub(crate) fn optional_signed(&self, column: usize) -> Result<Option<i64>> {
         self.get(column, ValueRef::as_i64_or_null)
     }
 
     /// The BIGINT in `column`, which is never negative.
-    pub(crate) fn number(&self, column: usize) -> Result<u64, MetadataError> {
+    pub(crate) fn number(&self, column: usize) -> Result<u64> {
         let number = self.signed(column)?;
         u64::try_from(number).map_err(|_| corrupt(column, &format!("{number} is negative")))
     }
 
     /// The BIGINT in `column`, or its amount where it is negative: for what shows a damaged row.
-    pub(crate) fn number_as_it_is(&self, column: usize) -> Result<u64, MetadataError> {
+    pub(crate) fn number_as_it_is(&self, column: usize) -> Result<u64> {
         Ok(self.signed(column)?.unsigned_abs())
     }
 
     /// The BIGINT in `column`, which fits a smaller type.
-    pub(crate) fn small<T: TryFrom<u64>>(&self, column: usize) -> Result<T, MetadataError> {
+    pub(crate) fn small<T: TryFrom<u64>>(&self, column: usize) -> Result<T> {
         let number = self.number(column)?;
         T::try_from(number).map_err(|_| corrupt(column, &format!("{number} is too large")))
     }
 
     /// The BIGINT in `column`, if any.
-    pub(crate) fn optional_small<T: TryFrom<u64>>(
-        &self,
-        column: usize,
-    ) -> Result<Option<T>, MetadataError> {
+    pub(crate) fn optional_small<T: TryFrom<u64>>(&self, column: usize) -> Result<Option<T>> {
         let number = self.get(column, ValueRef::as_i64_or_null)?;
         number.map(|_| self.small(column)).transpose()
     }
 
     /// The BIGINT in `column`, which is never negative, if any.
-    pub(crate) fn optional_number(&self, column: usize) -> Result<Option<u64>, MetadataError> {
+    pub(crate) fn optional_number(&self, column: usize) -> Result<Option<u64>> {
         self.optional_small(column)
     }
 
     /// The truth in `column`: 0 or 1.
-    pub(crate) fn truth(&self, column: usize) -> Result<bool, MetadataError> {
+    pub(crate) fn truth(&self, column: usize) -> Result<bool> {
         Ok(self.number(column)? != 0)
     }
 
     /// The TEXT in `column`.
-    pub(crate) fn text(&self, column: usize) -> Result<String, MetadataError> {
+    pub(crate) fn text(&self, column: usize) -> Result<String> {
         self.str(column).map(str::to_owned)
     }
 
     /// The TEXT in `column`, whatever bytes it has: for what shows a damaged row.
-    pub(crate) fn text_as_it_is(&self, column: usize) -> Result<String, MetadataError> {
+    pub(crate) fn text_as_it_is(&self, column: usize) -> Result<String> {
         self.text(column)
             .or_else(|_| Ok(String::from_utf8_lossy(&self.bytes(column)?).into_owned()))
     }
 
     /// The TEXT in `column`, if any.
-    pub(crate) fn optional_text(&self, column: usize) -> Result<Option<String>, MetadataError> {
+    pub(crate) fn optional_text(&self, column: usize) -> Result<Option<String>> {
         Ok(self
             .get(column, ValueRef::as_str_or_null)?
             .map(str::to_owned))
     }
 
     /// The value whose JSON is in `column`.
-    pub(crate) fn json<T: DeserializeOwned>(&self, column: usize) -> Result<T, MetadataError> {
+    pub(crate) fn json<T: DeserializeOwned>(&self, column: usize) -> Result<T> {
         serde_json::from_str(self.str(column)?).map_err(|error| corrupt(column, &error.to_string()))
     }
 
     /// The value whose JSON is in `column`, if any.
-    pub(crate) fn optional_json<T: DeserializeOwned>(
-        &self,
-        column: usize,
-    ) -> Result<Option<T>, MetadataError> {
+    pub(crate) fn optional_json<T: DeserializeOwned>(&self, column: usize) -> Result<Option<T>> {
         match self.optional_text(column)? {
             Some(_) => self.json(column).map(Some),
             None => Ok(None),
@@ -172,26 +166,26 @@ impl Row {
     }
 
     /// The bytes in `column`.
-    pub(crate) fn bytes(&self, column: usize) -> Result<Vec<u8>, MetadataError> {
+    pub(crate) fn bytes(&self, column: usize) -> Result<Vec<u8>> {
         self.get(column, |value| {
             Ok(value.as_bytes_or_null()?.unwrap_or_default().to_vec())
         })
     }
 
     /// The UUID in `column`.
-    pub(crate) fn uuid(&self, column: usize) -> Result<Uuid, MetadataError> {
+    pub(crate) fn uuid(&self, column: usize) -> Result<Uuid> {
         Uuid::from_slice(&self.slice(column)?).map_err(|error| corrupt(column, &error.to_string()))
     }
 
     /// The bytes in `column`, if any.
-    pub(crate) fn optional_bytes(&self, column: usize) -> Result<Option<Vec<u8>>, MetadataError> {
+    pub(crate) fn optional_bytes(&self, column: usize) -> Result<Option<Vec<u8>>> {
         self.get(column, |value| {
             Ok(value.as_bytes_or_null()?.map(<[u8]>::to_vec))
         })
     }
 
     /// The UUID in `column`, if any.
-    pub(crate) fn optional_uuid(&self, column: usize) -> Result<Option<Uuid>, MetadataError> {
+    pub(crate) fn optional_uuid(&self, column: usize) -> Result<Option<Uuid>> {
         let bytes = self.optional_bytes(column)?;
         let parse = |bytes: Vec<u8>| {
             Uuid::from_slice(&bytes).map_err(|error| corrupt(column, &error.to_string()))
@@ -200,7 +194,7 @@ impl Row {
     }
 
     /// The blob's id in `column`.
-    pub(crate) fn blob(&self, column: usize) -> Result<BlobId, MetadataError> {
+    pub(crate) fn blob(&self, column: usize) -> Result<BlobId> {
         BlobId::try_from(&*self.slice(column)?).map_err(|error| corrupt(column, &error.to_string()))
     }
 }

@@ -12,7 +12,7 @@
 
 use holdfast_types::BlobId;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{Rewrapped, Seal, WrappedRow};
 use crate::sql::{Statement, Tx, values};
 
@@ -22,7 +22,7 @@ pub(crate) async fn insert(
     blob: &BlobId,
     state: &'static str,
     len: u64,
-) -> Result<u64, MetadataError> {
+) -> Result<u64> {
     let insertion = insertion(blob, state, len, tx.now_ms());
     tx.execute_statement(&insertion).await
 }
@@ -64,12 +64,12 @@ pub(crate) fn publish<'v>(
 }
 
 /// Condemns an id that has no row; whether it had none.
-pub(crate) async fn condemn_unknown(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool, MetadataError> {
+pub(crate) async fn condemn_unknown(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
     Ok(insert(tx, blob, "condemned", 0).await? > 0)
 }
 
 /// A blob's state, without a lock.
-pub(crate) async fn state(tx: &mut Tx<'_>, blob: &BlobId) -> Result<Option<String>, MetadataError> {
+pub(crate) async fn state(tx: &mut Tx<'_>, blob: &BlobId) -> Result<Option<String>> {
     let row = tx
         .fetch_one("SELECT state FROM blobs WHERE blob_id = $1", values![blob])
         .await?;
@@ -77,7 +77,7 @@ pub(crate) async fn state(tx: &mut Tx<'_>, blob: &BlobId) -> Result<Option<Strin
 }
 
 /// A blob's state, which stays as it is until the transaction ends.
-pub(crate) async fn lock(tx: &mut Tx<'_>, blob: &BlobId) -> Result<Option<String>, MetadataError> {
+pub(crate) async fn lock(tx: &mut Tx<'_>, blob: &BlobId) -> Result<Option<String>> {
     let row = tx.fetch_statement(&locked_state(blob)).await?.pop();
     row.map(|row| row.text(0)).transpose()
 }
@@ -91,7 +91,7 @@ pub(crate) fn locked_state(blob: &BlobId) -> Statement<'_> {
 }
 
 /// Locks a blob; whether it is live.
-pub(crate) async fn lock_live(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool, MetadataError> {
+pub(crate) async fn lock_live(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
     Ok(lock(tx, blob).await?.as_deref() == Some("live"))
 }
 
@@ -106,11 +106,7 @@ pub(crate) fn declare_dead(blob: &BlobId, now_ms: u64) -> Statement<'_> {
 
 /// Forgets ids that ended before a time, `limit` at most; how many. A dead blob whose fragments are
 /// still somewhere is not forgotten.
-pub(crate) async fn expire(
-    tx: &mut Tx<'_>,
-    before_ms: u64,
-    limit: usize,
-) -> Result<u64, MetadataError> {
+pub(crate) async fn expire(tx: &mut Tx<'_>, before_ms: u64, limit: usize) -> Result<u64> {
     tx.execute(
         "DELETE FROM blobs WHERE blob_id IN (SELECT blob_id FROM blobs \
          WHERE state <> 'live' AND since_ms <= $1 \
@@ -123,17 +119,12 @@ pub(crate) async fn expire(
 }
 
 /// Whether a master key wraps any blob's data key.
-pub(crate) async fn is_any_wrapped_by(
-    tx: &mut Tx<'_>,
-    master_key: &str,
-) -> Result<bool, MetadataError> {
-    let used = tx
-        .fetch_one(
-            "SELECT 1 FROM blobs WHERE master_key = $1 LIMIT 1",
-            values![master_key],
-        )
-        .await?;
-    Ok(used.is_some())
+pub(crate) async fn is_any_wrapped_by(tx: &mut Tx<'_>, master_key: &str) -> Result<bool> {
+    tx.exists(
+        "SELECT 1 FROM blobs WHERE master_key = $1 LIMIT 1",
+        values![master_key],
+    )
+    .await
 }
 
 /// Blobs whose data keys are wrapped by `master_key`, in the order of their ids, after one.
@@ -142,7 +133,7 @@ pub(crate) async fn wrapped_by(
     master_key: &str,
     after: Option<&BlobId>,
     limit: usize,
-) -> Result<Vec<WrappedRow>, MetadataError> {
+) -> Result<Vec<WrappedRow>> {
     let first = BlobId::from_bytes([0; 16]);
     let rows = tx
         .fetch(
@@ -167,7 +158,7 @@ pub(crate) async fn rewrap(
     tx: &mut Tx<'_>,
     Rewrapped { row, wrapped_key }: &Rewrapped,
     to: &str,
-) -> Result<u64, MetadataError> {
+) -> Result<u64> {
     tx.execute(
         "UPDATE blobs SET master_key = $3, wrapped_key = $4 \
          WHERE blob_id = $1 AND master_key = $2",

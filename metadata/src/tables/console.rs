@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use crate::commands::Apply;
 use crate::console::{ConsoleRecord, RecordKind};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::sql::{Row, Tx, values};
 
 /// Inserts a record.
@@ -29,7 +29,7 @@ impl Apply for AddRecord {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (new, trusted_ms) = (&self.0, tx.trusted_ms());
         let sql = tx.dialect().pick(
             remove_expired!(""),
@@ -58,7 +58,7 @@ impl Apply for SwapRecord {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let (kind, id, old) = (self.read.kind.as_str(), &self.read.id, &self.read.detail);
         let changed = match &self.detail {
             Some(new) => {
@@ -78,7 +78,7 @@ pub(crate) async fn find(
     tx: &mut Tx<'_>,
     kind: RecordKind,
     id: &str,
-) -> Result<Option<ConsoleRecord>, MetadataError> {
+) -> Result<Option<ConsoleRecord>> {
     let sql = "SELECT id, owner, expires_ms, detail FROM console_records \
                WHERE kind = $1 AND id = $2 AND expires_ms > $3";
     let now_ms = tx.now_ms();
@@ -94,7 +94,7 @@ pub(crate) async fn of_owner(
     owner: &str,
     before: &str,
     limit: usize,
-) -> Result<Vec<ConsoleRecord>, MetadataError> {
+) -> Result<Vec<ConsoleRecord>> {
     let sql = "SELECT id, owner, expires_ms, detail FROM console_records \
                WHERE kind = $1 AND owner = $2 AND id < $3 AND expires_ms > $4 ORDER BY id DESC LIMIT $5";
     let now_ms = tx.now_ms();
@@ -104,7 +104,7 @@ pub(crate) async fn of_owner(
     rows.iter().map(|row| read(kind, row)).collect()
 }
 
-fn read(kind: RecordKind, row: &Row) -> Result<ConsoleRecord, MetadataError> {
+fn read(kind: RecordKind, row: &Row) -> Result<ConsoleRecord> {
     Ok(ConsoleRecord {
         kind,
         id: row.text(0)?,

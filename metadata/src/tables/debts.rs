@@ -14,7 +14,7 @@ use holdfast_types::{BlobId, FragmentId, FragmentIndex, Placement, Region};
 
 use super::placements::{self, PackedBlob};
 use super::{BLOB, blob_list, listed_fragment, place_after, read_fragment, strays};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Debt, DebtKind};
 use crate::repair::OwedFragment;
 use crate::sql::Column::{Bytes, Number, Text};
@@ -35,7 +35,7 @@ const fn kind_text(kind: DebtKind) -> &'static str {
 }
 
 /// A debt's kind from its column.
-pub(crate) fn kind(text: &str) -> Result<DebtKind, MetadataError> {
+pub(crate) fn kind(text: &str) -> Result<DebtKind> {
     match text {
         "unwritten" => Ok(DebtKind::Unwritten),
         "missing" => Ok(DebtKind::Missing),
@@ -112,7 +112,7 @@ static INSERT_ALL: ListSql = ListSql::new(
 pub(crate) async fn insert_all(
     tx: &mut Tx<'_>,
     debts: &BTreeMap<&FragmentId, (u32, DebtKind)>,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     if debts.is_empty() {
         return Ok(());
     }
@@ -125,10 +125,7 @@ pub(crate) async fn insert_all(
 }
 
 /// The number of the drive that an owed fragment was meant for (0: none); `None` if it is not owed.
-pub(crate) async fn meant_for(
-    tx: &mut Tx<'_>,
-    fragment: &FragmentId,
-) -> Result<Option<u32>, MetadataError> {
+pub(crate) async fn meant_for(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<Option<u32>> {
     let row = tx
         .fetch_one(
             "SELECT drive_number FROM debts WHERE blob_id = $1 AND region = $2 \
@@ -150,10 +147,7 @@ static OF_BLOBS: ListSql = ListSql::new(
 );
 
 /// The fragments of these blobs that have a debt.
-pub(crate) async fn of_blobs(
-    tx: &mut Tx<'_>,
-    blobs: &[BlobId],
-) -> Result<Vec<FragmentId>, MetadataError> {
+pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<FragmentId>> {
     let (sql, blobs) = (OF_BLOBS.text(tx.dialect()), blob_list(blobs)?);
     let rows = tx.fetch(sql, values![&blobs]).await?;
     rows.iter().map(read_fragment).collect()
@@ -175,7 +169,7 @@ static SETTLE_ALL: ListSql = ListSql::new(
 pub(crate) async fn settle_all(
     tx: &mut Tx<'_>,
     fragments: &[&FragmentId],
-) -> Result<BTreeMap<FragmentId, u32>, MetadataError> {
+) -> Result<BTreeMap<FragmentId, u32>> {
     if fragments.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -188,11 +182,7 @@ pub(crate) async fn settle_all(
 
 /// Ends the debts of a blob that is not live any more, or of a placement that is gone. Where a
 /// late writer may still put a fragment, a stray is left. The caller has locked the blob's row.
-pub(crate) async fn forget_stale(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    region: &Region,
-) -> Result<(), MetadataError> {
+pub(crate) async fn forget_stale(tx: &mut Tx<'_>, blob: &BlobId, region: &Region) -> Result<()> {
     for write in stale_removal(tx, blob, region) {
         tx.execute_statement(&write).await?;
     }
@@ -220,7 +210,7 @@ pub(crate) async fn page(
     tx: &mut Tx<'_>,
     after: Option<&Debt>,
     limit: usize,
-) -> Result<Vec<NumberedDebt>, MetadataError> {
+) -> Result<Vec<NumberedDebt>> {
     let (blob, region, generation, index) = place_after(after.map(|debt| &debt.fragment));
     let rows = tx
         .fetch(
@@ -233,7 +223,7 @@ pub(crate) async fn page(
     rows.iter().map(read_debt).collect()
 }
 
-fn read_debt(row: &Row) -> Result<NumberedDebt, MetadataError> {
+fn read_debt(row: &Row) -> Result<NumberedDebt> {
     let debt = Debt {
         fragment: read_fragment(row)?,
         drive: None,
@@ -249,7 +239,7 @@ pub(crate) async fn owed(
     region: &Region,
     after: Option<BlobId>,
     limit: usize,
-) -> Result<Vec<NumberedOwed>, MetadataError> {
+) -> Result<Vec<NumberedOwed>> {
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
     let rows = tx
         .fetch(

@@ -5,7 +5,7 @@
 
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::groups::{GROUP_KEY, Group, GroupState, GroupWrite};
 use crate::model::BucketId;
 use crate::regions::tables::copies;
@@ -22,7 +22,7 @@ pub(crate) fn state<'v>(bucket: &'v str, group: &'v Uuid) -> Statement<'v> {
 }
 
 /// One that was aborted or has expired is `NoSuchGroup`.
-pub(crate) fn read_state(rows: &[Row]) -> Result<GroupState, MetadataError> {
+pub(crate) fn read_state(rows: &[Row]) -> Result<GroupState> {
     match rows.first().map(|row| row.text(0)).transpose()?.as_deref() {
         Some("open") => Ok(GroupState::Open),
         Some("completed") => Ok(GroupState::Committed),
@@ -31,11 +31,7 @@ pub(crate) fn read_state(rows: &[Row]) -> Result<GroupState, MetadataError> {
 }
 
 /// How a group of a bucket stands.
-pub(crate) async fn state_of(
-    tx: &mut Tx<'_>,
-    bucket: &str,
-    group: &Uuid,
-) -> Result<GroupState, MetadataError> {
+pub(crate) async fn state_of(tx: &mut Tx<'_>, bucket: &str, group: &Uuid) -> Result<GroupState> {
     read_state(&tx.fetch_statement(&state(bucket, group)).await?)
 }
 
@@ -56,7 +52,7 @@ pub(crate) fn all(group: &Uuid) -> Statement<'_> {
 }
 
 /// See [`all`].
-pub(crate) fn read(rows: &[Row]) -> Result<Vec<GroupWrite>, MetadataError> {
+pub(crate) fn read(rows: &[Row]) -> Result<Vec<GroupWrite>> {
     let write = |row: &Row| {
         Ok(GroupWrite {
             key: row.bytes(0)?,
@@ -73,7 +69,7 @@ pub(crate) async fn upsert(
     group: &Uuid,
     write: &GroupWrite,
     detail: &str,
-) -> Result<u32, MetadataError> {
+) -> Result<u32> {
     // Numbers from the database need no lock on the group. A part's has 32 bits: two of a group would be the same
     // only with 2^32 staged writes between them, and the commit would refuse that group.
     let row = tx
@@ -99,23 +95,15 @@ pub(crate) fn lost(group: &Uuid) -> Statement<'_> {
 }
 
 /// Whether any region is still owed bytes of a group.
-pub(crate) async fn is_owed(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-    group: &Uuid,
-) -> Result<bool, MetadataError> {
+pub(crate) async fn is_owed(tx: &mut Tx<'_>, bucket: BucketId, group: &Uuid) -> Result<bool> {
     let sql = "SELECT 1 FROM group_writes JOIN slices ON slices.owner = group_writes.uid \
                JOIN owed_copies ON owed_copies.blob_id = slices.blob_id \
                WHERE group_writes.group_id = $1 AND owed_copies.bucket_id = $2 LIMIT 1";
-    Ok(tx.fetch_one(sql, values![group, bucket.0]).await?.is_some())
+    tx.exists(sql, values![group, bucket.0]).await
 }
 
 /// A group of a bucket.
-pub(crate) async fn group(
-    tx: &mut Tx<'_>,
-    bucket: &str,
-    id: &Uuid,
-) -> Result<Group, MetadataError> {
+pub(crate) async fn group(tx: &mut Tx<'_>, bucket: &str, id: &Uuid) -> Result<Group> {
     let regions = Statement::new(
         concat!(
             "WITH own AS (SELECT DISTINCT slices.blob_id FROM group_writes \
@@ -150,7 +138,7 @@ pub(crate) async fn forget(
     state: &str,
     before_ms: u64,
     limit: usize,
-) -> Result<u64, MetadataError> {
+) -> Result<u64> {
     tx.execute(
         "DELETE FROM group_writes WHERE write_number IN (SELECT write_number FROM group_writes \
          WHERE group_id IN (SELECT upload_id FROM uploads WHERE state = $1 AND since_ms > 0 \

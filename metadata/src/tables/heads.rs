@@ -6,7 +6,7 @@
 //! - **A head is deleted only while it is unchanged and unlocked.** Every writer raises `last_sequence`, so an equal
 //!   number proves that the conditions of [`is_unused!`] still hold. The delete never waits, so it can't deadlock.
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::BucketId;
 use crate::sql::{Dialect, Row, Statement, Tx, oldest_running, values};
 
@@ -97,13 +97,13 @@ pub(crate) fn advance_clock(bucket: BucketId, key: &[u8], past_ms: u64) -> State
 }
 
 /// When the first key of the queue was queued.
-pub(crate) async fn oldest_queued_ms(tx: &mut Tx<'_>) -> Result<Option<u64>, MetadataError> {
+pub(crate) async fn oldest_queued_ms(tx: &mut Tx<'_>) -> Result<Option<u64>> {
     let sql = "SELECT queued_ms FROM deleted_keys ORDER BY queued_ms LIMIT 1";
     let row = tx.fetch_one(sql, values![]).await?;
     row.map(|row| row.number(0)).transpose()
 }
 
-pub(crate) async fn floor(tx: &mut Tx<'_>) -> Result<Floor, MetadataError> {
+pub(crate) async fn floor(tx: &mut Tx<'_>) -> Result<Floor> {
     let sql = "SELECT sequence, raised_ms FROM head_floor WHERE one = 1";
     let Some(row) = tx.fetch_one(sql, values![]).await? else {
         return Ok(Floor::default());
@@ -114,7 +114,7 @@ pub(crate) async fn floor(tx: &mut Tx<'_>) -> Result<Floor, MetadataError> {
     })
 }
 
-pub(crate) async fn raise_floor(tx: &mut Tx<'_>, by: u64) -> Result<(), MetadataError> {
+pub(crate) async fn raise_floor(tx: &mut Tx<'_>, by: u64) -> Result<()> {
     let sql = "INSERT INTO head_floor (one, sequence, raised_ms) VALUES (1, $1, $2) ON CONFLICT (one) \
                DO UPDATE SET sequence = head_floor.sequence + $1, raised_ms = $2";
     let now_ms = tx.now_ms();
@@ -126,7 +126,7 @@ pub(crate) async fn queued(
     tx: &mut Tx<'_>,
     until_ms: u64,
     limit: usize,
-) -> Result<Vec<DeletedKey>, MetadataError> {
+) -> Result<Vec<DeletedKey>> {
     macro_rules! select {
         ($oldest_running:expr) => {
             concat!(
@@ -186,7 +186,7 @@ impl DeletedKey {
 }
 
 /// Examines the next `limit` heads for keys that older releases deleted, and queues those. Returns how many it examined.
-pub(crate) async fn backfill(tx: &mut Tx<'_>, limit: usize) -> Result<u64, MetadataError> {
+pub(crate) async fn backfill(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
     let sql = "SELECT after_bucket, after_key, is_done FROM head_backfill WHERE one = 1";
     let (mut bucket, mut key) = match tx.fetch_one(sql, values![]).await? {
         Some(row) if row.truth(2)? => return Ok(0),
@@ -218,7 +218,7 @@ pub(crate) async fn backfill(tx: &mut Tx<'_>, limit: usize) -> Result<u64, Metad
     Ok(rows.len() as u64)
 }
 
-pub(crate) async fn restart_backfill(tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+pub(crate) async fn restart_backfill(tx: &mut Tx<'_>) -> Result<()> {
     let sql = "DELETE FROM head_backfill WHERE one = 1";
     tx.execute(sql, values![]).await.map(drop)
 }

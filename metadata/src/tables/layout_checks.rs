@@ -10,7 +10,7 @@
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::Attributes;
 use crate::reencode::LayoutCheck;
 use crate::regions::tables::copies;
@@ -86,7 +86,7 @@ pub(crate) async fn due(
     tx: &mut Tx<'_>,
     region: &Region,
     limit: usize,
-) -> Result<Vec<(LayoutCheck, Option<PackedBlob>)>, MetadataError> {
+) -> Result<Vec<(LayoutCheck, Option<PackedBlob>)>> {
     let now_ms = tx.now_ms();
     let rows = tx
         .fetch(
@@ -122,15 +122,10 @@ pub(crate) async fn due(
 }
 
 /// How many checks a region has, up to `most`.
-pub(crate) async fn count(
-    tx: &mut Tx<'_>,
-    region: &Region,
-    most: usize,
-) -> Result<u64, MetadataError> {
+pub(crate) async fn count(tx: &mut Tx<'_>, region: &Region, most: usize) -> Result<u64> {
     let sql =
         "SELECT COUNT(*) FROM (SELECT 1 FROM layout_checks WHERE region = $1 LIMIT $2) AS pending";
-    let row = tx.fetch_one(sql, values![region.as_str(), most]).await?;
-    row.map_or(Ok(0), |row| row.number(0))
+    tx.number_or_zero(sql, values![region.as_str(), most]).await
 }
 
 pub(crate) fn remove(check: u64) -> Statement<'static> {

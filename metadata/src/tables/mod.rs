@@ -20,14 +20,14 @@ pub(crate) mod strays;
 
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::sql::{Column, Row, list};
 
 /// The columns of a [`blob_list`].
 pub(crate) const BLOB: &[Column] = &[Column::Bytes("blob_id")];
 
 /// Blobs as the list of a [`crate::sql::ListSql`].
-pub(crate) fn blob_list(blobs: &[BlobId]) -> Result<String, MetadataError> {
+pub(crate) fn blob_list(blobs: &[BlobId]) -> Result<String> {
     list(blobs.iter().map(|blob| [hex::encode(blob.as_bytes())]))
 }
 
@@ -38,7 +38,7 @@ fn listed_fragment(id: &FragmentId) -> (String, &str, u32, u8) {
 }
 
 /// A fragment from the first four columns of a row: blob, region, generation, index.
-fn read_fragment(row: &Row) -> Result<FragmentId, MetadataError> {
+fn read_fragment(row: &Row) -> Result<FragmentId> {
     Ok(FragmentId {
         blob: row.blob(0)?,
         region: Region::parse(&row.text(1)?)

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use holdfast_types::Region;
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::move_tasks::{CLAIM_MS, CollectedTasks};
 use crate::sql::{Column, ListSql, Tx, list, values};
 
@@ -34,7 +34,7 @@ impl Apply for PostTasks {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<u64>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<u64>> {
         let (by, tasks) = (&self.0, list(self.1.iter().enumerate())?);
         let (sql, region) = (POST.text(tx.dialect()), by.region.as_str());
         let rows = tx
@@ -74,7 +74,7 @@ impl Apply for CollectTasks {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<CollectedTasks, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<CollectedTasks> {
         let (by, now_ms) = (&self.0, tx.now_ms());
         let sql = tx
             .dialect()
@@ -119,9 +119,8 @@ macro_rules! next_task {
 }
 
 /// Whether a task could be claimed.
-pub(crate) async fn any_waiting(tx: &mut Tx<'_>, region: &Region) -> Result<bool, MetadataError> {
-    let next = tx.fetch_one(next_task!(), values![region.as_str()]).await?;
-    Ok(next.is_some())
+pub(crate) async fn any_waiting(tx: &mut Tx<'_>, region: &Region) -> Result<bool> {
+    tx.exists(next_task!(), values![region.as_str()]).await
 }
 
 /// Claims the next task of a region; its number, lease, generation and jobs.
@@ -144,7 +143,7 @@ impl Apply for ClaimTask {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome> {
         let sql = tx
             .dialect()
             .pick(claim!(""), claim!(" FOR UPDATE SKIP LOCKED"));
@@ -169,7 +168,7 @@ impl Apply for ReportTask {
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let sql = "UPDATE move_tasks SET claimed_until_ms = $2, outcome = COALESCE($3, outcome) \
                    WHERE task_number = $1";
         let until_ms = tx.now_ms() + CLAIM_MS;
@@ -180,7 +179,7 @@ impl Apply for ReportTask {
 }
 
 /// Whether a task still exists. It then does until the transaction ends.
-pub(crate) async fn hold(tx: &mut Tx<'_>, task: u64) -> Result<bool, MetadataError> {
+pub(crate) async fn hold(tx: &mut Tx<'_>, task: u64) -> Result<bool> {
     let sql = "SELECT task_number FROM move_tasks WHERE task_number = $1 FOR UPDATE";
-    Ok(tx.fetch_one(sql, values![task]).await?.is_some())
+    tx.exists(sql, values![task]).await
 }

@@ -14,7 +14,7 @@ use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Layout, Plac
 
 use super::{BLOB, blob_list};
 use crate::drive_numbers::{NUMBER_LEN, PackedPlacement};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::sql::{Column, ListSql, Row, Statement, Tx, list, values};
 use crate::walk::PlacementWalk;
 
@@ -41,11 +41,7 @@ pub(crate) use concerns_region;
 pub(crate) type PackedBlob = (BlobId, u64, PackedPlacement);
 
 /// A placement from three columns of a row, from `column` on: generation, layout, drives.
-pub(crate) fn read(
-    row: &Row,
-    column: usize,
-    region: &Region,
-) -> Result<PackedPlacement, MetadataError> {
+pub(crate) fn read(row: &Row, column: usize, region: &Region) -> Result<PackedPlacement> {
     let layout = row.text(column + 1)?;
     Ok(PackedPlacement {
         region: region.clone(),
@@ -115,7 +111,7 @@ pub(crate) async fn insert_reencoded(
     packed: &[u8],
     last_generation: u32,
     job: u64,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     let layout = placement.layout.to_string();
     tx.execute(
         "INSERT INTO placements (blob_id, region, generation, layout, drives, \
@@ -149,7 +145,7 @@ pub(crate) async fn set_last_generation(
     region: &Region,
     generation: Generation,
     last: Generation,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     tx.execute(
         "UPDATE placements SET last_generation = $4 \
          WHERE blob_id = $1 AND region = $2 AND generation = $3",
@@ -161,10 +157,7 @@ pub(crate) async fn set_last_generation(
 
 /// Whether a fragment is of a later generation than a placement of its blob. None that is as high is
 /// given out from now on.
-pub(crate) async fn raise_last_generation(
-    tx: &mut Tx<'_>,
-    fragment: &FragmentId,
-) -> Result<bool, MetadataError> {
+pub(crate) async fn raise_last_generation(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<bool> {
     let later = tx
         .execute(
             "UPDATE placements SET last_generation = CASE WHEN last_generation < $3 \
@@ -181,19 +174,17 @@ pub(crate) async fn raise_last_generation(
 }
 
 /// Whether a fragment's blob has a placement of a later generation.
-pub(crate) async fn is_past(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<bool, MetadataError> {
-    let later = tx
-        .fetch_one(
-            "SELECT generation FROM placements \
-             WHERE blob_id = $1 AND region = $2 AND generation > $3 LIMIT 1",
-            values![
-                &fragment.blob,
-                fragment.region.as_str(),
-                fragment.generation.0
-            ],
-        )
-        .await?;
-    Ok(later.is_some())
+pub(crate) async fn is_past(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<bool> {
+    tx.exists(
+        "SELECT generation FROM placements \
+         WHERE blob_id = $1 AND region = $2 AND generation > $3 LIMIT 1",
+        values![
+            &fragment.blob,
+            fragment.region.as_str(),
+            fragment.generation.0
+        ],
+    )
+    .await
 }
 
 /// Gives a row if a blob has a placement in a region.
@@ -205,14 +196,12 @@ pub(crate) fn any_in<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> 
 }
 
 /// Whether a blob has a placement in any region.
-pub(crate) async fn is_anywhere(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool, MetadataError> {
-    let placed = tx
-        .fetch_one(
-            "SELECT generation FROM placements WHERE blob_id = $1 LIMIT 1",
-            values![blob],
-        )
-        .await?;
-    Ok(placed.is_some())
+pub(crate) async fn is_anywhere(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
+    tx.exists(
+        "SELECT generation FROM placements WHERE blob_id = $1 LIMIT 1",
+        values![blob],
+    )
+    .await
 }
 
 /// The packed drives of one placement.
@@ -221,7 +210,7 @@ pub(crate) async fn drives_of(
     blob: &BlobId,
     region: &Region,
     generation: Generation,
-) -> Result<Option<Vec<u8>>, MetadataError> {
+) -> Result<Option<Vec<u8>>> {
     let row = tx
         .fetch_one(
             "SELECT drives FROM placements \
@@ -234,10 +223,7 @@ pub(crate) async fn drives_of(
 
 /// The number of the drive that a fragment's placement names for it: 0 for none, `None` if there is no
 /// such placement or fragment.
-pub(crate) async fn drive_of(
-    tx: &mut Tx<'_>,
-    fragment: &FragmentId,
-) -> Result<Option<u32>, MetadataError> {
+pub(crate) async fn drive_of(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<Option<u32>> {
     let drives = drives_of(tx, &fragment.blob, &fragment.region, fragment.generation).await?;
     Ok(drives.and_then(|drives| number_at(&drives, fragment.index)))
 }
@@ -279,7 +265,7 @@ static SAVE: ListSql = ListSql::new(
 );
 
 /// Locks the rows of `blobs` in the order of their ids, and then the placements of those that are live.
-pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<Locked, MetadataError> {
+pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<Locked> {
     let (dialect, listed) = (tx.dialect(), blob_list(&blobs)?);
     let (mut blobs, mut live) = (HashMap::new(), Vec::new());
     for row in tx.fetch(LOCK_BLOBS.text(dialect), values![&listed]).await? {
@@ -350,7 +336,7 @@ impl Locked {
     }
 
     /// Writes the changed placements.
-    pub(crate) async fn save(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    pub(crate) async fn save(&self, tx: &mut Tx<'_>) -> Result<()> {
         if self.changed.is_empty() {
             return Ok(());
         }
@@ -376,7 +362,7 @@ pub(crate) async fn newest_of(
     tx: &mut Tx<'_>,
     blob: &BlobId,
     region: &Region,
-) -> Result<Option<Newest>, MetadataError> {
+) -> Result<Option<Newest>> {
     let row = tx
         .fetch_one(
             "SELECT generation, last_generation, drives FROM placements \
@@ -394,7 +380,7 @@ pub(crate) async fn newest_of(
     .transpose()
 }
 
-fn read_blob(row: &Row, region: &Region) -> Result<PackedBlob, MetadataError> {
+fn read_blob(row: &Row, region: &Region) -> Result<PackedBlob> {
     Ok((row.blob(0)?, row.number(1)?, read(row, 2, region)?))
 }
 
@@ -405,7 +391,7 @@ async fn newest(
     region: &Region,
     after: Option<BlobId>,
     limit: usize,
-) -> Result<Vec<Row>, MetadataError> {
+) -> Result<Vec<Row>> {
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
     tx.fetch(
         "SELECT placements.blob_id, blobs.len, placements.generation, placements.layout, \
@@ -433,7 +419,7 @@ pub(crate) async fn next_page(
     region: &Region,
     walk: &PlacementWalk,
     limit: usize,
-) -> Result<Option<PackedPage>, MetadataError> {
+) -> Result<Option<PackedPage>> {
     let rows = newest(tx, region, walk.after, limit).await?;
     let Some(last) = rows.last() else {
         return Ok(None);
@@ -459,7 +445,7 @@ pub(crate) async fn one(
     region: &Region,
     blob: BlobId,
     generation: Generation,
-) -> Result<Option<PackedBlob>, MetadataError> {
+) -> Result<Option<PackedBlob>> {
     let row = tx
         .fetch_one(
             "SELECT placements.blob_id, blobs.len, placements.generation, placements.layout, \

@@ -9,26 +9,26 @@ use holdfast_types::Region;
 use uuid::Uuid;
 
 use crate::commands::json;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::queries::reencode::read_job;
 use crate::reencode::{JobProgress, ReencodeJob, SaveJob};
 use crate::regions::queries::regions::region as read_region;
 use crate::sql::{Tx, values};
 
 /// Whether a region was added to the first.
-pub(crate) async fn is_added(tx: &mut Tx<'_>, region: &Region) -> Result<bool, MetadataError> {
+pub(crate) async fn is_added(tx: &mut Tx<'_>, region: &Region) -> Result<bool> {
     let sql = "SELECT 1 FROM regions WHERE name = $1";
-    Ok(tx.has_regions() && tx.fetch_one(sql, values![region.as_str()]).await?.is_some())
+    Ok(tx.has_regions() && tx.exists(sql, values![region.as_str()]).await?)
 }
 
 /// Whether other regions than the first work at a job.
-pub(crate) async fn exist_for(tx: &mut Tx<'_>, job: u64) -> Result<bool, MetadataError> {
+pub(crate) async fn exist_for(tx: &mut Tx<'_>, job: u64) -> Result<bool> {
     let sql = "SELECT 1 FROM reencode_regions WHERE job_number = $1 LIMIT 1";
-    Ok(tx.has_regions() && tx.fetch_one(sql, values![job]).await?.is_some())
+    Ok(tx.has_regions() && tx.exists(sql, values![job]).await?)
 }
 
 /// Makes the rows of a new job, and deletes those of jobs that are gone.
-pub(crate) async fn start(tx: &mut Tx<'_>, job: u64) -> Result<(), MetadataError> {
+pub(crate) async fn start(tx: &mut Tx<'_>, job: u64) -> Result<()> {
     tx.execute(
         "DELETE FROM reencode_regions WHERE job_number NOT IN (SELECT job_number FROM reencode_jobs)",
         values![],
@@ -49,7 +49,7 @@ pub(crate) async fn take(
     tx: &mut Tx<'_>,
     region: &Region,
     holder: &Uuid,
-) -> Result<Option<ReencodeJob>, MetadataError> {
+) -> Result<Option<ReencodeJob>> {
     let row = tx
         .fetch_one(
             "SELECT job_number, bucket_id, bucket_name, prefix, kind, state, created_ms, ended_ms, \
@@ -71,7 +71,7 @@ pub(crate) async fn take(
 }
 
 /// Saves a region's progress if `save` is from the holder of one of these rows; the job's state then.
-pub(crate) async fn save(tx: &mut Tx<'_>, save: &SaveJob) -> Result<Option<String>, MetadataError> {
+pub(crate) async fn save(tx: &mut Tx<'_>, save: &SaveJob) -> Result<Option<String>> {
     let progress = json(&save.progress)?;
     let row = tx
         .fetch_one(
@@ -85,7 +85,7 @@ pub(crate) async fn save(tx: &mut Tx<'_>, save: &SaveJob) -> Result<Option<Strin
 }
 
 /// Ends the jobs of several regions that each region with drives has finished. One that was given up has no drives.
-pub(crate) async fn end_finished_jobs(tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+pub(crate) async fn end_finished_jobs(tx: &mut Tx<'_>) -> Result<()> {
     macro_rules! end {
         ($region_of_drive:literal) => {
             concat!(
@@ -111,7 +111,7 @@ pub(crate) async fn end_finished_jobs(tx: &mut Tx<'_>) -> Result<(), MetadataErr
 }
 
 /// Adds the other regions' progress to jobs that have only the first region's.
-pub(crate) async fn add_to(tx: &mut Tx<'_>, jobs: &mut [ReencodeJob]) -> Result<(), MetadataError> {
+pub(crate) async fn add_to(tx: &mut Tx<'_>, jobs: &mut [ReencodeJob]) -> Result<()> {
     let numbers: Vec<u64> = jobs.iter().map(|job| job.number).collect();
     let range = numbers.iter().min().zip(numbers.iter().max());
     let Some((first, last)) = range.filter(|_| tx.has_regions()) else {

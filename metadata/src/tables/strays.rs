@@ -20,10 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_types::{BlobId, DriveId, FragmentId, Generation, Region};
 
 use super::{listed_fragment, place_after, read_fragment};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::queries::horizon;
 use crate::repair::{DueStray, OldCopies, StrayPage};
-use crate::sql::{Column, Dialect, ListSql, Reads, Row, Statement, Tx, list, values};
+use crate::sql::{Column, Dialect, ListSql, Reads, Row, Statement, Tx, Value, list, values};
 
 /// Strays of a removed drive that one transaction forgets.
 const FORGOTTEN_AT_ONCE: u64 = 500;
@@ -39,14 +39,31 @@ const KEY: &[Column] = &[
     Column::Number("fragment_index"),
 ];
 
-fn key_list(strays: &OnDrives) -> Result<String, MetadataError> {
+/// The columns of [`KEY`] as `$1` to `$5`.
+fn key_values(drive: u32, fragment: &FragmentId) -> [Value<'_>; 5] {
+    [
+        drive.into(),
+        Value::from(&fragment.blob),
+        fragment.region.as_str().into(),
+        fragment.generation.0.into(),
+        u32::from(fragment.index.0).into(),
+    ]
+}
+
+/// The columns of [`KEY`], then `not_before_ms` as `$6`.
+fn row_values(drive: u32, fragment: &FragmentId, not_before_ms: u64) -> [Value<'_>; 6] {
+    let [drive, blob, region, generation, index] = key_values(drive, fragment);
+    [drive, blob, region, generation, index, not_before_ms.into()]
+}
+
+fn key_list(strays: &OnDrives) -> Result<String> {
     list(strays.iter().map(|(drive, fragment)| {
         let (blob, region, generation, index) = listed_fragment(fragment);
         (*drive, blob, region, generation, index)
     }))
 }
 
-fn read_keys(rows: &[Row]) -> Result<OnDrives, MetadataError> {
+fn read_keys(rows: &[Row]) -> Result<OnDrives> {
     let read = |row: &Row| Ok((row.small(4)?, read_fragment(row)?));
     rows.iter().map(read).collect()
 }
@@ -63,10 +80,7 @@ static RESERVE_ALL: ListSql = ListSql::new(
 
 /// Reserves drives for fragments of known placements, and returns the reservations that were made. None is made on a
 /// drive that is drained or removed, or where the fragment is doomed and may be deleted at any moment.
-pub(crate) async fn reserve_all(
-    tx: &mut Tx<'_>,
-    wanted: &OnDrives,
-) -> Result<OnDrives, MetadataError> {
+pub(crate) async fn reserve_all(tx: &mut Tx<'_>, wanted: &OnDrives) -> Result<OnDrives> {
     if wanted.is_empty() {
         return Ok(OnDrives::new());
     }
@@ -83,10 +97,7 @@ static TAKE_ALL: ListSql = ListSql::new(
 );
 
 /// [`take_reservation`] for each; those that were taken.
-pub(crate) async fn take_reservations(
-    tx: &mut Tx<'_>,
-    wanted: &OnDrives,
-) -> Result<OnDrives, MetadataError> {
+pub(crate) async fn take_reservations(tx: &mut Tx<'_>, wanted: &OnDrives) -> Result<OnDrives> {
     if wanted.is_empty() {
         return Ok(OnDrives::new());
     }
@@ -101,18 +112,11 @@ pub(crate) async fn reserve_new(
     drive: u32,
     fragment: &FragmentId,
     not_before_ms: u64,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     tx.execute(
         "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
          not_before_ms, doomed) VALUES ($1, $2, $3, $4, $5, $6, 0)",
-        values![
-            drive,
-            &fragment.blob,
-            fragment.region.as_str(),
-            fragment.generation.0,
-            u32::from(fragment.index.0),
-            not_before_ms
-        ],
+        &row_values(drive, fragment, not_before_ms),
     )
     .await?;
     Ok(())
@@ -124,18 +128,12 @@ pub(crate) async fn take_reservation(
     tx: &mut Tx<'_>,
     drive: u32,
     fragment: &FragmentId,
-) -> Result<bool, MetadataError> {
+) -> Result<bool> {
     let taken = tx
         .execute(
             "DELETE FROM strays WHERE drive_number = $1 AND blob_id = $2 AND region = $3 \
              AND generation = $4 AND fragment_index = $5 AND doomed = 0",
-            values![
-                drive,
-                &fragment.blob,
-                fragment.region.as_str(),
-                fragment.generation.0,
-                u32::from(fragment.index.0)
-            ],
+            &key_values(drive, fragment),
         )
         .await?;
     Ok(taken == 1)
@@ -147,21 +145,14 @@ pub(crate) async fn note_found(
     drive: u32,
     fragment: &FragmentId,
     not_before_ms: u64,
-) -> Result<bool, MetadataError> {
+) -> Result<bool> {
     let noted = tx
         .execute(
             "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
              not_before_ms, doomed) VALUES ($1, $2, $3, $4, $5, $6, 0) \
              ON CONFLICT (drive_number, blob_id, region, generation, fragment_index) \
              DO NOTHING",
-            values![
-                drive,
-                &fragment.blob,
-                fragment.region.as_str(),
-                fragment.generation.0,
-                u32::from(fragment.index.0),
-                not_before_ms
-            ],
+            &row_values(drive, fragment, not_before_ms),
         )
         .await?;
     Ok(noted == 1)
@@ -193,7 +184,7 @@ static LEAVE_ALL: ListSql = ListSql::new(
 /// Notes fragments that are, or may still come, where no placement names them any more. Readers that
 /// began before may be on their way to them, and a late writer at them, hence the grace. An old copy that has a row
 /// already gets the later time.
-pub(crate) async fn leave_all(tx: &mut Tx<'_>, left: &Left) -> Result<(), MetadataError> {
+pub(crate) async fn leave_all(tx: &mut Tx<'_>, left: &Left) -> Result<()> {
     if left.is_empty() {
         return Ok(());
     }
@@ -215,14 +206,7 @@ pub(crate) fn leaving(drive: u32, fragment: &FragmentId, not_before_ms: u64) -> 
          not_before_ms, doomed) SELECT drives.drive_number, $2, $3, $4, $5, $6, 0 FROM drives \
          WHERE drives.drive_number = $1 AND drives.duty <> 'removed' \
          ON CONFLICT (drive_number, blob_id, region, generation, fragment_index) DO NOTHING",
-        values![
-            drive,
-            &fragment.blob,
-            fragment.region.as_str(),
-            fragment.generation.0,
-            u32::from(fragment.index.0),
-            not_before_ms
-        ],
+        &row_values(drive, fragment, not_before_ms),
     )
 }
 
@@ -256,7 +240,7 @@ pub(crate) async fn hasten(
     blob: &BlobId,
     region: &Region,
     generation: Generation,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     let not_before_ms = tx.garbage_not_before_ms();
     tx.execute(
         "UPDATE strays SET not_before_ms = $4 \
@@ -293,7 +277,7 @@ pub(crate) fn of_blob<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v>
 }
 
 /// A blob's strays in all regions, except the doomed ones.
-pub(crate) async fn undoomed(tx: &mut Tx<'_>, blob: &BlobId) -> Result<OnDrives, MetadataError> {
+pub(crate) async fn undoomed(tx: &mut Tx<'_>, blob: &BlobId) -> Result<OnDrives> {
     let sql = "SELECT blob_id, region, generation, fragment_index, drive_number FROM strays \
                WHERE drive_number IN (SELECT drive_number FROM drives) AND blob_id = $1 AND doomed = 0";
     read_keys(&tx.fetch(sql, values![blob]).await?)
@@ -361,7 +345,7 @@ impl<'v> Reservation<'v> {
     }
 }
 
-fn on_drive(drive: u32, fragments: &[FragmentId]) -> Result<String, MetadataError> {
+fn on_drive(drive: u32, fragments: &[FragmentId]) -> Result<String> {
     key_list(&fragments.iter().map(|it| (drive, it.clone())).collect())
 }
 
@@ -374,10 +358,7 @@ pub(crate) struct Due {
 
 impl Due {
     /// Old copies may go `sooner_ms` before their grace period ends. `None` if nothing may be deleted.
-    pub(crate) async fn read(
-        tx: &mut Tx<'_>,
-        sooner_ms: i64,
-    ) -> Result<Option<Self>, MetadataError> {
+    pub(crate) async fn read(tx: &mut Tx<'_>, sooner_ms: i64) -> Result<Option<Self>> {
         let any_ms = horizon::due_ms(tx).await?;
         if any_ms == horizon::NOTHING {
             return Ok(None);
@@ -407,7 +388,7 @@ pub(crate) async fn doom_all(
     drive: u32,
     fragments: &[FragmentId],
     due: Due,
-) -> Result<BTreeSet<FragmentId>, MetadataError> {
+) -> Result<BTreeSet<FragmentId>> {
     let (sql, listed) = (DOOM_ALL.text(tx.dialect()), on_drive(drive, fragments)?);
     let rows = tx
         .fetch(sql, values![&listed, due.any_ms, due.old_copies_ms])
@@ -426,7 +407,7 @@ pub(crate) async fn doomed_among(
     tx: &mut Tx<'_>,
     drive: u32,
     fragments: &[FragmentId],
-) -> Result<Vec<FragmentId>, MetadataError> {
+) -> Result<Vec<FragmentId>> {
     let (sql, listed) = (DOOMED.text(tx.dialect()), on_drive(drive, fragments)?);
     let rows = tx.fetch(sql, values![&listed]).await?;
     rows.iter().map(read_fragment).collect()
@@ -442,7 +423,7 @@ pub(crate) async fn forget_deleted(
     tx: &mut Tx<'_>,
     drive: u32,
     fragments: &[FragmentId],
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     let (sql, listed) = (
         FORGET_DELETED.text(tx.dialect()),
         on_drive(drive, fragments)?,
@@ -455,24 +436,18 @@ pub(crate) async fn forget_placed(
     tx: &mut Tx<'_>,
     drive: u32,
     fragment: &FragmentId,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     tx.execute(
         "DELETE FROM strays WHERE drive_number = $1 AND blob_id = $2 AND region = $3 \
          AND generation = $4 AND fragment_index = $5",
-        values![
-            drive,
-            &fragment.blob,
-            fragment.region.as_str(),
-            fragment.generation.0,
-            u32::from(fragment.index.0)
-        ],
+        &key_values(drive, fragment),
     )
     .await?;
     Ok(())
 }
 
 /// Forgets the next strays and reservations on a removed drive; whether there may be others.
-pub(crate) async fn forget_some_of(tx: &mut Tx<'_>, drive: u32) -> Result<bool, MetadataError> {
+pub(crate) async fn forget_some_of(tx: &mut Tx<'_>, drive: u32) -> Result<bool> {
     let last = tx
         .fetch_one(
             "SELECT blob_id FROM strays WHERE drive_number = $1 \
@@ -494,29 +469,17 @@ pub(crate) async fn forget_some_of(tx: &mut Tx<'_>, drive: u32) -> Result<bool, 
 }
 
 /// Whether a fragment is noted as a stray on a drive.
-pub(crate) async fn is_noted(
-    tx: &mut Tx<'_>,
-    drive: u32,
-    fragment: &FragmentId,
-) -> Result<bool, MetadataError> {
-    let stray = tx
-        .fetch_one(
-            "SELECT doomed FROM strays WHERE drive_number = $1 AND blob_id = $2 AND region = $3 \
-             AND generation = $4 AND fragment_index = $5",
-            values![
-                drive,
-                &fragment.blob,
-                fragment.region.as_str(),
-                fragment.generation.0,
-                u32::from(fragment.index.0)
-            ],
-        )
-        .await?;
-    Ok(stray.is_some())
+pub(crate) async fn is_noted(tx: &mut Tx<'_>, drive: u32, fragment: &FragmentId) -> Result<bool> {
+    tx.exists(
+        "SELECT doomed FROM strays WHERE drive_number = $1 AND blob_id = $2 AND region = $3 \
+         AND generation = $4 AND fragment_index = $5",
+        &key_values(drive, fragment),
+    )
+    .await
 }
 
 /// The numbers of the drives that have any stray.
-pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<u32>, MetadataError> {
+pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<u32>> {
     let sql = "SELECT drive_number FROM drives WHERE (SELECT doomed FROM strays \
                WHERE strays.drive_number = drives.drive_number LIMIT 1) IS NOT NULL";
     let rows = tx.fetch(sql, values![]).await?;
@@ -532,7 +495,7 @@ pub(crate) async fn due_page(
     after: Option<&FragmentId>,
     due: Due,
     limit: usize,
-) -> Result<StrayPage, MetadataError> {
+) -> Result<StrayPage> {
     let (blob, region, generation, index) = place_after(after);
     let rows = tx
         .fetch(
@@ -563,10 +526,7 @@ pub(crate) async fn due_page(
 }
 
 /// The old copies by the number of their drive. The drives that have strays share a limit of about `most` rows.
-pub(crate) async fn old_copies(
-    tx: &mut Tx<'_>,
-    most: u64,
-) -> Result<Vec<(u32, OldCopies)>, MetadataError> {
+pub(crate) async fn old_copies(tx: &mut Tx<'_>, most: u64) -> Result<Vec<(u32, OldCopies)>> {
     let drives = drives(tx).await?;
     let Some(share) = most.checked_div(drives.len() as u64) else {
         return Ok(Vec::new());
@@ -596,7 +556,7 @@ pub(crate) async fn old_copies(
 }
 
 /// All strays, due or not.
-pub(crate) async fn count(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+pub(crate) async fn count(tx: &mut Tx<'_>) -> Result<u64> {
     let row = tx
         .fetch_one("SELECT COUNT(*) FROM strays", values![])
         .await?;

@@ -14,7 +14,7 @@ use super::{effects, rows};
 use crate::commands::object_lock::{self, Unlocked};
 use crate::commands::release::Place;
 use crate::commands::{json, quota};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{Bucket, Bypass, Logged, RemovedLock, Retention, Version, Versioning};
 use crate::queries::row_check::{self, Columns};
 use crate::regions::tables::copies::{Owed, Policies};
@@ -23,8 +23,6 @@ use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Counts, Statement, Tx, Writes};
 use crate::tables::layout_checks::ClassChange;
 use holdfast_identity::ObjectAccess;
-
-type Result<T> = std::result::Result<T, MetadataError>;
 
 /// What happens to the key. Reading a [`Version`] verifies its checksum, so a damaged row never gets a valid one.
 #[derive(Clone, Copy)]

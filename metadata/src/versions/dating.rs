@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::lifecycle::{LifecycleDay, LifecycleRules, Standing, Subject};
 use crate::model::{Bucket, BucketId, Version};
 use crate::sql::{Statement, Tx, values};
@@ -22,7 +22,7 @@ use crate::versions::write::{Existing, NewVersion};
 pub(crate) async fn rules_of(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
-) -> Result<Option<Arc<LifecycleRules>>, MetadataError> {
+) -> Result<Option<Arc<LifecycleRules>>> {
     let generation = bucket.lifecycle_generation;
     if generation == 0 {
         return Ok(None);
@@ -49,7 +49,7 @@ pub(crate) struct Dating {
 
 impl Dating {
     /// By the rules of a bucket that the transaction has locked.
-    pub(crate) async fn of(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Self, MetadataError> {
+    pub(crate) async fn of(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Self> {
         Ok(Self {
             rules: rules_of(tx, bucket).await?,
             day: tx.rules().day(),
@@ -123,7 +123,7 @@ impl Dating {
         bucket: BucketId,
         key: &[u8],
         removed: &Existing,
-    ) -> Result<(), MetadataError> {
+    ) -> Result<()> {
         if self.rules.is_none() {
             return Ok(());
         }
@@ -160,7 +160,7 @@ impl Dating {
         key: &[u8],
         tagged: &Version,
         tags: &BTreeMap<String, String>,
-    ) -> Result<(), MetadataError> {
+    ) -> Result<()> {
         if !self
             .rules
             .as_ref()
@@ -202,15 +202,11 @@ impl Dating {
 }
 
 /// Gives a version its place in the queue, or takes it out.
-pub(crate) async fn date(
-    tx: &mut Tx<'_>,
-    uid: &Uuid,
-    due_ms: Option<u64>,
-) -> Result<(), MetadataError> {
+pub(crate) async fn date(tx: &mut Tx<'_>, uid: &Uuid, due_ms: Option<u64>) -> Result<()> {
     tx.execute_all(&[set_lifecycle_due(uid, due_ms)]).await
 }
 
 /// The same, unless its date is earlier already. This needs no lock on the key.
-pub(crate) async fn advance(tx: &mut Tx<'_>, uid: &Uuid, due_ms: u64) -> Result<(), MetadataError> {
+pub(crate) async fn advance(tx: &mut Tx<'_>, uid: &Uuid, due_ms: u64) -> Result<()> {
     tx.execute_all(&[advance_lifecycle_due(uid, due_ms)]).await
 }

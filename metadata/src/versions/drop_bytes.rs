@@ -13,7 +13,7 @@ use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use crate::commands::release::{self, Place};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::Bucket;
 use crate::regions::tables::fallbacks;
 use crate::snapshots::kept;
@@ -43,7 +43,7 @@ impl Dropped {
         tx: &mut Tx<'_>,
         changed: &mut Counts,
         place: Place<'_>,
-    ) -> Result<(), MetadataError> {
+    ) -> Result<()> {
         let counts = self.counts.map(|count| changed.take(count));
         if counts.iter().any(|rows| *rows >= ROWS_AT_ONCE) {
             release::queue_rest(tx, &self.owner, place).await?;
@@ -92,18 +92,14 @@ impl Disposal {
 
 /// Removes an owner's last references, so that those that are left still lie end to end, and the last
 /// rows of what the parts of an object were.
-pub(crate) async fn drop_all(tx: &mut Tx<'_>, owner: &Uuid) -> Result<(), MetadataError> {
+pub(crate) async fn drop_all(tx: &mut Tx<'_>, owner: &Uuid) -> Result<()> {
     let writes = drop_all_writes(owner, tx.garbage_not_before_ms());
     tx.execute_all(&writes).await?;
     Ok(())
 }
 
 /// Removes all that an owner has, or as much as one transaction may and leaves the rest to the release queue.
-pub(crate) async fn drop_or_queue(
-    tx: &mut Tx<'_>,
-    owner: &Uuid,
-    place: Place<'_>,
-) -> Result<(), MetadataError> {
+pub(crate) async fn drop_or_queue(tx: &mut Tx<'_>, owner: &Uuid, place: Place<'_>) -> Result<()> {
     let mut writes = Writes::new();
     let dropped = Dropped::add(&mut writes, owner, tx.garbage_not_before_ms());
     let mut changed = tx.execute_batch(&writes).await?;

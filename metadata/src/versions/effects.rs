@@ -10,7 +10,7 @@ use super::dating::Dating;
 use super::write::Writing;
 use super::{Edit, KeyChange, Position, rows};
 use crate::commands::quota::Growth;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::imports::overrides;
 use crate::model::{Attributes, Bucket, ChangeEvent, Logged, Version, Versioning};
 use crate::regions::destinations::Candidate;
@@ -226,7 +226,7 @@ impl KeyChange<'_> {
     }
 
     /// Sets the lifecycle dates that depend on the key's state after the change.
-    pub(super) async fn update_lifecycle(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    pub(super) async fn update_lifecycle(&self, tx: &mut Tx<'_>) -> Result<()> {
         let Writing { bucket, key, .. } = self.writing;
         match self.kind {
             Remove(old, ..) => {

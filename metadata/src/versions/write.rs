@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::commands::locks::transaction_id;
 use crate::commands::object_lock;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{
     Attributes, Bucket, BucketId, ChangeEvent, LockState, Logged, Origin, Version, VersionId,
     VersionLock, Versioning,
@@ -81,11 +81,7 @@ macro_rules! locked_head {
 pub(crate) use locked_head;
 
 /// Takes the key's lock until the transaction ends, and the next sequence.
-pub(crate) async fn lock_key(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-    key: &[u8],
-) -> Result<Head, MetadataError> {
+pub(crate) async fn lock_key(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8]) -> Result<Head> {
     let now_ms = tx.now_ms();
     let sql = tx.dialect().pick(
         locked_head!(concat!("VALUES ($1, $2, ", first_sequence!(), ", $3, 0)")),
@@ -103,7 +99,7 @@ pub(crate) async fn lock_key(
 }
 
 /// What [`locked_head!`] gives.
-pub(crate) fn read_head(row: &Row) -> Result<Head, MetadataError> {
+pub(crate) fn read_head(row: &Row) -> Result<Head> {
     Ok(Head {
         sequence: row.number(0)?,
         last_modified_ms: row.number(1)?,
@@ -136,7 +132,7 @@ pub(crate) async fn exact(
     bucket: BucketId,
     key: &[u8],
     version_id: &VersionId,
-) -> Result<Option<Existing>, MetadataError> {
+) -> Result<Option<Existing>> {
     let row = tx
         .fetch_one(
             concat!(
@@ -178,7 +174,7 @@ pub(crate) async fn replace(
     current: Option<&Existing>,
     new: &NewVersion<'_>,
     with: Writes<'_>,
-) -> Result<Counts, MetadataError> {
+) -> Result<Counts> {
     let Writing { bucket, key, .. } = writing;
     let mut null = current
         .filter(|current| current.version_id.is_null())
@@ -238,7 +234,7 @@ impl<'v> NewVersion<'v> {
     }
 
     /// Its attributes as its row has them.
-    pub(super) fn sealed_attributes(&self, writing: &Writing<'_>) -> Result<String, MetadataError> {
+    pub(super) fn sealed_attributes(&self, writing: &Writing<'_>) -> Result<String> {
         let row = Columns {
             uid: &self.uid,
             bucket: writing.bucket.id,
@@ -257,7 +253,7 @@ impl<'v> NewVersion<'v> {
 
 impl Existing {
     /// A version from its [`existing_columns!`].
-    pub(crate) fn read(row: &Row) -> Result<Self, MetadataError> {
+    pub(crate) fn read(row: &Row) -> Result<Self> {
         Ok(Self {
             uid: row.uuid(0)?,
             version_id: VersionId(row.text(1)?),

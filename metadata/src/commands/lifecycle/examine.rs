@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::commands::Apply;
 use crate::commands::{buckets, locks, release};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::foreign::Provenance;
 use crate::lifecycle::{LifecycleTurn, Standing, Subject, Verdict};
 use crate::links::status::is_unsent;
@@ -43,7 +43,7 @@ struct Found {
 impl Apply for ExamineVersion {
     type Outcome = LifecycleTurn;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LifecycleTurn, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LifecycleTurn> {
         let Some(bucket) = buckets::lock_by_id(tx, self.bucket).await? else {
             return Ok(LifecycleTurn::Nothing);
         };
@@ -112,7 +112,7 @@ impl Apply for ExamineVersion {
 }
 
 impl ExamineVersion {
-    async fn read(&self, tx: &mut Tx<'_>) -> Result<Option<Found>, MetadataError> {
+    async fn read(&self, tx: &mut Tx<'_>) -> Result<Option<Found>> {
         let row = tx
             .fetch_one(
                 "SELECT version_id, noncurrent_since_ms FROM versions \
@@ -142,7 +142,7 @@ impl ExamineVersion {
         }))
     }
 
-    async fn standing(&self, tx: &mut Tx<'_>, found: &Found) -> Result<Standing, MetadataError> {
+    async fn standing(&self, tx: &mut Tx<'_>, found: &Found) -> Result<Standing> {
         if let Some(since_ms) = found.since_ms {
             return Ok(Standing::Noncurrent { since_ms });
         }
@@ -169,7 +169,7 @@ impl ExamineVersion {
         tx: &mut Tx<'_>,
         found: &Found,
         most: Option<u32>,
-    ) -> Result<u32, MetadataError> {
+    ) -> Result<u32> {
         let (Some(most), Some(_)) = (most, found.since_ms) else {
             return Ok(0);
         };
@@ -190,7 +190,7 @@ impl ExamineVersion {
         tx: &mut Tx<'_>,
         writing: Writing<'_>,
         existing: &Existing,
-    ) -> Result<LifecycleTurn, MetadataError> {
+    ) -> Result<LifecycleTurn> {
         let expires = existing.is_current && !existing.is_marker;
         if expires && writing.bucket.versioning != Versioning::Unversioned {
             put_marker(tx, writing, existing).await?;
@@ -213,18 +213,14 @@ impl ExamineVersion {
     }
 
     /// Nothing was changed: whether a version may go is decided before anything else.
-    async fn try_again_tomorrow(&self, tx: &mut Tx<'_>) -> Result<LifecycleTurn, MetadataError> {
+    async fn try_again_tomorrow(&self, tx: &mut Tx<'_>) -> Result<LifecycleTurn> {
         let tomorrow = tx.rules().day().midnight_after(tx.trusted_ms(), 0);
         date(tx, &self.uid, Some(tomorrow)).await?;
         Ok(LifecycleTurn::Locked)
     }
 }
 
-async fn put_marker(
-    tx: &mut Tx<'_>,
-    writing: Writing<'_>,
-    current: &Existing,
-) -> Result<(), MetadataError> {
+async fn put_marker(tx: &mut Tx<'_>, writing: Writing<'_>, current: &Existing) -> Result<()> {
     // Only where replicas can be, because older releases may share the other buckets.
     let is_linked = writing.bucket.mode.has_routes || is_inherited(&current.uid);
     let attributes = Attributes {
@@ -251,7 +247,7 @@ pub(crate) struct ExamineUpload {
 impl Apply for ExamineUpload {
     type Outcome = LifecycleTurn;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LifecycleTurn, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LifecycleTurn> {
         let bucket = buckets::lock_by_id(tx, self.bucket).await?;
         let upload = Statement::new(
             "SELECT state, created_ms FROM uploads \

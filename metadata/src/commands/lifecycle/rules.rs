@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use crate::bucket_mode::Capability;
 use crate::commands::Apply;
 use crate::commands::{buckets, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::lifecycle::{LifecycleChange, LifecycleRules};
 use crate::schema::OLDEST_WITH_TRANSITIONS;
 use crate::sql::{Tx, values};
@@ -28,7 +28,7 @@ pub(crate) struct SetLifecycle {
 impl Apply for SetLifecycle {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let bucket = buckets::lock_alone(tx, &self.bucket).await?;
         if self.change.is_some() {
             bucket.check_allows(Capability::Lifecycle)?;
@@ -76,12 +76,7 @@ impl Apply for SetLifecycle {
 }
 
 impl SetLifecycle {
-    async fn put_rules(
-        &self,
-        tx: &mut Tx<'_>,
-        bucket: i64,
-        rules: &LifecycleRules,
-    ) -> Result<(), MetadataError> {
+    async fn put_rules(&self, tx: &mut Tx<'_>, bucket: i64, rules: &LifecycleRules) -> Result<()> {
         if rules.have_transitions() {
             oldest_binary::require(tx, OLDEST_WITH_TRANSITIONS).await?;
         }
@@ -112,7 +107,7 @@ pub(crate) struct RestartWalks;
 impl Apply for RestartWalks {
     type Outcome = u64;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
         let day_ms = tx.rules().day().as_ms();
         tx.execute(
             "UPDATE lifecycle_rules SET day_ms = $1, walk = 'versions', after_key = NULL, \

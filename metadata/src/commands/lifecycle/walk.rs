@@ -8,7 +8,7 @@ use async_trait::async_trait;
 
 use crate::commands::Apply;
 use crate::commands::buckets;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::lifecycle::{LifecycleDay, LifecycleRules, LifecycleWalk, Standing, Subject};
 use crate::model::BucketId;
 use crate::queries::uploads::open_uploads_after;
@@ -31,7 +31,7 @@ struct Place {
 impl Apply for WalkLifecycle {
     type Outcome = Option<LifecycleWalk>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<LifecycleWalk>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<LifecycleWalk>> {
         let row = tx
             .fetch_one(
                 "SELECT bucket_id FROM lifecycle_rules WHERE walk <> 'done' \
@@ -81,7 +81,7 @@ impl WalkLifecycle {
         bucket: BucketId,
         rules: &LifecycleRules,
         place: Place,
-    ) -> Result<u64, MetadataError> {
+    ) -> Result<u64> {
         let prefix = rules.common_prefix().as_bytes();
         // One more than is dated: whether a marker is alone is seen from what comes after it.
         let rows = self.versions_after(tx, bucket, prefix, &place).await?;
@@ -122,7 +122,7 @@ impl WalkLifecycle {
         bucket: BucketId,
         prefix: &[u8],
         place: &Place,
-    ) -> Result<Vec<Row>, MetadataError> {
+    ) -> Result<Vec<Row>> {
         let limit = self.limit + 1;
         let (Some(key), Some(sequence)) = (&place.key, place.sequence) else {
             return tx
@@ -157,12 +157,7 @@ impl WalkLifecycle {
         Ok(rows)
     }
 
-    async fn begin_uploads(
-        &self,
-        tx: &mut Tx<'_>,
-        bucket: BucketId,
-        walked: u64,
-    ) -> Result<(), MetadataError> {
+    async fn begin_uploads(&self, tx: &mut Tx<'_>, bucket: BucketId, walked: u64) -> Result<()> {
         tx.execute(
             "UPDATE lifecycle_rules SET walk = 'uploads', after_key = NULL, \
              after_sequence = NULL, walked = walked + $2 WHERE bucket_id = $1",
@@ -178,7 +173,7 @@ impl WalkLifecycle {
         bucket: BucketId,
         rules: &LifecycleRules,
         place: Place,
-    ) -> Result<u64, MetadataError> {
+    ) -> Result<u64> {
         let mut rows = Vec::new();
         if rules.abort_uploads() {
             rows = self.uploads_after(tx, bucket, &place).await?;
@@ -220,7 +215,7 @@ impl WalkLifecycle {
         tx: &mut Tx<'_>,
         bucket: BucketId,
         place: &Place,
-    ) -> Result<Vec<Row>, MetadataError> {
+    ) -> Result<Vec<Row>> {
         let (key, upload): (&[u8], &[u8]) = match (&place.key, &place.upload) {
             (Some(key), Some(upload)) => (key, upload.as_bytes()),
             _ => (&[], &[]),
@@ -238,7 +233,7 @@ fn look_at(
     key: &[u8],
     alone: bool,
     day: LifecycleDay,
-) -> Result<Option<u64>, MetadataError> {
+) -> Result<Option<u64>> {
     let written_ms = row.number(6)?;
     let standing = match (row.truth(3)?, row.truth(4)?) {
         (true, false) => Standing::Current { written_ms },

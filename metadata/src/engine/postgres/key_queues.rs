@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 
 #[derive(Default)]
 pub(super) struct KeyQueues {
@@ -44,10 +44,7 @@ pub(super) struct KeyTurn<'q> {
 
 impl KeyQueues {
     /// Waits for all the keys. They are taken in one order, so two commands can't deadlock.
-    pub(super) async fn wait_for<K: Hash>(
-        &self,
-        keys: Vec<K>,
-    ) -> Result<Vec<KeyTurn<'_>>, MetadataError> {
+    pub(super) async fn wait_for<K: Hash>(&self, keys: Vec<K>) -> Result<Vec<KeyTurn<'_>>> {
         let mut hashes = Vec::from_iter(keys.into_iter().map(|key| self.hasher.hash_one(key)));
         hashes.sort_unstable();
         hashes.dedup();
@@ -68,7 +65,7 @@ impl KeyQueues {
     }
 
     /// Returns the queue's lock and its finished turns.
-    fn join(&self, hash: u64) -> Result<(Arc<tokio::sync::Mutex<()>>, usize), MetadataError> {
+    fn join(&self, hash: u64) -> Result<(Arc<tokio::sync::Mutex<()>>, usize)> {
         let mut queues = self.queues.lock();
         let queue = queues.entry(hash).or_default();
         if let Some((limit, until)) = queue.limit

@@ -24,7 +24,7 @@ use super::warnings::Checked;
 use crate::cluster::SlowDatabase;
 use crate::config::Failover;
 use crate::engine::requester::Requester;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::servers::address_of;
 use crate::sql::{Tx, prepared};
 
@@ -348,11 +348,7 @@ impl Seen {
     }
 
     /// The leader, as soon as there is one whose rows can be believed.
-    pub(super) async fn leader(
-        &self,
-        need: Need,
-        deadline: Instant,
-    ) -> Result<Arc<Leader>, MetadataError> {
+    pub(super) async fn leader(&self, need: Need, deadline: Instant) -> Result<Arc<Leader>> {
         let refused = |why: String| Err(MetadataError::Unavailable(why));
         match self.advise(need) {
             Advice::Go(leader) => return Ok(leader),
@@ -384,7 +380,7 @@ impl Seen {
         need: Need,
         requester: &Requester,
         deadline: Instant,
-    ) -> Result<Pooled, MetadataError> {
+    ) -> Result<Pooled> {
         let mut view = self.view.subscribe();
         let trusted_idle = view.borrow().trusted_idle();
         let connection = async {

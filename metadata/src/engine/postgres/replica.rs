@@ -21,7 +21,7 @@ use super::progress::Progress;
 use super::watch::new_marker;
 use crate::drive_numbers::DriveNumbers;
 use crate::engine::{Bounds, Reader, Surroundings};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 
 /// See the module.
 pub(crate) struct Replica {
@@ -92,7 +92,7 @@ impl Replica {
     }
 
     /// Awaits `work`, but not for so long that the leader could not be asked instead.
-    pub(crate) async fn during<F: Future>(&self, work: F) -> Result<F::Output, MetadataError> {
+    pub(crate) async fn during<F: Future>(&self, work: F) -> Result<F::Output> {
         let output = timeout(PATIENCE, self.retired.run_until_cancelled(work)).await;
         output.ok().flatten().ok_or_else(|| {
             MetadataError::Unavailable(
@@ -107,11 +107,11 @@ impl Replica {
     }
 
     /// Without a ping: a query that fails here is sent to the leader.
-    async fn connection(&self) -> Result<Pooled, MetadataError> {
+    async fn connection(&self) -> Result<Pooled> {
         Ok(self.during(self.pool.acquire(Duration::MAX)).await??)
     }
 
-    pub(super) async fn progress(&self) -> Result<Progress, MetadataError> {
+    pub(super) async fn progress(&self) -> Result<Progress> {
         let mut connection = self.connection().await?;
         let progress = self.during(Progress::of(&mut connection)).await??;
         connection.give_back();
@@ -130,12 +130,12 @@ impl Replica {
     }
 
     /// See [`crate::engine::Engine::reader`].
-    pub(crate) fn reader(self: &Arc<Self>) -> BoxFuture<'_, Result<Reader, MetadataError>> {
+    pub(crate) fn reader(self: &Arc<Self>) -> BoxFuture<'_, Result<Reader>> {
         Box::pin(async move { Ok(self.lend(self.connection().await?)) })
     }
 
     /// See [`crate::engine::Engine::snapshot`].
-    pub(crate) fn snapshot(self: &Arc<Self>) -> BoxFuture<'_, Result<Reader, MetadataError>> {
+    pub(crate) fn snapshot(self: &Arc<Self>) -> BoxFuture<'_, Result<Reader>> {
         Box::pin(async move {
             let mut connection = self.connection().await?;
             self.during(connection.begin_snapshot()).await??;

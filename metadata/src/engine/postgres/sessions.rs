@@ -11,7 +11,7 @@ use super::progress::{Progress, committing};
 use super::{PostgresEngine, Shared, late};
 use crate::engine::DEADLINE;
 use crate::engine::requester::Requester;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 
 impl PostgresEngine {
     /// A position that includes all that the leader has shown so far, if it says so in time.
@@ -23,7 +23,7 @@ impl PostgresEngine {
     }
 
     /// Waits until the leader shows all that a session has seen.
-    pub(crate) async fn catch_up(&self, token: SessionToken) -> Result<(), MetadataError> {
+    pub(crate) async fn catch_up(&self, token: SessionToken) -> Result<()> {
         if let Some(seen) = token.position {
             let leader = self.shared.position(&Requester::Clients).await?;
             if seen.system == leader.system && seen.timeline > leader.timeline {
@@ -52,15 +52,12 @@ impl PostgresEngine {
 }
 
 impl Shared {
-    pub(super) async fn position(
-        &self,
-        requester: &Requester,
-    ) -> Result<LogPosition, MetadataError> {
+    pub(super) async fn position(&self, requester: &Requester) -> Result<LogPosition> {
         let progress = self.ask(requester, |connection| Box::pin(Progress::of(connection)));
         Ok(progress.await?.position)
     }
 
-    async fn committing(&self) -> Result<Vec<u32>, MetadataError> {
+    async fn committing(&self) -> Result<Vec<u32>> {
         self.ask(&Requester::Clients, |connection| {
             Box::pin(committing(connection))
         })
@@ -71,7 +68,7 @@ impl Shared {
         &self,
         requester: &Requester,
         query: fn(&mut PgConnection) -> BoxFuture<'_, Result<T, sqlx::Error>>,
-    ) -> Result<T, MetadataError> {
+    ) -> Result<T> {
         let (leader, mut connection) = self.connection(requester).await?;
         let (silent, deadline) = (connection.silent(), Instant::now() + DEADLINE);
         let answer = leader

@@ -2,7 +2,7 @@
 
 use holdfast_types::Region;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{BucketId, Version};
 use crate::queries::slices::{self, PackedSlice, placed_here};
 use crate::queries::versions;
@@ -78,7 +78,7 @@ pub(crate) async fn found_many(
     keys: &[&[u8]],
     max_len: u64,
     region: &Region,
-) -> Result<Vec<(Version, Option<PackedSlice>)>, MetadataError> {
+) -> Result<Vec<(Version, Option<PackedSlice>)>> {
     let keys: Vec<String> = keys.iter().map(hex::encode).collect();
     let keys = crate::commands::json(&keys)?;
     let sql = tx.dialect().pick(ON_SQLITE, ON_POSTGRES);

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use holdfast_types::Region;
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::regions::bandwidth::{BandwidthLimit, DailyWindow};
 use crate::sql::{Tx, values};
 
@@ -15,7 +15,7 @@ pub(crate) struct SetLimit(pub(crate) BandwidthLimit);
 impl Apply for SetLimit {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let limit = &self.0;
         tx.execute(
             "INSERT INTO bandwidth_limits (from_region, to_region, start_minute, end_minute, \
@@ -46,7 +46,7 @@ pub(crate) struct RemoveLimit {
 impl Apply for RemoveLimit {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let removed = tx
             .execute(
                 "DELETE FROM bandwidth_limits WHERE from_region = $1 AND to_region = $2 \

@@ -7,7 +7,7 @@ use holdfast_types::Region;
 
 use crate::commands::bucket_settings::SetBucketSetting;
 use crate::commands::{Apply, buckets, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::links::{RoutePlan, routes};
 use crate::model::Bucket;
 use crate::regions::destinations::{BucketReplication, ReplicationRule};
@@ -32,7 +32,7 @@ impl Apply for SetReplicationRules {
         self.document.stores()
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let mut bucket = buckets::lock_alone(tx, &self.document.bucket).await?;
         if !self.rules.is_empty() {
             oldest_binary::require(tx, OLDEST_WITH_RULES).await?;
@@ -71,7 +71,7 @@ pub(crate) struct SetOutage {
 impl Apply for SetOutage {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let mut bucket = buckets::lock_alone(tx, &self.bucket).await?;
         bucket.replication.waived.retain(|it| *it != self.region);
         if self.outage == Outage::Continue {
@@ -91,7 +91,7 @@ impl Apply for SetRegionState {
     type Outcome = ();
     const SHAPES_NEW_BYTES: bool = true;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (Self(region, state), now_ms) = (self, tx.now_ms());
         if *state == RegionState::Down {
             tx.execute(
@@ -118,13 +118,13 @@ impl Apply for SetRegionState {
 }
 
 /// Since when a region is down. It stays down until the transaction ends.
-async fn lock_down(tx: &mut Tx<'_>, region: &Region) -> Result<Option<u64>, MetadataError> {
+async fn lock_down(tx: &mut Tx<'_>, region: &Region) -> Result<Option<u64>> {
     let sql = "SELECT since_ms FROM regions_down WHERE name = $1 FOR UPDATE";
     let row = tx.fetch_one(sql, values![region.as_str()]).await?;
     row.map(|row| row.number(0)).transpose()
 }
 
-async fn store(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<(), MetadataError> {
+async fn store(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<()> {
     let replication = Some(&bucket.replication).filter(|it| **it != BucketReplication::default());
     let replication = replication.map(crate::commands::json).transpose()?;
     tx.execute(

@@ -12,7 +12,7 @@ use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 use crate::command::GARBAGE_GRACE;
 use crate::commands::Apply;
 use crate::commands::duty::number_list;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::DebtKind;
 use crate::reencode::{Begun, Switched};
 use crate::regions::tables::{copies, demand, objectives};
@@ -34,7 +34,7 @@ pub(crate) struct BeginCopies(pub(crate) Vec<BeginCopy>);
 impl Apply for BeginCopies {
     type Outcome = Vec<Begun>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Begun>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Begun>> {
         let batch: Vec<_> = self.0.iter().map(|it| (&it.blob, &it.region)).collect();
         let (locked, removed) = lock(tx, &batch).await?;
         let mut targets = Vec::with_capacity(self.0.len());
@@ -79,7 +79,7 @@ impl Apply for BeginCopies {
 }
 
 /// The number of each fragment's drive; 0 for none.
-fn drives_by_index(tx: &Tx<'_>, copy: &BeginCopy) -> Result<Vec<u32>, MetadataError> {
+fn drives_by_index(tx: &Tx<'_>, copy: &BeginCopy) -> Result<Vec<u32>> {
     let mut drives = Vec::new();
     for (index, drive) in &copy.targets {
         let index = usize::from(index.0);
@@ -100,7 +100,7 @@ pub(crate) struct RenewCopy {
 impl Apply for RenewCopy {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let reservation = Reservation {
             blob: &self.blob,
             region: &self.region,
@@ -118,7 +118,7 @@ pub(crate) struct SettleCopies(pub(crate) Vec<SettleCopy>);
 impl Apply for SettleCopies {
     type Outcome = Vec<Switched>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Switched>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Switched>> {
         let batch: Vec<_> = self.0.iter().map(|it| (&it.blob, &it.to.region)).collect();
         let (locked, removed) = lock(tx, &batch).await?;
         let (mut outcomes, mut accepted) = (vec![Switched::Not; self.0.len()], Vec::new());
@@ -163,7 +163,7 @@ struct SettledRows<'c> {
 }
 
 impl<'c> SettledRows<'c> {
-    fn of(tx: &Tx<'_>, copy: &'c SettleCopy) -> Result<Self, MetadataError> {
+    fn of(tx: &Tx<'_>, copy: &'c SettleCopy) -> Result<Self> {
         let packed = tx.drives().pack(&copy.to.drives)?;
         let mut debts = Vec::new();
         for (index, drive) in &copy.debts {
@@ -245,7 +245,7 @@ struct NotedStray {
 }
 
 impl NotedStray {
-    fn read(row: &Row) -> Result<Self, MetadataError> {
+    fn read(row: &Row) -> Result<Self> {
         Ok(Self {
             generation: Generation(row.small(0)?),
             index: FragmentIndex(row.small(1)?),
@@ -257,10 +257,7 @@ impl NotedStray {
 
 /// Locks the blobs of a batch in the order of their ids, and reads them and the numbers of the removed drives. Of a
 /// blob that is in the batch twice only the last entry is given.
-async fn lock(
-    tx: &mut Tx<'_>,
-    batch: &[(&BlobId, &Region)],
-) -> Result<(Vec<Locked>, Vec<u32>), MetadataError> {
+async fn lock(tx: &mut Tx<'_>, batch: &[(&BlobId, &Region)]) -> Result<(Vec<Locked>, Vec<u32>)> {
     let ordered: BTreeMap<_, usize> = batch.iter().copied().zip(0..).collect();
     let (mut reads, mut entries) = (Reads::new(), Vec::with_capacity(ordered.len()));
     for ((blob, region), at) in &ordered {
@@ -306,7 +303,7 @@ async fn lock(
 }
 
 /// Not [`Tx::execute_all`]: it would prepare another statement for each size of batch, which costs a round trip.
-async fn write(tx: &mut Tx<'_>, writes: &[Statement<'_>]) -> Result<(), MetadataError> {
+async fn write(tx: &mut Tx<'_>, writes: &[Statement<'_>]) -> Result<()> {
     if !writes.is_empty() {
         tx.fetch_in_turn(writes).await?;
     }

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use holdfast_types::{BlobId, FragmentId, Region};
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::regions::demand::ReadReport;
 use crate::regions::queries::demand::{droppable, len_if_absent};
 use crate::regions::tables::demand::{self, TotalsChange};
@@ -29,7 +29,7 @@ impl Apply for ReportReads {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let region = self.region.as_str();
         let packed = self.reports.iter().map(|it| demand::pack_reads(&it.reads));
         let packed: Vec<_> = packed.collect();
@@ -58,7 +58,7 @@ impl Apply for TakeReports {
     type Outcome = Vec<ReadReport>;
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<ReadReport>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<ReadReport>> {
         let rows = tx
             .fetch(
                 "DELETE FROM read_reports WHERE report_number IN (SELECT report_number FROM read_reports \
@@ -90,7 +90,7 @@ impl Apply for ReleaseEnded {
     type Outcome = usize;
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<usize, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<usize> {
         let ended = demand::delete_ended(&self.region, self.limit);
         let ended = tx.fetch_statement(&ended).await?;
         let mut changes = BTreeMap::<String, TotalsChange>::new();
@@ -117,7 +117,7 @@ impl Apply for RecordReads {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let mut writes = Vec::with_capacity(self.read_ms.len());
         for (blob, read_ms) in &self.read_ms {
             writes.push(demand::record_read(blob, &self.region, *read_ms));
@@ -139,7 +139,7 @@ impl Apply for QueueCopies {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (region, policy) = (&self.region, self.policy.as_str());
         let (mut reads, mut lens) = (Reads::new(), Vec::with_capacity(self.blobs.len()));
         for blob in &self.blobs {
@@ -180,7 +180,7 @@ impl Apply for DropCopies {
     type Outcome = u64;
     const MAY_CHANGE_SETTINGS: bool = false;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
         let (region, policy) = (&self.region, self.policy.as_str());
         let (mut reads, mut copies) = (Reads::new(), Vec::with_capacity(self.holders.len()));
         for (blob, holder) in &self.holders {

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use crate::commands::open::{BucketRead, Keys, Open, Opened};
 use crate::commands::release::Place;
 use crate::commands::{Apply, locks};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::links::mirror;
 use crate::model::{BucketId, Origin};
 use crate::queries::versions;
@@ -30,7 +30,7 @@ pub(crate) struct DueFallback {
 }
 
 /// Those that are due, the most overdue first.
-pub(crate) async fn due(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<DueFallback>, MetadataError> {
+pub(crate) async fn due(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<DueFallback>> {
     let now_ms = tx.now_ms();
     let rows = tx
         .fetch(
@@ -58,7 +58,7 @@ pub(crate) struct ReviewFallback(pub(crate) DueFallback);
 impl Apply for ReviewFallback {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let DueFallback {
             uid,
             bucket,
@@ -96,7 +96,7 @@ pub(crate) struct FallBack {
 impl Apply for FallBack {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let mut reads = Reads::new();
         let bucket = BucketRead::add(tx.pin, &mut reads, &self.bucket, None);
         let key = Open::new(&self.bucket, &self.key, Keys::Known).add_to(tx, &mut reads);

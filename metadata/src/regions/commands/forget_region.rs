@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use holdfast_types::{BlobId, Region};
 
 use crate::commands::Apply;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::regions::Forgotten;
 use crate::regions::tables::demand;
 use crate::regions::tables::intact::is_held;
@@ -23,7 +23,7 @@ pub(crate) struct AwaitPublishers;
 impl Apply for AwaitPublishers {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         if tx.dialect() == Dialect::Postgres {
             // New writes queue behind the lock, so it is not waited for long.
             tx.execute("SET LOCAL lock_timeout = '3s'", values![])
@@ -45,7 +45,7 @@ pub(crate) struct ForgetRegion {
 impl Apply for ForgetRegion {
     type Outcome = Forgotten;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Forgotten, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Forgotten> {
         let region = self.region.as_str();
         let after: &[u8] = self.after.as_ref().map_or(&[], |blob| blob.as_bytes());
         let page = tx

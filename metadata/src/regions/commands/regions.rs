@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use holdfast_types::{BlobId, Region};
 
 use crate::commands::{Apply, locks, oldest_binary};
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 use crate::queries::{access, buckets, cluster, duty as duty_queries};
 use crate::regions::tables::copies::{self, Owed};
@@ -21,7 +21,7 @@ pub(crate) struct AddRegion(pub(crate) Region);
 impl Apply for AddRegion {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let now_ms = tx.now_ms();
         let added = tx
             .execute(
@@ -43,7 +43,7 @@ pub(crate) struct RemoveRegion(pub(crate) Region);
 impl Apply for RemoveRegion {
     type Outcome = bool;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let name = self.0.as_str();
         for sql in [
             "DELETE FROM owed_copies WHERE region = $1",
@@ -70,7 +70,7 @@ pub(crate) struct OweEarly(pub(crate) Vec<(Owed, BytesOf)>);
 impl Apply for OweEarly {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         copies::owe_all(tx, &self.0, Turn::Awaited).await
     }
 }
@@ -86,7 +86,7 @@ pub(crate) struct ForgetOwed {
 impl Apply for ForgetOwed {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (blob, region) = (&self.blob, &self.region);
         let mut statements = vec![locks::blob_alone(blob), blobs::locked_state(blob)];
         statements.push(demand::promote(blob, region));
@@ -107,7 +107,7 @@ pub(crate) struct ForgetUnwanted {
 impl Apply for ForgetUnwanted {
     type Outcome = Option<BlobId>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<BlobId>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<BlobId>> {
         tx.fetch_in_turn(&[locks::Lock::policy(&self.policy).share()])
             .await?;
         copies::forget_unwanted(tx, &self.region, self.after, AT_ONCE).await
@@ -124,7 +124,7 @@ pub(crate) struct NoteSearches(pub(crate) Region);
 impl Apply for NoteSearches {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         search_again_after_upgrade(tx).await?;
         searches::note(tx, &self.0).await
     }
@@ -132,7 +132,7 @@ impl Apply for NoteSearches {
 
 /// Before 0.5.0 an object with a storage class was not sent to the regions of its bucket's policy. So all buckets are
 /// searched once more when the last older process has gone.
-async fn search_again_after_upgrade(tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+async fn search_again_after_upgrade(tx: &mut Tx<'_>) -> Result<()> {
     const SETTING: &str = "searched_for_classes";
     if access::setting(tx, SETTING).await?.is_some() {
         return Ok(());
@@ -159,7 +159,7 @@ pub(crate) struct SearchOn {
 impl Apply for SearchOn {
     type Outcome = Option<BucketId>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<BucketId>, MetadataError> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<BucketId>> {
         let oldest = duty_queries::running(tx).await?.oldest;
         let Some(search) = searches::next(tx, &self.region, oldest).await? else {
             return Ok(None);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{BlobId, Region};
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{Attributes, BucketId, Policy, StoredChecksum};
 use crate::queries::owners;
 use crate::reencode::BlobOwners;
@@ -22,10 +22,7 @@ use crate::tables::placements::{self, PackedBlob};
 pub(crate) type PackedOwed = (OwedCopy, Vec<PackedBlob>);
 
 /// The lists that are not empty. It skips through the index from bucket to bucket.
-pub(crate) async fn lists(
-    tx: &mut Tx<'_>,
-    region: &Region,
-) -> Result<Vec<OwedList>, MetadataError> {
+pub(crate) async fn lists(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<OwedList>> {
     let rows = tx
         .fetch(
             "WITH RECURSIVE owing (bucket_id) AS ( \
@@ -51,7 +48,7 @@ pub(crate) async fn pages(
     region: &Region,
     pages: &[OwedPage],
     limit: usize,
-) -> Result<Vec<Vec<PackedOwed>>, MetadataError> {
+) -> Result<Vec<Vec<PackedOwed>>> {
     let (mut reads, mut lists) = (Reads::new(), Vec::with_capacity(pages.len()));
     for wanted in pages {
         let sql = concat!(
@@ -180,7 +177,7 @@ fn read_page(
     is_named_by_bucket: bool,
     rows: &[Row],
     shared: &mut BTreeSet<BlobId>,
-) -> Result<Vec<PackedOwed>, MetadataError> {
+) -> Result<Vec<PackedOwed>> {
     let mut page: Vec<PackedOwed> = Vec::new();
     for row in rows {
         let blob = row.blob(0)?;
@@ -223,7 +220,7 @@ fn checksum(row: &Row) -> Option<StoredChecksum> {
 }
 
 /// All bandwidth limits, by regions and time of day.
-pub(crate) async fn limits(tx: &mut Tx<'_>) -> Result<Vec<BandwidthLimit>, MetadataError> {
+pub(crate) async fn limits(tx: &mut Tx<'_>) -> Result<Vec<BandwidthLimit>> {
     let rows = tx
         .fetch(
             "SELECT from_region, to_region, start_minute, end_minute, bytes_per_second \

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_types::{BlobId, Region};
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::Policy;
 use crate::regions::demand::{ColdCopy, DemandUsage};
 use crate::regions::queries::regions::region as read_region;
@@ -40,7 +40,7 @@ macro_rules! is_queued {
 }
 
 /// Each pair of region and policy that has a rule or copies. The copy worker bounds the pending copies that this counts.
-pub(crate) async fn usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>, MetadataError> {
+pub(crate) async fn usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
     let mut reads = Reads::new();
     let policies = reads.add(Policies::all_in_any_case());
     let totals = reads.add(Statement::new(
@@ -114,7 +114,7 @@ pub(crate) async fn absent(
     tx: &mut Tx<'_>,
     region: &Region,
     blobs: &[BlobId],
-) -> Result<Vec<Option<u64>>, MetadataError> {
+) -> Result<Vec<Option<u64>>> {
     if blobs.is_empty() {
         return Ok(Vec::new());
     }
@@ -133,7 +133,7 @@ pub(crate) async fn coldest(
     region: &Region,
     policy: &str,
     limit: usize,
-) -> Result<Vec<(ColdCopy, Vec<PackedBlob>)>, MetadataError> {
+) -> Result<Vec<(ColdCopy, Vec<PackedBlob>)>> {
     let sql = concat!(
         "SELECT cold.blob_id, cold.len, cold.read_ms, holder.region, holder.generation, holder.layout, \
          holder.drives FROM (SELECT blob_id, len, read_ms FROM demand_copies \

@@ -9,7 +9,7 @@ use holdfast_types::Region;
 
 use self::damaged::Damage;
 use self::pending::{Pending, earlier};
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::queries::buckets;
 use crate::regions::queries::regions::region;
 use crate::regions::tables::copies::Policies;
@@ -21,13 +21,13 @@ use crate::sql::{Row, Tx, values};
 const DAMAGE_COST: u64 = 10;
 
 /// A time that has passed for every process. Two processes may date the same moment a little apart.
-pub(crate) async fn as_of_ms(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+pub(crate) async fn as_of_ms(tx: &mut Tx<'_>) -> Result<u64> {
     let now_ms = tx.database_now_ms().await?;
     Ok(now_ms.saturating_sub(tx.dates_apart_ms()))
 }
 
 /// What all regions lack, from about `most` rows. To be called on a snapshot that began after `as_of_ms`.
-pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, most: u64) -> Result<Lags, MetadataError> {
+pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, most: u64) -> Result<Lags> {
     let mut unsearched = unsearched(tx).await?;
     let damage = damaged::all(tx, most / DAMAGE_COST).await?;
     let owed = backlog(pending::all(tx, most).await?, &damage, as_of_ms)?;
@@ -44,18 +44,17 @@ pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, most: u64) -> Result<La
 }
 
 /// Counts each version at its first lost slice, so that the count can stop at its limit.
-pub(crate) async fn lost_versions(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+pub(crate) async fn lost_versions(tx: &mut Tx<'_>) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM (SELECT 1 FROM lost_blobs JOIN slices ON slices.blob_id = lost_blobs.blob_id \
                WHERE (SELECT 1 FROM versions WHERE versions.uid = slices.owner) IS NOT NULL \
                AND (SELECT 1 FROM slices AS earlier JOIN lost_blobs AS also ON also.blob_id = earlier.blob_id \
                WHERE earlier.owner = slices.owner AND earlier.start < slices.start \
                ORDER BY earlier.start DESC LIMIT 1) IS NULL LIMIT $1) AS lost";
-    let row = tx.fetch_one(sql, values![MOST_LOST_COUNTED]).await?;
-    row.map_or(Ok(0), |row| row.number(0))
+    tx.number_or_zero(sql, values![MOST_LOST_COUNTED]).await
 }
 
 /// The backlog also has the copies that are damaged beyond their parity, as missing since they were written.
-fn backlog(pending: Vec<Pending>, damage: &Damage, now_ms: u64) -> Result<Vec<Lag>, MetadataError> {
+fn backlog(pending: Vec<Pending>, damage: &Damage, now_ms: u64) -> Result<Vec<Lag>> {
     let mut lags = BTreeMap::new();
     for pending in pending {
         let [waited_for, written, older] = pending.queues;
@@ -98,10 +97,7 @@ fn backlog(pending: Vec<Pending>, damage: &Damage, now_ms: u64) -> Result<Vec<La
 }
 
 /// Any bucket may lack copies in a region whose damage was not examined to its end.
-async fn every_bucket(
-    tx: &mut Tx<'_>,
-    regions: &BTreeSet<Region>,
-) -> Result<Vec<Unsearched>, MetadataError> {
+async fn every_bucket(tx: &mut Tx<'_>, regions: &BTreeSet<Region>) -> Result<Vec<Unsearched>> {
     let sql = "SELECT name FROM buckets ORDER BY name";
     let (rows, mut all) = (tx.fetch(sql, values![]).await?, Vec::new());
     for region in regions {
@@ -118,7 +114,7 @@ async fn every_bucket(
 }
 
 /// `search` is [`Pending::search`].
-fn backfill(owed_bytes: u64, search: &Row, now_ms: u64) -> Result<Option<Backfill>, MetadataError> {
+fn backfill(owed_bytes: u64, search: &Row, now_ms: u64) -> Result<Option<Backfill>> {
     let (1.., Some(began_ms)) = (owed_bytes, search.optional_number(1)?) else {
         return Ok(None);
     };
@@ -149,11 +145,7 @@ fn scaled(value: u64, numerator: u64, denominator: u64) -> Option<u64> {
 }
 
 /// The recorded totals, with the minutes of the copies that are overdue now.
-async fn missed(
-    tx: &mut Tx<'_>,
-    owed: &[Lag],
-    now_ms: u64,
-) -> Result<Vec<MissedObjective>, MetadataError> {
+async fn missed(tx: &mut Tx<'_>, owed: &[Lag], now_ms: u64) -> Result<Vec<MissedObjective>> {
     let rows = tx
         .fetch(
             "SELECT missed.region, buckets.name, missed.minutes, missed.last_minute \
@@ -184,7 +176,7 @@ async fn missed(
 }
 
 /// Buckets that were not yet searched to their end for the regions that policies or their own rules name.
-async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<Unsearched>, MetadataError> {
+async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<Unsearched>> {
     let (policies, with_rules) = (
         Policies::fetch(tx).await?,
         buckets::with_replication(tx).await?,

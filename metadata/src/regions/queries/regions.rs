@@ -3,7 +3,7 @@
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 use crate::queries::versions::stored_after;
 use crate::regions::tables::copies;
@@ -17,12 +17,12 @@ use crate::sql::{Column, ListSql, Reads, Row, Statement, Tx, values};
 use crate::tables::blob_list;
 use crate::tables::placements::{self, PackedBlob};
 
-pub(crate) fn region(row: &Row, column: usize) -> Result<Region, MetadataError> {
+pub(crate) fn region(row: &Row, column: usize) -> Result<Region> {
     Region::parse(&row.text(column)?).map_err(|error| MetadataError::Corrupt(error.to_string()))
 }
 
 /// All regions but the first, by name.
-pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<KnownRegion>, MetadataError> {
+pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<KnownRegion>> {
     let rows = tx
         .fetch(
             "SELECT name, added_ms FROM regions ORDER BY name",
@@ -40,10 +40,7 @@ pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<KnownRegion>, MetadataErr
 }
 
 /// A live blob's newest placement in each region that has one, by the regions' names.
-pub(crate) async fn everywhere(
-    tx: &mut Tx<'_>,
-    blob: BlobId,
-) -> Result<Vec<PackedBlob>, MetadataError> {
+pub(crate) async fn everywhere(tx: &mut Tx<'_>, blob: BlobId) -> Result<Vec<PackedBlob>> {
     let rows = tx
         .fetch(
             "SELECT placements.region, blobs.len, placements.generation, placements.layout, \
@@ -64,10 +61,7 @@ pub(crate) async fn everywhere(
 }
 
 /// Those of some promises that are not kept yet, in one message.
-pub(crate) async fn unkept(
-    tx: &mut Tx<'_>,
-    promises: &[Promise],
-) -> Result<Vec<Promise>, MetadataError> {
+pub(crate) async fn unkept(tx: &mut Tx<'_>, promises: &[Promise]) -> Result<Vec<Promise>> {
     let names: Vec<String> = promises
         .iter()
         .map(|it| copies::names(&it.regions))
@@ -136,7 +130,7 @@ fn lacking<'v>(promise: &'v Promise, names: &'v str) -> Statement<'v> {
 }
 
 /// The regions that are declared down, and since when.
-pub(crate) async fn down(tx: &mut Tx<'_>) -> Result<Vec<(Region, u64)>, MetadataError> {
+pub(crate) async fn down(tx: &mut Tx<'_>) -> Result<Vec<(Region, u64)>> {
     let sql = "SELECT name, since_ms FROM regions_down ORDER BY name";
     let rows = tx.fetch(sql, values![]).await?;
     rows.iter()
@@ -163,7 +157,7 @@ pub(crate) async fn pending(
     of: &Region,
     after: Option<&PendingPlace>,
     limit: usize,
-) -> Result<Vec<PendingVersion>, MetadataError> {
+) -> Result<Vec<PendingVersion>> {
     macro_rules! is_first_lacking {
         () => {
             is_first_slice!(
@@ -221,7 +215,7 @@ pub(crate) async fn pending(
     Ok(found)
 }
 
-fn listed(row: &Row) -> Result<PendingVersion, MetadataError> {
+fn listed(row: &Row) -> Result<PendingVersion> {
     Ok(PendingVersion {
         place: (row.blob(0)?, row.uuid(1)?),
         bucket: row.text(2)?,
@@ -233,13 +227,9 @@ fn listed(row: &Row) -> Result<PendingVersion, MetadataError> {
     })
 }
 
-pub(crate) async fn count_lost_blobs(
-    tx: &mut Tx<'_>,
-    region: &Region,
-) -> Result<u64, MetadataError> {
+pub(crate) async fn count_lost_blobs(tx: &mut Tx<'_>, region: &Region) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM lost_blobs WHERE region = $1";
-    let row = tx.fetch_one(sql, values![region.as_str()]).await?;
-    row.map_or(Ok(0), |row| row.number(0))
+    tx.number_or_zero(sql, values![region.as_str()]).await
 }
 
 /// Versions that have lost bytes with a region, each once, by their first lost blob, behind one of these.
@@ -247,7 +237,7 @@ pub(crate) async fn lost(
     tx: &mut Tx<'_>,
     after: Option<&PendingPlace>,
     limit: usize,
-) -> Result<Vec<PendingVersion>, MetadataError> {
+) -> Result<Vec<PendingVersion>> {
     let (blob, uid): (&[u8], &[u8]) =
         after.map_or((&[], &[]), |(blob, uid)| (blob.as_bytes(), uid.as_bytes()));
     let rows = tx
@@ -278,7 +268,7 @@ pub(crate) async fn only_in(
     bucket: BucketId,
     after: &(Vec<u8>, u64),
     limit: usize,
-) -> Result<OnlyThere, MetadataError> {
+) -> Result<OnlyThere> {
     let rows = tx
         .fetch(
             concat!(
@@ -340,7 +330,7 @@ pub(crate) async fn exposed(
     region: &Region,
     blobs: &[BlobId],
     limit: usize,
-) -> Result<Vec<ExposedVersion>, MetadataError> {
+) -> Result<Vec<ExposedVersion>> {
     let (sql, blobs) = (EXPOSED.text(tx.dialect()), blob_list(blobs)?);
     let rows = tx
         .fetch(sql, values![&blobs, region.as_str(), limit])
@@ -361,7 +351,7 @@ pub(crate) async fn pending_blobs(
     tx: &mut Tx<'_>,
     region: &Region,
     limit: usize,
-) -> Result<Vec<BlobId>, MetadataError> {
+) -> Result<Vec<BlobId>> {
     let sql = "SELECT blob_id FROM owed_copies WHERE region = $1 ORDER BY bucket_id, turn, since_ms LIMIT $2";
     let rows = tx.fetch(sql, values![region.as_str(), limit]).await?;
     rows.iter().map(|row| row.blob(0)).collect()
@@ -377,7 +367,7 @@ pub(crate) async fn owner_sizes(
     tx: &mut Tx<'_>,
     blobs: &[BlobId],
     limit: usize,
-) -> Result<Vec<(Uuid, Option<u64>)>, MetadataError> {
+) -> Result<Vec<(Uuid, Option<u64>)>> {
     let (sql, blobs) = (OWNER_SIZES.text(tx.dialect()), blob_list(blobs)?);
     let rows = tx.fetch(sql, values![&blobs, limit]).await?;
     rows.iter()

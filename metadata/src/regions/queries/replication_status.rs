@@ -2,7 +2,7 @@
 
 use holdfast_types::Region;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{Bucket, Policy, Version};
 use crate::regions::Replication;
 use crate::regions::destinations::{Candidate, destinations};
@@ -42,7 +42,7 @@ macro_rules! status_columns {
 pub(crate) use status_columns;
 
 /// The regions that have all bytes of the version, by name.
-pub(crate) fn durable_in(row: &Row) -> Result<Vec<Region>, MetadataError> {
+pub(crate) fn durable_in(row: &Row) -> Result<Vec<Region>> {
     let mut regions = copies::parse_names(&row.optional_text(1)?.unwrap_or_default())?;
     regions.sort();
     regions.dedup();
@@ -55,7 +55,7 @@ pub(crate) async fn read(
     row: &Row,
     bucket: &Bucket,
     version: &Version,
-) -> Result<Option<Replication>, MetadataError> {
+) -> Result<Option<Replication>> {
     let policies: [Option<Policy>; 2] = [row.optional_json(0)?, row.optional_json(3)?];
     let durable_in = durable_in(row)?;
     let object = Candidate::new(&version.key, &version.attributes, version.size);

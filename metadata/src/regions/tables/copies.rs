@@ -15,7 +15,7 @@ use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
 use crate::command::NewBlob;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::model::{Attributes, Bucket, BucketId, Policy};
 use crate::regions::destinations::{BucketReplication, Candidate, Destination, destinations};
 use crate::regions::tables::demand::{self, has_full_copy, is_on_demand};
@@ -60,13 +60,13 @@ impl Policies {
     }
 
     /// From the rows of either.
-    pub(crate) fn read(rows: Option<Vec<Row>>) -> Result<Self, MetadataError> {
+    pub(crate) fn read(rows: Option<Vec<Row>>) -> Result<Self> {
         let policies = rows.iter().flatten().map(|row| row.json(0));
         policies.collect::<Result<_, _>>().map(Self)
     }
 
     /// Reads all, in a round trip of its own.
-    pub(crate) async fn fetch(tx: &mut Tx<'_>) -> Result<Self, MetadataError> {
+    pub(crate) async fn fetch(tx: &mut Tx<'_>) -> Result<Self> {
         match Self::all(tx) {
             Some(all) => Self::read(Some(tx.fetch_statement(&all).await?)),
             None => Ok(Self::default()),
@@ -213,11 +213,7 @@ impl Owed {
 }
 
 /// Owes the stored bytes of many objects, in one message.
-pub(crate) async fn owe_all(
-    tx: &mut Tx<'_>,
-    debts: &[(Owed, BytesOf)],
-    turn: Turn,
-) -> Result<(), MetadataError> {
+pub(crate) async fn owe_all(tx: &mut Tx<'_>, debts: &[(Owed, BytesOf)], turn: Turn) -> Result<()> {
     let mut writes = Vec::new();
     for (owed, bytes) in debts {
         writes.extend(owed.stored(bytes, turn, tx.now_ms()));
@@ -239,7 +235,7 @@ pub(crate) fn names<'r>(regions: impl IntoIterator<Item = &'r Region>) -> String
 }
 
 /// The regions of such a text.
-pub(crate) fn parse_names(names: &str) -> Result<Vec<Region>, MetadataError> {
+pub(crate) fn parse_names(names: &str) -> Result<Vec<Region>> {
     let regions = names.split_whitespace().map(Region::parse);
     let regions: Result<_, _> = regions.collect();
     regions.map_err(|error| MetadataError::Corrupt(error.to_string()))
@@ -253,7 +249,7 @@ fn placed_in(blob: &NewBlob) -> impl Iterator<Item = &Region> {
 
 /// Makes sure that a bucket may have a new blob where it is. Its gateway has looked, but the bucket may have been
 /// confined since.
-pub(crate) fn check_admitted(bucket: &Bucket, blob: Option<&NewBlob>) -> Result<(), MetadataError> {
+pub(crate) fn check_admitted(bucket: &Bucket, blob: Option<&NewBlob>) -> Result<()> {
     let mut placed_in = blob.into_iter().flat_map(placed_in);
     match placed_in.all(|region| bucket.admits(region)) {
         true => Ok(()),
@@ -343,7 +339,7 @@ pub(crate) fn pass_age_to_next_version<'v>(
 }
 
 /// Ends the loss of a blob if repair has found enough of its fragments after all. The caller has locked its row.
-pub(crate) async fn revive(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(), MetadataError> {
+pub(crate) async fn revive(tx: &mut Tx<'_>, blob: &BlobId) -> Result<()> {
     let sql = concat!(
         "DELETE FROM lost_blobs WHERE blob_id = $1 AND EXISTS (SELECT 1 FROM placements \
          WHERE placements.blob_id = $1 AND ",
@@ -358,33 +354,25 @@ pub(crate) async fn revive(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(), Metadat
 }
 
 /// Whether a blob's last bytes were in a region that was given up.
-pub(crate) async fn is_lost(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool, MetadataError> {
-    let row = tx
-        .fetch_one("SELECT 1 FROM lost_blobs WHERE blob_id = $1", values![blob])
-        .await?;
-    Ok(row.is_some())
+pub(crate) async fn is_lost(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
+    tx.exists("SELECT 1 FROM lost_blobs WHERE blob_id = $1", values![blob])
+        .await
 }
 
 /// The same of any of those that a version or part has.
-pub(crate) async fn has_lost(tx: &mut Tx<'_>, owner: &Uuid) -> Result<bool, MetadataError> {
-    let row = tx
-        .fetch_one(
-            "SELECT 1 FROM slices JOIN lost_blobs ON lost_blobs.blob_id = slices.blob_id \
-             WHERE slices.owner = $1 LIMIT 1",
-            values![owner],
-        )
-        .await?;
-    Ok(row.is_some())
+pub(crate) async fn has_lost(tx: &mut Tx<'_>, owner: &Uuid) -> Result<bool> {
+    tx.exists(
+        "SELECT 1 FROM slices JOIN lost_blobs ON lost_blobs.blob_id = slices.blob_id \
+         WHERE slices.owner = $1 LIMIT 1",
+        values![owner],
+    )
+    .await
 }
 
 /// Forgets that a region is owed a blob, as far as it is not to get it, has it, or no version needs it any more.
 /// What the policies say now counts, not what the caller has read of them: a search may have found it anew. The
 /// caller has locked the blob's row, which who takes the blob into a version shares.
-pub(crate) async fn forget_needless(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    region: &Region,
-) -> Result<(), MetadataError> {
+pub(crate) async fn forget_needless(tx: &mut Tx<'_>, blob: &BlobId, region: &Region) -> Result<()> {
     let needless = Statement::new(
         concat!(
             "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND (",
@@ -412,7 +400,7 @@ pub(crate) async fn forget_unwanted(
     region: &Region,
     after: Option<BlobId>,
     limit: usize,
-) -> Result<Option<BlobId>, MetadataError> {
+) -> Result<Option<BlobId>> {
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
     let page = tx
         .fetch(
@@ -436,7 +424,7 @@ async fn forget_unwanted_between(
     region: &Region,
     first: &BlobId,
     last: &BlobId,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     let reasons = tx
         .fetch(
             concat!("SELECT owed.bucket_id, owed.policy, policies.detail, buckets.replication, of_bucket.detail, ",

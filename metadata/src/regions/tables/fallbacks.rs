@@ -14,7 +14,7 @@
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::BucketId;
 use crate::regions::tables::intact::{is_complete, is_held};
 use crate::sql::{Statement, Tx, values};
@@ -169,7 +169,7 @@ macro_rules! is_latest_in {
 }
 
 /// Why some region still needs a fallback, if one does. The caller has the key's lock.
-pub(crate) async fn need(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Need>, MetadataError> {
+pub(crate) async fn need(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Need>> {
     let lately_ms = tx.now_ms().saturating_sub(KEPT_MS);
     let row = tx
         .fetch_one(
@@ -219,7 +219,7 @@ pub(crate) async fn postpone(
     uid: &Uuid,
     need: Need,
     replaced_ms: u64,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     let now_ms = tx.now_ms();
     tx.execute(
         "UPDATE fallbacks SET due_ms = $2, \
@@ -240,7 +240,7 @@ pub(crate) async fn postpone(
 ///
 /// The next version, not the newest: on a hot key the age would otherwise move ahead of the copier for ever. A
 /// fallback that the region has ends the search, and nothing is passed on.
-pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<(), MetadataError> {
+pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
     if mutant::active(Mutant::ForgetBacklogAge) {
         return Ok(());
     }

@@ -7,7 +7,7 @@
 use holdfast_types::Region;
 
 use crate::commands::locks::transaction_id;
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::model::{Attributes, Bucket, BucketId};
 use crate::queries::versions::stored_after;
 use crate::regions::destinations::Candidate;
@@ -17,13 +17,13 @@ use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Tx, values};
 
 /// Has all buckets searched anew.
-pub(crate) async fn begin_anew(tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+pub(crate) async fn begin_anew(tx: &mut Tx<'_>) -> Result<()> {
     tx.execute("DELETE FROM region_searches", values![]).await?;
     Ok(())
 }
 
 /// The same of one bucket.
-pub(crate) async fn begin_anew_in(tx: &mut Tx<'_>, bucket: &str) -> Result<(), MetadataError> {
+pub(crate) async fn begin_anew_in(tx: &mut Tx<'_>, bucket: &str) -> Result<()> {
     tx.execute(
         "DELETE FROM region_searches WHERE bucket_id IN \
          (SELECT bucket_id FROM buckets WHERE name = $1)",
@@ -35,7 +35,7 @@ pub(crate) async fn begin_anew_in(tx: &mut Tx<'_>, bucket: &str) -> Result<(), M
 
 /// Notes which buckets have no search for a region yet, and after which transactions those begin that were noted
 /// by an earlier look.
-pub(crate) async fn note(tx: &mut Tx<'_>, region: &Region) -> Result<(), MetadataError> {
+pub(crate) async fn note(tx: &mut Tx<'_>, region: &Region) -> Result<()> {
     // The embedded database has one writer: nothing is under way beside this.
     let number = tx.dialect().pick(
         "UPDATE region_searches SET begins_after = 0 \
@@ -75,11 +75,7 @@ pub(crate) struct Search {
 }
 
 /// The next one of a region, if all transactions below its number have ended: `oldest` is the first that has not.
-pub(crate) async fn next(
-    tx: &mut Tx<'_>,
-    region: &Region,
-    oldest: u64,
-) -> Result<Option<Search>, MetadataError> {
+pub(crate) async fn next(tx: &mut Tx<'_>, region: &Region, oldest: u64) -> Result<Option<Search>> {
     let row = tx
         .fetch_one(
             "SELECT bucket_id, begins_after, after_key, after_sequence, versions \
@@ -106,7 +102,7 @@ pub(crate) async fn go_on(
     search: &Search,
     bucket: Option<&Bucket>,
     limit: usize,
-) -> Result<(), MetadataError> {
+) -> Result<()> {
     let policies = Policies::fetch(tx).await?;
     let may_be_owed = |bucket: &&Bucket| {
         bucket.admits(region)
@@ -150,7 +146,7 @@ async fn next_versions(
     region: &Region,
     search: &Search,
     limit: usize,
-) -> Result<Vec<Row>, MetadataError> {
+) -> Result<Vec<Row>> {
     let (key, sequence) = &search.after;
     tx.fetch(
         concat!(
@@ -174,7 +170,7 @@ async fn owe(
     bucket: &Bucket,
     policies: &Policies,
     page: &[Row],
-) -> Result<u64, MetadataError> {
+) -> Result<u64> {
     let (mut debts, mut found_bytes) = (Vec::new(), 0);
     for row in page {
         let (key, lacking_bytes) = (row.bytes(0)?, row.number(6)?);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{BlobId, Region};
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::regions::queries::regions::{self, region};
 use crate::regions::tables::intact::{is_damaged_copy, spare_fragments};
 use crate::sql::{Reads, Row, Statement, Tx, values};
@@ -38,7 +38,7 @@ macro_rules! damaged_among {
 }
 
 /// To be called on a snapshot. Examines up to `most` candidates from each source.
-pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Damage, MetadataError> {
+pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Damage> {
     let mut damage = Damage::default();
     let sql = "SELECT region, COUNT(*) FROM (SELECT region FROM debts ORDER BY blob_id LIMIT $1) AS front \
                GROUP BY region";
@@ -72,7 +72,7 @@ pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Damage, MetadataEr
 
 impl Damage {
     /// Returns `false` if the index is incomplete or far behind.
-    async fn add_from_index(&mut self, tx: &mut Tx<'_>, most: u64) -> Result<bool, MetadataError> {
+    async fn add_from_index(&mut self, tx: &mut Tx<'_>, most: u64) -> Result<bool> {
         let sql = "SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM changed_blobs ORDER BY change_number LIMIT $1) \
                    AS front) FROM placement_index WHERE backfill_after IS NULL";
         match tx.fetch_one(sql, values![most + 1]).await? {
@@ -117,7 +117,7 @@ impl Damage {
         Ok(true)
     }
 
-    fn add(&mut self, rows: &[Row]) -> Result<(), MetadataError> {
+    fn add(&mut self, rows: &[Row]) -> Result<()> {
         for row in rows {
             let copy = (region(row, 0)?, row.text(1)?, row.blob(2)?);
             self.copies.insert(copy, (row.number(3)?, row.number(4)?));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use holdfast_types::Region;
 
-use crate::error::MetadataError;
+use crate::error::Result;
 use crate::regions::queries::regions::region;
 use crate::sql::{Dialect, Reads, Row, Statement, Tx, values};
 
@@ -42,7 +42,7 @@ pub(super) struct Pending {
 }
 
 /// To be called on a snapshot. The queues share a budget of `most` rows.
-pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Vec<Pending>, MetadataError> {
+pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Vec<Pending>> {
     let mut all = buckets(tx).await?;
     if all.is_empty() {
         return Ok(all);
@@ -70,7 +70,7 @@ pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Vec<Pending>, Meta
 }
 
 /// Skips through the index from region to region and from bucket to bucket.
-async fn buckets(tx: &mut Tx<'_>) -> Result<Vec<Pending>, MetadataError> {
+async fn buckets(tx: &mut Tx<'_>) -> Result<Vec<Pending>> {
     let sql = "WITH RECURSIVE behind (region) AS (SELECT MIN(region) FROM owed_copies UNION ALL \
         SELECT (SELECT MIN(later.region) FROM owed_copies AS later WHERE later.region > behind.region) \
         FROM behind WHERE behind.region IS NOT NULL), \
@@ -105,11 +105,10 @@ fn front(pending: &Pending, turn: u64, limit: u64) -> Statement<'_> {
 }
 
 /// Raises the amounts of the queues that were not read to their end, from a sample of about `most` rows.
-async fn estimate(tx: &mut Tx<'_>, most: u64, all: &mut [Pending]) -> Result<(), MetadataError> {
+async fn estimate(tx: &mut Tx<'_>, most: u64, all: &mut [Pending]) -> Result<()> {
     let sql =
         "SELECT pg_relation_size('owed_copies') / CAST(current_setting('block_size') AS BIGINT)";
-    let pages = tx.fetch_one(sql, values![]).await?;
-    let pages = pages.map_or(Ok(0), |row| row.number(0))?;
+    let pages = tx.number_or_zero(sql, values![]).await?;
     let one_in = (pages * ROWS_PER_PAGE).div_ceil(most.max(1)).max(1);
     // The fixed seed keeps the figures still while the table is.
     let sql = "SELECT region, bucket_id, turn, COUNT(*) * $1, CAST(SUM(len) * $1 AS BIGINT), MIN(since_ms), MIN(due_ms) \
@@ -132,7 +131,7 @@ async fn estimate(tx: &mut Tx<'_>, most: u64, all: &mut [Pending]) -> Result<(),
     Ok(())
 }
 
-fn read_amount(row: &Row) -> Result<Amount, MetadataError> {
+fn read_amount(row: &Row) -> Result<Amount> {
     Ok(Amount {
         blobs: row.number(0)?,
         bytes: row.number(1)?,
