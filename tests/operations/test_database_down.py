@@ -45,5 +45,6 @@ def test_the_status_uses_a_policy_that_changed_after_the_last_probe(cluster):
          or len(heartbeats) > 3)
     cluster.stop_database(0)
     cluster.admin_url = cluster.url(port)
-    status = cluster.admin("status 2>&1 || true")
-    assert "policy default: writes need 5 drives" in status, status
+    for command in ["status --json", "status"]:
+        status = cluster.admin(f"{command} 2>&1 || true")
+        assert "policy default: writes need 5 drives" in status, status

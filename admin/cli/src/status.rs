@@ -51,10 +51,18 @@ impl Admin {
         // Programs that parse the full status wait for a failover, as for any other request.
         let may_stop_early = args.check || !self.json;
         let answer = tokio::select! {
-            answer = self.client.send(api::GetStatus::new()) => answer?,
+            answer = self.client.send(api::GetStatus::new()) => answer,
             findings = database_outage(&unsigned), if may_stop_early => {
                 return self.partial_status(args, findings, "it did not arrive in time");
             }
+        };
+        let answer = match answer {
+            Ok(answer) => answer,
+            // A server that waits too long for its database can still report its findings.
+            Err(error) => match open_findings(&unsigned).await {
+                None => return Err(error),
+                findings => return self.partial_status(args, findings, &error.to_string()),
+            },
         };
         if !answer.is_unavailable() {
             return self.full_status(args, &answer.good()?);
