@@ -48,6 +48,8 @@ postgresql:
   basebackup: [{checkpoint: fast}]
   parameters:
     unix_socket_directories: /tmp
+    # The status reports a monitor that has stopped.
+    holdfast.monitored: "on"
   authentication:
     superuser: {username: postgres}
     replication: {username: replicator}

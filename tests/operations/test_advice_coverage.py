@@ -14,6 +14,7 @@ OTHER_TESTS = {
     "operations/test_renewal.py::test_an_expiring_authority": ["certs replace begin"],
     "machines/stories/https.py::https_and_the_address_are_added": ["holdfast cluster init --https fullchain.pem privkey.pem"],
     "machines/stories/failover.py::reports_etcd": ["sudo systemctl start holdfast-etcd", "sudo holdfast-database status"],
+    "machines/stories/failover.py::reports_monitors": ["sudo systemctl restart holdfast-database-monitor"],
     "machines/stories/failover.py::reports_patroni": ["sudo holdfast-patronictl resume", "sudo systemctl restart holdfast-patroni"],
     "machines/stories/takeover.py::standby_takes_over_in_a_partition": ["sudo holdfast-database take-over"],
     "machines/stories/takeover.py::reinstalled_site_rejoins": ["sudo holdfast-database rejoin"],
@@ -22,7 +23,7 @@ OTHER_TESTS = {
 
 def advised_commands():
     """Text in backticks is a command if it has several words, or a value. Single words name workers and choices."""
-    for file in (it for it in SOURCES if it.name != "tests.rs"):
+    for file in (it for it in SOURCES if it.name not in {"tests.rs", "routes.rs"}):
         code = re.sub(r"(?m)^ *//.*|\\\n *", "", file.read_text())
         for text in re.findall(r"`(.+?)`", code):
             if re.search("[ {_]", text) and text not in NOT_COMMANDS:

@@ -389,6 +389,7 @@ fn write_config(folder: &Path) {
     let text = fs::read_to_string(given.join("patroni.yaml")).expect("it can be read");
     let places = [
         ("/cluster/make-database.sh", script.display().to_string()),
+        (r#"holdfast.monitored: "on""#, String::new()),
         (
             "unix_socket_directories: /tmp",
             format!("unix_socket_directories: {}", folder.display()),

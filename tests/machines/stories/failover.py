@@ -12,8 +12,10 @@ class Story(SitesStory):
             self.set_up_with_witness,
             self.start_sites,
             self.moves_the_leader,
+            self.slow_leader_is_found,
             self.reports_etcd,
             self.reports_patroni,
+            self.reports_monitors,
             self.standby_falls_behind,
             self.failed_rebuild_keeps_the_data,
             self.standby_rebuilds_itself,
@@ -36,6 +38,13 @@ class Story(SitesStory):
         self.serves("w1")
         self.database_is_healthy("e1")
 
+    def slow_leader_is_found(self):
+        """Over a long line, connecting to the leader takes much longer than to the local standby."""
+        self.sql("w1", "ALTER SYSTEM SET pre_auth_delay = 2", "SELECT pg_reload_conf()")
+        self.lab.do("sudo systemctl restart holdfast-cluster", "e1")
+        self.serves("e1")
+        self.sql("w1", "ALTER SYSTEM RESET pre_auth_delay", "SELECT pg_reload_conf()")
+
     def reports_etcd(self):
         self.lab.do("sudo systemctl stop holdfast-etcd", "x")
         assert self.finding("e1", "etcd has 2 of its 3")["code"] == "failover-at-risk"
@@ -51,6 +60,14 @@ class Story(SitesStory):
         self.lab.do(self.advised(self.finding("e1", "no failover is possible: Patroni is paused")), "e1")
         self.lab.do("sudo systemctl kill --kill-whom=main -s STOP holdfast-patroni", "x")
         self.lab.do(self.advised(self.finding("e1", "Patroni does not respond on x")), "x")
+        self.database_is_healthy("e1")
+
+    def reports_monitors(self):
+        for name in ["e1", "w1", "x"]:
+            self.lab.do("sudo systemctl stop holdfast-database-monitor", name)
+        finding = self.finding("e1", "has stopped on e1, w1")
+        for name in ["e1", "w1", "x"]:
+            self.lab.do(self.advised(finding), name)
         self.database_is_healthy("e1")
 
     def standby_falls_behind(self):

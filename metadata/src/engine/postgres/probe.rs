@@ -14,13 +14,16 @@ use super::standby_rule;
 use crate::servers::{DatabaseProbe, DatabaseServer, ServerProbe, ServerState, address_of};
 
 /// Logical replication has a database, and backups can't be promoted: neither counts as a standby.
+/// A server with `holdfast.monitored` must have a monitor, which needs some seconds to connect after a start.
 const ROLE: &str = "SELECT pg_is_in_recovery(), EXISTS (SELECT 1 FROM pg_stat_wal_receiver), \
      current_setting('synchronous_standby_names'), \
      ARRAY(SELECT CAST(r.application_name AS TEXT) FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) \
      WHERE a.datid IS NULL AND r.application_name NOT IN ('pg_basebackup', 'pg_receivewal') ORDER BY 1), \
      NULLIF(current_setting('holdfast.single_site', true), ''), \
-     (SELECT MAX(application_name) FROM pg_stat_activity \
-     WHERE usename = 'postgres' AND application_name LIKE 'holdfast-monitor %')";
+     COALESCE((SELECT MAX(application_name) FROM pg_stat_activity \
+     WHERE usename = 'postgres' AND application_name LIKE 'holdfast-monitor %'), \
+     CASE WHEN current_setting('holdfast.monitored', true) = 'on' \
+     AND pg_postmaster_start_time() < now() - INTERVAL '30 s' THEN 'monitor=down' END)";
 
 /// The columns of [`ROLE`].
 type Role = (
@@ -69,12 +72,14 @@ pub(super) async fn probe(
             }
             probe
         });
-    let mut probe = DatabaseProbe {
-        needs_standby,
-        servers: join_all(probes.collect::<Vec<_>>()).await,
+    let servers = join_all(probes.collect::<Vec<_>>()).await;
+    let has_taken_over = |it: &ServerProbe| {
+        matches!(it.state, ServerState::Leader { .. }) && it.single_site.is_some()
     };
-    probe.needs_standby = needs_standby && probe.single_site().is_none();
-    probe
+    DatabaseProbe {
+        needs_standby: needs_standby && !servers.iter().any(has_taken_over),
+        servers,
+    }
 }
 
 /// Fills in what the server reports.

@@ -78,6 +78,10 @@ postgresql:
     ssl: "on"
     ssl_cert_file: *cert
     ssl_key_file: *key
+    # The status reports a monitor that has stopped.
+    holdfast.monitored: "on"
+    # After a takeover, only the server that holdfast.single_site names may commit alone.
+    holdfast.server: "@NAME@"
   authentication:
     superuser: {username: postgres, password: "@SUPERUSER_PASSWORD@", sslmode: verify-ca, sslrootcert: *authority}
     replication: {username: replicator, password: "@REPLICATION_PASSWORD@", sslmode: verify-ca, sslrootcert: *authority}
