@@ -16,8 +16,25 @@ use crate::support::drives::data_files;
 use crate::support::xml::Element;
 
 impl Run {
-    /// Verifies the region of an admin listener. Nothing may be broken.
+    /// Verifies the region of an admin listener. Nothing may be broken, but the orphan fragments that a rollback or a
+    /// killed process leaves may wait for the next inventory.
     pub(crate) fn verify(&mut self, admin: SocketAddr, depth: &str) -> Value {
+        self.poll(|run| {
+            let view = run.verify_once(admin, depth);
+            let mut broken = items(&view["report"]["broken"]["first"]);
+            assert!(
+                broken.all(|it| text(&it["what"]).starts_with("orphan fragment")),
+                "{view}"
+            );
+            if view["broken"] == 0 {
+                Ok(view)
+            } else {
+                Err(view.to_string())
+            }
+        })
+    }
+
+    fn verify_once(&mut self, admin: SocketAddr, depth: &str) -> Value {
         self.poll(|run| run.try_admin_at(admin, "POST", "verify", json!({"depth": depth})));
         let ended =
             self.poll(
@@ -26,7 +43,7 @@ impl Run {
                     view => Ok(view),
                 },
             );
-        assert!(ended["state"] == "ended" && ended["broken"] == 0, "{ended}");
+        assert_eq!(ended["state"], "ended", "{ended}");
         ended
     }
 

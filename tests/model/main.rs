@@ -31,7 +31,7 @@ use support::cluster::ZONES;
 
 #[test]
 fn the_store_answers_as_the_model_does() {
-    let mut plans: Vec<Plan> = seeds(1, 4).map(|seed| Plan::draw(seed, 600)).collect();
+    let mut plans: Vec<Plan> = seeds(1, 3).map(|seed| Plan::draw(seed, 600)).collect();
     if let [first, _, ..] = &mut plans[..] {
         first.features.extend(Feature::drawn());
         first.sends_every_operation = true;

@@ -119,8 +119,15 @@ pub(crate) fn shrink(failure: &Failure) -> Option<Box<Failure>> {
             .filter(|it| it.location == failure.location);
         same.map(|it| smallest = Some(it)).is_some()
     };
-    // Reads and other buckets rarely matter, and one attempt drops many of them.
     let mut steps: Vec<&Taken> = earlier.iter().collect();
+    // Short attempts are the cheapest, and the cause is often recent.
+    let mut starts = [2, 16, 128]
+        .into_iter()
+        .filter_map(|len| steps.len().checked_sub(len));
+    if let Some(start) = starts.find(|&start| fails(&steps[start..])) {
+        steps.drain(..start);
+    }
+    // Reads and other buckets rarely matter, and one attempt drops many of them.
     let buckets: BTreeSet<&String> = earlier.iter().flat_map(|it| &it.written).collect();
     for bucket in [None].into_iter().chain(buckets.into_iter().map(Some)) {
         let mut rest = steps.clone();

@@ -94,26 +94,29 @@ impl Run {
     pub(crate) fn rotate_keys(&mut self) {
         let old = text(&self.report("master-keys")["keys"][0]["id"]);
         self.add_kms_key_versions();
-        if self.server.is_cluster() {
-            self.server.set_variable(
-                "HOLDFAST_MASTER_KEYS",
-                &STANDARD.encode(self.random.bytes(32)),
-            );
+        let is_cluster = self.server.is_cluster();
+        let key = STANDARD.encode(self.random.bytes(32));
+        if is_cluster {
+            self.server.set_variable("HOLDFAST_MASTER_KEYS", &key);
             self.restart();
         } else {
             self.admin("POST", "master-keys", Value::Null);
         }
         self.wake("rewrap");
         self.traffic(None, 10);
-        self.await_report("master-keys", |it| {
+        let report = self.await_report("master-keys", |it| {
             items(&it["keys"]).any(|it| {
                 it["id"] == *old && it["state"] == "opens" && it["blobs"] == 0 && it["secrets"] == 0
             })
         });
-        if self.server.is_cluster() {
+        if is_cluster {
+            let newest = items(&report["keys"])
+                .find(|it| it["state"] == "newest")
+                .unwrap();
+            let line = format!("{} {key} 0\n", text(&newest["id"]));
             for process in &self.server.cluster().processes {
                 // Storage nodes have no such file.
-                std::fs::write(process.config().with_file_name("data/master-keys"), "").ok();
+                std::fs::write(process.config().with_file_name("data/master-keys"), &line).ok();
             }
         } else {
             self.poll(|run| run.try_admin("DELETE", &format!("master-keys/{old}"), Value::Null));
