@@ -57,6 +57,7 @@ impl Run {
         self.buckets.insert(name.clone(), fork);
         self.used(base, Feature::Forks);
         self.used(&name, Feature::Forks);
+        self.maybe_set_high_quota(&name);
         name
     }
 

@@ -72,6 +72,7 @@ impl Run {
 
         self.buckets.insert(name.to_owned(), bucket);
         self.used(name, Feature::Imports);
+        self.maybe_set_high_quota(name);
     }
 
     /// Removes what an import leaves out or changes while it runs: SSE-C and COMPLIANCE retention.

@@ -4,6 +4,7 @@
 use serde_json::{Value, json};
 
 use super::sharing::SHARED;
+use crate::plan::Feature;
 use crate::reference::{Amount, Bucket, Quota, UploadState};
 use crate::run::{LIMITED, Run};
 
@@ -29,6 +30,20 @@ impl Run {
         );
         self.bucket_mut(bucket).quota = quota;
         self.compare_totals(&view);
+    }
+
+    /// A fork or an import counts only the objects that it has copied in, so its limit is out of reach. The count is
+    /// compared once it has them all.
+    pub(crate) fn maybe_set_high_quota(&mut self, bucket: &str) {
+        const OBJECTS: u64 = 1_000_000;
+        if self.random.percent(50) && self.plan.has(Feature::Quotas) {
+            self.admin(
+                "PUT",
+                &format!("buckets/{bucket}/quota"),
+                json!({"objects": OBJECTS}),
+            );
+            self.bucket_mut(bucket).quota.objects = Some(OBJECTS);
+        }
     }
 
     /// Mostly a little more than is stored, now and then less, so that it is met soon.
