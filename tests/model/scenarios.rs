@@ -9,12 +9,13 @@ use crate::features::restores::Scope;
 use crate::plan::Feature::{self, Encryption, Groups, Kms, Locks, Multipart};
 use crate::plan::Plan;
 use crate::reference::{Bucket, Versioning};
-use crate::requests::with_md5;
+use crate::requests::{on_bucket, with_md5};
 use crate::run::{LOCKED, Run};
 use crate::s3::expiry::Rules;
 use crate::s3::wishes::Wish;
 use crate::shrink::attempt;
 use crate::support::client::Call;
+use crate::support::xml::Element;
 
 const PLAIN: &str = "plain";
 const VERSIONED: &str = "versioned";
@@ -129,5 +130,42 @@ fn an_import_lists_a_retagged_version_above_older_ones_of_the_same_second() {
             &Call::object("DELETE", "imported", "b").flag("tagging"),
         );
         run.compare_listing("imported");
+    });
+}
+
+#[test]
+fn an_upload_joins_a_group_in_a_bucket_that_is_over_its_quota() {
+    scenario(&[], |run| {
+        let group = Element::parse(
+            &run.expect(200, &on_bucket("POST", PLAIN).flag("x-holdfast-group"))
+                .body,
+        );
+        let upload = Element::parse(
+            &run.expect(200, &Call::object("POST", PLAIN, "a").flag("uploads"))
+                .body,
+        );
+        let call =
+            |method| Call::object(method, PLAIN, "a").query("uploadId", upload.text_of("UploadId"));
+        let etag = run
+            .expect(200, &call("PUT").query("partNumber", "1").body(b"12345"))
+            .etag();
+        let lower_quota =
+            |run: &mut Run| run.admin("PUT", "buckets/plain/quota", json!({"bytes": 1}));
+        lower_quota(run);
+        let parts = format!(
+            "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+        );
+        let id = group.text_of("GroupId");
+        run.expect(
+            200,
+            &call("POST")
+                .header("x-holdfast-group", id)
+                .body(parts.as_bytes()),
+        );
+        run.expect(
+            200,
+            &on_bucket("POST", PLAIN).query("x-holdfast-group-commit", id),
+        );
+        assert_eq!(lower_quota(run)["counted"], json!({"count": 1, "bytes": 5}));
     });
 }

@@ -181,15 +181,9 @@ impl Apply for Staged<CompleteUpload> {
             checksum: complete.checksum.clone(),
             group: Some(self.group),
         })?;
-        // The bytes count as the group's from now on.
-        let handed_over = Growth {
-            part_bytes: -write.size.cast_signed(),
-            ..Growth::default()
-        };
         let mut writes = Writes::new();
         let recorded = Recorded::add(&mut writes, &complete.op, tx.now_ms());
         writes.extend(complete.hand_over(&staging.uid, &outcome, tx.now_ms()));
-        writes.extend(quota::write(&staging.bucket, handed_over));
         let (mut changed, staged) = staging.finish(tx, write, writes).await?;
         recorded.check(&mut changed)?;
         Ok(staged)

@@ -65,7 +65,7 @@ impl Apply for CopyPart {
             taken = Some(writes.add(take_references(source, range, &part)));
             writes.push(check_layouts(source, range));
         }
-        let mut changed = insert_part(tx, &bucket, &self.upload, &part, writes).await?;
+        let mut changed = insert_part(tx, &bucket, &self.upload, &part, 0, writes).await?;
         recorded.check(&mut changed)?;
         if taken.is_some_and(|taken| changed.take(taken) != slices) {
             return Err(MetadataError::SourceChanged);

@@ -159,7 +159,14 @@ impl<'s> Staging<'s> {
             last_modified_ms: tx.now_ms(),
             checksum: None,
         };
-        let changed = multipart::insert_part(tx, &self.bucket, self.group, &part, with).await?;
+        // The bytes of a completed upload were counted with its parts.
+        let counted = if write.event == ChangeEvent::Complete {
+            write.size
+        } else {
+            0
+        };
+        let changed =
+            multipart::insert_part(tx, &self.bucket, self.group, &part, counted, with).await?;
         let staged = Published {
             version_id: write.version_id,
             last_modified_ms: part.last_modified_ms,

@@ -135,7 +135,7 @@ impl Apply for PutPart {
         let publishing = Publishing::new(tx, &self.op, self.blob.as_ref(), owner)?;
         let mut writes = Writes::new();
         let publication = publishing.add_to(&mut writes);
-        let mut changed = insert_part(tx, &bucket, &self.upload, &part, writes).await?;
+        let mut changed = insert_part(tx, &bucket, &self.upload, &part, 0, writes).await?;
         publication.check(tx, &mut changed).await?;
         Ok(part)
     }
@@ -165,17 +165,19 @@ pub(crate) async fn open_for_part<'p>(
 }
 
 /// Inserts a part, or puts it in the place of the one that has its number. What else the command writes,
-/// `with`, is sent with it; how many rows each of those writes has changed.
+/// `with`, is sent with it; how many rows each of those writes has changed. `counted_bytes` of the part are
+/// in the bucket's totals already.
 pub(crate) async fn insert_part(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
     upload: &Uuid,
     part: &Part,
+    counted_bytes: u64,
     with: Writes<'_>,
 ) -> Result<Counts> {
     let checksum = part.checksum.as_ref().map(super::json).transpose()?;
     let more = |than: u64| Growth {
-        part_bytes: part.size.cast_signed() - than.cast_signed(),
+        part_bytes: part.size.cast_signed() - (counted_bytes + than).cast_signed(),
         ..Growth::default()
     };
     let mut writes = with;
