@@ -16,6 +16,7 @@ from lab import wait_until
 
 # The status of a request that got no complete response.
 NO_RESPONSE = 0
+CONNECT_SECONDS = 15
 
 
 class Bucket:
@@ -42,11 +43,12 @@ class Bucket:
         method, host, path = "GET" if body is None else "PUT", f"{host}:{self.port}", f"/{self.name}/{key}"
         if self.authority:
             trust = ssl.create_default_context(cafile=self.authority)
-            connection = http.client.HTTPSConnection(host, timeout=self.timeout, context=trust)
+            connection = http.client.HTTPSConnection(host, timeout=CONNECT_SECONDS, context=trust)
         else:
-            connection = http.client.HTTPConnection(host, timeout=self.timeout)
+            connection = http.client.HTTPConnection(host, timeout=CONNECT_SECONDS)
         try:
             connection.connect()
+            connection.sock.settimeout(self.timeout)
             # Notices a killed machine long before the timeout.
             connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             for option, value in [(socket.TCP_KEEPIDLE, 5), (socket.TCP_KEEPINTVL, 5), (socket.TCP_USER_TIMEOUT, 45_000)]:
@@ -140,6 +142,10 @@ class Load:
     def report(self, event):
         counts = f"{len(self.writes)} writes, {len(self.failures)} failed requests"
         print(f"{event}: at most {self.seconds_without_writes():.1f} s without writes, with {self.pause} s between requests ({counts})")
+        # A refused connection only says that the machine is off or restarts.
+        for failure in self.failures:
+            if "ConnectionRefused" not in failure and "No route" not in failure:
+                print(f"  {failure[:300]}")
 
     def seconds_without_writes(self):
         """After `with`: the longest time in which no host acknowledged a write."""

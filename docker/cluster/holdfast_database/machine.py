@@ -42,6 +42,10 @@ class Machine(Server):
         return list(json.loads((SETTINGS / "membership.json").read_text())["servers"])
 
     @property
+    def former(self) -> list[Planned]:
+        return [it for it in json.loads((SETTINGS / "membership.json").read_text())["former"] if it["name"] != self.name]
+
+    @property
     def others(self) -> list[Planned]:
         return [it for it in self.servers if it["name"] != self.name]
 

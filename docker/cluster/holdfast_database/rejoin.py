@@ -1,6 +1,7 @@
 """Brings the other site back after a takeover, and makes commits wait for it again. Each step is safe to repeat."""
 
 import json
+from itertools import chain
 from typing import Any
 
 from machine import (
@@ -15,7 +16,7 @@ from machine import (
 )
 from server import SINGLE_SITE, attempt, remove, single_site
 
-OLD_DATA = STATE / "postgresql.before-rejoin"
+JOINING, OLD_DATA = STATE / "joining", STATE / "postgresql.before-rejoin"
 PROGRESS = """SELECT COALESCE(
     (SELECT pg_size_pretty(backup_streamed) || ' of ' || pg_size_pretty(backup_total) || ' copied' FROM pg_stat_progress_basebackup LIMIT 1),
     (SELECT pg_size_pretty(pg_current_wal_lsn() - replay_lsn) || ' behind' FROM pg_stat_replication WHERE application_name = %s LIMIT 1))"""
@@ -24,9 +25,10 @@ PROGRESS = """SELECT COALESCE(
 def rejoin(machine: Machine) -> None:
     if survivor := find_survivor(machine):
         etcd, address = machine.etcd_of(survivor), f"{survivor['host']}:5432"
-        if machine.name not in etcd.voters():
-            join(machine, address)
-            wait_until(f"{machine.name} is a member of etcd", lambda: machine.name in etcd.voters())
+        if not JOINING.exists() and machine.name not in etcd.voters():
+            prepare_join(machine, address)
+        run("systemctl", "start", "holdfast-membership")
+        wait_until(f"{machine.name} is a member of etcd", lambda: machine.name in etcd.voters())
         run("systemctl", "start", *SERVICES)
         wait_until(
             f"{machine.name} has caught up",
@@ -42,7 +44,9 @@ def rejoin(machine: Machine) -> None:
 
 def find_survivor(machine: Machine) -> Planned | None:
     configs = [(it, attempt(machine.etcd_of(it).get, "config")) for it in machine.others]
-    survivor = next((it for it, config in configs if single_site(config) == it["name"]), None)
+    # The server that took over may be about to leave.
+    leaving = ((it, attempt(machine.etcd_of(it).get, "config")) for it in machine.former)
+    survivor = next((it for it, config in chain(configs, leaving) if single_site(config) == it["name"]), None)
     if single_site(attempt(machine.etcd.get, "config") or machine.applied_config()) == machine.name:
         if survivor:
             raise Refused(
@@ -56,8 +60,8 @@ def find_survivor(machine: Machine) -> Planned | None:
     return survivor
 
 
-def join(machine: Machine, survivor: str) -> None:
-    """Starts from a new copy: both sites may have begun a timeline with the same number, which pg_rewind can't detect."""
+def prepare_join(machine: Machine, survivor: str) -> None:
+    """membership.py then moves the data to OLD_DATA, and starts from a new copy."""
     if machine.sql(survivor, "SELECT pg_is_in_recovery()"):
         raise Refused("the other site has no leader yet: finish `take-over` there first")
     if machine.data.exists() and not machine.has_space_for_copy_of(survivor):
@@ -65,13 +69,8 @@ def join(machine: Machine, survivor: str) -> None:
     print(f"Stopping the outdated database on {machine.name}")
     run("systemctl", "stop", "holdfast-membership", *SERVICES)
     run("systemctl", "disable", *SERVICES)
-    if OLD_DATA.exists():
-        remove(machine.data)
-    elif machine.data.exists():
-        machine.data.rename(OLD_DATA)
     remove(ETCD_DATA)
-    (STATE / "joining").touch()
-    run("systemctl", "restart", "--no-block", "holdfast-membership")
+    JOINING.touch()
 
 
 def end_single_site(machine: Machine) -> None:

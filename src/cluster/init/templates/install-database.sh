@@ -134,6 +134,10 @@ install_database() {
     done
     put etc/holdfast/database/etcd.env postgres 0600 holdfast-etcd
     put etc/systemd/system/holdfast-etcd.service root 0644 holdfast-etcd
+    # After a takeover, the other site's member is outdated. Patroni learns of new members from this one.
+    if grep -qsF "\"holdfast.single_site\": \"$name\"" "$DATABASE/postgresql/patroni.dynamic.json"; then
+        edit etc/holdfast/database/patroni.yaml "s|^  hosts: .*|  hosts: [\"${etcd_client_url#https://}\"]|"
+    fi
     # A reload does not change which members of etcd Patroni uses.
     if grep -q use_proxies etc/holdfast/database/patroni.yaml && ! grep -qs use_proxies /etc/holdfast/database/patroni.yaml; then
         needs_restart holdfast-patroni

@@ -110,6 +110,16 @@ def save(file: Path, text: str = "") -> None:
     run("sync", file, file.parent)
 
 
+def set_data_aside() -> None:
+    """After a takeover, both sites may have begun a timeline with the same number, which pg_rewind can't detect."""
+    data, old = DATA / "postgresql", DATA / "postgresql.before-rejoin"
+    if old.exists():
+        delete(data)
+    elif data.exists():
+        data.rename(old)
+    run("sync", DATA)
+
+
 class Etcd:
     """The members of etcd, as seen by one that is in contact with a majority."""
 
@@ -158,7 +168,7 @@ class Patroni:
         candidate = next((it["name"] for it in candidates if self.is_current(it)), "")
         require(candidate, f"no planned server is ready to take the lead from {self.leader}")
         settings = json.loads(request(self.server, 8008, "/config"))
-        require(settings.get("synchronous_mode_strict"), "the leader stays in place while commits need no standby")
+        require(settings.get("synchronous_mode_strict"), "a takeover is in effect: run `sudo holdfast-database rejoin` on a standby")
         print(f"moving the leader from {self.leader} to {candidate}")
         try:
             run("/usr/local/sbin/holdfast-database", "move-leader", candidate, timeout=None)
@@ -248,7 +258,8 @@ class Machine:
         """Selects the leader's major version, if a leader responds. Returns the problem if that version is missing."""
         try:
             version = json.loads(ask_any(self.others, lambda it: request(it, 8008, "/primary", timeout=2)))["server_version"] // 10000
-        except Wait:
+        except (Wait, KeyError):
+            # A leader that is stopping reports no version.
             return None
         folder = Path(f"/usr/lib/postgresql/{version}")
         if not (folder / "bin/postgres").exists():
@@ -288,6 +299,8 @@ class Machine:
         if not etcd.member(self.me):
             run("systemctl", "disable", "--now", "holdfast-patroni", "holdfast-etcd")
             delete(DATA / "etcd")
+            if "holdfast.single_site" in etcd.run("get", "/service/holdfast/config"):
+                set_data_aside()
             etcd.run("member", "add", self.name, "--learner", "--peer-urls", peer_url(self.me))
             etcd = Etcd(etcd.server)
         names = {url: self.name if url == peer_url(self.me) else it.get("name", it["ID"]) for url, it in etcd.members.items()}
@@ -313,6 +326,7 @@ class Machine:
         etcd.remove(self.me)
         run("systemctl", "disable", "--now", "holdfast-etcd", "holdfast-database-monitor")
         delete(DATA / "postgresql")
+        delete(DATA / "postgresql.before-rejoin")
         delete(DATA / "etcd")
         HAS_LED.unlink(missing_ok=True)
         run("systemctl", "disable", "holdfast-membership")

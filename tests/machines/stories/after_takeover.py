@@ -1,0 +1,76 @@
+"""Two sites without a witness change their database servers while a takeover is in effect."""
+
+from lab import wait_until
+from sites import SitesStory
+
+REJOIN = "sudo holdfast-database rejoin"
+
+
+class Story(SitesStory):
+    def steps(self):
+        return [
+            self.set_up,
+            self.start_sites,
+            self.dead_server_is_replaced,
+            self.survivor_is_replaced_while_the_other_returns,
+            self.dead_region_is_removed,
+        ]
+
+    def lose_east(self, dying, survivor):
+        self.wait_for_database(survivor, servers=2)
+        self.wait_for("sudo holdfast admin region plan east", "w1", "no object data would be lost")
+        self.lab.kill(dying)
+        self.lab.do("sudo holdfast-database take-over --stopped east", survivor)
+        self.serves("w1")
+
+    def add(self, name):
+        self.lab.create(**{name: f"10.0.{'ew'.index(name[0])}.{name[1]}"})
+        self.install(name)
+
+    def finish(self, *names):
+        for name in names:
+            self.lab.do(f"sudo {name}/install.sh --finish", name)
+        self.database_is_healthy("w1")
+        self.serves("w1")
+
+    def dead_server_is_replaced(self):
+        self.lose_east("e1", "w1")
+        self.lab.do(f"holdfast cluster init e2={self.lab.address('e2')},database")
+        self.install("w1")
+        self.serves("w1")
+        self.add("e2")
+        assert "has rejoined" in self.lab.do(REJOIN, "e2")
+        self.finish("e2", "w1")
+        wait_until("e2 leads", lambda: self.wait_for_database("w1", servers=2) == "e2")
+
+    def survivor_is_replaced_while_the_other_returns(self):
+        lab = self.lab
+        self.lose_east("e2", "w1")
+        lab.do(f"holdfast cluster init w2={lab.address('w2')},database")
+        lab.boot("e2")
+        self.install("w1", "e2")
+        self.add("w2")
+        assert "has rejoined" in lab.do(REJOIN, "e2")
+        assert "created using basebackup" in lab.do("sudo journalctl -b -u holdfast-patroni", "e2")
+        self.finish("e2", "w1", "w2")
+
+    def dead_region_is_removed(self):
+        lab = self.lab
+        self.lose_east("e2", "w2")
+        lab.do("holdfast cluster init --remove e1 --remove e2 --remove e3")
+        self.install("w2")
+        # No standby can join yet: w1 still has the earlier list of servers.
+        self.serves("w2")
+        # Otherwise w1 may serve the status, from that list.
+        lab.do("sudo systemctl stop holdfast-cluster", "w1")
+        finding = self.finding("w2", "the takeover by w2 has not been ended")
+        assert "no-database-standby" not in str(self.findings("w2"))
+        self.install("w1")
+        self.add("w3")
+        assert "has rejoined" in lab.do(self.advised(finding), "w3")
+        lab.do("sudo holdfast admin policy update default --region-copy west", "w1")
+        self.wait_for("sudo holdfast admin region forget east --yes", "w1")
+        self.finish("w1", "w2", "w3")
+        assert self.wait_for_database("w1") == "w2"
+        lab.kill("w2")
+        self.serves("w1")
