@@ -203,9 +203,19 @@ class Machine:
             self.remove_dead(etcd, Patroni(self.me))
             staying = [it["name"] for it in self.former if etcd.member(it)]
             require(not staying, f"the former servers have not left: {', '.join(staying)}")
+            if len(self.planned) == 2:
+                self.check_forgotten(etcd)
             self.former = []
         self.take_lead()
         return not is_witness
+
+    def check_forgotten(self, etcd: Etcd) -> None:
+        """`take-over` refuses while Patroni or the monitor lists a third server, and neither list changes in an outage."""
+        memory = DATA / "etcd/holdfast.json"
+        known = set(json.loads(etcd.run("get", "--print-value-only", "/service/holdfast/failsafe").strip() or "{}"))
+        known.update(json.loads(memory.read_text())["voters"] if memory.exists() else [])
+        listed = [it["name"] for it in self.former if it["name"] in known]
+        require(not listed, f"Patroni or holdfast-database-monitor still lists the former servers: {', '.join(listed)}")
 
     def add_settings(self) -> None:
         settings = json.loads(request(self.me, 8008, "/config"))
