@@ -142,7 +142,7 @@ impl AuditLog {
 
     /// Returns the event's position in the queue.
     fn record(&self, event: &AuditEvent) -> Option<u64> {
-        let line: Bytes = event::encode_line(&event);
+        let line: Bytes = event::encode_line(event);
         self.0.recent.add(event, &line, self.0.clock.now_ms());
         self.0.queue.as_ref()?.push(line)
     }
