@@ -106,6 +106,17 @@ pub enum StoreError {
     Contract(&'static str),
 }
 
+/// How long the status requests to a storage node take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RoundTrip {
+    /// The shortest of the recent ones: the node's distance.
+    pub shortest: Duration,
+    /// How much longer the latest one took: the time that packets wait on the way.
+    pub queueing: Duration,
+    /// The time since the latest one was sent.
+    pub age: Duration,
+}
+
 /// The blocks of one read, in order. `None`: that block did not match its checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadBlocks {
@@ -293,6 +304,11 @@ pub trait FragmentStore: Send + Sync + 'static {
 
     /// The measured round trip to the nodes of a region. `None` if none answers, or there is one region only.
     fn round_trip(&self, _region: &Region) -> Option<Duration> {
+        None
+    }
+
+    /// The measured round trip to a drive's node. `None` if the node is offline, or no network is between.
+    fn round_trip_to(&self, _drive: DriveId) -> Option<RoundTrip> {
         None
     }
 

@@ -21,7 +21,7 @@ pub use buffer::Buffer;
 pub use clock::{Clock, JumpingClock, ManualClock, SystemClock};
 pub use commit_delay::CommitDelay;
 pub use fragment_store::{
-    Deleted, FragmentHeader, FragmentStore, FragmentWriter, ReadBlocks, StoreError,
+    Deleted, FragmentHeader, FragmentStore, FragmentWriter, ReadBlocks, RoundTrip, StoreError,
 };
 pub use id::{
     BlobId, ClusterId, DriveId, FragmentId, FragmentIndex, Generation, InvalidId, Region,

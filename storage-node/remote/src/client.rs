@@ -25,7 +25,7 @@ use futures::future::join_all;
 use holdfast_net::peers::PeerIdentity;
 use holdfast_types::{
     ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
-    FragmentStore, FragmentWriter, ReadBlocks, Region, StoreError, ZoneTraffic,
+    FragmentStore, FragmentWriter, ReadBlocks, Region, RoundTrip, StoreError, ZoneTraffic,
 };
 use http::{HeaderMap, Method, Response};
 use hyper::body::Incoming;
@@ -594,6 +594,16 @@ impl FragmentStore for RemoteStore {
     fn round_trip(&self, region: &Region) -> Option<Duration> {
         let seen = self.shared.seen.read();
         seen.regions.get(region)?.filter(|_| seen.regions.len() > 1)
+    }
+
+    fn round_trip_to(&self, drive: DriveId) -> Option<RoundTrip> {
+        self.shared
+            .seen
+            .read()
+            .places
+            .get(&drive)?
+            .link
+            .round_trip()
     }
 
     fn for_slow_writes(&self) -> Option<Arc<dyn FragmentStore>> {

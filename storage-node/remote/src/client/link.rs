@@ -12,7 +12,7 @@ use holdfast_net::client::Connector;
 pub use holdfast_net::node_address::{NodeAddress, NodeAddressError};
 use holdfast_net::peers::PeerIdentity;
 use holdfast_types::mark::Epoch;
-use holdfast_types::{DriveId, StoreError};
+use holdfast_types::{DriveId, RoundTrip, StoreError};
 use http::header::CONTENT_LENGTH;
 use http::uri::Scheme;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
@@ -229,11 +229,15 @@ impl Link {
     }
 
     /// `None` while it is taken for away.
-    pub(super) fn round_trip(&self) -> Option<Duration> {
+    pub(super) fn round_trip(&self) -> Option<RoundTrip> {
         let seen = self.seen.lock();
-        seen.round_trips
-            .shortest()
-            .filter(|_| seen.failed < FAILURES)
+        let shortest = seen.round_trips.shortest()?;
+        let NodeClock { asked, heard, .. } = seen.clock?;
+        (seen.failed < FAILURES).then(|| RoundTrip {
+            shortest,
+            queueing: (heard - asked).saturating_sub(shortest),
+            age: asked.elapsed(),
+        })
     }
 
     /// The node's last description of itself, even if it is offline now.

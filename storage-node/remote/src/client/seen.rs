@@ -112,7 +112,8 @@ impl Seen {
         seen.conflicts = conflicts(&drives, online.flat_map(|view| &view.drives));
         let measured = drives.iter().map(|drive| {
             let place = seen.places.get(&drive.id);
-            (&drive.region, place.and_then(|it| it.link.round_trip()))
+            let round_trip = place.and_then(|it| it.link.round_trip());
+            (&drive.region, round_trip.map(|it| it.shortest))
         });
         seen.regions = round_trips::by_region(measured);
         seen.drives = Arc::new(drives);
