@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use async_trait::async_trait;
 use futures::future::BoxFuture;
 use holdfast_types::{BlobLocation, Clock, Region};
 
@@ -33,6 +34,7 @@ use crate::pin::Pin;
 use crate::queries::found::ReplicationHint;
 use crate::rule_cache::RuleCache;
 use crate::servers::DatabaseProbe;
+use crate::sql::Tx;
 use crate::tables::placements::PackedBlob;
 
 pub use self::journal::ImageStream;
@@ -268,6 +270,14 @@ impl Metadata {
         Ok(outcome)
     }
 
+    fn run_fn<T: Send + 'static, F>(&self, command: F) -> BoxFuture<'_, Result<T>>
+    where
+        F: for<'a> FnOnce(&'a mut Tx<'_>) -> BoxFuture<'a, Result<T>>,
+        F: Clone + Send + Sync + 'static,
+    {
+        Box::pin(self.run(FnCommand(command)))
+    }
+
     /// The row called `name` out of the engine's cache, or else by `query`.
     async fn cached<T: Cached>(
         &self,
@@ -282,6 +292,22 @@ impl Metadata {
             Err(miss) => miss,
         };
         Ok(query.await?.inspect(|row| cache.insert(&miss, name, row)))
+    }
+}
+
+/// A function with its arguments, which are cloned for each attempt.
+struct FnCommand<F>(F);
+
+#[async_trait]
+impl<T: Send + 'static, F> Apply for FnCommand<F>
+where
+    F: for<'a> FnOnce(&'a mut Tx<'_>) -> BoxFuture<'a, Result<T>>,
+    F: Clone + Send + Sync + 'static,
+{
+    type Outcome = T;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<T> {
+        self.0.clone()(tx).await
     }
 }
 
@@ -312,6 +338,15 @@ macro_rules! query {
             }
         });
         query.await
+    }};
+}
+
+/// Runs an `async fn(&mut Tx, ..)` as one transaction, with the defaults of [`Apply`]. A command that needs others
+/// implements the trait. The function gets owned copies of the arguments, because it may outlive its caller.
+macro_rules! command {
+    ($self:ident, $command:ident ( $($argument:ident),* )) => {{
+        $(let $argument = $argument.to_owned();)*
+        $self.run_fn(move |tx| Box::pin($command(tx, $($argument),*))).await
     }};
 }
 

@@ -1,10 +1,8 @@
 //! Backups come and go, and a restored metadata is taken for reconciled.
 
-use async_trait::async_trait;
 use uuid::Uuid;
 
 use crate::backup::Backup;
-use crate::commands::Apply;
 use crate::error::{MetadataError, Result};
 use crate::identity::backup_objects;
 use crate::queries::horizon;
@@ -15,88 +13,60 @@ const MAX_BACKUPS: usize = 1000;
 
 /// Records that a backup is begun: from now on nothing that it may have is destroyed. Those that
 /// expired more than their own time ago are forgotten.
-pub(crate) struct BeginBackup {
-    pub(crate) id: Uuid,
-    pub(crate) place: String,
-    pub(crate) keep_ms: u64,
-}
-
-#[async_trait]
-impl Apply for BeginBackup {
-    type Outcome = Backup;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Backup> {
-        let taken_ms = tx.now_ms();
-        let backup = Backup {
-            id: self.id,
-            taken_ms,
-            expires_ms: taken_ms.saturating_add(self.keep_ms),
-            place: self.place.clone(),
-            bytes: 0,
+pub(crate) async fn begin_backup(
+    tx: &mut Tx<'_>,
+    id: Uuid,
+    place: String,
+    keep_ms: u64,
+) -> Result<Backup> {
+    let taken_ms = tx.now_ms();
+    let backup = Backup {
+        id,
+        taken_ms,
+        expires_ms: taken_ms.saturating_add(keep_ms),
+        place: place.clone(),
+        bytes: 0,
+    };
+    let trusted_ms = tx.trusted_ms();
+    let known = horizon::backups(tx).await?;
+    if known.len() >= MAX_BACKUPS {
+        let oldest = known
+            .iter()
+            .filter(|known| known.expires_ms <= trusted_ms)
+            .min_by_key(|known| known.expires_ms);
+        match oldest {
+            Some(oldest) => forget(tx, &oldest.id).await?,
+            None => return Err(MetadataError::Exists("backup a thousand times")),
         };
-        let trusted_ms = tx.trusted_ms();
-        let known = horizon::backups(tx).await?;
-        if known.len() >= MAX_BACKUPS {
-            let oldest = known
-                .iter()
-                .filter(|known| known.expires_ms <= trusted_ms)
-                .min_by_key(|known| known.expires_ms);
-            match oldest {
-                Some(oldest) => forget(tx, &oldest.id).await?,
-                None => return Err(MetadataError::Exists("backup a thousand times")),
-            };
-        }
-        tx.execute(
-            "INSERT INTO backups (backup_id, taken_ms, expires_ms, place, bytes) \
-             VALUES ($1, $2, $3, $4, 0) ON CONFLICT (backup_id) DO NOTHING",
-            values![
-                &self.id,
-                backup.taken_ms,
-                backup.expires_ms,
-                self.place.as_str()
-            ],
-        )
-        .await?;
-        Ok(backup)
     }
+    tx.execute(
+        "INSERT INTO backups (backup_id, taken_ms, expires_ms, place, bytes) \
+         VALUES ($1, $2, $3, $4, 0) ON CONFLICT (backup_id) DO NOTHING",
+        values![&id, backup.taken_ms, backup.expires_ms, place.as_str()],
+    )
+    .await?;
+    Ok(backup)
 }
 
 /// Records that a backup is whole.
-pub(crate) struct FinishBackup {
-    pub(crate) id: Uuid,
-    pub(crate) bytes: u64,
-}
-
-#[async_trait]
-impl Apply for FinishBackup {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let found = tx
-            .execute(
-                "UPDATE backups SET bytes = $2 WHERE backup_id = $1",
-                values![&self.id, self.bytes],
-            )
-            .await?;
-        match found {
-            0 => Err(MetadataError::NotFound("backup")),
-            _ => Ok(()),
-        }
+pub(crate) async fn finish_backup(tx: &mut Tx<'_>, id: Uuid, bytes: u64) -> Result<()> {
+    let found = tx
+        .execute(
+            "UPDATE backups SET bytes = $2 WHERE backup_id = $1",
+            values![&id, bytes],
+        )
+        .await?;
+    match found {
+        0 => Err(MetadataError::NotFound("backup")),
+        _ => Ok(()),
     }
 }
 
 /// Forgets a backup: what it pinned may go.
-pub(crate) struct ForgetBackup(pub(crate) Uuid);
-
-#[async_trait]
-impl Apply for ForgetBackup {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        match forget(tx, &self.0).await? {
-            0 => Err(MetadataError::NotFound("backup")),
-            _ => Ok(()),
-        }
+pub(crate) async fn forget_backup(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
+    match forget(tx, &id).await? {
+        0 => Err(MetadataError::NotFound("backup")),
+        _ => Ok(()),
     }
 }
 
@@ -107,19 +77,12 @@ async fn forget(tx: &mut Tx<'_>, id: &Uuid) -> Result<u64> {
 }
 
 /// Takes a restored metadata for compared with the drives. Whether it was waiting for that.
-pub(crate) struct ConfirmReconciled;
-
-#[async_trait]
-impl Apply for ConfirmReconciled {
-    type Outcome = bool;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let waited = tx
-            .execute(
-                "DELETE FROM meta WHERE name = 'reconcile_pending'",
-                values![],
-            )
-            .await?;
-        Ok(waited > 0)
-    }
+pub(crate) async fn confirm_reconciled(tx: &mut Tx<'_>) -> Result<bool> {
+    let waited = tx
+        .execute(
+            "DELETE FROM meta WHERE name = 'reconcile_pending'",
+            values![],
+        )
+        .await?;
+    Ok(waited > 0)
 }

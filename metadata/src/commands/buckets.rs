@@ -89,133 +89,108 @@ impl Apply for CreateBucket {
 }
 
 /// Deletes a bucket that has neither versions nor markers; its open uploads are aborted, as on AWS.
-pub(crate) struct DeleteBucket {
-    pub(crate) name: String,
+pub(crate) async fn delete_bucket(tx: &mut Tx<'_>, name: String) -> Result<()> {
+    let (BucketId(bucket), notification) = lock_with_notification(tx, &name).await?;
+    let left = tx
+        .fetch_one(
+            "SELECT sequence FROM versions WHERE bucket_id = $1 LIMIT 1",
+            values![bucket],
+        )
+        .await?;
+    if left.is_some() {
+        return Err(MetadataError::BucketNotEmpty);
+    }
+    if let Some(row) = crate::queries::buckets::of_id(tx, BucketId(bucket)).await? {
+        row.check_allows(Capability::Deletion)?;
+        routes::replace(tx, &row, &[], |_| true).await?;
+    }
+    histories::end_with_bucket(tx, BucketId(bucket)).await?;
+    forks::end_with_bucket(tx, BucketId(bucket)).await?;
+    release::abort_all(tx, bucket).await?;
+    tx.execute(
+        "DELETE FROM bucket_settings WHERE bucket_id = $1",
+        values![bucket],
+    )
+    .await?;
+    tx.execute(
+        "DELETE FROM lifecycle_rules WHERE bucket_id = $1",
+        values![bucket],
+    )
+    .await?;
+    tx.execute(
+        "DELETE FROM reencode_jobs WHERE bucket_id = $1",
+        values![bucket],
+    )
+    .await?;
+    tx.execute(
+        "DELETE FROM missed_objectives WHERE bucket_id = $1",
+        values![bucket],
+    )
+    .await?;
+    super::notifications::end(tx, notification).await?;
+    rate_limits::remove(tx, RateLimited::Bucket, &name).await?;
+    tx.execute("DELETE FROM buckets WHERE bucket_id = $1", values![bucket])
+        .await?;
+    Ok(())
 }
 
-#[async_trait]
-impl Apply for DeleteBucket {
-    type Outcome = ();
+/// Switches versioning on, or suspends it. It can't be made as if it had never been on.
+pub(crate) async fn set_versioning(
+    tx: &mut Tx<'_>,
+    name: String,
+    versioning: Versioning,
+) -> Result<()> {
+    let bucket = lock_alone(tx, &name).await?;
+    let now = bucket.versioning;
+    if versioning != now {
+        bucket.check_allows(Capability::Versioning)?;
+        routes::refuse_if_any(tx, &bucket, "suspend versioning", |it| !it.is_mirror()).await?;
+    }
+    if bucket.object_lock != BucketLock::Off && versioning != Versioning::Enabled {
+        return Err(MetadataError::HasObjectLock);
+    }
+    if versioning == Versioning::Unversioned && now != Versioning::Unversioned {
+        return Err(MetadataError::PreconditionFailed {
+            condition: "versioning was never enabled",
+        });
+    }
+    tx.execute(
+        "UPDATE buckets SET versioning = $2 WHERE name = $1",
+        values![&name, versioning_text(versioning)],
+    )
+    .await?;
+    Ok(())
+}
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (BucketId(bucket), notification) = lock_with_notification(tx, &self.name).await?;
+/// Sets which regions a bucket's bytes never leave; none: they may be anywhere.
+/// `BucketNotEmpty`: it may have bytes in a region that they are to leave.
+pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region>) -> Result<()> {
+    let bucket = lock_alone(tx, &bucket).await?;
+    let goes_on = |region: &Region| regions.contains(region);
+    let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(goes_on);
+    if !regions.is_empty() && !admits_all {
+        bucket.check_allows(Capability::Confinement)?;
+        routes::refuse_if_any(tx, &bucket, "be confined to regions", |_| true).await?;
         let left = tx
             .fetch_one(
-                "SELECT sequence FROM versions WHERE bucket_id = $1 LIMIT 1",
-                values![bucket],
+                "SELECT 1 FROM versions WHERE bucket_id = $1 UNION ALL \
+                 SELECT 1 FROM histories WHERE bucket_id = $1 UNION ALL \
+                 SELECT 1 FROM uploads WHERE bucket_id = $1 AND state = 'open' LIMIT 1",
+                values![bucket.id.0],
             )
             .await?;
         if left.is_some() {
             return Err(MetadataError::BucketNotEmpty);
         }
-        if let Some(row) = crate::queries::buckets::of_id(tx, BucketId(bucket)).await? {
-            row.check_allows(Capability::Deletion)?;
-            routes::replace(tx, &row, &[], |_| true).await?;
-        }
-        histories::end_with_bucket(tx, BucketId(bucket)).await?;
-        forks::end_with_bucket(tx, BucketId(bucket)).await?;
-        release::abort_all(tx, bucket).await?;
-        tx.execute(
-            "DELETE FROM bucket_settings WHERE bucket_id = $1",
-            values![bucket],
-        )
-        .await?;
-        tx.execute(
-            "DELETE FROM lifecycle_rules WHERE bucket_id = $1",
-            values![bucket],
-        )
-        .await?;
-        tx.execute(
-            "DELETE FROM reencode_jobs WHERE bucket_id = $1",
-            values![bucket],
-        )
-        .await?;
-        tx.execute(
-            "DELETE FROM missed_objectives WHERE bucket_id = $1",
-            values![bucket],
-        )
-        .await?;
-        super::notifications::end(tx, notification).await?;
-        rate_limits::remove(tx, RateLimited::Bucket, &self.name).await?;
-        tx.execute("DELETE FROM buckets WHERE bucket_id = $1", values![bucket])
-            .await?;
-        Ok(())
     }
-}
-
-/// Switches versioning on, or suspends it. It can't be made as if it had never been on.
-pub(crate) struct SetVersioning {
-    pub(crate) name: String,
-    pub(crate) versioning: Versioning,
-}
-
-#[async_trait]
-impl Apply for SetVersioning {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let bucket = lock_alone(tx, &self.name).await?;
-        let now = bucket.versioning;
-        if self.versioning != now {
-            bucket.check_allows(Capability::Versioning)?;
-            routes::refuse_if_any(tx, &bucket, "suspend versioning", |it| !it.is_mirror()).await?;
-        }
-        if bucket.object_lock != BucketLock::Off && self.versioning != Versioning::Enabled {
-            return Err(MetadataError::HasObjectLock);
-        }
-        if self.versioning == Versioning::Unversioned && now != Versioning::Unversioned {
-            return Err(MetadataError::PreconditionFailed {
-                condition: "versioning was never enabled",
-            });
-        }
-        tx.execute(
-            "UPDATE buckets SET versioning = $2 WHERE name = $1",
-            values![&self.name, versioning_text(self.versioning)],
-        )
-        .await?;
-        Ok(())
-    }
-}
-
-/// Sets which regions a bucket's bytes never leave; none: they may be anywhere.
-pub(crate) struct Confine {
-    pub(crate) bucket: String,
-    pub(crate) regions: Vec<Region>,
-}
-
-#[async_trait]
-impl Apply for Confine {
-    type Outcome = ();
-
-    /// `BucketNotEmpty`: it may have bytes in a region that they are to leave.
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let bucket = lock_alone(tx, &self.bucket).await?;
-        let goes_on = |region: &Region| self.regions.contains(region);
-        let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(goes_on);
-        if !self.regions.is_empty() && !admits_all {
-            bucket.check_allows(Capability::Confinement)?;
-            routes::refuse_if_any(tx, &bucket, "be confined to regions", |_| true).await?;
-            let left = tx
-                .fetch_one(
-                    "SELECT 1 FROM versions WHERE bucket_id = $1 UNION ALL \
-                     SELECT 1 FROM histories WHERE bucket_id = $1 UNION ALL \
-                     SELECT 1 FROM uploads WHERE bucket_id = $1 AND state = 'open' LIMIT 1",
-                    values![bucket.id.0],
-                )
-                .await?;
-            if left.is_some() {
-                return Err(MetadataError::BucketNotEmpty);
-            }
-        }
-        let names = copies::names(&self.regions);
-        let names = Some(names.as_str()).filter(|_| !self.regions.is_empty());
-        tx.execute(
-            "UPDATE buckets SET regions = $2 WHERE bucket_id = $1",
-            values![bucket.id.0, names],
-        )
-        .await?;
-        searches::begin_anew_in(tx, &self.bucket).await
-    }
+    let names = copies::names(&regions);
+    let names = Some(names.as_str()).filter(|_| !regions.is_empty());
+    tx.execute(
+        "UPDATE buckets SET regions = $2 WHERE bucket_id = $1",
+        values![bucket.id.0, names],
+    )
+    .await?;
+    searches::begin_anew_in(tx, &bucket.name).await
 }
 
 /// Sets how objects are encrypted whose writer does not say. A write that has begun may still

@@ -10,66 +10,48 @@ use crate::error::Result;
 use crate::sql::{Reads, Statement, Tx, values};
 
 /// Adds a node, or changes what is known of it.
-pub(crate) struct PutNode(pub(crate) StorageNode);
-
-#[async_trait]
-impl Apply for PutNode {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let detail = super::json(&self.0)?;
-        tx.execute(
-            "INSERT INTO nodes (name, detail) VALUES ($1, $2) \
-             ON CONFLICT (name) DO UPDATE SET detail = excluded.detail",
-            values![&self.0.name, &detail],
-        )
-        .await?;
-        Ok(())
-    }
+pub(crate) async fn put_node(tx: &mut Tx<'_>, node: StorageNode) -> Result<()> {
+    let detail = super::json(&node)?;
+    tx.execute(
+        "INSERT INTO nodes (name, detail) VALUES ($1, $2) \
+         ON CONFLICT (name) DO UPDATE SET detail = excluded.detail",
+        values![&node.name, &detail],
+    )
+    .await?;
+    Ok(())
 }
 
 /// Forgets a node; whether there was one. Its drives are the caller's care.
-pub(crate) struct RemoveNode(pub(crate) String);
-
-#[async_trait]
-impl Apply for RemoveNode {
-    type Outcome = bool;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let removed = tx
-            .execute("DELETE FROM nodes WHERE name = $1", values![&self.0])
-            .await?;
-        Ok(removed > 0)
-    }
+pub(crate) async fn remove_node(tx: &mut Tx<'_>, name: String) -> Result<bool> {
+    let removed = tx
+        .execute("DELETE FROM nodes WHERE name = $1", values![&name])
+        .await?;
+    Ok(removed > 0)
 }
 
 /// Says that a process runs and which master keys it has; forgets those that have not said so for a day. Gives
-/// the keys in use, and whether another one should wrap by now ([`wrapping_key::DecideWrappingKey`]).
-pub(crate) struct Announce(pub(crate) ClusterProcess);
-
-#[async_trait]
-impl Apply for Announce {
-    type Outcome = (MasterKeysInUse, bool);
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome> {
-        let detail = super::json(&self.0)?;
-        let mut lock = Reads::new();
-        lock.push(Lock::wrapping_key().share());
-        let (_, now_ms) = tx.fetch_batch_and_time(lock).await?;
-        let renew = Statement::new(
-            "INSERT INTO processes (id, detail, seen_ms) VALUES ($1, $2, $3) \
-             ON CONFLICT (id) DO UPDATE SET detail = excluded.detail, seen_ms = excluded.seen_ms",
-            values![&self.0.id, &detail, now_ms],
-        );
-        let forget = Statement::new(
-            "DELETE FROM processes WHERE seen_ms < $1 AND id <> $2",
-            values![now_ms.saturating_sub(FORGOTTEN_AFTER_MS), &self.0.id],
-        );
-        tx.execute_all(&[renew, forget]).await?;
-        let facts = wrapping_key::Facts::read(tx).await?;
-        facts.note_unshared(tx).await?;
-        Ok((facts.for_process(&self.0), facts.better().is_some()))
-    }
+/// the keys in use, and whether another one should wrap by now ([`wrapping_key::decide_wrapping_key`]).
+pub(crate) async fn announce(
+    tx: &mut Tx<'_>,
+    process: ClusterProcess,
+) -> Result<(MasterKeysInUse, bool)> {
+    let detail = super::json(&process)?;
+    let mut lock = Reads::new();
+    lock.push(Lock::wrapping_key().share());
+    let (_, now_ms) = tx.fetch_batch_and_time(lock).await?;
+    let renew = Statement::new(
+        "INSERT INTO processes (id, detail, seen_ms) VALUES ($1, $2, $3) \
+         ON CONFLICT (id) DO UPDATE SET detail = excluded.detail, seen_ms = excluded.seen_ms",
+        values![&process.id, &detail, now_ms],
+    );
+    let forget = Statement::new(
+        "DELETE FROM processes WHERE seen_ms < $1 AND id <> $2",
+        values![now_ms.saturating_sub(FORGOTTEN_AFTER_MS), &process.id],
+    );
+    tx.execute_all(&[renew, forget]).await?;
+    let facts = wrapping_key::Facts::read(tx).await?;
+    facts.note_unshared(tx).await?;
+    Ok((facts.for_process(&process), facts.better().is_some()))
 }
 
 /// Replaces the report of a gateway that has announced itself.
@@ -91,17 +73,10 @@ impl Apply for ReportReads {
 }
 
 /// Forgets a process that ends.
-pub(crate) struct Leave(pub(crate) Uuid);
-
-#[async_trait]
-impl Apply for Leave {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        tx.execute("DELETE FROM processes WHERE id = $1", values![&self.0])
-            .await?;
-        Ok(())
-    }
+pub(crate) async fn leave(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
+    tx.execute("DELETE FROM processes WHERE id = $1", values![&process])
+        .await?;
+    Ok(())
 }
 
 /// A day: an operator sees by it which process died in the night.

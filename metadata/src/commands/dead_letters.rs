@@ -14,42 +14,34 @@ use crate::notification::{AskedLetter, DeadLetter, LetterEnd, Letters, MAX_DEAD_
 use crate::sql::{Tx, values};
 
 /// Puts an event aside. Doing it twice is doing it once.
-pub(crate) struct PutLetter(pub(crate) DeadLetter);
-
-#[async_trait]
-impl Apply for PutLetter {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let letter = &self.0;
-        tx.execute(
-            "INSERT INTO dead_letters (webhook, transaction_id, change_number, bucket_id, \
-             bucket_name, key, event, body, reason, at_ms) \
-             VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) \
-             ON CONFLICT (webhook, transaction_id, change_number) DO NOTHING",
-            values![
-                &letter.webhook,
-                letter.cursor.transaction,
-                letter.cursor.number,
-                letter.bucket.0,
-                &letter.bucket_name,
-                &letter.key,
-                &letter.event,
-                &letter.body,
-                &letter.reason,
-                letter.at_ms
-            ],
-        )
-        .await?;
-        tx.execute(
-            "DELETE FROM dead_letters WHERE webhook = $1 AND (transaction_id, change_number) < \
-             (SELECT transaction_id, change_number FROM dead_letters WHERE webhook = $1 \
-             ORDER BY transaction_id DESC, change_number DESC LIMIT 1 OFFSET $2)",
-            values![&letter.webhook, MAX_DEAD_LETTERS - 1],
-        )
-        .await?;
-        Ok(())
-    }
+pub(crate) async fn put_letter(tx: &mut Tx<'_>, letter: DeadLetter) -> Result<()> {
+    tx.execute(
+        "INSERT INTO dead_letters (webhook, transaction_id, change_number, bucket_id, \
+         bucket_name, key, event, body, reason, at_ms) \
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) \
+         ON CONFLICT (webhook, transaction_id, change_number) DO NOTHING",
+        values![
+            &letter.webhook,
+            letter.cursor.transaction,
+            letter.cursor.number,
+            letter.bucket.0,
+            &letter.bucket_name,
+            &letter.key,
+            &letter.event,
+            &letter.body,
+            &letter.reason,
+            letter.at_ms
+        ],
+    )
+    .await?;
+    tx.execute(
+        "DELETE FROM dead_letters WHERE webhook = $1 AND (transaction_id, change_number) < \
+         (SELECT transaction_id, change_number FROM dead_letters WHERE webhook = $1 \
+         ORDER BY transaction_id DESC, change_number DESC LIMIT 1 OFFSET $2)",
+        values![&letter.webhook, MAX_DEAD_LETTERS - 1],
+    )
+    .await?;
+    Ok(())
 }
 
 /// What is done to letters at an operator's word.
@@ -171,47 +163,41 @@ impl OrderLetters {
 }
 
 /// Says what became of a letter that was asked for.
-pub(crate) struct SettleLetter {
-    pub(crate) webhook: String,
-    pub(crate) asked: AskedLetter,
-    pub(crate) end: LetterEnd,
-}
-
-#[async_trait]
-impl Apply for SettleLetter {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let cursor = self.asked.letter.cursor;
-        match &self.end {
-            LetterEnd::Taken => {
-                tx.execute(
-                    "DELETE FROM dead_letters \
-                     WHERE webhook = $1 AND transaction_id = $2 AND change_number = $3",
-                    values![&self.webhook, cursor.transaction, cursor.number],
-                )
-                .await?;
-            }
-            LetterEnd::Refused { reason } => {
-                let now_ms = tx.now_ms();
-                tx.execute(
-                    "UPDATE dead_letters SET asked_ms = NULL, reason = $5, at_ms = $6 \
-                     WHERE webhook = $1 AND transaction_id = $2 AND change_number = $3 \
-                     AND asked_ms = $4",
-                    values![
-                        &self.webhook,
-                        cursor.transaction,
-                        cursor.number,
-                        self.asked.asked_ms,
-                        reason,
-                        now_ms
-                    ],
-                )
-                .await?;
-            }
+pub(crate) async fn settle_letter(
+    tx: &mut Tx<'_>,
+    webhook: String,
+    asked: AskedLetter,
+    end: LetterEnd,
+) -> Result<()> {
+    let cursor = asked.letter.cursor;
+    match &end {
+        LetterEnd::Taken => {
+            tx.execute(
+                "DELETE FROM dead_letters \
+                 WHERE webhook = $1 AND transaction_id = $2 AND change_number = $3",
+                values![&webhook, cursor.transaction, cursor.number],
+            )
+            .await?;
         }
-        Ok(())
+        LetterEnd::Refused { reason } => {
+            let now_ms = tx.now_ms();
+            tx.execute(
+                "UPDATE dead_letters SET asked_ms = NULL, reason = $5, at_ms = $6 \
+                 WHERE webhook = $1 AND transaction_id = $2 AND change_number = $3 \
+                 AND asked_ms = $4",
+                values![
+                    &webhook,
+                    cursor.transaction,
+                    cursor.number,
+                    asked.asked_ms,
+                    reason,
+                    now_ms
+                ],
+            )
+            .await?;
+        }
     }
+    Ok(())
 }
 
 /// Letters that one command changes: with the largest keys a few megabytes of the journal.

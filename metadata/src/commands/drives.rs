@@ -1,82 +1,67 @@
 //! Drives get their numbers, their last known state and their class.
 
-use async_trait::async_trait;
 use holdfast_types::{Drive, DriveClass, DriveId};
 
-use crate::commands::{Apply, oldest_binary};
+use crate::commands::oldest_binary;
 use crate::error::{MetadataError, Result};
 use crate::schema::OLDEST_WITH_CLASSES;
 use crate::sql::{Tx, values};
 
 /// Records how drives are. Only a new drive gets its class here: the caller's view of the others may be out of date.
-pub(crate) struct UpsertDrives(pub(crate) Vec<Drive>);
-
-#[async_trait]
-impl Apply for UpsertDrives {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let mut drives: Vec<&Drive> = self.0.iter().collect();
-        drives.sort_by_key(|drive| drive.id);
-        if drives.iter().any(|drive| !drive.class.is_default()) {
-            oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
-        }
-        for drive in drives {
-            let detail = super::json(&Drive {
-                class: DriveClass::DEFAULT,
-                ..drive.clone()
-            })?;
-            tx.execute(
-                "INSERT INTO drives (drive_id, detail, class) VALUES ($1, $2, NULLIF($3, 'default')) \
-                 ON CONFLICT (drive_id) DO UPDATE SET detail = excluded.detail, \
-                 class = CASE WHEN drives.detail IS NULL THEN excluded.class ELSE drives.class END",
-                values![drive.id.as_bytes().as_slice(), &detail, drive.class.as_str()],
-            )
-            .await?;
-        }
-        Ok(())
+pub(crate) async fn upsert_drives(tx: &mut Tx<'_>, drives: Vec<Drive>) -> Result<()> {
+    let mut drives: Vec<&Drive> = drives.iter().collect();
+    drives.sort_by_key(|drive| drive.id);
+    if drives.iter().any(|drive| !drive.class.is_default()) {
+        oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
     }
+    for drive in drives {
+        let detail = super::json(&Drive {
+            class: DriveClass::DEFAULT,
+            ..drive.clone()
+        })?;
+        tx.execute(
+            "INSERT INTO drives (drive_id, detail, class) VALUES ($1, $2, NULLIF($3, 'default')) \
+             ON CONFLICT (drive_id) DO UPDATE SET detail = excluded.detail, \
+             class = CASE WHEN drives.detail IS NULL THEN excluded.class ELSE drives.class END",
+            values![
+                drive.id.as_bytes().as_slice(),
+                &detail,
+                drive.class.as_str()
+            ],
+        )
+        .await?;
+    }
+    Ok(())
 }
 
 /// Changes a drive's class.
-pub(crate) struct SetDriveClass(pub(crate) DriveId, pub(crate) DriveClass);
-
-#[async_trait]
-impl Apply for SetDriveClass {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
-        let changed = tx
-            .execute(
-                "UPDATE drives SET class = NULLIF($2, 'default') WHERE drive_id = $1",
-                values![self.0.as_bytes().as_slice(), self.1.as_str()],
-            )
-            .await?;
-        match changed {
-            0 => Err(MetadataError::NotFound("drive")),
-            _ => Ok(()),
-        }
+pub(crate) async fn set_drive_class(
+    tx: &mut Tx<'_>,
+    drive: DriveId,
+    class: DriveClass,
+) -> Result<()> {
+    oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
+    let changed = tx
+        .execute(
+            "UPDATE drives SET class = NULLIF($2, 'default') WHERE drive_id = $1",
+            values![drive.as_bytes().as_slice(), class.as_str()],
+        )
+        .await?;
+    match changed {
+        0 => Err(MetadataError::NotFound("drive")),
+        _ => Ok(()),
     }
 }
 
 /// Gives numbers to drives that a placement names before anybody has described them.
-pub(crate) struct NumberDrives(pub(crate) Vec<DriveId>);
-
-#[async_trait]
-impl Apply for NumberDrives {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let mut ids = self.0.clone();
-        ids.sort_unstable();
-        for id in ids {
-            tx.execute(
-                "INSERT INTO drives (drive_id) VALUES ($1) ON CONFLICT (drive_id) DO NOTHING",
-                values![id.as_bytes().as_slice()],
-            )
-            .await?;
-        }
-        Ok(())
+pub(crate) async fn number_drives(tx: &mut Tx<'_>, mut ids: Vec<DriveId>) -> Result<()> {
+    ids.sort_unstable();
+    for id in ids {
+        tx.execute(
+            "INSERT INTO drives (drive_id) VALUES ($1) ON CONFLICT (drive_id) DO NOTHING",
+            values![id.as_bytes().as_slice()],
+        )
+        .await?;
     }
+    Ok(())
 }

@@ -6,64 +6,49 @@
 //! is committed may still end after it: whoever searches the placements for what was on the drive
 //! must do so (again) when all transactions of that time have ended (`Metadata::running`).
 
-use async_trait::async_trait;
 use holdfast_types::DriveId;
 
-use crate::commands::Apply;
 use crate::drives::{DriveDuty, WorkerOrders};
 use crate::error::{MetadataError, Result};
 use crate::sql::{Dialect, Tx, values};
 use crate::tables::strays;
 
 /// Gives a drive another duty if it has one of those in `from`; whether it had.
-pub(crate) struct SetDuty {
-    pub(crate) drive: DriveId,
-    pub(crate) from: Vec<DriveDuty>,
-    pub(crate) to: DriveDuty,
-}
-
-#[async_trait]
-impl Apply for SetDuty {
-    type Outcome = bool;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let number = tx.drives().stored_number(Some(self.drive))?;
-        let row = tx
-            .fetch_one(
-                "SELECT duty FROM drives WHERE drive_number = $1 FOR UPDATE",
-                values![number],
-            )
-            .await?;
-        let now = row.ok_or(MetadataError::NotFound("drive"))?.text(0)?;
-        if !self.from.iter().any(|duty| duty.as_str() == now) {
-            return Ok(false);
-        }
-        if now == self.to.as_str() {
-            return Ok(true);
-        }
-        let now_ms = tx.now_ms();
-        tx.execute(
-            "UPDATE drives SET duty = $2, duty_since_ms = $3 WHERE drive_number = $1",
-            values![number, self.to.as_str(), now_ms],
+pub(crate) async fn set_duty(
+    tx: &mut Tx<'_>,
+    drive: DriveId,
+    from: Vec<DriveDuty>,
+    to: DriveDuty,
+) -> Result<bool> {
+    let number = tx.drives().stored_number(Some(drive))?;
+    let row = tx
+        .fetch_one(
+            "SELECT duty FROM drives WHERE drive_number = $1 FOR UPDATE",
+            values![number],
         )
         .await?;
-        Ok(true)
+    let now = row.ok_or(MetadataError::NotFound("drive"))?.text(0)?;
+    if !from.iter().any(|duty| duty.as_str() == now) {
+        return Ok(false);
     }
+    if now == to.as_str() {
+        return Ok(true);
+    }
+    let now_ms = tx.now_ms();
+    tx.execute(
+        "UPDATE drives SET duty = $2, duty_since_ms = $3 WHERE drive_number = $1",
+        values![number, to.as_str(), now_ms],
+    )
+    .await?;
+    Ok(true)
 }
 
 /// Forgets the next strays and reservations on a removed drive, where nobody can delete any more;
 /// whether there may be others. That no repair settles there does not depend on it: who does asks
 /// [`removed_of`].
-pub(crate) struct ForgetStraysOf(pub(crate) DriveId);
-
-#[async_trait]
-impl Apply for ForgetStraysOf {
-    type Outcome = bool;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let number = tx.drives().stored_number(Some(self.0))?;
-        strays::forget_some_of(tx, number).await
-    }
+pub(crate) async fn forget_strays_of(tx: &mut Tx<'_>, drive: DriveId) -> Result<bool> {
+    let number = tx.drives().stored_number(Some(drive))?;
+    strays::forget_some_of(tx, number).await
 }
 
 /// Those of some drives (their numbers, in any order) that were removed for good.
@@ -97,29 +82,22 @@ pub(crate) fn number_list(dialect: Dialect, numbers: impl Iterator<Item = u32>) 
 }
 
 /// Remembers what an operator told the workers of one name.
-pub(crate) struct PutOrders(pub(crate) WorkerOrders);
-
-#[async_trait]
-impl Apply for PutOrders {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let WorkerOrders {
+pub(crate) async fn put_orders(tx: &mut Tx<'_>, orders: WorkerOrders) -> Result<()> {
+    let WorkerOrders {
+        name,
+        pace_percent,
+        paused,
+    } = &orders;
+    tx.execute(
+        "INSERT INTO worker_orders (name, pace_percent, paused) VALUES ($1, $2, $3) \
+         ON CONFLICT (name) DO UPDATE SET pace_percent = excluded.pace_percent, \
+         paused = excluded.paused",
+        values![
             name,
-            pace_percent,
-            paused,
-        } = &self.0;
-        tx.execute(
-            "INSERT INTO worker_orders (name, pace_percent, paused) VALUES ($1, $2, $3) \
-             ON CONFLICT (name) DO UPDATE SET pace_percent = excluded.pace_percent, \
-             paused = excluded.paused",
-            values![
-                name,
-                u32::from(pace_percent.unwrap_or_default()),
-                u32::from(*paused)
-            ],
-        )
-        .await?;
-        Ok(())
-    }
+            u32::from(pace_percent.unwrap_or_default()),
+            u32::from(*paused)
+        ],
+    )
+    .await?;
+    Ok(())
 }

@@ -112,37 +112,28 @@ fn ids(rows: &[Row]) -> Result<Vec<Uuid>> {
 }
 
 /// Forgets attempts and ids that were decided so long ago that no COMMIT can be under way.
-pub(crate) struct ExpireOutcomes {
-    pub(crate) limit: usize,
-}
-
-#[async_trait]
-impl Apply for ExpireOutcomes {
-    type Outcome = u64;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
-        let before = tx
-            .trusted_ms()
-            .saturating_sub(OUTCOME_KEPT.as_millis() as u64);
-        let outcomes = tx
-            .execute(
-                "DELETE FROM outcomes WHERE op_id IN (SELECT op_id FROM outcomes \
-                 WHERE created_ms <= $1 ORDER BY created_ms LIMIT $2)",
-                values![before, self.limit],
-            )
-            .await?;
-        let blobs = blobs::expire(tx, before, self.limit).await?;
-        // Totals of deleted buckets: their numbers are never used again, and what the parts of their
-        // uploads had was not taken out.
-        let totals = tx
-            .execute(
-                "DELETE FROM usage WHERE bucket_id IN (SELECT usage.bucket_id FROM usage \
-                 WHERE NOT EXISTS (SELECT 1 FROM buckets \
-                 WHERE buckets.bucket_id = usage.bucket_id) \
-                 AND usage.versions = 0 AND usage.bytes = 0 LIMIT $1)",
-                values![self.limit],
-            )
-            .await?;
-        Ok(outcomes + blobs + totals)
-    }
+pub(crate) async fn expire_outcomes(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
+    let before = tx
+        .trusted_ms()
+        .saturating_sub(OUTCOME_KEPT.as_millis() as u64);
+    let outcomes = tx
+        .execute(
+            "DELETE FROM outcomes WHERE op_id IN (SELECT op_id FROM outcomes \
+             WHERE created_ms <= $1 ORDER BY created_ms LIMIT $2)",
+            values![before, limit],
+        )
+        .await?;
+    let blobs = blobs::expire(tx, before, limit).await?;
+    // Totals of deleted buckets: their numbers are never used again, and what the parts of their
+    // uploads had was not taken out.
+    let totals = tx
+        .execute(
+            "DELETE FROM usage WHERE bucket_id IN (SELECT usage.bucket_id FROM usage \
+             WHERE NOT EXISTS (SELECT 1 FROM buckets \
+             WHERE buckets.bucket_id = usage.bucket_id) \
+             AND usage.versions = 0 AND usage.bytes = 0 LIMIT $1)",
+            values![limit],
+        )
+        .await?;
+    Ok(outcomes + blobs + totals)
 }

@@ -166,27 +166,17 @@ impl Apply for EndLeases {
 }
 
 /// See `Metadata::raise_lease`.
-pub(crate) struct RaiseLease {
-    pub(crate) name: String,
-    pub(crate) seen: u64,
-}
-
-#[async_trait]
-impl Apply for RaiseLease {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        tx.execute(
-            "INSERT INTO worker_leases \
-             (name, generation, holder, holder_name, since_ms, until_ms) \
-             VALUES ($1, $2, $3, '', 0, 0) \
-             ON CONFLICT (name) DO UPDATE SET generation = excluded.generation, until_ms = 0 \
-             WHERE worker_leases.generation < excluded.generation",
-            values![&self.name, self.seen, &Uuid::nil()],
-        )
-        .await?;
-        Ok(())
-    }
+pub(crate) async fn raise_lease(tx: &mut Tx<'_>, name: String, seen: u64) -> Result<()> {
+    tx.execute(
+        "INSERT INTO worker_leases \
+         (name, generation, holder, holder_name, since_ms, until_ms) \
+         VALUES ($1, $2, $3, '', 0, 0) \
+         ON CONFLICT (name) DO UPDATE SET generation = excluded.generation, until_ms = 0 \
+         WHERE worker_leases.generation < excluded.generation",
+        values![&name, seen, &Uuid::nil()],
+    )
+    .await?;
+    Ok(())
 }
 
 /// The term of a lease that a command is sent under: the command happens only while it lasts.

@@ -6,63 +6,47 @@
 
 use std::collections::HashSet;
 
-use async_trait::async_trait;
 use holdfast_types::DriveId;
 use holdfast_types::mark::{Epoch, Mark};
 use uuid::Uuid;
 
-use crate::commands::Apply;
 use crate::error::Result;
 use crate::marks::{Claim, EPOCH_ROW, MarkRequest};
 use crate::queries::marks;
 use crate::sql::{Column, ListSql, Reads, Statement, Tx, list, values};
 
 /// Gives the epoch an id if it has none: in a new database, or one of an older release.
-pub(crate) struct NameEpoch;
-
-#[async_trait]
-impl Apply for NameEpoch {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let row = Claim::Held.row(Uuid::new_v4());
-        tx.execute(
-            "INSERT INTO meta (name, value) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
-            values![EPOCH_ROW, &row],
-        )
-        .await?;
-        Ok(())
-    }
+pub(crate) async fn name_epoch(tx: &mut Tx<'_>) -> Result<()> {
+    let row = Claim::Held.row(Uuid::new_v4());
+    tx.execute(
+        "INSERT INTO meta (name, value) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
+        values![EPOCH_ROW, &row],
+    )
+    .await?;
+    Ok(())
 }
 
 /// Issues the next counters, and notes the drives that are behind. Whether each request was granted.
-pub(crate) struct IssueMarks {
-    pub(crate) epoch: Epoch,
-    pub(crate) requests: Vec<MarkRequest>,
-}
-
-#[async_trait]
-impl Apply for IssueMarks {
-    type Outcome = Vec<bool>;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<bool>> {
-        let mut granted = HashSet::new();
-        for (sql, is_first) in [(&ISSUE_FIRST, true), (&ISSUE_NEXT, false)] {
-            let rows: Vec<_> = (self.requests.iter())
-                .filter(|it| (it.record.issued == 0) == is_first)
-                .map(|it| listed_request(it, tx.now_ms()))
-                .collect();
-            if !rows.is_empty() {
-                let rows = list(rows)?;
-                granted.extend(change_if_held(tx, self.epoch, sql, &rows).await?);
-            }
+pub(crate) async fn issue_marks(
+    tx: &mut Tx<'_>,
+    epoch: Epoch,
+    requests: Vec<MarkRequest>,
+) -> Result<Vec<bool>> {
+    let mut granted = HashSet::new();
+    for (sql, is_first) in [(&ISSUE_FIRST, true), (&ISSUE_NEXT, false)] {
+        let rows: Vec<_> = (requests.iter())
+            .filter(|it| (it.record.issued == 0) == is_first)
+            .map(|it| listed_request(it, tx.now_ms()))
+            .collect();
+        if !rows.is_empty() {
+            let rows = list(rows)?;
+            granted.extend(change_if_held(tx, epoch, sql, &rows).await?);
         }
-        Ok(self
-            .requests
-            .iter()
-            .map(|it| granted.contains(&it.drive))
-            .collect())
     }
+    Ok(requests
+        .iter()
+        .map(|it| granted.contains(&it.drive))
+        .collect())
 }
 
 /// The condition of every statement of [`change_if_held`].
@@ -126,105 +110,69 @@ static ACKNOWLEDGE: ListSql = ListSql::new(
 );
 
 /// Records counters that are durable on their drives.
-pub(crate) struct AcknowledgeMarks {
-    pub(crate) epoch: Epoch,
-    pub(crate) counters: Vec<(DriveId, u64)>,
-}
-
-#[async_trait]
-impl Apply for AcknowledgeMarks {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let rows =
-            list(self.counters.iter().map(|(drive, counter)| {
-                (hex::encode(drive.as_bytes()), MAX_COUNTER.min(*counter))
-            }))?;
-        change_if_held(tx, self.epoch, &ACKNOWLEDGE, &rows).await?;
-        Ok(())
-    }
+pub(crate) async fn acknowledge_marks(
+    tx: &mut Tx<'_>,
+    epoch: Epoch,
+    counters: Vec<(DriveId, u64)>,
+) -> Result<()> {
+    let rows = list(
+        counters
+            .iter()
+            .map(|(drive, counter)| (hex::encode(drive.as_bytes()), MAX_COUNTER.min(*counter))),
+    )?;
+    change_if_held(tx, epoch, &ACKNOWLEDGE, &rows).await?;
+    Ok(())
 }
 
 /// Enters the reconcile state if a drive has a mark that this database has not issued. Whether it did.
-pub(crate) struct NoteRollback {
-    pub(crate) drive: DriveId,
-    pub(crate) mark: Mark,
-}
-
-#[async_trait]
-impl Apply for NoteRollback {
-    type Outcome = bool;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let Mark { epoch, counter } = self.mark;
-        if !lock_if(tx, epoch, Claim::Held).await?
-            || counter <= marks::issued(tx, self.drive).await?
-        {
-            return Ok(false);
-        }
-        set(tx, EPOCH_ROW, &Claim::Waiting.row(epoch.id)).await?;
-        await_reconcile(tx).await?;
-        Ok(true)
+pub(crate) async fn note_rollback(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> Result<bool> {
+    let Mark { epoch, counter } = mark;
+    if !lock_if(tx, epoch, Claim::Held).await? || counter <= marks::issued(tx, drive).await? {
+        return Ok(false);
     }
+    set(tx, EPOCH_ROW, &Claim::Waiting.row(epoch.id)).await?;
+    await_reconcile(tx).await?;
+    Ok(true)
 }
 
 /// Ends a claim: with a new epoch of this number, or (`None`) by a refusal. Whether it did.
-pub(crate) struct DecideClaim {
-    pub(crate) epoch: Epoch,
-    pub(crate) claim: Claim,
-    pub(crate) granted: Option<u64>,
-}
-
-#[async_trait]
-impl Apply for DecideClaim {
-    type Outcome = bool;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        if !lock_if(tx, self.epoch, self.claim).await? {
-            return Ok(false);
-        }
-        match self.granted {
-            Some(number) => {
-                set(tx, EPOCH_ROW, &Claim::Held.row(Uuid::new_v4())).await?;
-                set(tx, "cluster_epoch", &number.to_string()).await?;
-            }
-            None => set(tx, EPOCH_ROW, &Claim::Refused.row(self.epoch.id)).await?,
-        }
-        Ok(true)
+pub(crate) async fn decide_claim(
+    tx: &mut Tx<'_>,
+    epoch: Epoch,
+    claim: Claim,
+    granted: Option<u64>,
+) -> Result<bool> {
+    if !lock_if(tx, epoch, claim).await? {
+        return Ok(false);
     }
+    match granted {
+        Some(number) => {
+            set(tx, EPOCH_ROW, &Claim::Held.row(Uuid::new_v4())).await?;
+            set(tx, "cluster_epoch", &number.to_string()).await?;
+        }
+        None => set(tx, EPOCH_ROW, &Claim::Refused.row(epoch.id)).await?,
+    }
+    Ok(true)
 }
 
 /// Gives the drives to this database by an operator's order, in the reconcile state.
-pub(crate) struct ForceClaim;
-
-#[async_trait]
-impl Apply for ForceClaim {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        set(tx, EPOCH_ROW, &Claim::Forced.row(Uuid::new_v4())).await?;
-        await_reconcile(tx).await
-    }
+pub(crate) async fn force_claim(tx: &mut Tx<'_>) -> Result<()> {
+    set(tx, EPOCH_ROW, &Claim::Forced.row(Uuid::new_v4())).await?;
+    await_reconcile(tx).await
 }
 
 /// Records that a drive was compared with the placements, unless it was found behind again since.
-pub(crate) struct NoteCompared {
-    pub(crate) drive: DriveId,
-    pub(crate) behind_since_ms: u64,
-}
-
-#[async_trait]
-impl Apply for NoteCompared {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        tx.execute(
-            "UPDATE drive_marks SET behind_ms = 0 WHERE drive_id = $1 AND behind_ms = $2",
-            values![self.drive.as_bytes().as_slice(), self.behind_since_ms],
-        )
-        .await?;
-        Ok(())
-    }
+pub(crate) async fn note_compared(
+    tx: &mut Tx<'_>,
+    drive: DriveId,
+    behind_since_ms: u64,
+) -> Result<()> {
+    tx.execute(
+        "UPDATE drive_marks SET behind_ms = 0 WHERE drive_id = $1 AND behind_ms = $2",
+        values![drive.as_bytes().as_slice(), behind_since_ms],
+    )
+    .await?;
+    Ok(())
 }
 
 /// Locks the epoch's row if it still says this; whether it does.

@@ -16,26 +16,19 @@ use crate::notification::{NotificationRule, Webhook, webhook_consumer};
 use crate::sql::{Tx, oldest_running, values};
 
 /// Makes a webhook, which reads the change log from now on.
-pub(crate) struct CreateWebhook(pub(crate) Webhook);
-
-#[async_trait]
-impl Apply for CreateWebhook {
-    /// Its number.
-    type Outcome = u64;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
-        let detail = super::json(&self.0.detail)?;
-        let made = tx
-            .fetch_one(
-                "INSERT INTO webhooks (name, detail, token) VALUES ($1, $2, $3) \
-                 ON CONFLICT (name) DO NOTHING RETURNING webhook_number",
-                values![&self.0.name, &detail, self.0.token.as_deref()],
-            )
-            .await?;
-        let number = made.ok_or(MetadataError::Exists("webhook"))?.number(0)?;
-        register(tx, &webhook_consumer(&self.0.name, number)).await?;
-        Ok(number)
-    }
+/// Its number.
+pub(crate) async fn create_webhook(tx: &mut Tx<'_>, webhook: Webhook) -> Result<u64> {
+    let detail = super::json(&webhook.detail)?;
+    let made = tx
+        .fetch_one(
+            "INSERT INTO webhooks (name, detail, token) VALUES ($1, $2, $3) \
+             ON CONFLICT (name) DO NOTHING RETURNING webhook_number",
+            values![&webhook.name, &detail, webhook.token.as_deref()],
+        )
+        .await?;
+    let number = made.ok_or(MetadataError::Exists("webhook"))?.number(0)?;
+    register(tx, &webhook_consumer(&webhook.name, number)).await?;
+    Ok(number)
 }
 
 /// Lets a consumer begin with what is committed from now on: on PostgreSQL at the oldest
@@ -56,46 +49,37 @@ pub(crate) async fn register(tx: &mut Tx<'_>, name: &str) -> Result<()> {
 }
 
 /// Removes a webhook with all that waits for it, unless a bucket sends events to it.
-pub(crate) struct DeleteWebhook {
-    pub(crate) name: String,
-}
-
-#[async_trait]
-impl Apply for DeleteWebhook {
-    /// A bucket that still sends events to it: then nothing was removed.
-    type Outcome = Option<String>;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<String>> {
-        let found = tx
-            .fetch_one(
-                "SELECT webhook_number FROM webhooks WHERE name = $1 FOR UPDATE",
-                values![&self.name],
-            )
-            .await?;
-        let found = found.ok_or(MetadataError::NotFound("webhook"))?;
-        let consumer = webhook_consumer(&self.name, found.number(0)?);
-        let user = tx
-            .fetch_one(
-                "SELECT bucket_name FROM notification_uses JOIN notifications \
-                 ON notifications.notification_number = notification_uses.notification_number \
-                 WHERE webhook = $1 ORDER BY notification_uses.notification_number LIMIT 1",
-                values![&self.name],
-            )
-            .await?;
-        if let Some(user) = user {
-            return user.text(0).map(Some);
-        }
-        for sql in [
-            "DELETE FROM webhook_messages WHERE webhook = $1",
-            "DELETE FROM dead_letters WHERE webhook = $1",
-            "DELETE FROM change_consumers WHERE name = $1",
-        ] {
-            tx.execute(sql, values![&consumer]).await?;
-        }
-        tx.execute("DELETE FROM webhooks WHERE name = $1", values![&self.name])
-            .await?;
-        Ok(None)
+/// A bucket that still sends events to it: then nothing was removed.
+pub(crate) async fn delete_webhook(tx: &mut Tx<'_>, name: String) -> Result<Option<String>> {
+    let found = tx
+        .fetch_one(
+            "SELECT webhook_number FROM webhooks WHERE name = $1 FOR UPDATE",
+            values![&name],
+        )
+        .await?;
+    let found = found.ok_or(MetadataError::NotFound("webhook"))?;
+    let consumer = webhook_consumer(&name, found.number(0)?);
+    let user = tx
+        .fetch_one(
+            "SELECT bucket_name FROM notification_uses JOIN notifications \
+             ON notifications.notification_number = notification_uses.notification_number \
+             WHERE webhook = $1 ORDER BY notification_uses.notification_number LIMIT 1",
+            values![&name],
+        )
+        .await?;
+    if let Some(user) = user {
+        return user.text(0).map(Some);
     }
+    for sql in [
+        "DELETE FROM webhook_messages WHERE webhook = $1",
+        "DELETE FROM dead_letters WHERE webhook = $1",
+        "DELETE FROM change_consumers WHERE name = $1",
+    ] {
+        tx.execute(sql, values![&consumer]).await?;
+    }
+    tx.execute("DELETE FROM webhooks WHERE name = $1", values![&name])
+        .await?;
+    Ok(None)
 }
 
 /// Gives a bucket other rules, or none.
@@ -226,21 +210,11 @@ pub(crate) async fn end(tx: &mut Tx<'_>, number: i64) -> Result<()> {
 }
 
 /// Forgets messages that were delivered.
-pub(crate) struct DropMessage {
-    pub(crate) webhook: String,
-    pub(crate) number: u64,
-}
-
-#[async_trait]
-impl Apply for DropMessage {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        tx.execute(
-            "DELETE FROM webhook_messages WHERE webhook = $1 AND message_number = $2",
-            values![&self.webhook, self.number],
-        )
-        .await?;
-        Ok(())
-    }
+pub(crate) async fn drop_message(tx: &mut Tx<'_>, webhook: String, number: u64) -> Result<()> {
+    tx.execute(
+        "DELETE FROM webhook_messages WHERE webhook = $1 AND message_number = $2",
+        values![&webhook, number],
+    )
+    .await?;
+    Ok(())
 }

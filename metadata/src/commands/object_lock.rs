@@ -105,32 +105,26 @@ fn try_read(row: &Row, first: usize) -> Result<VersionLock> {
 }
 
 /// Lets a bucket's versions be locked, for ever, or changes what new ones get.
-pub(crate) struct SetObjectLock {
-    pub(crate) bucket: String,
-    pub(crate) default: Option<DefaultRetention>,
-}
-
-#[async_trait]
-impl Apply for SetObjectLock {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let bucket = buckets::lock_alone(tx, &self.bucket).await?;
-        match bucket.object_lock {
-            BucketLock::Unreadable => return Err(unreadable(&bucket)),
-            BucketLock::Off if bucket.versioning != Versioning::Enabled => {
-                return Err(MetadataError::VersioningNotEnabled);
-            }
-            BucketLock::Off | BucketLock::On(_) => {}
+pub(crate) async fn set_object_lock(
+    tx: &mut Tx<'_>,
+    bucket: String,
+    default: Option<DefaultRetention>,
+) -> Result<()> {
+    let bucket = buckets::lock_alone(tx, &bucket).await?;
+    match bucket.object_lock {
+        BucketLock::Unreadable => return Err(unreadable(&bucket)),
+        BucketLock::Off if bucket.versioning != Versioning::Enabled => {
+            return Err(MetadataError::VersioningNotEnabled);
         }
-        let stored = super::json(&BucketLock::stored(self.default))?;
-        tx.execute(
-            "UPDATE buckets SET object_lock = $2 WHERE bucket_id = $1",
-            values![bucket.id.0, &stored],
-        )
-        .await?;
-        Ok(())
+        BucketLock::Off | BucketLock::On(_) => {}
     }
+    let stored = super::json(&BucketLock::stored(default))?;
+    tx.execute(
+        "UPDATE buckets SET object_lock = $2 WHERE bucket_id = $1",
+        values![bucket.id.0, &stored],
+    )
+    .await?;
+    Ok(())
 }
 
 #[async_trait]

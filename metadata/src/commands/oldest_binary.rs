@@ -1,9 +1,6 @@
 //! The first use of a feature that older releases would mishandle locks them out of the metadata.
 
-use async_trait::async_trait;
-
 use crate::cluster::SeenProcess;
-use crate::commands::Apply;
 use crate::error::{MetadataError, Result};
 use crate::queries::cluster;
 use crate::schema::{OLDEST_WITH_BASE_DENIES, OLDEST_WITH_HISTORY, OLDEST_WITH_IDENTITY, at_least};
@@ -12,18 +9,6 @@ use crate::sql::{Tx, values};
 /// How long an older process that neither reports nor has stopped cleanly holds up access control and history. It may
 /// only hang, and would ignore a Deny or a snapshot when it continues.
 const SILENT_COUNTS_MS: u64 = 3_600_000;
-
-/// [`require`] as a command of its own.
-pub(crate) struct RequireRelease(pub(crate) &'static str);
-
-#[async_trait]
-impl Apply for RequireRelease {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        require(tx, self.0).await
-    }
-}
 
 /// The oldest release that may open the metadata.
 pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<String> {

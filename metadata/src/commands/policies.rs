@@ -17,29 +17,22 @@ use crate::schema::{OLDEST_WITH_CLASSES, OLDEST_WITH_RULES};
 use crate::sql::{Statement, Tx, values};
 
 /// Makes a policy.
-pub(crate) struct CreatePolicy(pub(crate) Policy);
-
-#[async_trait]
-impl Apply for CreatePolicy {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let detail = stored(tx, &self.0).await?;
-        let made = tx
-            .execute(
-                "INSERT INTO policies (name, detail) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
-                values![&self.0.name, &detail],
-            )
-            .await?;
-        if made == 0 {
-            return Err(MetadataError::Exists("policy"));
-        }
-        // Objects may have its name as their storage class already.
-        if !self.0.regions.is_empty() {
-            searches::begin_anew(tx).await?;
-        }
-        Ok(())
+pub(crate) async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
+    let detail = stored(tx, &policy).await?;
+    let made = tx
+        .execute(
+            "INSERT INTO policies (name, detail) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
+            values![&policy.name, &detail],
+        )
+        .await?;
+    if made == 0 {
+        return Err(MetadataError::Exists("policy"));
     }
+    // Objects may have its name as their storage class already.
+    if !policy.regions.is_empty() {
+        searches::begin_anew(tx).await?;
+    }
+    Ok(())
 }
 
 /// Changes a policy, if it is still of the generation before.
@@ -74,45 +67,36 @@ impl Apply for UpdatePolicy {
 }
 
 /// Deletes a policy that no bucket and no open upload follows.
-pub(crate) struct DeletePolicy {
-    pub(crate) name: String,
-}
-
-#[async_trait]
-impl Apply for DeletePolicy {
-    type Outcome = PolicyUse;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<PolicyUse> {
-        locked(tx, &self.name).await?;
-        let bucket = tx
-            .fetch_one(
-                "SELECT name FROM buckets WHERE policy = $1 ORDER BY name LIMIT 1",
-                values![&self.name],
-            )
-            .await?;
-        if let Some(row) = bucket {
-            return Ok(PolicyUse::Bucket(row.text(0)?));
-        }
-        // `_` matches any one character: that which a class has where the name has `-`, too. That
-        // other text of an upload may match as well only keeps the policy.
-        let class = format!("%\"storage_class\":\"{}\"%", self.name.replace('-', "_"));
-        let upload = tx
-            .fetch_one(
-                "SELECT upload_id FROM uploads WHERE state = 'open' \
-                 AND (LOWER(attributes) LIKE $1 OR EXISTS (SELECT 1 FROM group_writes \
-                 WHERE group_id = upload_id AND LOWER(detail) LIKE $1)) LIMIT 1",
-                values![&class],
-            )
-            .await?;
-        if upload.is_some() {
-            return Ok(PolicyUse::Upload);
-        }
-        tx.execute("DELETE FROM policies WHERE name = $1", values![&self.name])
-            .await?;
-        // Objects that have its name as their storage class follow their buckets' policies now.
-        searches::begin_anew(tx).await?;
-        Ok(PolicyUse::None)
+pub(crate) async fn delete_policy(tx: &mut Tx<'_>, name: String) -> Result<PolicyUse> {
+    locked(tx, &name).await?;
+    let bucket = tx
+        .fetch_one(
+            "SELECT name FROM buckets WHERE policy = $1 ORDER BY name LIMIT 1",
+            values![&name],
+        )
+        .await?;
+    if let Some(row) = bucket {
+        return Ok(PolicyUse::Bucket(row.text(0)?));
     }
+    // `_` matches any one character: that which a class has where the name has `-`, too. That
+    // other text of an upload may match as well only keeps the policy.
+    let class = format!("%\"storage_class\":\"{}\"%", name.replace('-', "_"));
+    let upload = tx
+        .fetch_one(
+            "SELECT upload_id FROM uploads WHERE state = 'open' \
+             AND (LOWER(attributes) LIKE $1 OR EXISTS (SELECT 1 FROM group_writes \
+             WHERE group_id = upload_id AND LOWER(detail) LIKE $1)) LIMIT 1",
+            values![&class],
+        )
+        .await?;
+    if upload.is_some() {
+        return Ok(PolicyUse::Upload);
+    }
+    tx.execute("DELETE FROM policies WHERE name = $1", values![&name])
+        .await?;
+    // Objects that have its name as their storage class follow their buckets' policies now.
+    searches::begin_anew(tx).await?;
+    Ok(PolicyUse::None)
 }
 
 /// A policy as JSON. Older releases would ignore its filters, objective and drive classes, and drop them with their next change.

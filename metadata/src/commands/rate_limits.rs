@@ -1,46 +1,37 @@
 //! Rate limits of buckets and access keys. They go with what they are of, so that one that takes
 //! its name later does not have them.
 
-use async_trait::async_trait;
-
 use super::buckets::lock_for_publish;
-use crate::commands::{Apply, oldest_binary};
+use crate::commands::oldest_binary;
 use crate::error::{MetadataError, Result};
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
 use crate::schema::OLDEST_WITH_IDENTITY;
 use crate::sql::{Tx, values};
 
 /// Gives an account, a bucket or a key a limit in place of the one it has; one without limits takes it away.
-pub(crate) struct SetRateLimit(pub(crate) NamedRateLimit);
-
-#[async_trait]
-impl Apply for SetRateLimit {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let NamedRateLimit { of, name, limit } = &self.0;
-        if *of == RateLimited::Account {
-            return set_for_account(tx, name, *limit).await;
-        }
-        lock(tx, *of, name).await?;
-        if limit.is_none() {
-            return remove(tx, *of, name).await;
-        }
-        tx.execute(
-            "INSERT INTO rate_limits (kind, name, requests_per_second, bytes_per_second) \
-             VALUES ($1, $2, $3, $4) ON CONFLICT (kind, name) DO UPDATE \
-             SET requests_per_second = excluded.requests_per_second, \
-             bytes_per_second = excluded.bytes_per_second",
-            values![
-                of.as_str(),
-                name,
-                limit.requests_per_second,
-                limit.bytes_per_second
-            ],
-        )
-        .await?;
-        Ok(())
+pub(crate) async fn set_rate_limit(tx: &mut Tx<'_>, limit: NamedRateLimit) -> Result<()> {
+    let NamedRateLimit { of, name, limit } = &limit;
+    if *of == RateLimited::Account {
+        return set_for_account(tx, name, *limit).await;
     }
+    lock(tx, *of, name).await?;
+    if limit.is_none() {
+        return remove(tx, *of, name).await;
+    }
+    tx.execute(
+        "INSERT INTO rate_limits (kind, name, requests_per_second, bytes_per_second) \
+         VALUES ($1, $2, $3, $4) ON CONFLICT (kind, name) DO UPDATE \
+         SET requests_per_second = excluded.requests_per_second, \
+         bytes_per_second = excluded.bytes_per_second",
+        values![
+            of.as_str(),
+            name,
+            limit.requests_per_second,
+            limit.bytes_per_second
+        ],
+    )
+    .await?;
+    Ok(())
 }
 
 /// An account's limit is in its own row: see schema 13.

@@ -132,19 +132,13 @@ impl SwitchPlacement {
 /// Says that an attempt is over: what it has written need not wait for its time, only for the grace,
 /// in which a late writer has landed. (Where its switch has happened after all there is nothing
 /// left to say it of.)
-pub(crate) struct AbandonMove {
-    pub(crate) blob: BlobId,
-    pub(crate) region: Region,
-    pub(crate) generation: Generation,
-}
-
-#[async_trait]
-impl Apply for AbandonMove {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        strays::hasten(tx, &self.blob, &self.region, self.generation).await
-    }
+pub(crate) async fn abandon_move(
+    tx: &mut Tx<'_>,
+    blob: BlobId,
+    region: Region,
+    generation: Generation,
+) -> Result<()> {
+    strays::hasten(tx, &blob, &region, generation).await
 }
 
 #[async_trait]

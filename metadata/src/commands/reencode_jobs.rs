@@ -17,133 +17,115 @@ use crate::sql::{Tx, Value, values};
 use crate::tables::reencode_regions;
 
 /// Makes a job for a bucket that has no open one; forgets its ended ones.
-pub(crate) struct StartJob {
-    pub(crate) bucket: String,
-    pub(crate) prefix: Vec<u8>,
-    pub(crate) kind: JobKind,
-}
-
-#[async_trait]
-impl Apply for StartJob {
-    type Outcome = ReencodeJob;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<ReencodeJob> {
-        let bucket = super::buckets::lock_for_publish(tx, &self.bucket).await?;
-        tx.execute(
-            "DELETE FROM reencode_jobs WHERE bucket_id = $1 AND is_open = 0",
-            values![bucket.id.0],
+pub(crate) async fn start_job(
+    tx: &mut Tx<'_>,
+    bucket: String,
+    prefix: Vec<u8>,
+    kind: JobKind,
+) -> Result<ReencodeJob> {
+    let bucket = super::buckets::lock_for_publish(tx, &bucket).await?;
+    tx.execute(
+        "DELETE FROM reencode_jobs WHERE bucket_id = $1 AND is_open = 0",
+        values![bucket.id.0],
+    )
+    .await?;
+    let created_ms = tx.now_ms();
+    let progress = super::json(&JobProgress::default())?;
+    let row = tx
+        .fetch_one(
+            concat!(
+                "INSERT INTO reencode_jobs (bucket_id, bucket_name, prefix, kind, state, \
+                 is_open, created_ms, lease_until_ms, progress) \
+                 VALUES ($1, $2, $3, $4, 'running', 1, $5, 0, $6) \
+                 ON CONFLICT DO NOTHING RETURNING ",
+                job_columns!()
+            ),
+            values![
+                bucket.id.0,
+                &bucket.name,
+                prefix.as_slice(),
+                kind_text(kind),
+                created_ms,
+                &progress
+            ],
         )
         .await?;
-        let created_ms = tx.now_ms();
-        let progress = super::json(&JobProgress::default())?;
-        let row = tx
-            .fetch_one(
-                concat!(
-                    "INSERT INTO reencode_jobs (bucket_id, bucket_name, prefix, kind, state, \
-                     is_open, created_ms, lease_until_ms, progress) \
-                     VALUES ($1, $2, $3, $4, 'running', 1, $5, 0, $6) \
-                     ON CONFLICT DO NOTHING RETURNING ",
-                    job_columns!()
-                ),
-                values![
-                    bucket.id.0,
-                    &bucket.name,
-                    self.prefix.as_slice(),
-                    kind_text(self.kind),
-                    created_ms,
-                    &progress
-                ],
-            )
-            .await?;
-        let mut job = read_job(&row.ok_or(MetadataError::Exists("re-encode of this bucket"))?)?;
-        if tx.has_regions() {
-            reencode_regions::start(tx, job.number).await?;
-            reencode_regions::add_to(tx, slice::from_mut(&mut job)).await?;
-        }
-        Ok(job)
+    let mut job = read_job(&row.ok_or(MetadataError::Exists("re-encode of this bucket"))?)?;
+    if tx.has_regions() {
+        reencode_regions::start(tx, job.number).await?;
+        reencode_regions::add_to(tx, slice::from_mut(&mut job)).await?;
     }
+    Ok(job)
 }
 
 /// Tells a bucket's open job to run, pause or end.
-pub(crate) struct TellJob {
-    pub(crate) bucket: String,
-    pub(crate) state: JobState,
-}
-
-#[async_trait]
-impl Apply for TellJob {
-    type Outcome = ReencodeJob;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<ReencodeJob> {
-        let bucket = super::buckets::lock_for_publish(tx, &self.bucket).await?;
-        let ended_ms = (!self.state.is_open()).then_some(tx.now_ms());
-        let row = tx
-            .fetch_one(
-                concat!(
-                    "UPDATE reencode_jobs SET state = $2, is_open = $3, ended_ms = $4 \
-                     WHERE bucket_id = $1 AND is_open = 1 RETURNING ",
-                    job_columns!()
-                ),
-                values![
-                    bucket.id.0,
-                    self.state.as_str(),
-                    self.state.is_open(),
-                    ended_ms.map_or(Value::Number(None), Value::from)
-                ],
-            )
-            .await?;
-        let mut job =
-            read_job(&row.ok_or(MetadataError::NotFound("running re-encode of this bucket"))?)?;
-        reencode_regions::add_to(tx, slice::from_mut(&mut job)).await?;
-        Ok(job)
-    }
+pub(crate) async fn tell_job(
+    tx: &mut Tx<'_>,
+    bucket: String,
+    state: JobState,
+) -> Result<ReencodeJob> {
+    let bucket = super::buckets::lock_for_publish(tx, &bucket).await?;
+    let ended_ms = (!state.is_open()).then_some(tx.now_ms());
+    let row = tx
+        .fetch_one(
+            concat!(
+                "UPDATE reencode_jobs SET state = $2, is_open = $3, ended_ms = $4 \
+                 WHERE bucket_id = $1 AND is_open = 1 RETURNING ",
+                job_columns!()
+            ),
+            values![
+                bucket.id.0,
+                state.as_str(),
+                state.is_open(),
+                ended_ms.map_or(Value::Number(None), Value::from)
+            ],
+        )
+        .await?;
+    let mut job =
+        read_job(&row.ok_or(MetadataError::NotFound("running re-encode of this bucket"))?)?;
+    reencode_regions::add_to(tx, slice::from_mut(&mut job)).await?;
+    Ok(job)
 }
 
 /// Takes the lease of the oldest running job that nobody else holds one of.
-pub(crate) struct TakeJob {
-    pub(crate) region: Region,
-    pub(crate) holder: Uuid,
-    pub(crate) lease_ms: u64,
-}
-
-#[async_trait]
-impl Apply for TakeJob {
-    type Outcome = Option<ReencodeJob>;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<ReencodeJob>> {
-        if tx.has_regions() {
-            reencode_regions::end_finished_jobs(tx).await?;
-        }
-        if reencode_regions::is_added(tx, &self.region).await? {
-            return reencode_regions::take(tx, &self.region, &self.holder).await;
-        }
-        let now_ms = tx.database_now_ms().await?;
-        let until_ms = now_ms.saturating_add(self.lease_ms);
-        let row = tx
-            .fetch_one(
-                "SELECT job_number FROM reencode_jobs WHERE is_open = 1 AND state = 'running' \
-                 AND first_region_done = 0 \
-                 AND (lease_until_ms <= $1 OR lease_until_ms > $3 OR lease_holder = $2) \
-                 ORDER BY job_number LIMIT 1 FOR UPDATE",
-                // Only before the database's clock went back could it be given for so long.
-                values![now_ms, &self.holder, until_ms.saturating_add(self.lease_ms)],
-            )
-            .await?;
-        let Some(row) = row else {
-            return Ok(None);
-        };
-        let row = tx
-            .fetch_one(
-                concat!(
-                    "UPDATE reencode_jobs SET lease_holder = $2, lease_until_ms = $3 \
-                     WHERE job_number = $1 RETURNING ",
-                    job_columns!()
-                ),
-                values![row.number(0)?, &self.holder, until_ms],
-            )
-            .await?;
-        row.as_ref().map(read_job).transpose()
+pub(crate) async fn take_job(
+    tx: &mut Tx<'_>,
+    region: Region,
+    holder: Uuid,
+    lease_ms: u64,
+) -> Result<Option<ReencodeJob>> {
+    if tx.has_regions() {
+        reencode_regions::end_finished_jobs(tx).await?;
     }
+    if reencode_regions::is_added(tx, &region).await? {
+        return reencode_regions::take(tx, &region, &holder).await;
+    }
+    let now_ms = tx.database_now_ms().await?;
+    let until_ms = now_ms.saturating_add(lease_ms);
+    let row = tx
+        .fetch_one(
+            "SELECT job_number FROM reencode_jobs WHERE is_open = 1 AND state = 'running' \
+             AND first_region_done = 0 \
+             AND (lease_until_ms <= $1 OR lease_until_ms > $3 OR lease_holder = $2) \
+             ORDER BY job_number LIMIT 1 FOR UPDATE",
+            // Only before the database's clock went back could it be given for so long.
+            values![now_ms, &holder, until_ms.saturating_add(lease_ms)],
+        )
+        .await?;
+    let Some(row) = row else {
+        return Ok(None);
+    };
+    let row = tx
+        .fetch_one(
+            concat!(
+                "UPDATE reencode_jobs SET lease_holder = $2, lease_until_ms = $3 \
+                 WHERE job_number = $1 RETURNING ",
+                job_columns!()
+            ),
+            values![row.number(0)?, &holder, until_ms],
+        )
+        .await?;
+    row.as_ref().map(read_job).transpose()
 }
 
 #[async_trait]

@@ -1,9 +1,7 @@
 //! Blobs that are to be read again: chosen when they are published, settled when they were.
 
-use async_trait::async_trait;
 use holdfast_types::BlobId;
 
-use crate::commands::Apply;
 use crate::error::Result;
 use crate::samples::{Sample, SampleRule};
 use crate::sql::{Statement, Tx, values};
@@ -36,32 +34,24 @@ fn insertion(blob: &BlobId, due_ms: u64, stage: u32, written_ms: u64) -> Stateme
 
 /// Says that a sample was looked at; the blob's next look takes its place, if there is one and the
 /// blob is still there.
-pub(crate) struct SettleSample(pub(crate) Sample);
-
-#[async_trait]
-impl Apply for SettleSample {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let sample = &self.0;
-        let settled = tx
-            .execute(
-                "DELETE FROM samples WHERE due_ms = $1 AND blob_id = $2 AND stage = $3",
-                values![sample.due_ms, &sample.blob, sample.stage],
-            )
-            .await?;
-        // Two who looked at once leave one next look.
-        if settled == 0 {
-            return Ok(());
-        }
-        if blobs::state(tx, &sample.blob).await?.as_deref() != Some("live") {
-            return Ok(());
-        }
-        let (stage, written_ms) = (sample.stage + 1, sample.written_ms);
-        if let Some(due_ms) = due_ms(&tx.sample_rule(), stage, written_ms) {
-            let next = insertion(&sample.blob, due_ms, stage, written_ms);
-            tx.execute_all(&[next]).await?;
-        }
-        Ok(())
+pub(crate) async fn settle_sample(tx: &mut Tx<'_>, sample: Sample) -> Result<()> {
+    let settled = tx
+        .execute(
+            "DELETE FROM samples WHERE due_ms = $1 AND blob_id = $2 AND stage = $3",
+            values![sample.due_ms, &sample.blob, sample.stage],
+        )
+        .await?;
+    // Two who looked at once leave one next look.
+    if settled == 0 {
+        return Ok(());
     }
+    if blobs::state(tx, &sample.blob).await?.as_deref() != Some("live") {
+        return Ok(());
+    }
+    let (stage, written_ms) = (sample.stage + 1, sample.written_ms);
+    if let Some(due_ms) = due_ms(&tx.sample_rule(), stage, written_ms) {
+        let next = insertion(&sample.blob, due_ms, stage, written_ms);
+        tx.execute_all(&[next]).await?;
+    }
+    Ok(())
 }

@@ -4,11 +4,9 @@
 //! it is not retired; who retires it takes the lock alone and requires that nothing is wrapped by it.
 //! So no row ever names a key that was thrown away, however long a write took.
 
-use async_trait::async_trait;
-
 use crate::cluster::SeenProcess;
 use crate::commands::locks::{self, Lock};
-use crate::commands::{Apply, wrapping_key};
+use crate::commands::wrapping_key;
 use crate::error::{MetadataError, Result};
 use crate::identity::keys;
 use crate::model::{Rewrapped, Seal};
@@ -17,30 +15,17 @@ use crate::sql::{Reads, Statement, Tx, values};
 use crate::tables::blobs;
 
 /// Makes master keys known. One that was retired stays so.
-pub(crate) struct AdmitMasterKeys(pub(crate) Vec<String>);
-
-#[async_trait]
-impl Apply for AdmitMasterKeys {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let now_ms = tx.now_ms();
-        for key in &self.0 {
-            tx.execute(
-                "INSERT INTO master_keys (master_key, admitted_ms, retired) VALUES ($1, $2, 0) \
-                 ON CONFLICT (master_key) DO NOTHING",
-                values![key, now_ms],
-            )
-            .await?;
-        }
-        Ok(())
+pub(crate) async fn admit_master_keys(tx: &mut Tx<'_>, keys: Vec<String>) -> Result<()> {
+    let now_ms = tx.now_ms();
+    for key in &keys {
+        tx.execute(
+            "INSERT INTO master_keys (master_key, admitted_ms, retired) VALUES ($1, $2, 0) \
+             ON CONFLICT (master_key) DO NOTHING",
+            values![key, now_ms],
+        )
+        .await?;
     }
-}
-
-/// Declares that nothing will be wrapped by a master key any more; whether it did.
-pub(crate) struct RetireMasterKey {
-    pub(crate) key: String,
-    pub(crate) retiring: Retiring,
+    Ok(())
 }
 
 /// Which master keys are retired.
@@ -52,40 +37,40 @@ pub(crate) enum Retiring {
     Lost,
 }
 
-#[async_trait]
-impl Apply for RetireMasterKey {
-    type Outcome = bool;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let key = &self.key;
-        let mut reads = Reads::new();
-        reads.extend([Lock::wrapping_key().alone(), Lock::master_key(key).alone()]);
-        let retired = reads.add(is_retired(key));
-        let row = tx.fetch_batch(&reads).await?.row(retired);
-        row.ok_or(MetadataError::NotFound("master key"))?;
-        let mut processes = cluster::processes(tx).await?;
-        processes.retain(SeenProcess::may_serve);
-        let is_used = match self.retiring {
-            Retiring::Lost => processes.iter().any(|it| it.process.has_master_key(key)),
-            Retiring::Unused => {
-                // Of a cluster that is one no longer the decision means nothing.
-                let wraps =
-                    !processes.is_empty() && wrapping_key::decided(tx).await?.as_ref() == Some(key);
-                wraps
-                    || blobs::is_any_wrapped_by(tx, key).await?
-                    || keys::is_any_sealed_by(tx, key).await?
-            }
-        };
-        if is_used {
-            return Ok(false);
+/// Declares that nothing will be wrapped by a master key any more; whether it did.
+pub(crate) async fn retire_master_key(
+    tx: &mut Tx<'_>,
+    key: String,
+    retiring: Retiring,
+) -> Result<bool> {
+    let key = &key;
+    let mut reads = Reads::new();
+    reads.extend([Lock::wrapping_key().alone(), Lock::master_key(key).alone()]);
+    let retired = reads.add(is_retired(key));
+    let row = tx.fetch_batch(&reads).await?.row(retired);
+    row.ok_or(MetadataError::NotFound("master key"))?;
+    let mut processes = cluster::processes(tx).await?;
+    processes.retain(SeenProcess::may_serve);
+    let is_used = match retiring {
+        Retiring::Lost => processes.iter().any(|it| it.process.has_master_key(key)),
+        Retiring::Unused => {
+            // Of a cluster that is one no longer the decision means nothing.
+            let wraps =
+                !processes.is_empty() && wrapping_key::decided(tx).await?.as_ref() == Some(key);
+            wraps
+                || blobs::is_any_wrapped_by(tx, key).await?
+                || keys::is_any_sealed_by(tx, key).await?
         }
-        tx.execute(
-            "UPDATE master_keys SET retired = 1 WHERE master_key = $1",
-            values![key],
-        )
-        .await?;
-        Ok(true)
+    };
+    if is_used {
+        return Ok(false);
     }
+    tx.execute(
+        "UPDATE master_keys SET retired = 1 WHERE master_key = $1",
+        values![key],
+    )
+    .await?;
+    Ok(true)
 }
 
 /// `KeyRetired` if the key that wraps a blob's data key was retired.
@@ -113,21 +98,11 @@ pub(crate) async fn hold_key(tx: &mut Tx<'_>, key: &str) -> Result<()> {
 }
 
 /// Puts data keys under another master key, where they are still as they were read; how many.
-pub(crate) struct Rewrap {
-    pub(crate) to: String,
-    pub(crate) keys: Vec<Rewrapped>,
-}
-
-#[async_trait]
-impl Apply for Rewrap {
-    type Outcome = u64;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
-        hold_key(tx, &self.to).await?;
-        let mut done = 0;
-        for rewrapped in &self.keys {
-            done += blobs::rewrap(tx, rewrapped, &self.to).await?;
-        }
-        Ok(done)
+pub(crate) async fn rewrap(tx: &mut Tx<'_>, to: String, keys: Vec<Rewrapped>) -> Result<u64> {
+    hold_key(tx, &to).await?;
+    let mut done = 0;
+    for rewrapped in &keys {
+        done += blobs::rewrap(tx, rewrapped, &to).await?;
     }
+    Ok(done)
 }

@@ -25,9 +25,6 @@ pub(crate) struct JudgeStrays {
     pub(crate) sooner_ms: i64,
 }
 
-/// Says that doomed strays are gone from their drive.
-pub(crate) struct ForgetStrays(pub(crate) DriveId, pub(crate) Vec<FragmentId>);
-
 #[async_trait]
 impl Apply for JudgeStrays {
     type Outcome = Vec<StrayVerdict>;
@@ -119,12 +116,12 @@ async fn doom(
     strays::doom_all(tx, drive, fragments, due).await
 }
 
-#[async_trait]
-impl Apply for ForgetStrays {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let number = tx.drives().stored_number(Some(self.0))?;
-        strays::forget_deleted(tx, number, &self.1).await
-    }
+/// Says that doomed strays are gone from their drive.
+pub(crate) async fn forget_strays(
+    tx: &mut Tx<'_>,
+    drive: DriveId,
+    fragments: Vec<FragmentId>,
+) -> Result<()> {
+    let number = tx.drives().stored_number(Some(drive))?;
+    strays::forget_deleted(tx, number, &fragments).await
 }

@@ -5,13 +5,10 @@
 //! can't unwrap. Once a key wraps it goes on until all processes have it and another, newer one. So a process
 //! that comes without it changes nothing, and must not serve.
 
-use async_trait::async_trait;
-
 use crate::cluster::{ClusterProcess, MasterKeysInUse, SeenProcess};
-use crate::commands::Apply;
 use crate::commands::locks::Lock;
-use crate::commands::sealing::AdmitMasterKeys;
-use crate::commands::settings::PutSetting;
+use crate::commands::sealing::admit_master_keys;
+use crate::commands::settings::put_setting;
 use crate::error::Result;
 use crate::queries::{access, cluster};
 use crate::sql::{Reads, Row, Statement, Tx, values};
@@ -23,26 +20,19 @@ const SETTING: &str = "wrapping_master_key";
 /// only this shows that one without the key may come back.
 const UNSHARED: &str = "master_key_unshared";
 
-/// Whether processes have run with different master keys since [`ConfirmShared`].
+/// Whether processes have run with different master keys since [`confirm_shared`].
 pub(crate) async fn was_unshared(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(access::setting(tx, UNSHARED).await?.is_some())
 }
 
 /// The operator says that stopped processes have the master key too. Does nothing while a running one lacks it.
-pub(crate) struct ConfirmShared;
-
-#[async_trait]
-impl Apply for ConfirmShared {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
-        if !Facts::read(tx).await?.is_unshared() {
-            tx.execute("DELETE FROM settings WHERE name = $1", values![UNSHARED])
-                .await?;
-        }
-        Ok(())
+pub(crate) async fn confirm_shared(tx: &mut Tx<'_>) -> Result<()> {
+    tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
+    if !Facts::read(tx).await?.is_unshared() {
+        tx.execute("DELETE FROM settings WHERE name = $1", values![UNSHARED])
+            .await?;
     }
+    Ok(())
 }
 
 /// The key that wraps by the last decision.
@@ -51,24 +41,17 @@ pub(crate) async fn decided(tx: &mut Tx<'_>) -> Result<Option<String>> {
 }
 
 /// Decides anew, by what all processes have said.
-pub(crate) struct DecideWrappingKey;
-
-#[async_trait]
-impl Apply for DecideWrappingKey {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        // Whoever joins is seen here, or sees what is decided.
-        tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
-        let facts = Facts::read(tx).await?;
-        if let Some(key) = facts.better() {
-            AdmitMasterKeys(vec![key.clone()]).apply(tx).await?;
-            let (name, value) = (SETTING, key);
-            let name = name.to_owned();
-            PutSetting { name, value }.apply(tx).await?;
-        }
-        Ok(())
+pub(crate) async fn decide_wrapping_key(tx: &mut Tx<'_>) -> Result<()> {
+    // Whoever joins is seen here, or sees what is decided.
+    tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
+    let facts = Facts::read(tx).await?;
+    if let Some(key) = facts.better() {
+        admit_master_keys(tx, vec![key.clone()]).await?;
+        let (name, value) = (SETTING, key);
+        let name = name.to_owned();
+        put_setting(tx, name, value).await?;
     }
+    Ok(())
 }
 
 /// What the decision follows from. Read by those who share the lock or have it alone.
@@ -125,7 +108,7 @@ impl Facts {
     pub(crate) async fn note_unshared(&self, tx: &mut Tx<'_>) -> Result<()> {
         if self.is_unshared() && !was_unshared(tx).await? {
             let (name, value) = (UNSHARED.to_owned(), "true".to_owned());
-            PutSetting { name, value }.apply(tx).await?;
+            put_setting(tx, name, value).await?;
         }
         Ok(())
     }

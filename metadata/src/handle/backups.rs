@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{Metadata, Result};
 use crate::backup::Backup;
-use crate::commands::backups::{BeginBackup, ConfirmReconciled, FinishBackup, ForgetBackup};
+use crate::commands::backups::{begin_backup, confirm_reconciled, finish_backup, forget_backup};
 use crate::queries::horizon;
 
 /// Backups.
@@ -19,12 +19,9 @@ impl Metadata {
     /// `Exists` (there are too many), `Unavailable`, `Database`.
     #[boxed]
     pub async fn begin_backup(&self, place: &str, keep: Duration) -> Result<Backup> {
-        self.run(BeginBackup {
-            id: Uuid::now_v7(),
-            place: place.to_owned(),
-            keep_ms: u64::try_from(keep.as_millis()).unwrap_or(u64::MAX >> 2),
-        })
-        .await
+        let id = Uuid::now_v7();
+        let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX >> 2);
+        command!(self, begin_backup(id, place, keep_ms))
     }
 
     /// Records that a backup is whole.
@@ -33,7 +30,7 @@ impl Metadata {
     /// `NotFound`, `Unavailable`, `Database`.
     #[boxed]
     pub async fn finish_backup(&self, id: Uuid, bytes: u64) -> Result<()> {
-        self.run(FinishBackup { id, bytes }).await
+        command!(self, finish_backup(id, bytes))
     }
 
     /// Forgets a backup: what it pinned may be destroyed.
@@ -42,7 +39,7 @@ impl Metadata {
     /// `NotFound`, `Unavailable`, `Database`.
     #[boxed]
     pub async fn forget_backup(&self, id: Uuid) -> Result<()> {
-        self.run(ForgetBackup(id)).await
+        command!(self, forget_backup(id))
     }
 
     /// All backups, newest first.
@@ -91,6 +88,6 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn confirm_reconciled(&self) -> Result<bool> {
-        self.run(ConfirmReconciled).await
+        command!(self, confirm_reconciled())
     }
 }

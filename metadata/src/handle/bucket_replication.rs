@@ -9,7 +9,7 @@ use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId};
 use crate::queries::buckets;
 use crate::regions::commands::bucket_replication::{
-    SetOutage, SetRegionState, SetReplicationRules,
+    SetRegionState, SetReplicationRules, set_outage,
 };
 use crate::regions::destinations::ReplicationRule;
 use crate::regions::queries::regions;
@@ -110,12 +110,7 @@ impl Metadata {
     pub async fn set_outage(&self, bucket: &str, region: &Region, outage: Outage) -> Result<()> {
         let (bucket, region) = (bucket.to_owned(), region.clone());
         let is_waived = !matches!(outage, Outage::Stop);
-        self.run(SetOutage {
-            bucket,
-            region,
-            outage,
-        })
-        .await?;
+        command!(self, set_outage(bucket, region, outage))?;
         if is_waived {
             // A PUT with an earlier context would still wait for the region, and fail.
             self.outlast_cached_contexts().await;

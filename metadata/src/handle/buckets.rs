@@ -9,8 +9,8 @@ use super::{MAX_ROWS, Metadata, Result};
 use crate::command::CreateBucket;
 use crate::commands::account_quota::{self, SetAccountQuota};
 use crate::commands::bucket_settings::SetBucketSetting;
-use crate::commands::buckets::{DeleteBucket, SetVersioning};
-use crate::commands::object_lock::SetObjectLock;
+use crate::commands::buckets::{delete_bucket, set_versioning};
+use crate::commands::object_lock::set_object_lock;
 use crate::commands::quota::{self, SetQuota};
 use crate::identity::NewBucketAccess;
 use crate::model::{AccountUsage, Bucket, BucketId, DefaultRetention, Quota, Usage, Versioning};
@@ -82,11 +82,7 @@ impl Metadata {
         bucket: &str,
         default: Option<DefaultRetention>,
     ) -> Result<()> {
-        self.run(SetObjectLock {
-            bucket: bucket.to_owned(),
-            default,
-        })
-        .await
+        command!(self, set_object_lock(bucket, default))
     }
 
     /// Deletes a bucket without versions or markers; its open uploads are aborted, very many or very
@@ -96,10 +92,7 @@ impl Metadata {
     /// `NoSuchBucket`, `BucketNotEmpty`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn delete_bucket(&self, name: &str) -> Result<()> {
-        self.run(DeleteBucket {
-            name: name.to_owned(),
-        })
-        .await
+        command!(self, delete_bucket(name))
     }
 
     /// The bucket of this name.
@@ -120,11 +113,7 @@ impl Metadata {
     /// for all but `Enabled`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn set_versioning(&self, name: &str, versioning: Versioning) -> Result<()> {
-        self.run(SetVersioning {
-            name: name.to_owned(),
-            versioning,
-        })
-        .await
+        command!(self, set_versioning(name, versioning))
     }
 
     /// Gives a bucket a quota, or (the default) takes it away. What is there already stays.

@@ -6,7 +6,7 @@ use async_recursion::async_recursion as boxed;
 
 use super::{Metadata, Result};
 use crate::clock_guard::{ClockStatus, Recorded};
-use crate::commands::settings::PutSetting;
+use crate::commands::settings::put_setting;
 use crate::error::{MetadataError, OpenError};
 
 /// The setting's key.
@@ -87,10 +87,7 @@ impl Metadata {
     async fn record_clock(&self, what: Recorded) -> Result<()> {
         let value = serde_json::to_string(&what)
             .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
-        self.run(PutSetting {
-            name: SETTING.to_owned(),
-            value,
-        })
-        .await
+        let name = SETTING;
+        command!(self, put_setting(name, value))
     }
 }

@@ -7,9 +7,9 @@ use super::{Metadata, Result};
 use crate::cluster::{
     ClusterProcess, GatewayReads, MasterKeysInUse, ReadsReport, SeenProcess, StorageNode,
 };
-use crate::commands::cluster::{Announce, Leave, PutNode, RemoveNode, ReportReads};
-use crate::commands::oldest_binary::{self, RequireRelease};
-use crate::commands::wrapping_key::DecideWrappingKey;
+use crate::commands::cluster::{ReportReads, announce, leave, put_node, remove_node};
+use crate::commands::oldest_binary::{self, require};
+use crate::commands::wrapping_key::decide_wrapping_key;
 use crate::queries::cluster;
 use crate::schema::at_least;
 
@@ -30,7 +30,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn put_node(&self, node: StorageNode) -> Result<()> {
-        self.run(PutNode(node)).await
+        command!(self, put_node(node))
     }
 
     /// Forgets a node; whether there was one. None of its drives may be in use any more.
@@ -39,7 +39,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn remove_node(&self, name: &str) -> Result<bool> {
-        self.run(RemoveNode(name.to_owned())).await
+        command!(self, remove_node(name))
     }
 
     /// Keeps binaries older than `release` from starting. Call it before storing a row that they can't read.
@@ -53,7 +53,7 @@ impl Metadata {
         if at_least(&oldest, release) {
             return Ok(());
         }
-        self.run(RequireRelease(release)).await
+        self.run_fn(move |tx| Box::pin(require(tx, release))).await
     }
 
     /// Says that a process runs, and which master keys it has; which are in use. To be called every few
@@ -63,12 +63,12 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn announce(&self, process: ClusterProcess) -> Result<MasterKeysInUse> {
-        let (in_use, is_change_due) = self.run(Announce(process.clone())).await?;
+        let (in_use, is_change_due) = command!(self, announce(process))?;
         if !is_change_due {
             return Ok(in_use);
         }
-        self.run(DecideWrappingKey).await?;
-        let (in_use, _) = self.run(Announce(process)).await?;
+        command!(self, decide_wrapping_key())?;
+        let (in_use, _) = command!(self, announce(process))?;
         Ok(in_use)
     }
 
@@ -96,7 +96,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn leave(&self, process: Uuid) -> Result<()> {
-        self.run(Leave(process)).await
+        command!(self, leave(process))
     }
 
     /// The processes that were seen within a day.

@@ -7,7 +7,7 @@ use super::{MAX_ROWS, Metadata, Result, unpack_blob};
 use crate::error::MetadataError;
 use crate::reencode::{Begun, Switched};
 use crate::regions::bandwidth::{BandwidthLimit, DailyWindow};
-use crate::regions::commands::bandwidth::{RemoveLimit, SetLimit};
+use crate::regions::commands::bandwidth::{remove_limit, set_limit};
 use crate::regions::commands::copying::{BeginCopies, RenewCopy, SettleCopies};
 use crate::regions::copying::{OwedCopy, OwedList, OwedPage};
 use crate::regions::queries::copying;
@@ -102,7 +102,7 @@ impl Metadata {
     /// See above.
     #[boxed]
     pub async fn set_bandwidth_limit(&self, limit: BandwidthLimit) -> Result<()> {
-        self.run(SetLimit(limit)).await
+        command!(self, set_limit(limit))
     }
 
     /// Removes a limit; whether there was one.
@@ -116,6 +116,6 @@ impl Metadata {
         to: Region,
         during: DailyWindow,
     ) -> Result<bool> {
-        self.run(RemoveLimit { from, to, during }).await
+        command!(self, remove_limit(from, to, during))
     }
 }

@@ -3,7 +3,7 @@
 use async_recursion::async_recursion as boxed;
 
 use super::{MAX_ROWS, Metadata, Result};
-use crate::commands::dead_letters::{LetterOrder, OrderLetters, PutLetter, SettleLetter};
+use crate::commands::dead_letters::{LetterOrder, OrderLetters, put_letter, settle_letter};
 use crate::model::ChangeCursor;
 use crate::notification::{AskedLetter, DeadLetter, LetterCount, LetterEnd, Letters};
 use crate::queries::dead_letters;
@@ -16,7 +16,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn put_dead_letter(&self, letter: DeadLetter) -> Result<()> {
-        self.run(PutLetter(letter)).await
+        command!(self, put_letter(letter))
     }
 
     /// A webhook's letters, newest first.
@@ -125,11 +125,6 @@ impl Metadata {
         asked: AskedLetter,
         end: LetterEnd,
     ) -> Result<()> {
-        self.run(SettleLetter {
-            webhook: webhook.to_owned(),
-            asked,
-            end,
-        })
-        .await
+        command!(self, settle_letter(webhook, asked, end))
     }
 }

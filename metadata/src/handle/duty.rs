@@ -4,7 +4,7 @@ use async_recursion::async_recursion as boxed;
 use holdfast_types::DriveId;
 
 use super::{Metadata, Result};
-use crate::commands::duty::{ForgetStraysOf, PutOrders, SetDuty};
+use crate::commands::duty::{forget_strays_of, put_orders, set_duty};
 use crate::drives::{DriveDuty, DriveRecord, Running, WorkerOrders};
 use crate::queries::duty;
 
@@ -35,13 +35,7 @@ impl Metadata {
             // Another process has recorded it, such as a worker of another region.
             self.learn_drives().await?;
         }
-        let had = self
-            .run(SetDuty {
-                drive,
-                from: from.to_vec(),
-                to,
-            })
-            .await?;
+        let had = command!(self, set_duty(drive, from, to))?;
         if had
             && to == DriveDuty::Removed
             && let Err(error) = self.forget_strays_of(drive).await
@@ -58,7 +52,7 @@ impl Metadata {
     /// `Unavailable`, `Database`: some may be left, and it may be repeated.
     #[boxed]
     pub async fn forget_strays_of(&self, drive: DriveId) -> Result<()> {
-        while self.run(ForgetStraysOf(drive)).await? {}
+        while command!(self, forget_strays_of(drive))? {}
         Ok(())
     }
 
@@ -77,7 +71,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn put_worker_orders(&self, orders: WorkerOrders) -> Result<()> {
-        self.run(PutOrders(orders)).await
+        command!(self, put_orders(orders))
     }
 
     /// What operators told workers, by name.

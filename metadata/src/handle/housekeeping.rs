@@ -9,8 +9,8 @@ use uuid::Uuid;
 
 use super::{MAX_ROWS, Metadata, Result};
 use crate::command::{CondemnOutcome, ReportDebts, Resolved, SweepOutcome};
-use crate::commands::expiry::{ExpireOutcomes, ExpireUploads};
-use crate::commands::fold::FoldUsage;
+use crate::commands::expiry::{ExpireUploads, expire_outcomes};
+use crate::commands::fold::fold_usage;
 use crate::commands::outcomes::{Condemn, Resolve};
 use crate::commands::reclaim_heads::ReclaimHeads;
 use crate::commands::sweep::{BeginSweeps, BegunSweep, FinishSweeps};
@@ -200,7 +200,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn expire_outcomes(&self, limit: usize) -> Result<u64> {
-        self.run(ExpireOutcomes { limit }).await
+        command!(self, expire_outcomes(limit))
     }
 
     /// Takes one step towards deleting the rows that deleted keys leave behind.
@@ -219,7 +219,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn fold_usage(&self, limit: usize) -> Result<u64> {
-        self.run(FoldUsage { limit }).await
+        command!(self, fold_usage(limit))
     }
 
     /// The totals, with each queue counted up to [`MOST_COUNTED`].

@@ -12,7 +12,7 @@ use crate::error::MetadataError;
 use crate::identity::keys::{self, RecordUse};
 use crate::identity::reads::{self, AccountBy, Page, Scope};
 use crate::identity::stored_policies::{self, PolicyPlace, StoredPolicy};
-use crate::identity::writes::ChangeIam;
+use crate::identity::writes::change_iam;
 use crate::identity::{
     AccountRecord, IamChange, IamEntity, IamGroup, IamUser, IamVersion, InlinePolicy, KeyUse,
     PolicyVersion,
@@ -37,12 +37,7 @@ impl Metadata {
     pub async fn change_iam(&self, expected: IamVersion, changes: Vec<IamChange>) -> Result<()> {
         let expected = Some(expected);
         let secrets = Arc::clone(&self.inner.secrets);
-        self.run(ChangeIam {
-            expected,
-            changes,
-            secrets,
-        })
-        .await
+        command!(self, change_iam(expected, changes, secrets))
     }
 
     /// The account with this id.

@@ -10,7 +10,7 @@ use crate::command::Published;
 use crate::commands::insert_foreign::InsertForeign;
 use crate::error::MetadataError;
 use crate::foreign::{Foreign, ForeignWrite};
-use crate::imports::jobs::{self, BeginPhase, CleanUp, SaveProgress, StartImport};
+use crate::imports::jobs::{self, CleanUp, SaveProgress, StartImport, begin_phase};
 use crate::imports::overrides::{self, DetachKey};
 use crate::imports::place::{self, Retract};
 use crate::imports::seen::{self, NameKeys, RecordSeen, Relabel, SaveSettings};
@@ -78,7 +78,7 @@ impl Metadata {
     /// Begins the phase that the job names, and ends the running one.
     #[boxed]
     pub async fn begin_import_phase(&self, import: &Import) -> Result<()> {
-        self.run(BeginPhase(import.clone())).await
+        command!(self, begin_phase(import))
     }
 
     /// One step of the phases `Locking` and `Stopping`. Returns whether more remain.

@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use uuid::Uuid;
 
 use super::{Metadata, Result};
-use crate::commands::leases::{EndLeases, RaiseLease, RenewLeases};
+use crate::commands::leases::{EndLeases, RenewLeases, raise_lease};
 use crate::engine::sole_server::{Sharing, SoleServer};
 use crate::error::{MetadataError, OpenError};
 use crate::lease::{Fence, LeaseAnswer, TakeLease, WorkerLease};
@@ -50,11 +50,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn raise_lease(&self, name: &str, seen: u64) -> Result<()> {
-        self.run(RaiseLease {
-            name: name.to_owned(),
-            seen,
-        })
-        .await
+        command!(self, raise_lease(name, seen))
     }
 
     /// Whether what can't be fenced may be begun now: see [`Fence::is_good`]. Always, for a handle

@@ -11,7 +11,7 @@ use crate::links::differences::{self, Choose, ClearDifference, RecordDifference}
 use crate::links::extra_keys::{self, QueueExtraKeys};
 use crate::links::mirror::MirrorChange;
 use crate::links::queue::{self, Feed, QueueCompared, Visit};
-use crate::links::registry::{self, PutLink, RemoveLink};
+use crate::links::registry::{self, put_link, remove_link};
 use crate::links::routes::{self, Prune, RouteChange};
 use crate::links::{
     Choice, Comparison, Conflict, Difference, DifferenceRecord, Link, LinkSettings, Pair,
@@ -38,19 +38,14 @@ impl Metadata {
     /// Adds or replaces a link.
     #[boxed]
     pub async fn put_link(&self, name: &str, settings: LinkSettings, secret: String) -> Result<()> {
-        self.run(PutLink {
-            name: name.to_owned(),
-            settings,
-            secret,
-            secrets: Arc::clone(&self.inner.secrets),
-        })
-        .await
+        let secrets = Arc::clone(&self.inner.secrets);
+        command!(self, put_link(name, settings, secret, secrets))
     }
 
     /// Removes a link, unless a bucket uses it.
     #[boxed]
     pub async fn remove_link(&self, name: &str) -> Result<()> {
-        self.run(RemoveLink(name.to_owned())).await
+        command!(self, remove_link(name))
     }
 
     /// The id of this store, as in `x-amz-id-2`.

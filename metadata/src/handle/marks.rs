@@ -6,7 +6,8 @@ use holdfast_types::{BlobId, DriveId};
 
 use super::{MAX_ROWS, Metadata, Result};
 use crate::commands::marks::{
-    AcknowledgeMarks, DecideClaim, ForceClaim, IssueMarks, NameEpoch, NoteCompared, NoteRollback,
+    acknowledge_marks, decide_claim, force_claim, issue_marks, name_epoch, note_compared,
+    note_rollback,
 };
 use crate::marks::{MarkRecords, MarkRequest};
 use crate::queries::marks;
@@ -28,7 +29,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn name_epoch(&self) -> Result<()> {
-        self.run(NameEpoch).await
+        command!(self, name_epoch())
     }
 
     /// Issues the next counters of some drives, and notes those that are behind. Whether each request was
@@ -38,7 +39,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn issue_marks(&self, epoch: Epoch, requests: Vec<MarkRequest>) -> Result<Vec<bool>> {
-        self.run(IssueMarks { epoch, requests }).await
+        command!(self, issue_marks(epoch, requests))
     }
 
     /// Records counters that are durable on their drives.
@@ -51,7 +52,7 @@ impl Metadata {
         epoch: Epoch,
         counters: Vec<(DriveId, u64)>,
     ) -> Result<()> {
-        self.run(AcknowledgeMarks { epoch, counters }).await
+        command!(self, acknowledge_marks(epoch, counters))
     }
 
     /// Enters the reconcile state if `mark` is of this epoch and was never issued. Whether it did.
@@ -60,7 +61,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn note_rollback(&self, drive: DriveId, mark: Mark) -> Result<bool> {
-        self.run(NoteRollback { drive, mark }).await
+        command!(self, note_rollback(drive, mark))
     }
 
     /// Begins a new epoch with this number, unless the claim has changed since `seen`. Whether it did.
@@ -83,12 +84,9 @@ impl Metadata {
     }
 
     async fn decide_claim(&self, seen: &MarkRecords, granted: Option<u64>) -> Result<bool> {
-        self.run(DecideClaim {
-            epoch: seen.epoch,
-            claim: seen.claim,
-            granted,
-        })
-        .await
+        let epoch = seen.epoch;
+        let claim = seen.claim;
+        command!(self, decide_claim(epoch, claim, granted))
     }
 
     /// Lets the next process take the drives from any other database, and enters the reconcile state.
@@ -97,7 +95,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn force_claim(&self) -> Result<()> {
-        self.run(ForceClaim).await
+        command!(self, force_claim())
     }
 
     /// Records that a drive that was behind since then has been compared with the placements.
@@ -106,11 +104,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn note_compared(&self, drive: DriveId, behind_since_ms: u64) -> Result<()> {
-        self.run(NoteCompared {
-            drive,
-            behind_since_ms,
-        })
-        .await
+        command!(self, note_compared(drive, behind_since_ms))
     }
 
     /// The first of the `count` blobs that this region has before `end`: where a walk from the newest to the

@@ -4,7 +4,9 @@ use async_recursion::async_recursion as boxed;
 
 use super::{MAX_ROWS, Metadata, Result};
 use crate::commands::change_log::{PassChanges, TrimChanges};
-use crate::commands::notifications::{CreateWebhook, DeleteWebhook, DropMessage, SetNotifications};
+use crate::commands::notifications::{
+    SetNotifications, create_webhook, delete_webhook, drop_message,
+};
 use crate::model::{BucketId, ChangeCursor};
 use crate::notification::{
     Backlog, ChangeConsumer, LogBounds, NotificationRule, Notifications, TestMessage, Trimmed,
@@ -20,7 +22,7 @@ impl Metadata {
     /// `Exists`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn create_webhook(&self, webhook: Webhook) -> Result<u64> {
-        self.run(CreateWebhook(webhook)).await
+        command!(self, create_webhook(webhook))
     }
 
     /// All webhooks, by name.
@@ -39,10 +41,7 @@ impl Metadata {
     /// `NotFound`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn delete_webhook(&self, name: &str) -> Result<Option<String>> {
-        self.run(DeleteWebhook {
-            name: name.to_owned(),
-        })
-        .await
+        command!(self, delete_webhook(name))
     }
 
     /// Gives a bucket other rules, or none. Every change that is committed after this has returned
@@ -112,11 +111,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn drop_webhook_message(&self, webhook: &str, number: u64) -> Result<()> {
-        self.run(DropMessage {
-            webhook: webhook.to_owned(),
-            number,
-        })
-        .await
+        command!(self, drop_message(webhook, number))
     }
 }
 

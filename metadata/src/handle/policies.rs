@@ -3,7 +3,7 @@
 use async_recursion::async_recursion as boxed;
 
 use super::{Metadata, Result};
-use crate::commands::policies::{CreatePolicy, DeletePolicy, SetBucketPolicy, UpdatePolicy};
+use crate::commands::policies::{SetBucketPolicy, UpdatePolicy, create_policy, delete_policy};
 use crate::model::{Policy, PolicyUse};
 
 /// Policies.
@@ -14,7 +14,7 @@ impl Metadata {
     /// `Exists`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn create_policy(&self, policy: Policy) -> Result<()> {
-        self.run(CreatePolicy(policy)).await
+        command!(self, create_policy(policy))
     }
 
     /// Changes a policy: `policy.generation` is one more than that of the policy that was read.
@@ -32,10 +32,7 @@ impl Metadata {
     /// `NotFound`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn delete_policy(&self, name: &str) -> Result<PolicyUse> {
-        self.run(DeletePolicy {
-            name: name.to_owned(),
-        })
-        .await
+        command!(self, delete_policy(name))
     }
 
     /// Gives a bucket another policy, which its new objects follow.

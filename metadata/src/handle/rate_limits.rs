@@ -3,7 +3,7 @@
 use async_recursion::async_recursion as boxed;
 
 use super::{MAX_ROWS, Metadata, Result};
-use crate::commands::rate_limits::SetRateLimit;
+use crate::commands::rate_limits::set_rate_limit;
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
 use crate::queries::rate_limits;
 
@@ -17,7 +17,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn set_rate_limit(&self, limit: NamedRateLimit) -> Result<()> {
-        self.run(SetRateLimit(limit)).await
+        command!(self, set_rate_limit(limit))
     }
 
     /// The limit of a bucket or a key; none where it has none, or is not there.

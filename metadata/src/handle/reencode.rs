@@ -5,8 +5,8 @@ use holdfast_types::{BlobId, Generation};
 use uuid::Uuid;
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
-use crate::commands::reencode::AbandonMove;
-use crate::commands::reencode_jobs::{StartJob, TakeJob, TellJob};
+use crate::commands::reencode::abandon_move;
+use crate::commands::reencode_jobs::{start_job, take_job, tell_job};
 use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::queries::{owners, reencode};
@@ -144,12 +144,8 @@ impl Metadata {
     /// `Unavailable`, `Database`: then what was written waits for its time.
     #[boxed]
     pub async fn abandon_move(&self, blob: BlobId, generation: Generation) -> Result<()> {
-        self.run(AbandonMove {
-            blob,
-            region: self.inner.region.clone(),
-            generation,
-        })
-        .await
+        let region = &self.inner.region;
+        command!(self, abandon_move(blob, region, generation))
     }
 
     /// Begins a re-encode of a bucket's objects whose keys begin with `prefix`.
@@ -163,12 +159,7 @@ impl Metadata {
         prefix: &[u8],
         kind: JobKind,
     ) -> Result<ReencodeJob> {
-        self.run(StartJob {
-            bucket: bucket.to_owned(),
-            prefix: prefix.to_vec(),
-            kind,
-        })
-        .await
+        command!(self, start_job(bucket, prefix, kind))
     }
 
     /// Tells a bucket's open re-encode to run, pause or end.
@@ -177,11 +168,7 @@ impl Metadata {
     /// `NoSuchBucket`; `NotFound` if none is open; `Unavailable`, `Database`.
     #[boxed]
     pub async fn tell_reencode(&self, bucket: &str, state: JobState) -> Result<ReencodeJob> {
-        self.run(TellJob {
-            bucket: bucket.to_owned(),
-            state,
-        })
-        .await
+        command!(self, tell_job(bucket, state))
     }
 
     /// The newest re-encode of a bucket.
@@ -209,12 +196,7 @@ impl Metadata {
     #[boxed]
     pub async fn take_reencode(&self, holder: Uuid, lease_ms: u64) -> Result<Option<ReencodeJob>> {
         let region = self.inner.region.clone();
-        self.run(TakeJob {
-            region,
-            holder,
-            lease_ms,
-        })
-        .await
+        command!(self, take_job(region, holder, lease_ms))
     }
 
     /// Saves how far a job is and keeps the lease; how the job stands now, or `None` if another

@@ -6,12 +6,12 @@ use holdfast_types::{BlobId, BlobLocation, Region};
 use uuid::Uuid;
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
-use crate::commands::buckets::Confine;
+use crate::commands::buckets::confine;
 use crate::model::{BucketId, MOST_COUNTED};
-use crate::regions::commands::fallbacks::{self, FallBack, ReviewFallback};
-use crate::regions::commands::forget_region::{AwaitPublishers, ForgetRegion};
+use crate::regions::commands::fallbacks::{self, FallBack, review_fallback};
+use crate::regions::commands::forget_region::{await_publishers, forget_region};
 use crate::regions::commands::regions::{
-    AddRegion, ForgetOwed, ForgetUnwanted, NoteSearches, OweEarly, RemoveRegion, SearchOn,
+    ForgetUnwanted, OweEarly, add_region, forget_owed, note_searches, remove_region, search_on,
 };
 use crate::regions::queries::{lag, regions};
 use crate::regions::tables::copies::Owed;
@@ -48,7 +48,7 @@ impl Metadata {
     /// See above; `Exists`.
     #[boxed]
     pub async fn add_region(&self, region: Region) -> Result<()> {
-        self.run(AddRegion(region)).await
+        command!(self, add_region(region))
     }
 
     /// Forgets a region that has nothing; whether there was one.
@@ -57,7 +57,7 @@ impl Metadata {
     /// See above.
     #[boxed]
     pub async fn remove_region(&self, region: Region) -> Result<bool> {
-        self.run(RemoveRegion(region)).await
+        command!(self, remove_region(region))
     }
 
     /// Where a live blob is: its newest placement in each region that has one.
@@ -101,7 +101,7 @@ impl Metadata {
     #[boxed]
     pub async fn forget_owed(&self, blob: BlobId) -> Result<()> {
         let region = self.inner.region.clone();
-        self.run(ForgetOwed { blob, region }).await
+        command!(self, forget_owed(blob, region))
     }
 
     /// Forgets what a policy owed a region that it names no more.
@@ -167,9 +167,9 @@ impl Metadata {
     #[boxed]
     pub async fn forget_region(&self, region: Region, after: Option<BlobId>) -> Result<Forgotten> {
         if after.is_none() {
-            self.run(AwaitPublishers).await?;
+            command!(self, await_publishers())?;
         }
-        self.run(ForgetRegion { region, after }).await
+        command!(self, forget_region(region, after))
     }
 
     /// Records that a region is being given up, which stops its gateways and workers.
@@ -232,7 +232,7 @@ impl Metadata {
         regions.sort();
         regions.dedup();
         let bucket = bucket.to_owned();
-        self.run(Confine { bucket, regions }).await
+        command!(self, confine(bucket, regions))
     }
 
     /// Looks at versions that were kept because a region lacked what has replaced them, and lets those go that no
@@ -260,7 +260,7 @@ impl Metadata {
 
     async fn review_in_turn(&self, due: Vec<fallbacks::DueFallback>) -> Result<()> {
         for one in due {
-            self.run(ReviewFallback(one)).await?;
+            command!(self, review_fallback(one))?;
         }
         Ok(())
     }
@@ -337,7 +337,8 @@ impl Metadata {
     /// See above.
     #[boxed]
     pub async fn note_searches(&self) -> Result<()> {
-        self.run(NoteSearches(self.inner.region.clone())).await
+        let region = &self.inner.region;
+        command!(self, note_searches(region))
     }
 
     /// Looks at `limit` more versions of a bucket, and owes this region what it has not of them. The bucket;
@@ -348,7 +349,7 @@ impl Metadata {
     #[boxed]
     pub async fn search_on(&self, limit: usize) -> Result<Option<BucketId>> {
         let region = self.inner.region.clone();
-        self.run(SearchOn { region, limit }).await
+        command!(self, search_on(region, limit))
     }
 }
 

@@ -8,7 +8,7 @@ use holdfast_types::{BlobId, DriveId, FragmentId};
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
 use crate::commands::repair::{ReserveAll, SettleAll};
-use crate::commands::strays::{ForgetStrays, JudgeStrays};
+use crate::commands::strays::{JudgeStrays, forget_strays};
 use crate::model::MOST_COUNTED;
 use crate::queries::housekeeping;
 use crate::repair::{
@@ -255,6 +255,6 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn forget_strays(&self, drive: DriveId, fragments: Vec<FragmentId>) -> Result<()> {
-        self.run(ForgetStrays(drive, fragments)).await
+        command!(self, forget_strays(drive, fragments))
     }
 }

@@ -4,7 +4,7 @@ use async_recursion::async_recursion as boxed;
 
 use super::{Metadata, Result};
 use crate::engine::{Extent, Reader};
-use crate::row_journal::state::{self, BeginChain, RecordGap, TrimQueue};
+use crate::row_journal::state::{self, BeginChain, record_gap, trim_queue};
 use crate::row_journal::{Confirmation, RecoveryPoint, RegionJournal};
 
 impl Metadata {
@@ -45,7 +45,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn trim_journal_queue(&self) -> Result<bool> {
-        self.run(TrimQueue).await
+        command!(self, trim_queue())
     }
 
     /// Sets [`RegionJournal::gap`] of this region. A gap starts a walk.
@@ -54,7 +54,8 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn record_journal_gap(&self, gap: u64) -> Result<()> {
-        self.run(RecordGap(self.region().clone(), gap)).await
+        let region = self.region();
+        command!(self, record_gap(region, gap))
     }
 
     pub(crate) async fn begin_chain(&self, begin: BeginChain) -> Result<()> {

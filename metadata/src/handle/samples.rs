@@ -3,7 +3,7 @@
 use async_recursion::async_recursion as boxed;
 
 use super::{MAX_ROWS, Metadata, Result};
-use crate::commands::samples::SettleSample;
+use crate::commands::samples::settle_sample;
 use crate::queries::samples;
 use crate::samples::Sample;
 
@@ -36,6 +36,6 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn settle_sample(&self, sample: Sample) -> Result<()> {
-        self.run(SettleSample(sample)).await
+        command!(self, settle_sample(sample))
     }
 }

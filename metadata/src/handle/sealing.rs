@@ -5,7 +5,7 @@ use holdfast_types::BlobId;
 
 use super::{MAX_ROWS, Metadata, Result};
 use crate::commands::buckets::SetDefaultEncryption;
-use crate::commands::sealing::{AdmitMasterKeys, RetireMasterKey, Retiring, Rewrap};
+use crate::commands::sealing::{Retiring, admit_master_keys, retire_master_key, rewrap};
 use crate::model::{MasterKeyUse, Rewrapped, WrappedRow};
 use crate::queries::sealing;
 use crate::tables::blobs;
@@ -19,7 +19,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn admit_master_keys(&self, keys: Vec<String>) -> Result<()> {
-        self.run(AdmitMasterKeys(keys)).await
+        command!(self, admit_master_keys(keys))
     }
 
     /// Makes sure that nothing will be wrapped by a master key any more, if nothing is; whether
@@ -44,7 +44,7 @@ impl Metadata {
 
     async fn retire(&self, key: &str, retiring: Retiring) -> Result<bool> {
         let key = key.to_owned();
-        self.run(RetireMasterKey { key, retiring }).await
+        command!(self, retire_master_key(key, retiring))
     }
 
     /// Every master key that was ever admitted, and how much it wraps.
@@ -81,7 +81,7 @@ impl Metadata {
     #[boxed]
     pub async fn rewrap(&self, to: &str, keys: Vec<Rewrapped>) -> Result<u64> {
         let to = to.to_owned();
-        self.run(Rewrap { to, keys }).await
+        command!(self, rewrap(to, keys))
     }
 
     /// Sets how a bucket's objects are encrypted whose writer does not say: text that only the edge

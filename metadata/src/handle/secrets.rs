@@ -6,8 +6,8 @@ use async_recursion::async_recursion as boxed;
 use holdfast_sealing::Keyring;
 
 use super::{Metadata, Result};
-use crate::commands::wrapping_key::{self, ConfirmShared};
-use crate::identity::resealing::{self, Reseal};
+use crate::commands::wrapping_key::{self, confirm_shared};
+use crate::identity::resealing::{self, reseal};
 use crate::identity::{SecretsReport, keys};
 use crate::links::registry;
 use crate::model::AccessKey;
@@ -36,7 +36,7 @@ impl Metadata {
     pub async fn enable_secret_encryption(&self) -> Result<()> {
         self.require_release(OLDEST_WITH_IDENTITY).await?;
         if query!(self.reader, wrapping_key::was_unshared())? {
-            self.run(ConfirmShared).await?;
+            command!(self, confirm_shared())?;
         }
         Ok(())
     }
@@ -68,7 +68,7 @@ impl Metadata {
         {
             return Ok(0);
         }
-        self.run(Reseal { secrets, to }).await
+        command!(self, reseal(secrets, to))
     }
 
     /// The secrets that are not encrypted, or that this process can't decrypt.

@@ -5,7 +5,7 @@ use holdfast_identity::Identity;
 use holdfast_sealing::SessionSalt;
 
 use super::{MAX_ROWS, Metadata, Result};
-use crate::identity::sessions::{self, CreateSession, RevokeSessions};
+use crate::identity::sessions::{self, CreateSession, revoke_sessions};
 use crate::identity::{SessionFilter, SessionRecord, context_query};
 
 impl Metadata {
@@ -50,7 +50,7 @@ impl Metadata {
     /// See the module.
     #[boxed]
     pub async fn revoke_sessions(&self, filter: SessionFilter) -> Result<u64> {
-        self.run(RevokeSessions(filter)).await
+        command!(self, revoke_sessions(filter))
     }
 
     /// The rights of the role with this id, as a session without session policies would have them.

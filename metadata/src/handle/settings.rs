@@ -7,12 +7,12 @@ use async_recursion::async_recursion as boxed;
 use holdfast_types::{Drive, DriveClass, DriveId};
 
 use super::{Metadata, Result};
-use crate::commands::access::SetRootKey;
-use crate::commands::drives::{NumberDrives, SetDriveClass, UpsertDrives};
-use crate::commands::settings::{FixSetting, PutPolicy, PutSetting, SwapSetting};
+use crate::commands::access::set_root_key;
+use crate::commands::drives::{number_drives, set_drive_class, upsert_drives};
+use crate::commands::settings::{fix_setting, put_policy, put_setting, swap_setting};
 use crate::drive_numbers::{DriveNumbers, UnknownNumber};
 use crate::error::MetadataError;
-use crate::identity::writes::ChangeIam;
+use crate::identity::writes::change_iam;
 use crate::identity::{IamChange, keys};
 use crate::model::{AccessKey, Policy};
 use crate::queries::access;
@@ -34,11 +34,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn fix_setting(&self, key: &str, value: &str) -> Result<String> {
-        self.run(FixSetting {
-            name: key.to_owned(),
-            value: value.to_owned(),
-        })
-        .await
+        command!(self, fix_setting(key, value))
     }
 
     /// Sets a setting, whatever its value was.
@@ -47,11 +43,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn put_setting(&self, key: &str, value: &str) -> Result<()> {
-        self.run(PutSetting {
-            name: key.to_owned(),
-            value: value.to_owned(),
-        })
-        .await
+        command!(self, put_setting(key, value))
     }
 
     /// Sets a setting that has no value, or still has the `expected` one. Returns whether it did.
@@ -60,12 +52,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn swap_setting(&self, key: &str, expected: &str, value: &str) -> Result<bool> {
-        self.run(SwapSetting {
-            name: key.to_owned(),
-            expected: expected.to_owned(),
-            value: value.to_owned(),
-        })
-        .await
+        command!(self, swap_setting(key, expected, value))
     }
 
     /// Makes or changes a policy.
@@ -74,7 +61,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn put_policy(&self, policy: Policy) -> Result<()> {
-        self.run(PutPolicy(policy)).await
+        command!(self, put_policy(policy))
     }
 
     /// The policy of this name.
@@ -106,12 +93,10 @@ impl Metadata {
     }
 
     async fn change_key(&self, change: IamChange) -> Result<()> {
-        self.run(ChangeIam {
-            expected: None,
-            changes: vec![change],
-            secrets: Arc::clone(&self.inner.secrets),
-        })
-        .await
+        let expected = None;
+        let changes = vec![change];
+        let secrets = Arc::clone(&self.inner.secrets);
+        command!(self, change_iam(expected, changes, secrets))
     }
 
     /// Makes `key` the root key, which is the only key with its description, and remembers the fingerprint of the
@@ -122,12 +107,8 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn set_root_key(&self, key: AccessKey, may_revive: bool) -> Result<bool> {
-        self.run(SetRootKey {
-            key,
-            may_revive,
-            secrets: Arc::clone(&self.inner.secrets),
-        })
-        .await
+        let secrets = Arc::clone(&self.inner.secrets);
+        command!(self, set_root_key(key, may_revive, secrets))
     }
 
     /// The access key of this name, of any account or user, even if disabled or expired. To authenticate a request,
@@ -167,7 +148,7 @@ impl Metadata {
     /// `OlderProcess` at the first use of a class; `Unavailable`, `Database`.
     #[boxed]
     pub async fn upsert_drives(&self, drives: Vec<Drive>) -> Result<()> {
-        self.run(UpsertDrives(drives)).await?;
+        command!(self, upsert_drives(drives))?;
         self.learn_drives().await
     }
 
@@ -177,7 +158,7 @@ impl Metadata {
     /// `NotFound`, `OlderProcess`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn set_drive_class(&self, drive: DriveId, class: DriveClass) -> Result<()> {
-        self.run(SetDriveClass(drive, class)).await
+        command!(self, set_drive_class(drive, class))
     }
 
     /// All drives as they were last recorded, in the order of their ids, without removed ones.
@@ -207,7 +188,8 @@ impl Metadata {
         if new.is_empty() {
             return Ok(());
         }
-        self.run(NumberDrives(new.into_iter().collect())).await?;
+        let ids: Vec<_> = new.into_iter().collect();
+        command!(self, number_drives(ids))?;
         self.learn_drives().await
     }
 

@@ -5,12 +5,12 @@ use async_recursion::async_recursion as boxed;
 use super::{MAX_ROWS, Metadata, Result};
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId};
-use crate::snapshots::base_denies::{BaseDenies, SetBaseDenies};
-use crate::snapshots::forks::{self, CreateFork, EndFork, Inherit, OBJECTS_AT_ONCE};
+use crate::snapshots::base_denies::{BaseDenies, set_base_denies};
+use crate::snapshots::forks::{self, CreateFork, Inherit, OBJECTS_AT_ONCE, end_fork};
 use crate::snapshots::kept::CheckKept;
 use crate::snapshots::prune::{self, Prune};
 use crate::snapshots::restore::{self, CancelRestore};
-use crate::snapshots::review::{self, Review, UpdateFlags, Work};
+use crate::snapshots::review::{self, Review, Work, update_flags};
 use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreRequest, copies};
 
 impl Metadata {
@@ -71,7 +71,7 @@ impl Metadata {
     #[boxed]
     pub async fn set_base_denies(&self, name: &str, denies: BaseDenies) -> Result<()> {
         let name = name.to_owned();
-        self.run(SetBaseDenies { name, denies }).await
+        command!(self, set_base_denies(name, denies))
     }
 
     /// Has the worker make a fork an ordinary bucket, which no longer needs its base.
@@ -80,11 +80,8 @@ impl Metadata {
     /// `NoSuchBucket`, `History`.
     #[boxed]
     pub async fn detach_fork(&self, name: &str) -> Result<()> {
-        self.run(EndFork {
-            name: name.to_owned(),
-            state: ForkState::Detaching,
-        })
-        .await
+        let state = ForkState::Detaching;
+        command!(self, end_fork(name, state))
     }
 
     /// Has the worker delete a fork with all its objects.
@@ -93,11 +90,8 @@ impl Metadata {
     /// `NoSuchBucket`, `History`.
     #[boxed]
     pub async fn delete_fork(&self, name: &str) -> Result<()> {
-        self.run(EndFork {
-            name: name.to_owned(),
-            state: ForkState::Deleting,
-        })
-        .await
+        let state = ForkState::Deleting;
+        command!(self, end_fork(name, state))
     }
 
     /// The fork of this name; `None` if there is no such bucket, or it is an ordinary one.
@@ -165,7 +159,7 @@ impl Metadata {
         match work {
             Work::Review => {
                 if self.run(Review(bucket)).await? {
-                    self.run(UpdateFlags(bucket)).await?;
+                    command!(self, update_flags(bucket))?;
                 }
             }
             Work::Prune => {

@@ -5,7 +5,7 @@ use holdfast_types::Drive;
 
 use super::{Metadata, Result};
 use crate::cluster::StorageNode;
-use crate::commands::transfer::{AdmitCopy, ConfirmCopy, HandToNode};
+use crate::commands::transfer::{admit_copy, confirm_copy, hand_to_node};
 use crate::error::MetadataError;
 use crate::image::count_rows;
 use crate::queries::transfer;
@@ -46,7 +46,7 @@ impl Metadata {
     /// `NotFound` if it is not there; `Unavailable`, `Database`.
     #[boxed]
     pub async fn confirm_copy(&self) -> Result<()> {
-        match self.run(ConfirmCopy).await? {
+        match command!(self, confirm_copy())? {
             true => Ok(()),
             false => Err(MetadataError::NotFound("copy of the metadata")),
         }
@@ -58,7 +58,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn admit_copy(&self) -> Result<bool> {
-        self.run(AdmitCopy).await
+        command!(self, admit_copy())
     }
 
     /// Gives all drives of a store to a storage node; `settings` are what changes of the store with that.
@@ -72,11 +72,6 @@ impl Metadata {
         drives: Vec<Drive>,
         settings: Vec<(&'static str, String)>,
     ) -> Result<()> {
-        self.run(HandToNode {
-            node,
-            drives,
-            settings,
-        })
-        .await
+        command!(self, hand_to_node(node, drives, settings))
     }
 }

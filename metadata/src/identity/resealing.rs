@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use holdfast_identity::AccountId;
 use holdfast_sealing::{MasterKey, secret_fingerprint};
 
 use super::keys::{self, KeyRow, key_is_enabled};
 use super::secrets::{Secrets, SecretsReport, StoredSecret};
 use super::writes;
-use crate::commands::{Apply, sealing};
+use crate::commands::sealing;
 use crate::error::Result;
 use crate::sql::{Tx, values};
 
@@ -45,37 +44,31 @@ pub(crate) async fn pending(
 }
 
 /// Encrypts the [`pending`] secrets, and returns how many.
-pub(crate) struct Reseal {
-    pub(crate) secrets: Arc<Secrets>,
-    pub(crate) to: Arc<MasterKey>,
-}
-
-#[async_trait]
-impl Apply for Reseal {
-    type Outcome = u64;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
-        writes::replace_version(tx, None).await?;
-        sealing::hold_key(tx, self.to.id().as_str()).await?;
-        let (first, mut done) = (AccountId::FIRST.to_string(), 0);
-        for key in pending(tx, &self.secrets, &self.to).await? {
-            let (id, secret) = (&key.access_key, &key.secret);
-            let text = self.to.seal_secret(id, secret);
-            let fingerprint = key.is_root.then(|| secret_fingerprint(id, secret));
-            // The row takes the form that older releases refuse: they would accept the empty secret.
-            let sql = concat!(
-                "UPDATE access_keys SET secret_key = '', sealed_secret = $2, root_fingerprint = $3, \
-                 status = CASE WHEN ",
-                key_is_enabled!(),
-                " THEN 'active' ELSE 'inactive' END, account_id = COALESCE(account_id, $4), \
-                 key_limit = COALESCE(key_limit, policy), policy = NULL, disabled = 1 WHERE access_key = $1"
-            );
-            done += tx
-                .execute(sql, values![id, &text, fingerprint.as_deref(), &first])
-                .await?;
-        }
-        Ok(done + crate::links::registry::reseal(tx, &self.secrets, &self.to).await?)
+pub(crate) async fn reseal(
+    tx: &mut Tx<'_>,
+    secrets: Arc<Secrets>,
+    to: Arc<MasterKey>,
+) -> Result<u64> {
+    writes::replace_version(tx, None).await?;
+    sealing::hold_key(tx, to.id().as_str()).await?;
+    let (first, mut done) = (AccountId::FIRST.to_string(), 0);
+    for key in pending(tx, &secrets, &to).await? {
+        let (id, secret) = (&key.access_key, &key.secret);
+        let text = to.seal_secret(id, secret);
+        let fingerprint = key.is_root.then(|| secret_fingerprint(id, secret));
+        // The row takes the form that older releases refuse: they would accept the empty secret.
+        let sql = concat!(
+            "UPDATE access_keys SET secret_key = '', sealed_secret = $2, root_fingerprint = $3, \
+             status = CASE WHEN ",
+            key_is_enabled!(),
+            " THEN 'active' ELSE 'inactive' END, account_id = COALESCE(account_id, $4), \
+             key_limit = COALESCE(key_limit, policy), policy = NULL, disabled = 1 WHERE access_key = $1"
+        );
+        done += tx
+            .execute(sql, values![id, &text, fingerprint.as_deref(), &first])
+            .await?;
     }
+    Ok(done + crate::links::registry::reseal(tx, &secrets, &to).await?)
 }
 
 pub(crate) async fn report(tx: &mut Tx<'_>, secrets: &Secrets) -> Result<SecretsReport> {

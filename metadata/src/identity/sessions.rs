@@ -286,31 +286,24 @@ async fn remove_expired(tx: &mut Tx<'_>) -> Result<()> {
 }
 
 /// Ends the selected sessions and those that were obtained with them. Its outcome is their number.
-pub(crate) struct RevokeSessions(pub(crate) SessionFilter);
-
-#[async_trait]
-impl Apply for RevokeSessions {
-    type Outcome = u64;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
-        writes::replace_version(tx, None).await?;
-        let (filter, account, now_ms) = (&self.0, self.0.account.to_string(), tx.now_ms());
-        let selected = values![
-            &account,
-            filter.access_key.as_deref(),
-            filter.role_id.as_deref(),
-            filter.subject.as_deref(),
-            now_ms
-        ];
-        let sql = concat!("DELETE FROM iam_sessions WHERE ", is_selected!());
-        let ended = end(tx, sql, selected).await?;
-        if ended > 0 {
-            let sql = "UPDATE meta SET value = $1 WHERE name = 'context_generation'";
-            tx.execute(sql, values![&Uuid::new_v4().simple().to_string()])
-                .await?;
-        }
-        Ok(ended + console_credentials::revoke(tx, filter).await?)
+pub(crate) async fn revoke_sessions(tx: &mut Tx<'_>, filter: SessionFilter) -> Result<u64> {
+    writes::replace_version(tx, None).await?;
+    let (account, now_ms) = (filter.account.to_string(), tx.now_ms());
+    let selected = values![
+        &account,
+        filter.access_key.as_deref(),
+        filter.role_id.as_deref(),
+        filter.subject.as_deref(),
+        now_ms
+    ];
+    let sql = concat!("DELETE FROM iam_sessions WHERE ", is_selected!());
+    let ended = end(tx, sql, selected).await?;
+    if ended > 0 {
+        let sql = "UPDATE meta SET value = $1 WHERE name = 'context_generation'";
+        tx.execute(sql, values![&Uuid::new_v4().simple().to_string()])
+            .await?;
     }
+    Ok(ended + console_credentials::revoke(tx, &filter).await?)
 }
 
 /// Ends the sessions, sign-ins and links of a key that is deleted or disabled, so that they don't come back with it.

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use holdfast_identity::{AccountId, builtin};
 use uuid::Uuid;
 
@@ -15,41 +14,35 @@ use super::{
     AccessRefusal, AccountRecord, IamChange, IamEntity, IamGroup, IamRole, IamUser, IamVersion,
     InlinePolicy, ManagedPolicy, OidcProvider, PolicyVersion, keys, sessions,
 };
-use crate::commands::{Apply, json, oldest_binary};
+use crate::commands::{json, oldest_binary};
 use crate::error::{MetadataError, Result};
 use crate::model::AccessKey;
 use crate::schema::{OLDEST_WITH_CLAIMS, OLDEST_WITH_IDENTITY, OLDEST_WITH_SESSIONS};
 use crate::sql::{Tx, Value, values};
 
 /// Applies changes in order, all or none.
-pub(crate) struct ChangeIam {
-    /// `None`: whatever the state is.
-    pub(crate) expected: Option<IamVersion>,
-    pub(crate) changes: Vec<IamChange>,
-    pub(crate) secrets: Arc<Secrets>,
-}
-
-#[async_trait]
-impl Apply for ChangeIam {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        replace_version(tx, self.expected.as_ref()).await?;
-        if self.changes.iter().any(creates_record) {
-            oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
-        }
-        for change in &self.changes {
-            apply(tx, change, &self.secrets).await?;
-        }
-        for change in &self.changes {
-            if let IamChange::PutPolicy(ManagedPolicy { id, .. })
-            | IamChange::DeletePolicyVersion { policy_id: id, .. } = change
-            {
-                check_default_version(tx, id).await?;
-            }
-        }
-        Ok(())
+/// Without `expected`, any state is accepted.
+pub(crate) async fn change_iam(
+    tx: &mut Tx<'_>,
+    expected: Option<IamVersion>,
+    changes: Vec<IamChange>,
+    secrets: Arc<Secrets>,
+) -> Result<()> {
+    replace_version(tx, expected.as_ref()).await?;
+    if changes.iter().any(creates_record) {
+        oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
     }
+    for change in &changes {
+        apply(tx, change, &secrets).await?;
+    }
+    for change in &changes {
+        if let IamChange::PutPolicy(ManagedPolicy { id, .. })
+        | IamChange::DeletePolicyVersion { policy_id: id, .. } = change
+        {
+            check_default_version(tx, id).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Takes the lock of all IAM writers. `IamConflict` if the version is not the expected one.

@@ -175,29 +175,22 @@ async fn update(tx: &mut Tx<'_>, import: &Import, revision: u64) -> Result<()> {
 }
 
 /// Begins the job's phase. `SourceChanged` if another has begun since the import was read.
-pub(crate) struct BeginPhase(pub(crate) Import);
-
-#[async_trait]
-impl Apply for BeginPhase {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (import, phase) = (&self.0, self.0.job.phase);
-        if phase.is_detached()
-            && let Some(mut bucket) = buckets::lock_alone_by_id(tx, import.bucket).await?
-        {
-            if bucket.mode.is_importing() {
-                let sql = "UPDATE lifecycle_rules SET walk = 'versions', after_key = NULL, after_sequence = NULL, \
-                           after_upload = NULL, walked = 0 WHERE bucket_id = $1";
-                tx.execute(sql, values![bucket.id.0]).await?;
-                bucket.mode = bucket.set_mode(tx, |it| it.base = BaseMode::None).await?;
-            }
-            if phase == ImportPhase::Stopping {
-                routes::replace(tx, &bucket, &[], RoutePlan::is_mirror).await?;
-            }
+pub(crate) async fn begin_phase(tx: &mut Tx<'_>, import: Import) -> Result<()> {
+    let phase = import.job.phase;
+    if phase.is_detached()
+        && let Some(mut bucket) = buckets::lock_alone_by_id(tx, import.bucket).await?
+    {
+        if bucket.mode.is_importing() {
+            let sql = "UPDATE lifecycle_rules SET walk = 'versions', after_key = NULL, after_sequence = NULL, \
+                       after_upload = NULL, walked = 0 WHERE bucket_id = $1";
+            tx.execute(sql, values![bucket.id.0]).await?;
+            bucket.mode = bucket.set_mode(tx, |it| it.base = BaseMode::None).await?;
         }
-        update(tx, import, import.revision + 1).await
+        if phase == ImportPhase::Stopping {
+            routes::replace(tx, &bucket, &[], RoutePlan::is_mirror).await?;
+        }
     }
+    update(tx, &import, import.revision + 1).await
 }
 
 /// One step of the phases `Locking` and `Stopping`. Returns whether more remain.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use holdfast_sealing::MasterKey;
 
 use super::routes::{self, RouteChange};
@@ -88,74 +87,58 @@ pub(crate) async fn reseal(tx: &mut Tx<'_>, secrets: &Secrets, to: &MasterKey) -
 }
 
 /// Adds or replaces a link.
-pub(crate) struct PutLink {
-    pub(crate) name: String,
-    pub(crate) settings: LinkSettings,
-    pub(crate) secret: String,
-    pub(crate) secrets: Arc<Secrets>,
-}
-
-#[async_trait]
-impl Apply for PutLink {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        oldest_binary::require(tx, OLDEST_WITH_LINKS).await?;
-        if self.settings.is_temporary || self.settings.is_virtual_hosted {
-            oldest_binary::require(tx, OLDEST_WITH_DIFFERENCES).await?;
-        }
-        let is_shared =
-            self.secrets.plain_reason(tx).await? != Some(PlainReason::MasterKeyNotShared);
-        let master = self.secrets.wrapping().ok().filter(|_| is_shared).ok_or_else(|| {
-            MetadataError::conflict("the secret of a link is encrypted: first give all gateways and workers the same master key")
-        })?;
-        sealing::hold_key(tx, master.id().as_str()).await?;
-        // At another address the receipts may no longer be true.
-        if list(tx, Some(&self.name))
-            .await?
-            .iter()
-            .any(|it| it.settings.url != self.settings.url)
-        {
-            hold(tx, &self.name).await?;
-            for route in routes::list(tx, None).await? {
-                if route.plan.destination.link.as_ref() == Some(&self.name)
-                    && !route.plan.is_mirror()
-                {
-                    RouteChange::Compare(route.id, Comparison::Own)
-                        .apply(tx)
-                        .await?;
-                }
+pub(crate) async fn put_link(
+    tx: &mut Tx<'_>,
+    name: String,
+    settings: LinkSettings,
+    secret: String,
+    secrets: Arc<Secrets>,
+) -> Result<()> {
+    oldest_binary::require(tx, OLDEST_WITH_LINKS).await?;
+    if settings.is_temporary || settings.is_virtual_hosted {
+        oldest_binary::require(tx, OLDEST_WITH_DIFFERENCES).await?;
+    }
+    let is_shared = secrets.plain_reason(tx).await? != Some(PlainReason::MasterKeyNotShared);
+    let master = secrets.wrapping().ok().filter(|_| is_shared).ok_or_else(|| {
+        MetadataError::conflict("the secret of a link is encrypted: first give all gateways and workers the same master key")
+    })?;
+    sealing::hold_key(tx, master.id().as_str()).await?;
+    // At another address the receipts may no longer be true.
+    if list(tx, Some(&name))
+        .await?
+        .iter()
+        .any(|it| it.settings.url != settings.url)
+    {
+        hold(tx, &name).await?;
+        for route in routes::list(tx, None).await? {
+            if route.plan.destination.link.as_ref() == Some(&name) && !route.plan.is_mirror() {
+                RouteChange::Compare(route.id, Comparison::Own)
+                    .apply(tx)
+                    .await?;
             }
         }
-        let sealed = master.seal_secret(&owner(&self.name), &self.secret);
-        let sql = "INSERT INTO links (name, detail, sealed_secret) VALUES ($1, $2, $3) \
-                   ON CONFLICT (name) DO UPDATE SET detail = $2, sealed_secret = $3";
-        tx.execute(sql, values![&self.name, &json(&self.settings)?, &sealed])
-            .await
-            .map(drop)
     }
+    let sealed = master.seal_secret(&owner(&name), &secret);
+    let sql = "INSERT INTO links (name, detail, sealed_secret) VALUES ($1, $2, $3) \
+               ON CONFLICT (name) DO UPDATE SET detail = $2, sealed_secret = $3";
+    tx.execute(sql, values![&name, &json(&settings)?, &sealed])
+        .await
+        .map(drop)
 }
 
 /// Removes a link that nothing uses.
-pub(crate) struct RemoveLink(pub(crate) String);
-
-#[async_trait]
-impl Apply for RemoveLink {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let name = &self.0;
-        hold(tx, name).await?;
-        let sql = "SELECT name FROM buckets WHERE bucket_id IN \
-                   (SELECT bucket_id FROM imports WHERE link = $1 UNION SELECT bucket_id FROM link_routes WHERE link = $1) LIMIT 1";
-        if let Some(row) = tx.fetch_one(sql, values![name]).await? {
-            return Err(MetadataError::conflict(format!(
-                "bucket {} uses link {name} for an import, a mirror or a replication rule",
-                row.str(0)?
-            )));
-        }
-        tx.execute("DELETE FROM links WHERE name = $1", values![name])
-            .await
-            .map(drop)
+pub(crate) async fn remove_link(tx: &mut Tx<'_>, name: String) -> Result<()> {
+    let name = &name;
+    hold(tx, name).await?;
+    let sql = "SELECT name FROM buckets WHERE bucket_id IN \
+               (SELECT bucket_id FROM imports WHERE link = $1 UNION SELECT bucket_id FROM link_routes WHERE link = $1) LIMIT 1";
+    if let Some(row) = tx.fetch_one(sql, values![name]).await? {
+        return Err(MetadataError::conflict(format!(
+            "bucket {} uses link {name} for an import, a mirror or a replication rule",
+            row.str(0)?
+        )));
     }
+    tx.execute("DELETE FROM links WHERE name = $1", values![name])
+        .await
+        .map(drop)
 }

@@ -304,47 +304,33 @@ impl Apply for Confirmation {
 
 /// Deletes rows that all regions have stored. It stops waiting for a region that is far behind, before the triggers'
 /// limit would end the chains of all regions.
-pub(crate) struct TrimQueue;
-
-#[async_trait]
-impl Apply for TrimQueue {
-    /// Whether more may be left.
-    type Outcome = bool;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let give_up = "UPDATE journal_regions SET source = '' WHERE source <> '' \
-                       AND change_number < (SELECT last_value FROM journal_numbers) - $1";
-        tx.execute(give_up, values![MAX_LAG_ROWS]).await?;
-        let sql = concat!(
-            "WITH readers AS (SELECT next_transaction, running FROM journal_regions WHERE source = ",
-            source!(),
-            " ORDER BY stamp DESC LIMIT $3) \
-             DELETE FROM journal_queue WHERE (SELECT pg_try_advisory_xact_lock($1)) AND ctid = ANY (ARRAY(\
-             SELECT ctid FROM journal_queue WHERE transaction_id < (SELECT MIN(next_transaction) FROM readers) \
-             AND transaction_id <> ALL (ARRAY(SELECT unnest(CAST(running AS BIGINT[])) FROM readers)) \
-             ORDER BY transaction_id, change_number LIMIT $2))"
-        );
-        let readers = mutant::active(Mutant::JournalTrimsUnread).then_some(1_u64);
-        Ok(tx
-            .execute(sql, values![TRIM_LOCK, TRIM_ROWS, readers])
-            .await?
-            == TRIM_ROWS)
-    }
+/// Returns whether more may be left.
+pub(crate) async fn trim_queue(tx: &mut Tx<'_>) -> Result<bool> {
+    let give_up = "UPDATE journal_regions SET source = '' WHERE source <> '' \
+                   AND change_number < (SELECT last_value FROM journal_numbers) - $1";
+    tx.execute(give_up, values![MAX_LAG_ROWS]).await?;
+    let sql = concat!(
+        "WITH readers AS (SELECT next_transaction, running FROM journal_regions WHERE source = ",
+        source!(),
+        " ORDER BY stamp DESC LIMIT $3) \
+         DELETE FROM journal_queue WHERE (SELECT pg_try_advisory_xact_lock($1)) AND ctid = ANY (ARRAY(\
+         SELECT ctid FROM journal_queue WHERE transaction_id < (SELECT MIN(next_transaction) FROM readers) \
+         AND transaction_id <> ALL (ARRAY(SELECT unnest(CAST(running AS BIGINT[])) FROM readers)) \
+         ORDER BY transaction_id, change_number LIMIT $2))"
+    );
+    let readers = mutant::active(Mutant::JournalTrimsUnread).then_some(1_u64);
+    Ok(tx
+        .execute(sql, values![TRIM_LOCK, TRIM_ROWS, readers])
+        .await?
+        == TRIM_ROWS)
 }
 
 /// Sets [`RegionJournal::gap`].
-pub(crate) struct RecordGap(pub(crate) Region, pub(crate) u64);
-
-#[async_trait]
-impl Apply for RecordGap {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let sql = "UPDATE journal_regions SET gap = $2, \
-                   since_ms = CASE WHEN base > 0 AND base >= gap THEN $3 ELSE since_ms END WHERE region = $1";
-        let now_ms = tx.now_ms();
-        tx.execute(sql, values![self.0.as_str(), self.1, now_ms])
-            .await?;
-        Ok(())
-    }
+pub(crate) async fn record_gap(tx: &mut Tx<'_>, region: Region, gap: u64) -> Result<()> {
+    let sql = "UPDATE journal_regions SET gap = $2, \
+               since_ms = CASE WHEN base > 0 AND base >= gap THEN $3 ELSE since_ms END WHERE region = $1";
+    let now_ms = tx.now_ms();
+    tx.execute(sql, values![region.as_str(), gap, now_ms])
+        .await?;
+    Ok(())
 }

@@ -5,10 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
-use crate::commands::{Apply, buckets, json, oldest_binary};
+use crate::commands::{buckets, json, oldest_binary};
 use crate::error::{MetadataError, Result};
 use crate::identity::bucket_access::Settings;
 use crate::model::BucketId;
@@ -108,28 +107,22 @@ pub(super) async fn set(tx: &mut Tx<'_>, fork: BucketId, denies: BaseDenies) -> 
 }
 
 /// Changes the setting of a fork. A detached one can only drop the Denies.
-pub(crate) struct SetBaseDenies {
-    pub(crate) name: String,
-    pub(crate) denies: BaseDenies,
-}
-
-#[async_trait]
-impl Apply for SetBaseDenies {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let fork = buckets::lock_alone(tx, &self.name).await?;
-        if !fork.mode.is_fork() {
-            if bases(tx, fork.id).await?.is_empty() {
-                return Err(MetadataError::conflict(format!(
-                    "bucket {} is not a fork, and has no Denies of a former base: use its own bucket policy",
-                    fork.name
-                )));
-            }
-            if self.denies == BaseDenies::Keep {
-                return Ok(());
-            }
+pub(crate) async fn set_base_denies(
+    tx: &mut Tx<'_>,
+    name: String,
+    denies: BaseDenies,
+) -> Result<()> {
+    let fork = buckets::lock_alone(tx, &name).await?;
+    if !fork.mode.is_fork() {
+        if bases(tx, fork.id).await?.is_empty() {
+            return Err(MetadataError::conflict(format!(
+                "bucket {} is not a fork, and has no Denies of a former base: use its own bucket policy",
+                fork.name
+            )));
         }
-        set(tx, fork.id, self.denies).await
+        if denies == BaseDenies::Keep {
+            return Ok(());
+        }
     }
+    set(tx, fork.id, denies).await
 }

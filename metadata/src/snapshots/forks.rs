@@ -13,7 +13,7 @@ use super::view::{MAX_LAYERS, PRESENT, View};
 use super::{Fork, ForkState, Point, cuts, listing, take};
 use crate::bucket_mode::BaseMode;
 use crate::command::{CreateBucket, DeleteObject, WriteCondition};
-use crate::commands::buckets::{self, DeleteBucket};
+use crate::commands::buckets::{self, delete_bucket};
 use crate::commands::{Apply, locks};
 use crate::error::{MetadataError, Result};
 use crate::identity::NewBucketAccess;
@@ -228,38 +228,28 @@ async fn copy_in(
 }
 
 /// Starts to detach or to delete a fork.
-pub(crate) struct EndFork {
-    pub(crate) name: String,
-    pub(crate) state: ForkState,
-}
-
-#[async_trait]
-impl Apply for EndFork {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let fork = buckets::lock_alone(tx, &self.name).await?;
-        if fork.mode.is_deleting() && self.state == ForkState::Deleting {
-            return Ok(());
-        }
-        if !fork.mode.is_fork() {
-            return Err(MetadataError::conflict(format!(
-                "bucket {} is not a fork",
-                fork.name
-            )));
-        }
-        if self.state == ForkState::Detaching {
-            let sql = "UPDATE forks SET state = 'detaching' WHERE bucket_id = $1";
-            return tx.execute(sql, values![fork.id.0]).await.map(drop);
-        }
-        histories::end_with_bucket(tx, fork.id).await?;
-        tx.execute(
-            "UPDATE forks SET objects_done = 0 WHERE bucket_id = $1",
-            values![fork.id.0],
-        )
-        .await?;
-        release_base(tx, &fork, BaseMode::DeletingFork).await
+pub(crate) async fn end_fork(tx: &mut Tx<'_>, name: String, state: ForkState) -> Result<()> {
+    let fork = buckets::lock_alone(tx, &name).await?;
+    if fork.mode.is_deleting() && state == ForkState::Deleting {
+        return Ok(());
     }
+    if !fork.mode.is_fork() {
+        return Err(MetadataError::conflict(format!(
+            "bucket {} is not a fork",
+            fork.name
+        )));
+    }
+    if state == ForkState::Detaching {
+        let sql = "UPDATE forks SET state = 'detaching' WHERE bucket_id = $1";
+        return tx.execute(sql, values![fork.id.0]).await.map(drop);
+    }
+    histories::end_with_bucket(tx, fork.id).await?;
+    tx.execute(
+        "UPDATE forks SET objects_done = 0 WHERE bucket_id = $1",
+        values![fork.id.0],
+    )
+    .await?;
+    release_base(tx, &fork, BaseMode::DeletingFork).await
 }
 
 /// The caller holds the fork's lock exclusively.
@@ -384,7 +374,7 @@ async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<()> {
     if let Some(fork) = fork
         && buckets::lock_alone_by_id(tx, id).await?.is_some()
     {
-        DeleteBucket { name: fork.name }.apply(tx).await?;
+        delete_bucket(tx, fork.name).await?;
     }
     tx.execute("DELETE FROM forks WHERE bucket_id = $1", values![id.0])
         .await

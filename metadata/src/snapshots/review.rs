@@ -62,7 +62,7 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
         .collect()
 }
 
-/// Applies retention. Returns whether the bucket's flags are out of date, so that [`UpdateFlags`] must follow.
+/// Applies retention. Returns whether the bucket's flags are out of date, so that [`update_flags`] must follow.
 pub(crate) struct Review(pub(crate) BucketId);
 
 #[async_trait]
@@ -92,7 +92,7 @@ impl Apply for Review {
         let is_timed = history.settings != HistorySettings::default();
         history.review_due_ms = match has_more {
             true => Some(0),
-            // Also if `UpdateFlags` fails.
+            // Also if `update_flags` fails.
             false => (is_timed || is_outdated).then(|| tx.now_ms() + PERIOD_MS),
         };
         history.save(tx).await?;
@@ -141,31 +141,24 @@ async fn is_unused(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool> {
 }
 
 /// Sets the bucket's flags by the state of its history, and ends a history that is unused.
-pub(crate) struct UpdateFlags(pub(crate) BucketId);
-
-#[async_trait]
-impl Apply for UpdateFlags {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let bucket = buckets::lock_alone_by_id(tx, self.0).await?;
-        let Some(history) = HistoryRow::lock(tx, self.0).await? else {
-            return Ok(());
-        };
-        let mut mode = history.mode();
-        if is_unused(tx, &history).await? {
-            mode = HistoryMode::Off;
-            // Cut numbers begin at 1 again, so no row of an earlier cut may stay.
-            for sql in [
-                "DELETE FROM histories WHERE bucket_id = $1",
-                "DELETE FROM cut_ranges WHERE bucket_id = $1",
-            ] {
-                tx.execute(sql, values![self.0.0]).await?;
-            }
+pub(crate) async fn update_flags(tx: &mut Tx<'_>, id: BucketId) -> Result<()> {
+    let bucket = buckets::lock_alone_by_id(tx, id).await?;
+    let Some(history) = HistoryRow::lock(tx, id).await? else {
+        return Ok(());
+    };
+    let mut mode = history.mode();
+    if is_unused(tx, &history).await? {
+        mode = HistoryMode::Off;
+        // Cut numbers begin at 1 again, so no row of an earlier cut may stay.
+        for sql in [
+            "DELETE FROM histories WHERE bucket_id = $1",
+            "DELETE FROM cut_ranges WHERE bucket_id = $1",
+        ] {
+            tx.execute(sql, values![id.0]).await?;
         }
-        let Some(bucket) = bucket else {
-            return Ok(());
-        };
-        bucket.set_mode(tx, |it| it.history = mode).await.map(drop)
     }
+    let Some(bucket) = bucket else {
+        return Ok(());
+    };
+    bucket.set_mode(tx, |it| it.history = mode).await.map(drop)
 }

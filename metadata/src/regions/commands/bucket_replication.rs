@@ -61,26 +61,20 @@ impl Apply for SetReplicationRules {
 }
 
 /// Says what a bucket's writes do while a region is down.
-pub(crate) struct SetOutage {
-    pub(crate) bucket: String,
-    pub(crate) region: Region,
-    pub(crate) outage: Outage,
-}
-
-#[async_trait]
-impl Apply for SetOutage {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let mut bucket = buckets::lock_alone(tx, &self.bucket).await?;
-        bucket.replication.waived.retain(|it| *it != self.region);
-        if self.outage == Outage::Continue {
-            let down = lock_down(tx, &self.region).await?;
-            down.ok_or(MetadataError::SourceChanged)?;
-            bucket.replication.waived.push(self.region.clone());
-        }
-        store(tx, &bucket).await
+pub(crate) async fn set_outage(
+    tx: &mut Tx<'_>,
+    bucket: String,
+    region: Region,
+    outage: Outage,
+) -> Result<()> {
+    let mut bucket = buckets::lock_alone(tx, &bucket).await?;
+    bucket.replication.waived.retain(|it| *it != region);
+    if outage == Outage::Continue {
+        let down = lock_down(tx, &region).await?;
+        down.ok_or(MetadataError::SourceChanged)?;
+        bucket.replication.waived.push(region.clone());
     }
+    store(tx, &bucket).await
 }
 
 /// Declares a region down, or up. It is up only when no bucket goes on without it: `SourceChanged`.

@@ -52,38 +52,31 @@ pub(crate) async fn due(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<DueFallback
 }
 
 /// Lets a fallback go that no region needs.
-pub(crate) struct ReviewFallback(pub(crate) DueFallback);
-
-#[async_trait]
-impl Apply for ReviewFallback {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let DueFallback {
-            uid,
-            bucket,
-            key,
-            replaced_ms,
-        } = &self.0;
-        // Whoever replaces the successor decides whether that is kept by where its bytes are now.
-        tx.fetch_one(
-            "SELECT last_sequence FROM heads WHERE bucket_id = $1 AND key = $2 FOR UPDATE",
-            values![bucket.0, key],
-        )
-        .await?;
-        if let Some(need) = fallbacks::need(tx, uid).await? {
-            return fallbacks::postpone(tx, uid, need, *replaced_ms).await;
-        }
-        fallbacks::pass_on_age(tx, uid).await?;
-        let is_kept = kept::keep_fallback(tx, uid).await?;
-        let gone = tx
-            .execute("DELETE FROM fallbacks WHERE uid = $1", values![uid])
-            .await?;
-        if gone > 0 && !is_kept {
-            drop_bytes::drop_or_queue(tx, uid, Place::AtKey(*bucket, key)).await?;
-        }
-        Ok(())
+pub(crate) async fn review_fallback(tx: &mut Tx<'_>, due: DueFallback) -> Result<()> {
+    let DueFallback {
+        uid,
+        bucket,
+        key,
+        replaced_ms,
+    } = &due;
+    // Whoever replaces the successor decides whether that is kept by where its bytes are now.
+    tx.fetch_one(
+        "SELECT last_sequence FROM heads WHERE bucket_id = $1 AND key = $2 FOR UPDATE",
+        values![bucket.0, key],
+    )
+    .await?;
+    if let Some(need) = fallbacks::need(tx, uid).await? {
+        return fallbacks::postpone(tx, uid, need, *replaced_ms).await;
     }
+    fallbacks::pass_on_age(tx, uid).await?;
+    let is_kept = kept::keep_fallback(tx, uid).await?;
+    let gone = tx
+        .execute("DELETE FROM fallbacks WHERE uid = $1", values![uid])
+        .await?;
+    if gone > 0 && !is_kept {
+        drop_bytes::drop_or_queue(tx, uid, Place::AtKey(*bucket, key)).await?;
+    }
+    Ok(())
 }
 
 /// Makes the fallback of an object that was lost with a region its current version; whether there was one.

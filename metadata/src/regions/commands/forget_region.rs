@@ -5,10 +5,8 @@
 //! take it over. A damaged placement in another region is kept, because repair may still find its fragments.
 //! Copies on demand of a blob that would be lost become full copies.
 
-use async_trait::async_trait;
 use holdfast_types::{BlobId, Region};
 
-use crate::commands::Apply;
 use crate::error::Result;
 use crate::regions::Forgotten;
 use crate::regions::tables::demand;
@@ -16,118 +14,105 @@ use crate::regions::tables::intact::is_held;
 use crate::sql::{Dialect, Tx, values};
 
 /// Waits for the transactions that are recording placements. Those that come later see the drives that were removed
-/// before this, so no placement can appear behind [`ForgetRegion`].
-pub(crate) struct AwaitPublishers;
-
-#[async_trait]
-impl Apply for AwaitPublishers {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        if tx.dialect() == Dialect::Postgres {
-            // New writes queue behind the lock, so it is not waited for long.
-            tx.execute("SET LOCAL lock_timeout = '3s'", values![])
-                .await?;
-            tx.execute("LOCK TABLE placements IN SHARE MODE", values![])
-                .await?;
-        }
-        Ok(())
+/// before this, so no placement can appear behind [`forget_region`].
+pub(crate) async fn await_publishers(tx: &mut Tx<'_>) -> Result<()> {
+    if tx.dialect() == Dialect::Postgres {
+        // New writes queue behind the lock, so it is not waited for long.
+        tx.execute("SET LOCAL lock_timeout = '3s'", values![])
+            .await?;
+        tx.execute("LOCK TABLE placements IN SHARE MODE", values![])
+            .await?;
     }
+    Ok(())
 }
 
 /// Forgets some blobs' placements in a region, after one of them. That nobody is left there is the caller's care.
-pub(crate) struct ForgetRegion {
-    pub(crate) region: Region,
-    pub(crate) after: Option<BlobId>,
-}
-
-#[async_trait]
-impl Apply for ForgetRegion {
-    type Outcome = Forgotten;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Forgotten> {
-        let region = self.region.as_str();
-        let after: &[u8] = self.after.as_ref().map_or(&[], |blob| blob.as_bytes());
-        let page = tx
-            .fetch(
-                "SELECT DISTINCT blob_id FROM placements WHERE region = $1 AND blob_id > $2 \
-                 ORDER BY blob_id LIMIT $3",
-                values![region, after, AT_ONCE],
-            )
-            .await?;
-        let last = page.last().map(|row| row.blob(0)).transpose()?;
-        let is_cut = page.len() == AT_ONCE;
-        // What is behind the last one goes with it.
-        let end = match (&last, is_cut) {
-            (Some(last), true) => last.as_bytes().to_vec(),
-            _ => vec![0xff; 17],
-        };
-        // A copy to another region that is about to be settled has this lock.
-        tx.fetch(
-            "SELECT blob_id FROM blobs WHERE blob_id IN (SELECT blob_id FROM placements \
-             WHERE region = $1 AND blob_id > $2 AND blob_id <= $3) ORDER BY blob_id FOR UPDATE",
-            values![region, after, &end],
+pub(crate) async fn forget_region(
+    tx: &mut Tx<'_>,
+    region: Region,
+    after: Option<BlobId>,
+) -> Result<Forgotten> {
+    let region = region.as_str();
+    let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
+    let page = tx
+        .fetch(
+            "SELECT DISTINCT blob_id FROM placements WHERE region = $1 AND blob_id > $2 \
+             ORDER BY blob_id LIMIT $3",
+            values![region, after, AT_ONCE],
         )
         .await?;
-        tx.execute(
+    let last = page.last().map(|row| row.blob(0)).transpose()?;
+    let is_cut = page.len() == AT_ONCE;
+    // What is behind the last one goes with it.
+    let end = match (&last, is_cut) {
+        (Some(last), true) => last.as_bytes().to_vec(),
+        _ => vec![0xff; 17],
+    };
+    // A copy to another region that is about to be settled has this lock.
+    tx.fetch(
+        "SELECT blob_id FROM blobs WHERE blob_id IN (SELECT blob_id FROM placements \
+         WHERE region = $1 AND blob_id > $2 AND blob_id <= $3) ORDER BY blob_id FOR UPDATE",
+        values![region, after, &end],
+    )
+    .await?;
+    tx.execute(
+        concat!(
+            "UPDATE demand_copies SET is_ended = 1 WHERE blob_id > $2 AND blob_id <= $3 \
+             AND EXISTS (SELECT 1 FROM placements WHERE placements.blob_id = demand_copies.blob_id \
+             AND placements.region = $1) AND NOT ",
+            is_held!("demand_copies.blob_id", "<> $1")
+        ),
+        values![region, after, &end],
+    )
+    .await?;
+    let now_ms = tx.now_ms();
+    let lost = tx
+        .execute(
             concat!(
-                "UPDATE demand_copies SET is_ended = 1 WHERE blob_id > $2 AND blob_id <= $3 \
-                 AND EXISTS (SELECT 1 FROM placements WHERE placements.blob_id = demand_copies.blob_id \
-                 AND placements.region = $1) AND NOT ",
-                is_held!("demand_copies.blob_id", "<> $1")
+                "INSERT INTO lost_blobs (blob_id, region, lost_ms) \
+             SELECT DISTINCT placements.blob_id, placements.region, $2 FROM placements \
+             JOIN blobs ON blobs.blob_id = placements.blob_id AND blobs.state = 'live' \
+             WHERE placements.region = $1 AND placements.blob_id > $3 \
+             AND placements.blob_id <= $4 AND NOT ",
+                is_held!("placements.blob_id", "<> $1"),
+                " ON CONFLICT (blob_id) DO NOTHING"
             ),
-            values![region, after, &end],
+            values![region, now_ms, after, &end],
         )
         .await?;
-        let now_ms = tx.now_ms();
-        let lost = tx
-            .execute(
-                concat!(
-                    "INSERT INTO lost_blobs (blob_id, region, lost_ms) \
-                 SELECT DISTINCT placements.blob_id, placements.region, $2 FROM placements \
-                 JOIN blobs ON blobs.blob_id = placements.blob_id AND blobs.state = 'live' \
-                 WHERE placements.region = $1 AND placements.blob_id > $3 \
-                 AND placements.blob_id <= $4 AND NOT ",
-                    is_held!("placements.blob_id", "<> $1"),
-                    " ON CONFLICT (blob_id) DO NOTHING"
-                ),
-                values![region, now_ms, after, &end],
-            )
-            .await?;
-        for sql in [
-            "DELETE FROM placements WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
-            "DELETE FROM debts WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
-            "DELETE FROM demand_copies WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
-            "DELETE FROM strays WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
-            "DELETE FROM owed_copies WHERE blob_id > $2 AND blob_id <= $3 AND (region = $1 \
-             OR blob_id IN (SELECT blob_id FROM lost_blobs))",
-        ] {
-            tx.execute(sql, values![region, after, &end]).await?;
-        }
-        if !is_cut {
-            for sql in [
-                "DELETE FROM region_searches WHERE region = $1",
-                "DELETE FROM journal_regions WHERE region = $1",
-                "DELETE FROM layout_checks WHERE region = $1",
-                "UPDATE histories SET review_due_ms = 0 WHERE bucket_id IN \
-                 (SELECT bucket_id FROM snapshot_copies WHERE region = $1)",
-                "DELETE FROM snapshot_copies WHERE region = $1",
-                "DELETE FROM missed_objectives WHERE region = $1",
-                "DELETE FROM bandwidth_limits WHERE from_region = $1 OR to_region = $1",
-                "DELETE FROM regions WHERE name = $1",
-            ]
-            .into_iter()
-            .chain(demand::FORGET_REGION)
-            {
-                tx.execute(sql, values![region]).await?;
-            }
-        }
-        Ok(Forgotten {
-            blobs: page.len() as u64,
-            lost,
-            next: last.filter(|_| is_cut),
-        })
+    for sql in [
+        "DELETE FROM placements WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
+        "DELETE FROM debts WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
+        "DELETE FROM demand_copies WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
+        "DELETE FROM strays WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
+        "DELETE FROM owed_copies WHERE blob_id > $2 AND blob_id <= $3 AND (region = $1 \
+         OR blob_id IN (SELECT blob_id FROM lost_blobs))",
+    ] {
+        tx.execute(sql, values![region, after, &end]).await?;
     }
+    if !is_cut {
+        for sql in [
+            "DELETE FROM region_searches WHERE region = $1",
+            "DELETE FROM journal_regions WHERE region = $1",
+            "DELETE FROM layout_checks WHERE region = $1",
+            "UPDATE histories SET review_due_ms = 0 WHERE bucket_id IN \
+             (SELECT bucket_id FROM snapshot_copies WHERE region = $1)",
+            "DELETE FROM snapshot_copies WHERE region = $1",
+            "DELETE FROM missed_objectives WHERE region = $1",
+            "DELETE FROM bandwidth_limits WHERE from_region = $1 OR to_region = $1",
+            "DELETE FROM regions WHERE name = $1",
+        ]
+        .into_iter()
+        .chain(demand::FORGET_REGION)
+        {
+            tx.execute(sql, values![region]).await?;
+        }
+    }
+    Ok(Forgotten {
+        blobs: page.len() as u64,
+        lost,
+        next: last.filter(|_| is_cut),
+    })
 }
 
 /// Blobs of one transaction.

@@ -15,52 +15,38 @@ use crate::sql::{Tx, values};
 use crate::tables::blobs;
 
 /// Adds a region. Binaries that know nothing of regions can't open the metadata from now on.
-pub(crate) struct AddRegion(pub(crate) Region);
-
-#[async_trait]
-impl Apply for AddRegion {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let now_ms = tx.now_ms();
-        let added = tx
-            .execute(
-                "INSERT INTO regions (name, added_ms) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
-                values![self.0.as_str(), now_ms],
-            )
-            .await?;
-        if added == 0 {
-            return Err(MetadataError::Exists("region"));
-        }
-        oldest_binary::require(tx, OLDEST_WITH_REGIONS).await
+pub(crate) async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
+    let now_ms = tx.now_ms();
+    let added = tx
+        .execute(
+            "INSERT INTO regions (name, added_ms) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
+            values![region.as_str(), now_ms],
+        )
+        .await?;
+    if added == 0 {
+        return Err(MetadataError::Exists("region"));
     }
+    oldest_binary::require(tx, OLDEST_WITH_REGIONS).await
 }
 
 /// Forgets a region; whether there was one. That it has nothing is the caller's care.
-pub(crate) struct RemoveRegion(pub(crate) Region);
-
-#[async_trait]
-impl Apply for RemoveRegion {
-    type Outcome = bool;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let name = self.0.as_str();
-        for sql in [
-            "DELETE FROM owed_copies WHERE region = $1",
-            "DELETE FROM region_searches WHERE region = $1",
-            "DELETE FROM missed_objectives WHERE region = $1",
-            "DELETE FROM bandwidth_limits WHERE from_region = $1 OR to_region = $1",
-        ]
-        .into_iter()
-        .chain(demand::FORGET_REGION)
-        {
-            tx.execute(sql, values![name]).await?;
-        }
-        let removed = tx
-            .execute("DELETE FROM regions WHERE name = $1", values![name])
-            .await?;
-        Ok(removed > 0)
+pub(crate) async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<bool> {
+    let name = region.as_str();
+    for sql in [
+        "DELETE FROM owed_copies WHERE region = $1",
+        "DELETE FROM region_searches WHERE region = $1",
+        "DELETE FROM missed_objectives WHERE region = $1",
+        "DELETE FROM bandwidth_limits WHERE from_region = $1 OR to_region = $1",
+    ]
+    .into_iter()
+    .chain(demand::FORGET_REGION)
+    {
+        tx.execute(sql, values![name]).await?;
     }
+    let removed = tx
+        .execute("DELETE FROM regions WHERE name = $1", values![name])
+        .await?;
+    Ok(removed > 0)
 }
 
 /// Owes bytes to regions before they become a version's: a request waits for them.
@@ -77,23 +63,13 @@ impl Apply for OweEarly {
 
 /// Forgets that a region is owed a blob, if it is not to get it after all. A stored copy on demand is promoted if a
 /// bucket needs it, and a pending one is cancelled.
-pub(crate) struct ForgetOwed {
-    pub(crate) blob: BlobId,
-    pub(crate) region: Region,
-}
-
-#[async_trait]
-impl Apply for ForgetOwed {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (blob, region) = (&self.blob, &self.region);
-        let mut statements = vec![locks::blob_alone(blob), blobs::locked_state(blob)];
-        statements.push(demand::promote(blob, region));
-        statements.extend(demand::cancel(blob, region));
-        tx.fetch_in_turn(&statements).await?;
-        copies::forget_needless(tx, blob, region).await
-    }
+pub(crate) async fn forget_owed(tx: &mut Tx<'_>, blob: BlobId, region: Region) -> Result<()> {
+    let (blob, region) = (&blob, &region);
+    let mut statements = vec![locks::blob_alone(blob), blobs::locked_state(blob)];
+    statements.push(demand::promote(blob, region));
+    statements.extend(demand::cancel(blob, region));
+    tx.fetch_in_turn(&statements).await?;
+    copies::forget_needless(tx, blob, region).await
 }
 
 /// Forgets some of what a policy owed a region that it names no more; where to go on.
@@ -118,16 +94,9 @@ impl Apply for ForgetUnwanted {
 const AT_ONCE: usize = 500;
 
 /// Notes which buckets are to be searched for what a region is to get.
-pub(crate) struct NoteSearches(pub(crate) Region);
-
-#[async_trait]
-impl Apply for NoteSearches {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        search_again_after_upgrade(tx).await?;
-        searches::note(tx, &self.0).await
-    }
+pub(crate) async fn note_searches(tx: &mut Tx<'_>, region: Region) -> Result<()> {
+    search_again_after_upgrade(tx).await?;
+    searches::note(tx, &region).await
 }
 
 /// Before 0.5.0 an object with a storage class was not sent to the regions of its bucket's policy. So all buckets are
@@ -150,22 +119,16 @@ async fn search_again_after_upgrade(tx: &mut Tx<'_>) -> Result<()> {
 }
 
 /// Searches some more versions for what a region is to get; in which bucket, if there was one to search.
-pub(crate) struct SearchOn {
-    pub(crate) region: Region,
-    pub(crate) limit: usize,
-}
-
-#[async_trait]
-impl Apply for SearchOn {
-    type Outcome = Option<BucketId>;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<BucketId>> {
-        let oldest = duty_queries::running(tx).await?.oldest;
-        let Some(search) = searches::next(tx, &self.region, oldest).await? else {
-            return Ok(None);
-        };
-        let bucket = buckets::of_id(tx, search.bucket).await?;
-        searches::go_on(tx, &self.region, &search, bucket.as_ref(), self.limit).await?;
-        Ok(Some(search.bucket))
-    }
+pub(crate) async fn search_on(
+    tx: &mut Tx<'_>,
+    region: Region,
+    limit: usize,
+) -> Result<Option<BucketId>> {
+    let oldest = duty_queries::running(tx).await?.oldest;
+    let Some(search) = searches::next(tx, &region, oldest).await? else {
+        return Ok(None);
+    };
+    let bucket = buckets::of_id(tx, search.bucket).await?;
+    searches::go_on(tx, &region, &search, bucket.as_ref(), limit).await?;
+    Ok(Some(search.bucket))
 }
