@@ -266,14 +266,6 @@ impl ClockGuard {
     }
 }
 
-impl std::fmt::Debug for ClockGuard {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ClockGuard")
-            .field("state", &self.state)
-            .finish_non_exhaustive()
-    }
-}
-
 impl State {
     fn expected_ms(&self, now: Pair) -> u64 {
         let passed = now.steady_ms.saturating_sub(self.anchor.steady_ms);

@@ -93,12 +93,6 @@ impl Worker for LogTrimmer {
     }
 }
 
-impl std::fmt::Debug for LogTrimmer {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LogTrimmer").finish_non_exhaustive()
-    }
-}
-
 /// Rows of one step: a few milliseconds of the metadata's writer.
 const STEP: usize = 500;
 /// Between two rounds.

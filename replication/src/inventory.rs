@@ -23,7 +23,6 @@ mod judge;
 mod walk;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -284,14 +283,6 @@ impl Worker for Inventory {
                 blobs => format!(", {blobs} blobs with unreadable placements skipped"),
             }
         )
-    }
-}
-
-impl fmt::Debug for Inventory {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Inventory")
-            .field("region", &self.region)
-            .finish_non_exhaustive()
     }
 }
 

@@ -304,12 +304,6 @@ impl Worker for LostDrives {
     }
 }
 
-impl std::fmt::Debug for LostDrives {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LostDrives").finish_non_exhaustive()
-    }
-}
-
 /// Debts of one transaction, each of which locks its blob.
 const DEBTS_AT_ONCE: usize = 256;
 /// How soon a lost drive is noticed.

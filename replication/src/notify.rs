@@ -196,11 +196,5 @@ impl Worker for Notifier {
     }
 }
 
-impl std::fmt::Debug for Notifier {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Notifier").finish_non_exhaustive()
-    }
-}
-
 /// How soon a webhook that was made or removed is noticed.
 const LOOK: Duration = Duration::from_secs(1);

@@ -5,7 +5,6 @@
 //! What does not fit is told loudly and left as it is: whether it is the parity or a codec that is
 //! wrong, and what to do about it, is for a person.
 
-use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -173,12 +172,6 @@ impl Worker for ParitySampler {
             report.wrong,
             report.not_whole
         )
-    }
-}
-
-impl fmt::Debug for ParitySampler {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ParitySampler").finish_non_exhaustive()
     }
 }
 

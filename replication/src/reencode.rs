@@ -15,7 +15,6 @@
 //! Between the steps of a job, the same worker moves the blobs whose storage class has changed (`checks.rs`).
 
 use std::collections::HashSet;
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -376,12 +375,6 @@ impl Worker for Reencoder {
 
     fn longest_rest(&self) -> Duration {
         LONGEST_REST
-    }
-}
-
-impl fmt::Debug for Reencoder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reencoder").finish_non_exhaustive()
     }
 }
 

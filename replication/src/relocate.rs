@@ -3,7 +3,6 @@
 //! A [`Planner`] decides when a [`MovePass`] over the placement sets is due, and its [`MovePlan`] decides which
 //! fragments go where. The [`Crew`] moves them.
 
-use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -97,12 +96,6 @@ impl<P: Planner> Worker for Relocator<P> {
 
     fn advance(&self) -> Option<Advance> {
         self.planner.advance()
-    }
-}
-
-impl<P: Planner> fmt::Debug for Relocator<P> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Relocator").field(&P::NAME).finish()
     }
 }
 

@@ -12,7 +12,6 @@ mod status;
 mod strays;
 
 use std::collections::{HashMap, HashSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -462,12 +461,6 @@ impl Worker for Repairer {
             "{} fragments repaired, {} found intact, {owed} pending at the last count",
             status.repaired_fragments, status.found_well
         )
-    }
-}
-
-impl fmt::Debug for Repairer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Repairer").finish_non_exhaustive()
     }
 }
 

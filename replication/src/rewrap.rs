@@ -5,7 +5,6 @@
 //! other's way. What is left to do is what the rows say: killed at any point, the next step goes on.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -116,14 +115,6 @@ impl Worker for Rewrapper {
                 self.rewrapped
             ),
         }
-    }
-}
-
-impl fmt::Debug for Rewrapper {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rewrapper")
-            .field("rewrapped", &self.rewrapped)
-            .finish_non_exhaustive()
     }
 }
 

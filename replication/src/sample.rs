@@ -5,7 +5,6 @@
 //! is forgotten and none is chosen twice. A look that finds damage makes debts of it, which the
 //! repair settles, and is an ERROR all the same: what is wrong within a day was not rot.
 
-use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -285,14 +284,6 @@ impl Worker for Sampler {
             report.gone,
             report.pending
         )
-    }
-}
-
-impl fmt::Debug for Sampler {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sampler")
-            .field("region", &self.region)
-            .finish_non_exhaustive()
     }
 }
 

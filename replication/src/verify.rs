@@ -136,15 +136,6 @@ impl Verifier {
     }
 }
 
-impl std::fmt::Debug for Verifier {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Verifier")
-            .field("region", &self.region)
-            .field("is_live", &self.is_live)
-            .finish_non_exhaustive()
-    }
-}
-
 /// A verification under way.
 struct Run<'v> {
     of: &'v Verifier,

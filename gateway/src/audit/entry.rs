@@ -417,14 +417,6 @@ impl Drop for AuditEntry<'_> {
     }
 }
 
-impl std::fmt::Debug for AuditEntry<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("AuditEntry")
-            .field("id", &self.id)
-            .finish_non_exhaustive()
-    }
-}
-
 /// Whether a request was refused for its credentials or rights, in whole or for some of its keys.
 pub(super) fn is_refusal(status: u16, error: Option<&str>, decisions: &[AuditDecision]) -> bool {
     matches!(status, 401 | 403)

@@ -147,9 +147,3 @@ impl AuditLog {
         self.0.queue.as_ref()?.push(line)
     }
 }
-
-impl std::fmt::Debug for AuditLog {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("AuditLog").finish_non_exhaustive()
-    }
-}

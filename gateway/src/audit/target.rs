@@ -227,11 +227,3 @@ impl AuditTarget for BucketTarget {
         Duration::from_secs(10)
     }
 }
-
-impl std::fmt::Debug for BucketTarget {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("BucketTarget")
-            .field("bucket", &self.bucket)
-            .finish_non_exhaustive()
-    }
-}

@@ -245,12 +245,6 @@ impl IamApi {
     }
 }
 
-impl std::fmt::Debug for IamApi {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("IamApi").finish_non_exhaustive()
-    }
-}
-
 /// The policy that a call stores.
 fn saved_policy<'f>(action: &str, form: &'f Form) -> Option<(&'f str, PolicyKind)> {
     let (parameter, kind) = match action {

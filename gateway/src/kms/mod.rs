@@ -231,9 +231,3 @@ impl Kms {
         }
     }
 }
-
-impl std::fmt::Debug for Kms {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Kms").finish_non_exhaustive()
-    }
-}

@@ -7,7 +7,6 @@
 //! does not turn each of its reads into a write.
 
 use std::collections::HashSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -174,18 +173,6 @@ const fn kind_name(kind: DebtKind) -> &'static str {
         DebtKind::Unwritten => "unwritten",
         DebtKind::Missing => "missing",
         DebtKind::Corrupt => "corrupt",
-    }
-}
-
-impl fmt::Debug for DebtReporter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DebtReporter").finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for DebtWriter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DebtWriter").finish_non_exhaustive()
     }
 }
 

@@ -1,6 +1,5 @@
 //! The worker that runs the repairs and moves that another process has planned.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -162,11 +161,5 @@ impl Worker for MoveWorker {
     fn doing(&self) -> String {
         let (fragments, bytes) = (self.fragments, self.bytes);
         format!("{fragments} fragments ({bytes} bytes) repaired or moved for other processes")
-    }
-}
-
-impl fmt::Debug for MoveWorker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MoveWorker").finish_non_exhaustive()
     }
 }

@@ -172,9 +172,3 @@ impl WebhookBoard {
         })
     }
 }
-
-impl std::fmt::Debug for WebhookBoard {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("WebhookBoard").finish_non_exhaustive()
-    }
-}
