@@ -14,7 +14,7 @@ use holdfast_admin_api::drives::{
 use holdfast_admin_api::route::DoneView;
 use holdfast_types::{Drive, DriveId};
 
-pub use self::host::{DriveHost, NewFolder, Taken};
+pub use self::host::{DriveHost, Taken};
 pub use self::local::LocalDrives;
 pub use self::on_nodes::NodeDrives;
 pub use self::retire::RetireDrives;
@@ -26,17 +26,6 @@ use crate::state::Admin;
 
 handlers!(Admin: list, add, remove, drain, undrain, set_class, replace);
 
-impl From<AddDrive> for NewFolder {
-    fn from(asked: AddDrive) -> Self {
-        Self {
-            path: asked.path.into(),
-            node: asked.node,
-            shared_disk: asked.shared_disk,
-            class: asked.class,
-        }
-    }
-}
-
 async fn list(admin: &Admin, _: &Call<api::ListDrives>) -> Reply<DrivesView> {
     let drives = admin.drive_views().await;
     Ok(DrivesView { drives })
@@ -44,7 +33,7 @@ async fn list(admin: &Admin, _: &Call<api::ListDrives>) -> Reply<DrivesView> {
 
 async fn add(admin: &Admin, call: &Call<api::AddDrive>) -> Reply<AddedView> {
     let new: AddDrive = call.body()?;
-    Ok(admin.upkeep.add_drive(new.into()).await?)
+    Ok(admin.upkeep.add_drive(new).await?)
 }
 
 /// Without a parameter the drive was drained. `?lost=tell` only says what the loss of a dead one means;
@@ -85,7 +74,7 @@ async fn set_class(admin: &Admin, call: &Call<api::SetDriveClass>) -> Reply<Done
 async fn replace(admin: &Admin, call: &Call<api::ReplaceDrive>) -> Reply<AddedView> {
     let old = drive(&call.params.id)?;
     let new: AddDrive = call.body()?;
-    Ok(admin.upkeep.replace_drive(old, new.into()).await?)
+    Ok(admin.upkeep.replace_drive(old, new).await?)
 }
 
 fn drive(id: &str) -> Result<DriveId, AdminError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use holdfast_admin_api::drives::{AddedView, DrainView, RemovedView};
+use holdfast_admin_api::drives::{AddDrive, AddedView, DrainView, RemovedView};
 use holdfast_admin_api::workers::{LeaseView, OwedView, ProgressView, RepairView, WorkerView};
 use holdfast_metadata::drives::{DriveDuty, DriveRecord, WorkerOrders};
 use holdfast_metadata::{Metadata, MetadataError};
@@ -15,7 +15,6 @@ use holdfast_replication::{
 };
 use holdfast_types::{Clock, DriveId};
 
-use crate::drives::host::NewFolder;
 use crate::drives::set::DriveSet;
 use crate::orders::{Leaving, NotDone, REPAIR, SCRUB, WorkerOrder};
 
@@ -228,7 +227,7 @@ impl Upkeep {
     }
 
     /// Makes a drive of an empty folder and takes it into use.
-    pub(crate) async fn add_drive(&self, new: NewFolder) -> Result<AddedView, NotDone> {
+    pub(crate) async fn add_drive(&self, new: AddDrive) -> Result<AddedView, NotDone> {
         let drives = Arc::clone(&self.drives);
         finish(async move { drives.add(&new).await }).await
     }
@@ -257,7 +256,7 @@ impl Upkeep {
     pub(crate) async fn replace_drive(
         &self,
         old: DriveId,
-        new: NewFolder,
+        new: AddDrive,
     ) -> Result<AddedView, NotDone> {
         let drives = Arc::clone(&self.drives);
         finish(async move { drives.replace(old, &new).await }).await

@@ -1,28 +1,15 @@
 //! Who has the drives: this process, or storage nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use holdfast_admin_api::drives::AddDrive;
 use holdfast_storage_node::disk::Space;
 use holdfast_storage_node::{DriveStats, ScrubProgress, ShelfFolder};
 use holdfast_types::{Drive, DriveClass, DriveId, Shelf};
 
 use crate::orders::NotDone;
-
-/// A folder that is to become a drive.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NewFolder {
-    /// The folder, on its machine.
-    pub path: PathBuf,
-    /// The storage node that has it; `None` where all drives are of one process.
-    pub node: Option<String>,
-    /// Whether it may be on a file system that another drive is on.
-    pub shared_disk: bool,
-    /// The class that the operator named.
-    pub class: Option<DriveClass>,
-}
 
 /// What a new drive must not be.
 #[derive(Debug, Clone, Default)]
@@ -51,7 +38,7 @@ pub trait DriveHost: Send + Sync + 'static {
     fn free_by_node(&self) -> BTreeMap<String, u64>;
 
     /// Makes a drive of a folder, or takes up one that was made of it and never recorded.
-    async fn make(&self, new: &NewFolder, taken: Taken) -> Result<Drive, NotDone>;
+    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, NotDone>;
 
     /// Takes a drive into use that was made and is recorded.
     async fn open(&self, drive: &Drive) -> Result<(), NotDone>;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_admin_api::drives::AddDrive;
 use holdfast_metadata::Metadata;
 use holdfast_replication::{DriveScrub, Workers};
 use holdfast_storage_node::disk::Space;
@@ -17,7 +18,7 @@ use holdfast_types::{
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::host::{DriveHost, NewFolder, Taken};
+use super::host::{DriveHost, Taken};
 use crate::orders::{NotDone, SCRUB};
 
 /// See the module.
@@ -73,13 +74,13 @@ impl DriveHost for LocalDrives {
         BTreeMap::from([(self.node.clone(), space.free_bytes)])
     }
 
-    async fn make(&self, new: &NewFolder, taken: Taken) -> Result<Drive, NotDone> {
+    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, NotDone> {
         if let Some(node) = new.node.as_ref().filter(|node| **node != self.node) {
             return Err(NotDone::NotFound(format!("there is no node {node}")));
         }
-        let path = new.path.clone();
+        let path = PathBuf::from(&new.path);
         let new = NewDrive {
-            folder: new.path.clone(),
+            folder: path.clone(),
             data: Some(self.data.clone()),
             cluster: self.cluster,
             known: taken.known,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use holdfast_admin_api::drives::AddDrive;
 use holdfast_metadata::Metadata;
 use holdfast_remote::{Member, RemoteStore};
 use holdfast_replication::read_members;
@@ -12,7 +13,7 @@ use holdfast_storage_node::disk::Space;
 use holdfast_storage_node::{DriveStats, ScrubProgress, ShelfFolder};
 use holdfast_types::{ClusterId, Drive, DriveClass, DriveId, FragmentStore as _, Shelf};
 
-use super::host::{DriveHost, NewFolder, Taken};
+use super::host::{DriveHost, Taken};
 use crate::nodes::ownership::{Move, moved_drives};
 use crate::orders::NotDone;
 
@@ -66,7 +67,7 @@ impl DriveHost for NodeDrives {
             .collect()
     }
 
-    async fn make(&self, new: &NewFolder, taken: Taken) -> Result<Drive, NotDone> {
+    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, NotDone> {
         let Some(node) = &new.node else {
             return Err(NotDone::Invalid(
                 "name the storage node that has the folder with --node".to_owned(),
@@ -74,7 +75,7 @@ impl DriveHost for NodeDrives {
         };
         let member = self.member(node)?;
         // As the node names it: without a slash at the end.
-        let path: PathBuf = new.path.components().collect();
+        let path: PathBuf = PathBuf::from(&new.path).components().collect();
         let path = path.display().to_string();
         // Its disk may just not be mounted: a drive made of the mount point would be on the wrong one.
         let mut others = taken.others.iter();

@@ -6,8 +6,9 @@
 //! Nothing on a drive is ever touched that this store did not write.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use holdfast_admin_api::drives::{AddedView, RemovedView, SetDriveClass};
+use holdfast_admin_api::drives::{AddDrive, AddedView, RemovedView, SetDriveClass};
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_replication::Workers;
@@ -16,8 +17,11 @@ use holdfast_types::{Drive, DriveId, DriveState};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::departure::Departure;
-use super::host::{DriveHost, NewFolder, Taken};
+use super::host::{DriveHost, Taken};
 use crate::orders::{Leaving, NotDone};
+
+/// How long a removal waits for the journal to leave the drive: less than clients wait for the response.
+const JOURNAL_MOVE: Duration = Duration::from_secs(20);
 
 /// What a change of the set concerns.
 pub struct DriveSet {
@@ -42,7 +46,7 @@ impl DriveSet {
     }
 
     /// Makes a drive of an empty folder and takes it into use.
-    pub(crate) async fn add(&self, new: &NewFolder) -> Result<AddedView, NotDone> {
+    pub(crate) async fn add(&self, new: &AddDrive) -> Result<AddedView, NotDone> {
         let _one = self.begin().await;
         let added = self.take_in(new, None).await?;
         Ok(AddedView {
@@ -119,11 +123,7 @@ impl DriveSet {
 
     /// Makes a drive of an empty folder; the old one is emptied. One that can't be read is not given
     /// up: what it has is made anew, and it goes when that is done (`retire.rs`).
-    pub(crate) async fn replace(
-        &self,
-        old: DriveId,
-        new: &NewFolder,
-    ) -> Result<AddedView, NotDone> {
+    pub(crate) async fn replace(&self, old: DriveId, new: &AddDrive) -> Result<AddedView, NotDone> {
         let _one = self.begin().await;
         let record = self.record(old).await?;
         if record.duty == DriveDuty::Removed {
@@ -204,6 +204,11 @@ impl DriveSet {
                      the progress of journal-upkeep"
                 )));
             }
+            if !self.metadata.move_journal_off(drive, JOURNAL_MOVE).await {
+                return Err(NotDone::Conflict(format!(
+                    "the metadata journal is still moving off drive {drive}: repeat the command in a minute"
+                )));
+            }
             self.let_go(drive, &[DriveDuty::Draining]).await?;
             return Ok(view(true, None));
         }
@@ -243,11 +248,7 @@ impl DriveSet {
     }
 
     /// Formats, records and opens a drive. `instead_of` may have had the folder.
-    async fn take_in(
-        &self,
-        new: &NewFolder,
-        instead_of: Option<DriveId>,
-    ) -> Result<Drive, NotDone> {
+    async fn take_in(&self, new: &AddDrive, instead_of: Option<DriveId>) -> Result<Drive, NotDone> {
         let records = self.metadata.drive_records().await.map_err(failed)?;
         // One that was replaced and is away has no folder any more, whatever is mounted there.
         let is_leaving = |drive: &Drive| {
@@ -330,7 +331,7 @@ impl DriveSet {
     }
 
     /// A new drive of another class can't stand in for the old one, and one on another node may not.
-    async fn check_replacement(&self, old: &Drive, new: &NewFolder) -> Result<(), NotDone> {
+    async fn check_replacement(&self, old: &Drive, new: &AddDrive) -> Result<(), NotDone> {
         if let Some(class) = new.class.as_ref().filter(|class| **class != old.class) {
             return Err(NotDone::Conflict(format!(
                 "the fragments of drive {} stay in class {}, so a drive of class {class} can't \

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_admin_api::drives::AddDrive;
 use holdfast_admin_api::nodes::{AddNode, AddedNodeView, NodeView};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::StorageNode;
@@ -12,7 +13,6 @@ use holdfast_replication::read_members;
 use holdfast_types::{ClusterId, Drive, DriveId, DriveState, FragmentStore as _, Region};
 
 use super::ownership::{Move, failed, moved_drives};
-use crate::drives::host::NewFolder;
 use crate::orders::{Leaving, NotDone};
 use crate::upkeep::Upkeep;
 
@@ -175,8 +175,8 @@ impl NodeSet {
             return Ok(added);
         }
         for path in folders {
-            let new = NewFolder {
-                path: path.clone().into(),
+            let new = AddDrive {
+                path: path.clone(),
                 node: Some(found.node.clone()),
                 shared_disk: false,
                 class: asked.class.clone(),

@@ -18,6 +18,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::check::{Check, Stored};
 use super::needs::{self, Need, Scope};
 use super::{Facts, Object, authorize_missing, released_keys, uses_acls};
+use crate::audit::AuditDecision;
 use crate::ops::metadata_failure;
 use crate::request::Request;
 
@@ -47,22 +48,9 @@ pub struct Explanation {
     /// Whether all steps are allowed.
     pub allowed: bool,
     /// One for each action that the request needs.
-    pub steps: Vec<Step>,
+    pub steps: Vec<AuditDecision>,
     /// Set if a past state of the object lacks a protection of the current one.
     pub history_warning: Option<String>,
-}
-
-/// The decision on one action.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
-    /// The action.
-    pub action: String,
-    /// The ARN of the resource.
-    pub resource: String,
-    /// Whether it is allowed.
-    pub allowed: bool,
-    /// The statement or grant that decided, or what would be needed.
-    pub reason: String,
 }
 
 /// Evaluates a request without running it. The object's current ACL and tags count; an object that does
@@ -115,7 +103,7 @@ pub async fn explain<'a>(
     if point.is_some() && all[0].action != needs::READ_HISTORY {
         all.push(all[0].of_history());
     }
-    let mut steps: Vec<Step> = all.into_iter().map(|need| step(&check, need)).collect();
+    let mut steps: Vec<AuditDecision> = all.into_iter().map(|need| step(&check, need)).collect();
     if let (Some(bucket), Some(key), Stored::Missing, None) =
         (check.bucket, key, check.stored, only)
         && steps.iter().all(|step| step.allowed)
@@ -253,7 +241,7 @@ async fn version(
 }
 
 /// The step that makes the response for a missing object 403 instead of 404.
-fn missing_object(request: &Request, object: Object<'_>) -> Option<Step> {
+fn missing_object(request: &Request, object: Object<'_>) -> Option<AuditDecision> {
     authorize_missing(request, object).err()?;
     let need = Need {
         action: needs::LIST_BUCKET,
@@ -292,7 +280,7 @@ fn refused_acl(check: &Check<'_>, need: Need) -> Option<&'static str> {
     }
 }
 
-fn step(check: &Check<'_>, need: Need) -> Step {
+fn step(check: &Check<'_>, need: Need) -> AuditDecision {
     let (outcome, reason) =
         check.decide(need, check.resource(), |it| (it.outcome, it.explanation()));
     let (allowed, reason) =
@@ -317,7 +305,7 @@ fn step(check: &Check<'_>, need: Need) -> Step {
         } else {
             (true, reason)
         };
-    Step {
+    AuditDecision {
         action: need.action.to_owned(),
         resource: check.resource().to_owned(),
         allowed,

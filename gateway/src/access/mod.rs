@@ -39,7 +39,7 @@ use self::needs::{Need, Scope};
 use crate::request::Request;
 
 pub(crate) use self::events::authorize_events;
-pub use self::explain::{Explanation, Question, Step, explain};
+pub use self::explain::{Explanation, Question, explain};
 pub(crate) use self::facts::Facts;
 pub(crate) use self::kms::{KeyUse, authorize_key_use, has_key_rights_by_object};
 pub use self::needs::action_of;

@@ -6,8 +6,8 @@ use uuid::Uuid;
 
 use super::{MAX_ROWS, Metadata, Result};
 use crate::audit::{
-    AuditSize, BlobAudit, BlobPage, ChangePage, DebtAudit, FoundAudit, LimitAudit, NamedDrive,
-    OwnerName, PartAudit, PlacementAudit, UsageAudit, UsagePage, VersionAudit, VersionCursor,
+    AuditSize, BlobAudit, BlobPage, ChangePage, FoundAudit, LimitAudit, NamedDrive, OwnerName,
+    PartAudit, UsageAudit, UsagePage, VersionAudit, VersionCursor,
 };
 use crate::model::{BucketId, MOST_COUNTED};
 use crate::notification::LogBounds;
@@ -96,58 +96,22 @@ impl Metadata {
 
     async fn blob_page(&self, ids: &audit::Ids, limit: usize) -> Result<BlobPage> {
         let region = &self.inner.region;
-        let (packed, end) = query!(self.snapshot, audit::blobs(region, ids, limit))?;
-        let is_known = |number: &u32| self.inner.drives.drive(*number).is_ok();
-        let all_known = packed.iter().all(|blob| {
-            blob.placements
-                .iter()
-                .all(|p| p.drives.iter().all(is_known))
-                && blob.debts.iter().all(|debt| is_known(&debt.drive))
-        });
-        if !all_known {
-            self.learn_drives().await?;
-        }
-        Ok(BlobPage {
-            blobs: packed.into_iter().map(|blob| self.unpack(blob)).collect(),
-            end,
-        })
-    }
-
-    fn unpack(&self, packed: audit::PackedBlobAudit) -> BlobAudit {
-        let placements = packed.placements.into_iter().map(|placement| {
-            let parsed = placement.layout.parse();
-            PlacementAudit {
-                generation: placement.generation,
-                layout: parsed.map_err(|error| format!("layout `{}`: {error}", placement.layout)),
-                drives: placement.drives.iter().map(|&n| self.name(n)).collect(),
+        let (mut blobs, end) = query!(self.snapshot, audit::blobs(region, ids, limit))?;
+        // Another process may have numbered a drive.
+        let mut is_refreshed = false;
+        for blob in &mut blobs {
+            let mut drives: Vec<_> = blob.debts.iter_mut().map(|it| &mut it.drive).collect();
+            drives.extend(blob.placements.iter_mut().flat_map(|it| &mut it.drives));
+            for drive in drives {
+                if let NamedDrive::Unknown(number) = *drive {
+                    if !std::mem::replace(&mut is_refreshed, true) {
+                        self.learn_drives().await?;
+                    }
+                    *drive = audit::named(&self.inner.drives, number);
+                }
             }
-        });
-        let debts = packed.debts.into_iter().map(|debt| DebtAudit {
-            generation: debt.generation,
-            index: debt.index,
-            drive: self.name(debt.drive),
-            kind: debt.kind,
-        });
-        BlobAudit {
-            blob: packed.blob,
-            state: packed.state,
-            len: packed.len,
-            is_referenced: packed.is_referenced,
-            is_garbage: packed.is_garbage,
-            is_denied: packed.is_denied,
-            is_elsewhere: packed.is_elsewhere,
-            is_lost: packed.is_lost,
-            placements: placements.collect(),
-            debts: debts.collect(),
         }
-    }
-
-    fn name(&self, number: u32) -> NamedDrive {
-        match self.inner.drives.drive(number) {
-            Ok(Some(drive)) => NamedDrive::Drive(drive),
-            Ok(None) => NamedDrive::None,
-            Err(unknown) => NamedDrive::Unknown(unknown.0),
-        }
+        Ok(BlobPage { blobs, end })
     }
 
     /// What is known of a fragment that lies on a drive.
@@ -164,13 +128,7 @@ impl Metadata {
                 self.inner.drives.number(drive).unwrap_or(0)
             }
         };
-        let found = query!(self.snapshot, audit::found(number, fragment))?;
-        Ok(FoundAudit {
-            state: found.state,
-            placed: found.placed.map(|number| self.name(number)),
-            is_stray: found.is_stray,
-            is_owed_there: found.is_owed_there && number != 0,
-        })
+        query!(self.snapshot, audit::found(number, fragment))
     }
 
     /// Who refers to a blob.

@@ -5,11 +5,14 @@
 
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 
-use crate::audit::{AuditSize, OwnerName, Span, VersionAudit, VersionCursor};
+use crate::audit::{
+    AuditSize, BlobAudit, DebtAudit, FoundAudit, NamedDrive, OwnerName, PlacementAudit, Span,
+    VersionAudit, VersionCursor,
+};
 use crate::commands::object_lock;
-use crate::drive_numbers::NUMBER_LEN;
+use crate::drive_numbers::{DriveNumbers, NUMBER_LEN};
 use crate::error::{MetadataError, Result};
-use crate::model::{BucketId, DebtKind, VersionId};
+use crate::model::{BucketId, VersionId};
 use crate::queries::row_check::Columns;
 use crate::queries::versions::versions_after;
 use crate::snapshots::forks::is_inherited;
@@ -220,34 +223,7 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
     })
 }
 
-/// A blob's row with drives still packed.
-pub(crate) struct PackedBlobAudit {
-    pub(crate) blob: BlobId,
-    pub(crate) state: Option<String>,
-    pub(crate) len: u64,
-    pub(crate) is_referenced: bool,
-    pub(crate) is_garbage: bool,
-    pub(crate) is_denied: bool,
-    pub(crate) is_elsewhere: bool,
-    pub(crate) is_lost: bool,
-    pub(crate) placements: Vec<PackedPlacementAudit>,
-    pub(crate) debts: Vec<PackedDebtAudit>,
-}
-
-pub(crate) struct PackedPlacementAudit {
-    pub(crate) generation: Generation,
-    pub(crate) layout: String,
-    pub(crate) drives: Vec<u32>,
-}
-
-pub(crate) struct PackedDebtAudit {
-    pub(crate) generation: Generation,
-    pub(crate) index: FragmentIndex,
-    pub(crate) drive: u32,
-    pub(crate) kind: DebtKind,
-}
-
-impl PackedBlobAudit {
+impl BlobAudit {
     /// Rows of an id that has no blob.
     fn orphan(blob: BlobId) -> Self {
         Self {
@@ -280,7 +256,7 @@ pub(crate) async fn blobs(
     region: &Region,
     ids: &Ids,
     limit: usize,
-) -> Result<(Vec<PackedBlobAudit>, Option<BlobId>)> {
+) -> Result<(Vec<BlobAudit>, Option<BlobId>)> {
     let (from, to): (Vec<u8>, Vec<u8>) = match ids {
         Ids::After(None) => (Vec::new(), BEHIND_ALL.to_vec()),
         // The least string behind the id.
@@ -307,9 +283,9 @@ pub(crate) async fn blobs(
             values![&from, &to, limit, region.as_str()],
         )
         .await?;
-    let mut page: Vec<PackedBlobAudit> = Vec::with_capacity(rows.len());
+    let mut page: Vec<BlobAudit> = Vec::with_capacity(rows.len());
     for row in &rows {
-        page.push(PackedBlobAudit {
+        page.push(BlobAudit {
             state: Some(row.text(1)?),
             len: row.number(2)?,
             is_referenced: row.truth(3)?,
@@ -317,7 +293,7 @@ pub(crate) async fn blobs(
             is_denied: row.truth(5)?,
             is_elsewhere: row.truth(6)?,
             is_lost: row.truth(7)?,
-            ..PackedBlobAudit::orphan(row.blob(0)?)
+            ..BlobAudit::orphan(row.blob(0)?)
         });
     }
     let end = page
@@ -333,10 +309,14 @@ pub(crate) async fn blobs(
         )
         .await?;
     for row in &rows {
-        let placement = PackedPlacementAudit {
+        let (layout, packed) = (row.str(2)?, row.bytes(3)?);
+        let numbers = packed.chunks(NUMBER_LEN).map(number_of);
+        let placement = PlacementAudit {
             generation: Generation(row.small(1)?),
-            layout: row.text(2)?,
-            drives: row.bytes(3)?.chunks(NUMBER_LEN).map(number_of).collect(),
+            layout: layout
+                .parse()
+                .map_err(|error| format!("layout `{layout}`: {error}")),
+            drives: numbers.map(|it| named(tx.drives(), it)).collect(),
         };
         of(&mut page, row.blob(0)?).placements.push(placement);
     }
@@ -349,10 +329,10 @@ pub(crate) async fn blobs(
         )
         .await?;
     for row in &rows {
-        let debt = PackedDebtAudit {
+        let debt = DebtAudit {
             generation: Generation(row.small(1)?),
             index: FragmentIndex(row.small(2)?),
-            drive: row.small(3)?,
+            drive: named(tx.drives(), row.small(3)?),
             kind: kind(&row.text(4)?)?,
         };
         of(&mut page, row.blob(0)?).debts.push(debt);
@@ -365,24 +345,24 @@ fn number_of(chunk: &[u8]) -> u32 {
     <[u8; NUMBER_LEN]>::try_from(chunk).map_or(u32::MAX, u32::from_be_bytes)
 }
 
+pub(crate) fn named(numbers: &DriveNumbers, number: u32) -> NamedDrive {
+    match numbers.drive(number) {
+        Ok(Some(drive)) => NamedDrive::Drive(drive),
+        Ok(None) => NamedDrive::None,
+        Err(unknown) => NamedDrive::Unknown(unknown.0),
+    }
+}
+
 /// The page's entry for an id; one without a blob is put in where it belongs.
-fn of(page: &mut Vec<PackedBlobAudit>, blob: BlobId) -> &mut PackedBlobAudit {
+fn of(page: &mut Vec<BlobAudit>, blob: BlobId) -> &mut BlobAudit {
     let at = match page.binary_search_by(|found| found.blob.cmp(&blob)) {
         Ok(at) => at,
         Err(at) => {
-            page.insert(at, PackedBlobAudit::orphan(blob));
+            page.insert(at, BlobAudit::orphan(blob));
             at
         }
     };
     &mut page[at]
-}
-
-/// See [`crate::audit::FoundAudit`]; the drive's number where it is placed, 0 for none.
-pub(crate) struct PackedFound {
-    pub(crate) state: Option<String>,
-    pub(crate) placed: Option<u32>,
-    pub(crate) is_stray: bool,
-    pub(crate) is_owed_there: bool,
 }
 
 /// What the rows say of a fragment that lies on drive `number`. To be called on a snapshot.
@@ -390,7 +370,7 @@ pub(crate) async fn found(
     tx: &mut Tx<'_>,
     number: u32,
     fragment: &FragmentId,
-) -> Result<PackedFound> {
+) -> Result<FoundAudit> {
     let state = blobs::state(tx, &fragment.blob).await?;
     let drives =
         placements::drives_of(tx, &fragment.blob, &fragment.region, fragment.generation).await?;
@@ -398,11 +378,11 @@ pub(crate) async fn found(
         let mut numbers = drives.chunks(NUMBER_LEN).map(number_of);
         numbers.nth(usize::from(fragment.index.0))
     });
-    Ok(PackedFound {
+    Ok(FoundAudit {
         state,
-        placed,
+        placed: placed.map(|it| named(tx.drives(), it)),
         is_stray: strays::is_noted(tx, number, fragment).await?,
-        is_owed_there: debts::meant_for(tx, fragment).await? == Some(number),
+        is_owed_there: debts::meant_for(tx, fragment).await? == Some(number) && number != 0,
     })
 }
 
