@@ -234,14 +234,17 @@ impl Console {
         Ok(is_saved)
     }
 
+    /// Replaces a stalled task of the same job.
     fn spawn(&self, user: User, record: ConsoleRecord, job: Job) {
-        let console = self.clone();
-        tokio::spawn(async move {
-            console
-                .parts
-                .stop
-                .run_until_cancelled(console.run(&user, record, job))
-                .await
+        let (console, mut tasks) = (self.clone(), self.tasks.lock());
+        tasks.collect(|(), error, _| tracing::error!(%error, "a folder deletion failed"));
+        tasks.retain(|id, ()| *id != record.id);
+        tasks.start(record.id.clone(), (), || {
+            Box::pin(async move {
+                let work = console.run(&user, record, job);
+                console.parts.stop.run_until_cancelled(work).await;
+                Ok(())
+            })
         });
     }
 

@@ -33,9 +33,12 @@ use holdfast_iam::Iam;
 use holdfast_metadata::Metadata;
 use holdfast_net::HttpUrl;
 use holdfast_net::server::{Proxies, RequestId, Routine, Scheme};
+use holdfast_runtime::{Backoff, TaskSet};
 use http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, LOCATION};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 
 use self::error::{ConsoleError, Reply};
@@ -82,6 +85,8 @@ pub struct Console {
     parts: Arc<ConsoleParts>,
     sign_ins: Arc<SignInLimit>,
     archives: Arc<Semaphore>,
+    /// The jobs that this process runs, by id.
+    tasks: Arc<Mutex<TaskSet<String, (), JoinError>>>,
 }
 
 impl Console {
@@ -92,6 +97,7 @@ impl Console {
             parts: Arc::new(parts),
             sign_ins: Arc::default(),
             archives: Arc::new(Semaphore::new(archive::MAX_AT_ONCE)),
+            tasks: Arc::new(Mutex::new(TaskSet::new(Backoff::from_millis(0, 0)))),
         }
     }
 

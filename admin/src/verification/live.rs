@@ -5,7 +5,9 @@ use std::sync::Arc;
 use holdfast_admin_api::verification::{VerifyState, VerifyView};
 use holdfast_replication::runner::WorkerTable;
 use holdfast_replication::verify::{Depth, Report, Verifier, VerifyError, Watch};
+use holdfast_runtime::{Backoff, TaskSet};
 use parking_lot::Mutex;
+use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 
 /// See the module.
@@ -15,6 +17,7 @@ struct Inner {
     /// `None` once the process stops: what it holds must be let go then.
     verifier: Option<Verifier>,
     last: Option<Attempt>,
+    task: TaskSet<(), (), JoinError>,
 }
 
 /// A verification that goes on or has ended.
@@ -22,7 +25,7 @@ struct Attempt {
     depth: Depth,
     watch: Watch,
     stop: CancellationToken,
-    result: Option<Result<Box<Report>, VerifyError>>,
+    result: Option<Result<Result<Box<Report>, VerifyError>, JoinError>>,
 }
 
 impl LiveVerification {
@@ -32,6 +35,7 @@ impl LiveVerification {
         Self(Arc::new(Mutex::new(Inner {
             verifier: Some(verifier),
             last: None,
+            task: TaskSet::new(Backoff::from_millis(0, 0)),
         })))
     }
 
@@ -47,11 +51,7 @@ impl LiveVerification {
     /// Begins one; `None` if one is running. If it finds damage, it wakes the repair and the census among `workers`.
     pub(crate) fn begin(&self, depth: Depth, workers: WorkerTable) -> Option<VerifyView> {
         let mut inner = self.0.lock();
-        if inner
-            .last
-            .as_ref()
-            .is_some_and(|last| last.result.is_none())
-        {
+        if inner.view().state == VerifyState::Running {
             return None;
         }
         let verifier = inner.verifier.clone()?;
@@ -63,7 +63,7 @@ impl LiveVerification {
             result: None,
         });
         let shared = Arc::clone(&self.0);
-        tokio::spawn(async move {
+        let work = async move {
             let result = verifier.run(depth, &watch, &stop).await;
             tell(&result);
             if result.as_ref().is_ok_and(|report| !report.is_whole()) {
@@ -72,9 +72,13 @@ impl LiveVerification {
             // Before it is said to have ended: who waits for that may close the rooms.
             drop(verifier);
             if let Some(last) = &mut shared.lock().last {
-                last.result = Some(result.map(Box::new));
+                last.result = Some(Ok(result.map(Box::new)));
             }
-        });
+            Ok(())
+        };
+        // The previous task has left its result, but may not have returned yet.
+        inner.task.cancel_all();
+        inner.task.start((), (), || Box::pin(work));
         Some(inner.view())
     }
 
@@ -85,7 +89,7 @@ impl LiveVerification {
 
     /// Stops the one that goes on, if one does.
     pub(crate) fn stop(&self) -> VerifyView {
-        let inner = self.0.lock();
+        let mut inner = self.0.lock();
         if let Some(last) = &inner.last {
             last.stop.cancel();
         }
@@ -94,7 +98,12 @@ impl LiveVerification {
 }
 
 impl Inner {
-    fn view(&self) -> VerifyView {
+    fn view(&mut self) -> VerifyView {
+        self.task.collect(|(), panic, _| {
+            if let Some(last) = &mut self.last {
+                last.result = Some(Err(panic));
+            }
+        });
         let Some(last) = &self.last else {
             return VerifyView {
                 state: VerifyState::Never,
@@ -114,9 +123,10 @@ impl Inner {
         let (state, error, report) = match &last.result {
             None => (VerifyState::Running, None, None),
             // A report is maps with text keys and plain values.
-            Some(Ok(report)) => (VerifyState::Ended, None, serde_json::to_value(report).ok()),
-            Some(Err(VerifyError::Stopped)) => (VerifyState::Stopped, None, None),
-            Some(Err(error)) => (VerifyState::Failed, Some(error.to_string()), None),
+            Some(Ok(Ok(report))) => (VerifyState::Ended, None, serde_json::to_value(report).ok()),
+            Some(Ok(Err(VerifyError::Stopped))) => (VerifyState::Stopped, None, None),
+            Some(Err(panic)) => (VerifyState::Failed, Some(panic.to_string()), None),
+            Some(Ok(Err(error))) => (VerifyState::Failed, Some(error.to_string()), None),
         };
         VerifyView {
             state,
