@@ -291,8 +291,13 @@ impl DrainPlanner {
         // The next count says what is left. When nothing could be moved it waits first.
         let has_moved = pass.moved_bytes > 0 || pass.has_stale_jobs;
         self.awaits_repair = !has_moved && !plan.offline.is_empty() && pass.obstacle.is_empty();
-        if self.awaits_repair && self.clock.now_ms() > self.progressed_ms + STALLED_AFTER_MS {
-            pass.obstacle = REPAIR_STALLED.to_owned();
+        if self.awaits_repair {
+            let orders = crew.mover.metadata.worker_orders().await?;
+            if orders.iter().any(|it| it.name == "repair" && it.paused) {
+                pass.obstacle = REPAIR_PAUSED.to_owned();
+            } else if self.clock.now_ms() > self.progressed_ms + STALLED_AFTER_MS {
+                pass.obstacle = REPAIR_STALLED.to_owned();
+            }
         }
         self.handle.change(|all| {
             for one in all.values_mut() {
@@ -439,6 +444,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const AGAIN: Duration = Duration::from_secs(30);
 /// Longer than a repair task with large blobs takes.
 const STALLED_AFTER_MS: u64 = 10 * 60 * 1000;
+const REPAIR_PAUSED: &str = "only the repair can empty an unreadable drive, and it is paused: run `holdfast admin repair resume`";
 const REPAIR_STALLED: &str = "the repair is not rebuilding the fragments of an unreadable drive: see `holdfast admin status`";
 
 #[cfg(test)]

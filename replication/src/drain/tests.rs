@@ -192,6 +192,17 @@ async fn drain_and_repair_rebuild_each_fragment_of_a_lost_drive_once() {
         assert!(!handle.status()[&old].is_drained());
         assert_eq!(handle.status()[&old].obstacle, "");
 
+        for (paused, obstacle) in [(true, REPAIR_PAUSED), (false, "")] {
+            let orders = holdfast_metadata::drives::WorkerOrders {
+                name: "repair".to_owned(),
+                pace_percent: None,
+                paused,
+            };
+            world.metadata.put_worker_orders(orders).await.unwrap();
+            rounds(&mut drain).await;
+            assert_eq!(handle.status()[&old].obstacle, obstacle);
+        }
+
         world.clock.advance_ms(HOUR_MS);
         rounds(&mut drain).await;
         assert_eq!(handle.status()[&old].obstacle, REPAIR_STALLED);
