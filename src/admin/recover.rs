@@ -7,6 +7,7 @@ pub(super) mod command;
 mod nodes;
 
 use std::collections::BTreeMap;
+use std::fs::{File, TryLockError};
 use std::io::{Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -142,12 +143,23 @@ pub(super) async fn backup_from_drives(
         .with_context(|| format!("can't create {}", to.display()))
 }
 
+/// A run locks its partial file, so that another run can tell it from a leftover. A file system without locks does not
+/// prevent a recovery.
 fn create_output(to: &Path) -> anyhow::Result<NewFile> {
+    let partial = to.with_added_extension("partial");
+    // Orders runs that start at the same moment.
+    let _folder = File::open(to.with_file_name(".")).inspect(|it| drop(it.lock()));
+    if let Ok(Err(TryLockError::WouldBlock)) = File::open(&partial).map(|it| it.try_lock_shared()) {
+        bail!(
+            "another process is writing {}: wait for it, or name another file",
+            to.display()
+        );
+    }
     if to.exists() {
         bail!("{} already exists", to.display());
     }
-    let partial = to.with_added_extension("partial");
     NewFile::create(to, partial.clone(), 0o600)
+        .inspect(|new| drop(new.file.lock()))
         .with_context(|| format!("can't write {}", partial.display()))
 }
 
@@ -160,7 +172,7 @@ struct Source {
 
 impl Source {
     /// Appends a piece's content to `file`. Of several generations any that can be read serves.
-    async fn read(&self, piece: &SlipPiece, file: &mut std::fs::File) -> anyhow::Result<()> {
+    async fn read(&self, piece: &SlipPiece, file: &mut File) -> anyhow::Result<()> {
         let key = self.key(piece)?;
         let begin = file.stream_position()?;
         let blob_len = match key {
@@ -311,7 +323,7 @@ fn just_before(blob: BlobId) -> anyhow::Result<FragmentId> {
 
 async fn copy<E>(
     mut bytes: impl Stream<Item = Result<bytes::Bytes, E>> + Unpin,
-    file: &mut std::fs::File,
+    file: &mut File,
 ) -> anyhow::Result<()>
 where
     E: std::error::Error + Send + Sync + 'static,
@@ -324,3 +336,22 @@ where
 
 /// Fragments that are listed at once.
 const PAGE: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_takes_one_run_at_a_time() {
+        let folder = tempfile::tempdir().unwrap();
+        let to = folder.path().join("backup");
+        let refusal = || create_output(&to).map(drop).unwrap_err().to_string();
+        std::fs::write(to.with_extension("partial"), "of a killed run").unwrap();
+        let mut first = create_output(&to).unwrap();
+        assert!(refusal().starts_with("another process is writing"));
+        first.file.write_all(b"first").unwrap();
+        first.finish().unwrap();
+        assert!(refusal().ends_with("already exists"));
+        assert_eq!(std::fs::read(&to).unwrap(), b"first");
+    }
+}
