@@ -132,16 +132,17 @@ impl SqliteEngine {
 
     /// See [`super::Engine::journal_status`].
     pub(super) fn journal_status(&self) -> Option<JournalStatus> {
-        let journal = self.journal.lock();
-        let board = journal.as_ref()?;
-        let board = board.lock();
-        Some(board.status.clone())
+        self.journal_board().map(|it| it.lock().status.clone())
+    }
+
+    /// `None` until a journal is kept.
+    pub(crate) fn journal_board(&self) -> Option<Arc<Mutex<JournalBoard>>> {
+        self.journal.lock().clone()
     }
 
     /// See [`crate::Metadata::report_journal_damage`].
     pub(super) fn report_journal_damage(&self, drive: DriveId, damage: String) {
-        let journal = self.journal.lock();
-        if let Some(board) = journal.as_ref() {
+        if let Some(board) = self.journal_board() {
             let mut board = board.lock();
             board.note_damage(drive, damage, self.now_ms());
         }

@@ -1,5 +1,7 @@
 //! The journal on the drives, and images.
 
+use std::time::{Duration, Instant};
+
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use holdfast_types::{ClusterId, DriveId};
@@ -8,6 +10,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use super::Metadata;
+use crate::engine::Engine;
 use crate::image::{About, ImageError, dump};
 use crate::journal::{JournalConfig, JournalStatus};
 
@@ -45,6 +48,25 @@ impl Metadata {
     /// it. Does nothing where no journal is kept.
     pub fn report_journal_damage(&self, drive: DriveId, damage: String) {
         self.inner.engine.report_journal_damage(drive, damage);
+    }
+
+    /// Moves SQLite's journal off a drive that is about to be removed, if another drive can take it. Returns false if the
+    /// move continues after `limit`. One caller at a time.
+    #[boxed]
+    pub async fn move_journal_off(&self, drive: DriveId, limit: Duration) -> bool {
+        let board = match &self.inner.engine {
+            Engine::Sqlite(engine) => engine.journal_board(),
+            Engine::Postgres(_) => None,
+        };
+        let Some(board) = board.filter(|it| it.lock().status.holders.contains(&drive)) else {
+            return true;
+        };
+        board.lock().leaving = Some(drive);
+        let (began, is_moving) = (Instant::now(), || board.lock().leaving.is_some());
+        while is_moving() && began.elapsed() < limit {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        !is_moving()
     }
 
     /// Takes an image of everything that was committed before, as the backup `backup` if it is one.

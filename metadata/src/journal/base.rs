@@ -127,10 +127,10 @@ pub(super) async fn write(
     about: About,
     shelves: Vec<Arc<dyn Shelf>>,
     pace: Pace,
-) -> Result<Done, String> {
+) -> io::Result<Done> {
     let targets = join_all(shelves.into_iter().map(Target::begin)).await;
     let mut targets: Vec<Target> = targets.into_iter().flatten().collect();
-    let mut snapshot = snapshots().await.map_err(|error| error.to_string())?;
+    let mut snapshot = snapshots().await.map_err(io::Error::other)?;
     let (sender, mut chunks) = mpsc::channel(CHUNKS);
     let term = about.term;
     let dumping = tokio::spawn(async move { dump(&mut snapshot, &about, &sender).await });
@@ -143,7 +143,7 @@ pub(super) async fn write(
             .map(|target| target.append(chunk.clone()));
         targets = join_all(appends).await.into_iter().flatten().collect();
         if targets.is_empty() {
-            return Err("no drive accepts a metadata image".to_owned());
+            return Err(io::Error::other("no drive accepts a metadata image"));
         }
         if pace == Pace::Half {
             tokio::time::sleep(began.elapsed().min(MAX_PAUSE)).await;
@@ -151,8 +151,8 @@ pub(super) async fn write(
     }
     let header = dumping
         .await
-        .map_err(|error| error.to_string())?
-        .map_err(|error| error.to_string())?;
+        .map_err(io::Error::other)?
+        .map_err(io::Error::other)?;
     let position = Position {
         epoch: header.epoch,
         group: header.group,
@@ -164,7 +164,7 @@ pub(super) async fn write(
         .map(|target| target.publish(name.clone()));
     let on: Vec<DriveId> = join_all(published).await.into_iter().flatten().collect();
     if on.is_empty() {
-        return Err("no drive stored the metadata image".to_owned());
+        return Err(io::Error::other("no drive stored the metadata image"));
     }
     Ok(Done { name, bytes, on })
 }

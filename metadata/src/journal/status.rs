@@ -49,6 +49,8 @@ pub(crate) struct JournalBoard {
     pub(crate) status: JournalStatus,
     /// Drives whose damaged files are not replaced yet, each with a description of the damage.
     pub(super) damaged: BTreeMap<DriveId, String>,
+    /// A holder that is about to be removed, until the keeper has moved the journal off it or has no drive to move it to.
+    pub(crate) leaving: Option<DriveId>,
 }
 
 impl JournalBoard {

@@ -1,6 +1,6 @@
-//! Moves the journal off a slow holder, because every commit waits for all holders.
+//! Moves the journal off a slow holder, because every commit waits for all holders, and off one that is being removed.
 //!
-//! A further drive joins first, as it does after a failure. The slow one leaves in the term in which the new one begins
+//! A further drive joins first, as it does after a failure. The old one leaves in the term in which the new one begins
 //! to count, so the journal never has fewer holders than it should.
 
 use std::collections::BTreeMap;
@@ -43,8 +43,13 @@ impl SlowHolders {
 }
 
 impl Keeper {
-    /// Brings in a further drive if a holder is slow. No image may be in progress.
+    /// Brings in a further drive if a holder is leaving or slow. No image may be in progress.
     pub(super) async fn begin_hand_over(&mut self) {
+        let leaving = self.board.lock().leaving;
+        if let Some(new) = leaving.and_then(|it| self.successor_of(it)) {
+            self.slow.leaving = leaving;
+            return self.bring_in(vec![new], Pace::Half, self.term).await;
+        }
         let mut holders = self.seats.keys().copied();
         let Some(slow) = holders.find(|it| self.slow.is_slow(*it)) else {
             return;
@@ -60,7 +65,18 @@ impl Keeper {
         self.bring_in(vec![new], Pace::Half, self.term).await;
     }
 
-    /// Releases the slow holder if there are enough without it. Whether a new term is needed.
+    fn successor_of(&self, holder: DriveId) -> Option<DriveId> {
+        let is_holder = self.seats.contains_key(&holder);
+        self.candidates().next().filter(|_| is_holder)
+    }
+
+    /// Ends the wait of [`crate::Metadata::move_journal_off`] when nothing more can be done for its drive.
+    pub(super) fn confirm_departure(&self) {
+        let is_done = |it: &mut DriveId| self.imaging.is_none() && self.successor_of(*it).is_none();
+        self.board.lock().leaving.take_if(is_done);
+    }
+
+    /// Releases the old holder if there are enough without it. Whether a new term is needed.
     pub(super) fn finish_hand_over(&mut self) -> bool {
         let has_surplus = self.holders().len() > self.holders_wanted();
         let Some(slow) = self.slow.leaving.take().filter(|_| has_surplus) else {

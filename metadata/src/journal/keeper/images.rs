@@ -1,0 +1,202 @@
+//! Writes images of the database: to drives that join the journal, and to the holders so that old records can go.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_types::{DriveId, Shelf};
+use tokio::task::JoinHandle;
+
+use super::{FAILED_DRIVE, Keeper};
+use crate::image;
+use crate::journal::base::{self, Done, Pace, on_disk};
+use crate::journal::names::Name;
+
+/// An image that is being made: no longer when it is dropped, because it keeps the database from
+/// being closed.
+pub(super) struct Imaging {
+    pub(super) task: JoinHandle<io::Result<Done>>,
+    begun_ms: u64,
+    joining: bool,
+    /// The drives whose damaged files it replaces.
+    pub(super) repairs: Vec<DriveId>,
+}
+
+impl Drop for Imaging {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Keeper {
+    /// Brings drives in until there are enough: each gets every record from now on, and an image.
+    /// The image is made as one of `term`. Whether there was one to bring in.
+    pub(super) async fn join(&mut self, pace: Pace, term: u64) -> bool {
+        let wanted = self.holders_wanted().saturating_sub(self.seats.len());
+        let chosen: Vec<DriveId> = self.candidates().take(wanted).collect();
+        if chosen.is_empty() {
+            return false;
+        }
+        self.bring_in(chosen, pace, term).await;
+        true
+    }
+
+    /// The drives that could become holders.
+    pub(super) fn candidates(&self) -> impl Iterator<Item = DriveId> {
+        let writable = self.shelves.iter().filter(|shelf| shelf.is_writable());
+        writable.map(|shelf| shelf.drive()).filter(|it| {
+            !self.seats.contains_key(it) && !self.failed.is_blocked(*it, Instant::now())
+        })
+    }
+
+    pub(super) async fn bring_in(&mut self, mut drives: Vec<DriveId>, pace: Pace, term: u64) {
+        self.open_segments(&drives).await;
+        drives.retain(|drive| self.seats.contains_key(drive));
+        if !drives.is_empty() {
+            self.image(drives, pace, term, true);
+        }
+    }
+
+    /// Gives all holders a new image, so that the records before it can go.
+    pub(super) async fn rebase(&mut self) {
+        let stale: Vec<DriveId> = self
+            .seats
+            .iter()
+            .filter(|(_, seat)| seat.used)
+            .map(|(drive, _)| *drive)
+            .collect();
+        let counted = self.holders().len();
+        self.open_segments(&stale).await;
+        if self.holders().len() < counted {
+            self.new_term().await;
+        }
+        let holders = self.holders();
+        if !holders.is_empty() {
+            self.image(holders, Pace::Half, self.term, false);
+        }
+    }
+
+    fn image(&mut self, drives: Vec<DriveId>, pace: Pace, term: u64, joining: bool) {
+        let shelves = drives
+            .into_iter()
+            .filter_map(|drive| self.shelf(drive))
+            .collect();
+        let begun_ms = self.clock.now_ms();
+        let about = image::About {
+            cluster: Some(self.config.cluster),
+            backup: None,
+            taken_ms: begun_ms,
+            term,
+        };
+        let snapshots = Arc::clone(&self.snapshots);
+        let task = tokio::spawn(base::write(snapshots, about, shelves, pace));
+        if !joining {
+            self.record_bytes = 0;
+        }
+        self.imaging = Some(Imaging {
+            task,
+            begun_ms,
+            joining,
+            repairs: Vec::new(),
+        });
+    }
+
+    /// Waits so long for the image and lets the drives that have it count. Whether that asks for a
+    /// new term: holders have changed, or drives that were to be have no image.
+    pub(super) async fn finish_imaging(&mut self, limit: Duration) -> bool {
+        let Some(mut imaging) = self.imaging.take() else {
+            return false;
+        };
+        let done = match tokio::time::timeout(limit, &mut imaging.task).await {
+            Err(_) => {
+                self.imaging = Some(imaging);
+                return false;
+            }
+            Ok(Ok(Ok(done))) => done,
+            Ok(Ok(Err(error))) => return self.image_failed(&error.to_string(), imaging.joining),
+            Ok(Err(error)) => return self.image_failed(&error.to_string(), imaging.joining),
+        };
+        self.image_bytes = done.bytes;
+        self.image_ms = Some(imaging.begun_ms);
+        let mut changed = false;
+        for drive in &done.on {
+            let Some(seat) = self.seats.get_mut(drive) else {
+                continue;
+            };
+            changed |= !seat.counts;
+            seat.counts = true;
+            self.failed.forget(*drive);
+            // Since the image was begun there were records in this segment only.
+            let keep = [done.name.clone(), seat.name.clone()];
+            if let Some(shelf) = self.shelf(*drive) {
+                // What can't be removed now is removed with the next image.
+                let tidied = on_disk(move || tidy(&*shelf, &keep)).await;
+                if let Err(error) = tidied {
+                    tracing::warn!(%drive, %error, "can't remove old journal files");
+                }
+            }
+            if imaging.repairs.contains(drive) {
+                self.board.lock().damaged.remove(drive);
+                self.next_repair = Instant::now();
+            }
+        }
+        if imaging.joining {
+            for drive in self.without_image() {
+                self.fail(
+                    drive,
+                    &io::Error::other("writing a metadata image to it failed"),
+                );
+                changed = true;
+            }
+            changed |= self.finish_hand_over();
+        }
+        changed
+    }
+
+    /// Ends the image that is being made, because the database must be closed. Those that it was for
+    /// are brought in anew.
+    pub(crate) fn give_up_image(&mut self) {
+        if self.imaging.take().is_some() {
+            self.seats.retain(|_, seat| seat.counts);
+            // Their next segments get other names, which take a new term.
+            self.noticed.clear();
+        }
+    }
+
+    fn without_image(&self) -> Vec<DriveId> {
+        let without = self.seats.iter().filter(|(_, seat)| !seat.counts);
+        without.map(|(drive, _)| *drive).collect()
+    }
+
+    /// Lets the drives go that the image was for. Whether there were any: a new term then gives
+    /// their next segments other names.
+    fn image_failed(&mut self, reason: &str, joining: bool) -> bool {
+        tracing::error!(reason, "can't create a metadata image");
+        self.last_complaint = reason.to_owned();
+        if !joining {
+            return false;
+        }
+        let without = self.without_image();
+        for drive in &without {
+            // Not asked again at once: whoever waits for drives would ask for ever.
+            self.seats.remove(drive);
+            self.failed
+                .record_failure(*drive, FAILED_DRIVE, Instant::now());
+        }
+        !without.is_empty()
+    }
+}
+
+/// Removes all images and segments but those in `keep`.
+fn tidy(shelf: &dyn Shelf, keep: &[String]) -> io::Result<()> {
+    for name in shelf.list()? {
+        let ours = matches!(
+            Name::parse(&name),
+            Some(Name::Base { .. } | Name::Segment { .. })
+        );
+        if ours && !keep.contains(&name) {
+            shelf.remove(&name)?;
+        }
+    }
+    Ok(())
+}
