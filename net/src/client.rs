@@ -1,5 +1,7 @@
 //! The HTTP client: a single connection, or a pool with a connector to one server.
 
+mod direct;
+
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 use tower::Service;
 
+pub use self::direct::{DirectBody, DirectPool};
 use crate::guard::dial;
 use crate::wire::{Stream, Wire};
 use crate::{Allowance, HttpUrl, Net, PostError, SystemNet};
@@ -81,12 +84,15 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        let Self { wire, authority } = self.clone();
-        Box::pin(async move {
-            let connected = tokio::time::timeout(DEADLINE, wire.connect(&authority)).await;
-            let stream = connected.map_err(|_| io::ErrorKind::TimedOut)??;
-            Ok(Io(TokioIo::new(stream)))
-        })
+        let connector = self.clone();
+        Box::pin(async move { Ok(Io(TokioIo::new(connector.connect().await?))) })
+    }
+}
+
+impl Connector {
+    async fn connect(&self) -> io::Result<Box<dyn Stream>> {
+        let connected = tokio::time::timeout(DEADLINE, self.wire.connect(&self.authority)).await;
+        connected.map_err(|_| io::ErrorKind::TimedOut)?
     }
 }
 

@@ -22,6 +22,7 @@ mod request_body;
 mod response_body;
 mod service;
 mod socket;
+mod splice;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,7 @@ pub use pressure::Pressure;
 pub use proxies::{NamedBy, Network, Networks, Proxies};
 pub use request_body::{BodyError, RequestBody};
 pub use service::{HttpService, Outcome, Refusal, RequestId, Routine};
+pub use splice::{Pipe, Splicer};
 pub(crate) use tls::read_pair;
 pub use tls::{Reloaded, Replacement, Tls, TlsError, TlsFiles, TlsPair};
 pub use transport::{Scheme, TlsVersion, Transport};

@@ -1,7 +1,7 @@
 //! A gateway or worker joins its cluster: the database, what is fixed in it, the keys, and the nodes.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, anyhow, bail};
@@ -17,7 +17,7 @@ use holdfast_metadata::{
     DatabaseServer, Metadata, MetadataConfig, MetadataError, OpenError, PostgresUrl, SoleServer,
 };
 use holdfast_net::peers::{PeerIdentity, PeerRole};
-use holdfast_remote::RemoteStore;
+use holdfast_remote::{NodeApi, RemoteStore};
 use holdfast_replication::{Marker, Marks, RunningMarker};
 use holdfast_types::{Clock, Region};
 use tokio::task::JoinHandle;
@@ -46,6 +46,8 @@ pub(super) struct Joining {
     data: DataFolder,
     peers: PeerIdentity,
     clock: Arc<dyn Clock>,
+    /// The storage node in this process, if there is one.
+    pub(super) own_node: Weak<NodeApi>,
 }
 
 impl Joining {
@@ -87,6 +89,7 @@ impl Joining {
             planned: first_start::plan_cluster(&settings.asked)?,
             peers: settings.peers.asker(peer)?,
             clock: Arc::new(MachineClock::default()),
+            own_node: Weak::new(),
         })
     }
 
@@ -152,6 +155,7 @@ impl Joined {
             data,
             peers,
             clock,
+            own_node,
             ..
         } = joining;
         warn_of_servers(&metadata, &config.servers).await?;
@@ -169,6 +173,7 @@ impl Joined {
         let nodes = nodes
             .await
             .context("can't read the list of storage nodes")?;
+        nodes.store.set_own_node(own_node);
         let marks = Marks::new(metadata.clone(), nodes.fragments(), nodes.store.marks());
         let marker = Marker::of_nodes(marks).start().await?;
         let row = |&role: &ProcessRole| ClusterProcess {

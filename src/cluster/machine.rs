@@ -34,8 +34,9 @@ pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
     // The gateway and the node each get half of the process's files and memory.
     let limits = process::limits_of_part(2);
     let listeners = Listeners::open(&settings, limits.clone()).await?;
-    let joining = Joining::prepare(&settings, Role::Cluster)?;
+    let mut joining = Joining::prepare(&settings, Role::Cluster)?;
     let node = OpenNode::open(node, region, &settings.peers).await?;
+    joining.own_node = node.api();
 
     let close_drives = CancellationToken::new();
     let limits = Limits {

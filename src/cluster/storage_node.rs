@@ -1,10 +1,9 @@
 //! The storage node of a cluster process: serves this machine's drives to gateways and workers.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use anyhow::Context;
 use holdfast_admin_api::DEFAULT_REGION;
-use holdfast_net::peers::PeerIdentity;
 use holdfast_net::server::Limits;
 use holdfast_remote::{Node, NodeApi, NodeConfig};
 use holdfast_types::Region;
@@ -40,7 +39,7 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
 pub(super) struct OpenNode {
     node: Arc<Node>,
     listener: TcpListener,
-    peers: PeerIdentity,
+    api: Arc<NodeApi>,
     saved: SavedCertificate,
 }
 
@@ -69,11 +68,16 @@ impl OpenNode {
             reachable(address)
         ));
         Ok(Self {
-            node,
             listener,
             saved: SavedCertificate::load(&peers, None, &config.drives),
-            peers,
+            api: Arc::new(NodeApi::new(Arc::clone(&node), peers)),
+            node,
         })
+    }
+
+    /// For the gateway and worker of the same process. It does not keep the drives open.
+    pub(super) fn api(&self) -> Weak<NodeApi> {
+        Arc::downgrade(&self.api)
     }
 
     /// Whether a cluster has formatted its drives.
@@ -84,10 +88,9 @@ impl OpenNode {
     /// Serves until `stop`, then closes the drives.
     pub(super) async fn serve(self, mut limits: Limits, stop: CancellationToken) {
         let renewing = tokio::spawn(self.saved.watch());
-        let api = NodeApi::new(Arc::clone(&self.node), self.peers.clone());
         // The write of a fragment has one file open, not all of an object's.
         limits.max_writes = limits.max_requests;
-        api.serve(self.listener, limits, stop).await;
+        self.api.serve(self.listener, limits, stop).await;
         renewing.abort();
         self.node.stop().await;
     }

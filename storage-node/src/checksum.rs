@@ -17,12 +17,14 @@ pub(crate) fn of(bytes: &[u8]) -> u64 {
 
 /// Makes the checksums of one fragment's blocks.
 #[derive(Clone)]
-pub(crate) struct BlockChecksum {
+pub struct BlockChecksum {
     seeded: Crc64,
 }
 
 impl BlockChecksum {
-    pub(crate) fn new(id: &FragmentId) -> Self {
+    /// For the fragment `id`.
+    #[must_use]
+    pub fn new(id: &FragmentId) -> Self {
         let mut seeded = Crc64::default();
         seeded.update(id.blob.as_bytes());
         seeded.update(&[id.region.as_str().len() as u8]);
@@ -40,7 +42,8 @@ impl BlockChecksum {
     }
 
     /// Whether `block` is what was written as block `number`.
-    pub(crate) fn holds(&self, number: u64, block: &Bytes, expected: u64) -> bool {
+    #[must_use]
+    pub fn holds(&self, number: u64, block: &Bytes, expected: u64) -> bool {
         mutant::active(Mutant::SkipChecksum) || self.of(number, block) == expected
     }
 }

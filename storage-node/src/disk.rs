@@ -162,6 +162,14 @@ pub trait DiskFile: Send + Sync + 'static {
         Ok(len)
     }
 
+    /// Puts `len` bytes from `offset` into an empty pipe, as references to the page cache.
+    ///
+    /// # Errors
+    /// `Unsupported`; `UnexpectedEof`; `WouldBlock` if the pipe is too small; else what the operating system says.
+    fn splice(&self, _pipe: &io::PipeWriter, _offset: u64, _len: usize) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Asks for contiguous space for bytes that will be written. Only a hint.
     fn preallocate(&self, _range: Range<u64>) {}
 

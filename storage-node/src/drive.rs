@@ -25,6 +25,7 @@ pub(crate) mod verify;
 mod watched;
 
 use std::any::Any;
+use std::io::PipeWriter;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -576,6 +577,43 @@ impl LocalDrive {
         count: u64,
         cache: Cache,
     ) -> Result<ReadBlocks, StoreError> {
+        let read = move |core: &Core, header: &FragmentHeader| {
+            let blocks = match large::find(core, &header.id)? {
+                None => return Err(core.not_found(&header.id)),
+                Some(Slot::File) => large::read(core, header, first, count, core.allowed(cache))?,
+                Some(Slot::Packed(packed)) => {
+                    small::read(core, header, packed, first, count, core.allowed(cache))?
+                }
+            };
+            core.health.note_good_read();
+            Ok(ReadBlocks { blocks })
+        };
+        self.run_read(header, first, count, cache, read).await
+    }
+
+    pub(crate) async fn splice(
+        &self,
+        header: &FragmentHeader,
+        first: u64,
+        count: u64,
+        pipes: Vec<(PipeWriter, usize)>,
+    ) -> Result<Option<Vec<u64>>, StoreError> {
+        let splice = move |core: &Core, header: &FragmentHeader| {
+            large::splice(core, header, first, count, &pipes)
+        };
+        self.run_read(header, first, count, Cache::Use, splice)
+            .await
+    }
+
+    /// Checks a read of these blocks, and runs it on a thread that suits its length.
+    async fn run_read<T: Send + 'static>(
+        &self,
+        header: &FragmentHeader,
+        first: u64,
+        count: u64,
+        cache: Cache,
+        read: impl FnOnce(&Core, &FragmentHeader) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
         blocks::check_range(header, first, count)?;
         let core = Arc::clone(&self.open_for(Health::check_readable)?.core);
         let len = header
@@ -583,17 +621,7 @@ impl LocalDrive {
             .min(count * u64::from(header.layout.block_len()));
         let is_short = len <= SHORT_READ_BYTES && cache == Cache::Use;
         let header = header.clone();
-        let work = move || {
-            let blocks = match large::find(&core, &header.id)? {
-                None => return Err(core.not_found(&header.id)),
-                Some(Slot::File) => large::read(&core, &header, first, count, core.allowed(cache))?,
-                Some(Slot::Packed(packed)) => {
-                    small::read(&core, &header, packed, first, count, core.allowed(cache))?
-                }
-            };
-            core.health.note_good_read();
-            Ok(ReadBlocks { blocks })
-        };
+        let work = move || read(&core, &header);
         let (health, lane) = (&self.health, &self.lanes.reads);
         match is_short {
             true => on_shared_thread(health, lane, &self.short_reads, len, work).await,

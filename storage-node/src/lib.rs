@@ -30,6 +30,7 @@ mod shelf;
 mod staged;
 mod store;
 
+pub use checksum::BlockChecksum;
 pub use counters::DriveStats;
 pub use drive::MAX_READ_BYTES;
 pub use identity::{

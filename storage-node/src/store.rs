@@ -3,6 +3,7 @@
 mod first_look;
 
 use std::collections::BTreeMap;
+use std::io::PipeWriter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::counters::DriveStats;
 use crate::disk::{Cache, Disk, RealDisk};
+use crate::drive::blocks::check_range;
 use crate::drive::{LocalDrive, ShortReads};
 use crate::format::segment;
 use crate::scrub::{Scrub, ScrubProgress};
@@ -444,6 +446,33 @@ impl LocalStore {
         drives
             .map(|drive| (drive.id(), drive.stats(), drive.scrub_progress()))
             .collect()
+    }
+
+    /// The length of these blocks, if they are valid and their fragment is long enough for [`LocalStore::splice`].
+    #[must_use]
+    pub fn splice_len(&self, header: &FragmentHeader, first: u64, count: u64) -> Option<usize> {
+        check_range(header, first, count).ok()?;
+        let lens = (first..first + count).map(|number| header.block_len(number) as usize);
+        (header.len() > self.config.packed_bytes).then(|| lens.sum())
+    }
+
+    /// Puts blocks into pipes, so many bytes into each, and returns their stored checksums. The blocks are **not
+    /// verified**: their receiver must use [`crate::BlockChecksum`].
+    ///
+    /// `None` if the fragment has no file or a block can't be read. [`FragmentStore::read`] then finds and records the cause.
+    ///
+    /// # Errors
+    /// As [`FragmentStore::read`].
+    #[boxed]
+    pub async fn splice(
+        &self,
+        drive: DriveId,
+        header: &FragmentHeader,
+        first: u64,
+        count: u64,
+        pipes: Vec<(PipeWriter, usize)>,
+    ) -> Result<Option<Vec<u64>>, StoreError> {
+        self.drive(drive)?.splice(header, first, count, pipes).await
     }
 
     fn all(&self) -> Vec<Arc<LocalDrive>> {

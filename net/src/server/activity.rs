@@ -16,6 +16,7 @@ use super::abort::AbortReason;
 use super::backlog::Backlog;
 use super::limits::{Limits, MAX_UNPARSED_HEAD_BYTES};
 use super::pace::{Judgement, Pace};
+use super::splice::Pipes;
 
 /// What is to be done with a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +49,7 @@ pub(super) struct Activity {
     /// Why the server closes the connection.
     close_reason: OnceLock<AbortReason>,
     pub(super) backlog: Backlog,
+    pub(super) pipes: Pipes,
     pub(super) tls_version: OnceLock<super::TlsVersion>,
 }
 
@@ -65,6 +67,7 @@ impl Activity {
             unread_input: AtomicBool::new(false),
             close_reason: OnceLock::new(),
             backlog: Backlog::default(),
+            pipes: Pipes::default(),
             tls_version: OnceLock::new(),
         }
     }

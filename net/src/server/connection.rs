@@ -38,6 +38,7 @@ use super::request_body::{BodyState, RequestBody};
 use super::response_body::ResponseBody;
 use super::service::{HttpService, Refusal, RequestId};
 use super::socket::Socket;
+use super::splice::Splicer;
 use super::streams::Streams;
 use super::transport::{Peer, Transport, TransportError};
 use super::wire::Wire;
@@ -307,7 +308,7 @@ async fn answer<S: HttpService>(
     client: Peer,
     has_place: bool,
     shared: &Arc<Shared<S>>,
-    activity: &Activity,
+    activity: &Arc<Activity>,
     mut exchange: Exchange,
 ) -> Response<ResponseBody<S::Body>> {
     let id = exchange.id();
@@ -339,6 +340,10 @@ async fn answer<S: HttpService>(
             head.extensions.insert(client.scheme);
             if let Some(version) = activity.tls_version.get() {
                 head.extensions.insert(*version);
+            }
+            let is_plain = version == Version::HTTP_11 && shared.transport.tls.is_none();
+            if S::SPLICES && is_plain && head.method == Method::GET {
+                head.extensions.insert(Splicer(Arc::clone(activity)));
             }
             call(&*shared.service, Request::from_parts(head, body), id).await
         }
@@ -414,6 +419,8 @@ fn builder(limits: &Limits) -> auto::Builder<Streams> {
         .header_read_timeout(None)
         .max_headers(MAX_PARSED_HEADERS)
         .max_buf_size(READ_BUFFER_BYTES)
+        // Otherwise hyper may copy the placeholders of `Splicer`.
+        .writev(true)
         .half_close(false);
     builder
         .http2()

@@ -97,6 +97,9 @@ pub trait HttpService: Send + Sync + 'static {
     /// At which level requests are logged.
     const LOG_LEVEL: Level = Level::INFO;
 
+    /// Whether requests carry a [`super::Splicer`] where the connection allows it.
+    const SPLICES: bool = false;
+
     /// Answers one request. The future is dropped when the client has gone.
     fn call(
         &self,

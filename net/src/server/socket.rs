@@ -146,7 +146,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.poll_write_with(cx, |stream| stream.try_write_vectored(bufs))
+        self.poll_write_with(cx, |stream| self.activity.pipes.try_write(stream, bufs))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -5,8 +5,11 @@
 //! is a hint for order and patience: a node that does not answer here may answer others, and is asked
 //! once more before a request fails for want of its drives ([`FragmentStore::look_again`]).
 
+mod batch;
 mod checks;
 mod link;
+mod own_node;
+mod reader;
 mod round_trips;
 mod seen;
 mod sent;
@@ -15,7 +18,7 @@ mod writer;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -27,21 +30,21 @@ use holdfast_types::{
     ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
     FragmentStore, FragmentWriter, ReadBlocks, Region, RoundTrip, StoreError, ZoneTraffic,
 };
-use http::{HeaderMap, Method, Response};
-use hyper::body::Incoming;
+use http::{HeaderMap, Method};
 use parking_lot::RwLock;
 use tokio::time::{Instant, timeout};
 
 use self::link::Link;
+use self::own_node::CountedWriter;
+use self::reader::take_blocks;
 use self::seen::{Seen, awaited_cluster, usable_view};
 use self::sent::Sent;
 use self::zones::{Zone, Zones};
-use crate::frame::Frames;
 use crate::message::{
     BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, PROTOCOL, SLOW_WRITE,
     TakeFolders, describe, described, fragment_path, fragments_path, io_error,
 };
-use crate::server::BadFragment;
+use crate::server::{BadFragment, NodeApi};
 use crate::wanted::WantedFragment;
 
 pub use self::link::{NodeAddress, NodeAddressError, Unreached};
@@ -85,6 +88,7 @@ struct Shared {
     /// This process, as the nodes know it.
     peers: PeerIdentity,
     zones: Zones,
+    own_node: RwLock<Weak<NodeApi>>,
     members: RwLock<Arc<Members>>,
     /// When the read of the metadata began that `members` are from.
     members_as_of: RwLock<Option<Instant>>,
@@ -127,6 +131,7 @@ impl RemoteStore {
         let shared = Shared {
             peers,
             zones: Zones::new(zone),
+            own_node: RwLock::default(),
             members: RwLock::default(),
             members_as_of: RwLock::default(),
             links: RwLock::default(),
@@ -363,33 +368,6 @@ async fn name_cluster(link: Arc<Link>, cluster: ClusterId) {
     }
 }
 
-/// The blocks of a response, which have these lengths and are numbered from `first`. `None` for a damaged one.
-async fn take_blocks(
-    answer: Response<Incoming>,
-    first: u64,
-    lens: Vec<u32>,
-    drive: DriveId,
-) -> Result<Vec<Option<Bytes>>, StoreError> {
-    let bad: Vec<u64> = match answer.headers().get(BAD_BLOCKS) {
-        None => Vec::new(),
-        Some(bad) => {
-            let bad = bad.to_str().unwrap_or_default().split(',');
-            bad.filter_map(|at| at.parse().ok()).collect()
-        }
-    };
-    let mut frames = Frames::new(answer.into_body());
-    let mut blocks = Vec::with_capacity(lens.len());
-    for (at, len) in (0..).zip(lens) {
-        if bad.contains(&at) {
-            blocks.push(None);
-            continue;
-        }
-        let block = frames.block(first + at, len as usize).await;
-        blocks.push(Some(block.map_err(|error| io_error(drive, error))?));
-    }
-    Ok(blocks)
-}
-
 #[async_trait]
 impl FragmentStore for RemoteStore {
     async fn create(
@@ -400,12 +378,20 @@ impl FragmentStore for RemoteStore {
         if header.is_empty() {
             return Err(StoreError::Contract("can't store an empty fragment"));
         }
+        let place = self.place(drive)?;
+        if let Some(store) = self
+            .own_store(&place.link, Method::PUT, drive, &header.id)
+            .await?
+        {
+            let (writer, zone) = (store.create(drive, header).await?, place.zone);
+            return Ok(Box::new(CountedWriter { writer, zone }));
+        }
         let mut headers = HeaderMap::new();
         name_generation(self.generation, &mut headers);
         if self.writes_slowly {
             headers.insert(SLOW_WRITE, 1.into());
         }
-        Ok(writer::create(self.place(drive)?, drive, header, headers))
+        Ok(writer::create(place, drive, header, headers))
     }
 
     async fn read(
@@ -419,18 +405,14 @@ impl FragmentStore for RemoteStore {
         if end.is_none_or(|end| end > header.blocks()) {
             return Err(StoreError::Contract("the requested blocks do not exist"));
         }
-        let path = fragment_path(drive, &header.id);
-        let path = format!("{path}?first={first}&count={count}");
         let Place { link, zone } = self.place(drive)?;
-        let asked = link.ask(
-            Method::GET,
-            &path,
-            |it| describe(header, it),
-            Sent::nothing(),
-        );
-        let answer = answered(asked.await, drive, &header.id)?;
-        let lens = (first..first + count).map(|number| header.block_len(number));
-        let blocks = take_blocks(answer, first, lens.collect(), drive).await?;
+        let blocks = match self
+            .own_store(&link, Method::GET, drive, &header.id)
+            .await?
+        {
+            Some(store) => store.read(drive, header, first, count).await?.blocks,
+            None => reader::read(&link, drive, header, first, count).await?,
+        };
         for block in blocks.iter().flatten() {
             zone.count_read(block.len());
         }

@@ -25,6 +25,8 @@ pub(crate) const LAYOUT: &str = "holdfast-layout";
 pub(crate) const BLOB_LEN: &str = "holdfast-blob-length";
 /// Which of the blocks that were asked for are damaged: their places in the answer, `0,3`.
 pub(crate) const BAD_BLOCKS: &str = "holdfast-bad-blocks";
+/// In a read: the sender can verify stored checksums. In its response: the body has those, and then the unverified blocks.
+pub(crate) const STORED: &str = "holdfast-stored";
 /// The generation of the lease under which something is written or deleted.
 pub(crate) const GENERATION: &str = "holdfast-generation";
 /// Marks a write that may pause for [`SLOW_WRITE_PAUSE`]: a copy that is throttled, or waits for another region.

@@ -16,7 +16,9 @@ use holdfast_net::peers::PeerIdentity;
 use holdfast_net::server::{
     HttpService, Limits, Refusal, RequestBody, RequestId, Transport, serve,
 };
-use holdfast_types::{FragmentId, FragmentStore as _};
+use holdfast_storage_node::LocalStore;
+use holdfast_types::{DriveId, FragmentId, FragmentStore as _};
+use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use serde::de::DeserializeOwned;
@@ -52,19 +54,38 @@ impl NodeApi {
 
     /// Serves until `stop`, over HTTPS if the node has a certificate.
     #[boxed]
-    pub async fn serve(self, listener: TcpListener, limits: Limits, stop: CancellationToken) {
+    pub async fn serve(
+        self: Arc<Self>,
+        listener: TcpListener,
+        limits: Limits,
+        stop: CancellationToken,
+    ) {
         let transport = Transport {
             tls: self.peers.server_tls(),
             ..Transport::default()
         };
-        serve(
-            listener,
-            transport,
-            Arc::new(self),
-            limits,
-            stop.cancelled_owned(),
-        )
-        .await;
+        serve(listener, transport, self, limits, stop.cancelled_owned()).await;
+    }
+
+    /// Identifies this start of the node.
+    pub(crate) fn session(&self) -> u64 {
+        self.node.fences.clock().0
+    }
+
+    /// Checks the epoch and the fence of a read or write, whether it comes from the network or from this process.
+    pub(crate) async fn admit(
+        &self,
+        drive: DriveId,
+        fragment: Option<&FragmentId>,
+        head: &Parts,
+    ) -> Result<Arc<LocalStore>, Failure> {
+        let store = self.node.opened_store()?;
+        self.marks.admit(&store, &head.headers).await?;
+        self.node
+            .fences
+            .admit(&store, drive, fragment, head)
+            .await?;
+        Ok(store)
     }
 
     async fn answer(&self, request: Request<RequestBody>) -> Result<Response<Answer>, Failure> {
@@ -187,18 +208,14 @@ impl NodeApi {
             }
             (_, ["drives", drive, "fragments", fragment @ ..]) if fragment.len() < 2 => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
-                let store = self.node.opened_store()?;
                 let fragment = fragment.first().map(|it| it.parse());
                 let fragment: Option<FragmentId> =
                     fragment.transpose().map_err(Failure::invalid)?;
-                let fences = &self.node.fences;
-                fences
-                    .admit(&store, drive, fragment.as_ref(), &head)
-                    .await?;
+                let store = self.admit(drive, fragment.as_ref(), &head).await?;
                 if head.headers.contains_key(SLOW_WRITE) {
                     body.allow_pauses(SLOW_WRITE_PAUSE);
                 }
-                fragments::answer(&*store, drive, fragment, &head, body).await
+                fragments::answer(&store, drive, fragment, &head, body).await
             }
             _ => Err(Failure::invalid(format!(
                 "there is no {} {}",
@@ -225,6 +242,7 @@ impl HttpService for NodeApi {
 
     /// Each process asks every second, and each object is several requests.
     const LOG_LEVEL: Level = Level::DEBUG;
+    const SPLICES: bool = true;
 
     async fn call(&self, request: Request<RequestBody>) -> Response<Answer> {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());

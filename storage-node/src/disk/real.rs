@@ -19,6 +19,7 @@ use rustix::fs::{
     fallocate, flock, fstatvfs, linkat, mkdirat, openat, renameat_with, unlinkat,
 };
 use rustix::io::{Errno, preadv, retry_on_intr};
+use rustix::pipe::{SpliceFlags, splice};
 
 use super::{Cache, Disk, DiskFile, NamePages, Space, Stamp, Volume, direct};
 
@@ -230,6 +231,24 @@ impl DiskFile for RealFile {
             start += piece.len();
         }
         Ok(done)
+    }
+
+    fn splice(&self, pipe: &io::PipeWriter, mut offset: u64, mut len: usize) -> io::Result<()> {
+        while len > 0 {
+            // The flag applies to the pipe only: the call waits for the disk.
+            match splice(
+                &self.0,
+                Some(&mut offset),
+                pipe,
+                None,
+                len,
+                SpliceFlags::NONBLOCK,
+            )? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                moved => len -= moved,
+            }
+        }
+        Ok(())
     }
 
     fn preallocate(&self, range: Range<u64>) {

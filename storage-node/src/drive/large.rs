@@ -122,13 +122,21 @@ fn read_head(
     }
 }
 
-pub(super) fn read(
+/// A fragment's file whose header was checked, with the stored checksums of some of its blocks.
+struct OpenBlocks {
+    file: Arc<dyn DiskFile>,
+    path: String,
+    header: FragmentHeader,
+    geometry: Geometry,
+    table: Vec<u64>,
+}
+
+fn open_blocks(
     core: &Core,
     header: &FragmentHeader,
     first: u64,
     count: u64,
-    cache: Cache,
-) -> Result<Vec<Option<Bytes>>, StoreError> {
+) -> Result<OpenBlocks, StoreError> {
     let path = path(&header.id);
     let file = open(core, &header.id, &path)?;
     let (found, geometry, head) = read_head(core, &header.id, &*file, &path)?;
@@ -155,18 +163,58 @@ pub(super) fn read(
     let table: Vec<u64> = (0..count as usize)
         .map(|at| u64_at(&entries, at * ENTRY_LEN))
         .collect();
-    let data_at = geometry.block_at(0);
+    Ok(OpenBlocks {
+        file,
+        path,
+        header: found,
+        geometry,
+        table,
+    })
+}
+
+pub(super) fn read(
+    core: &Core,
+    header: &FragmentHeader,
+    first: u64,
+    count: u64,
+    cache: Cache,
+) -> Result<Vec<Option<Bytes>>, StoreError> {
+    let open = open_blocks(core, header, first, count)?;
     let source = Source {
-        file: &*file,
-        path: &path,
-        data_at,
-        header: &found,
+        file: &*open.file,
+        path: &open.path,
+        data_at: open.geometry.block_at(0),
+        header: &open.header,
         cache,
     };
     // Its failures were noted where they happened.
     source
-        .read(core, first, &table)
+        .read(core, first, &open.table)
         .map_err(|failure| failure.into_store_error(core.id))
+}
+
+/// See [`crate::LocalStore::splice`].
+pub(super) fn splice(
+    core: &Core,
+    header: &FragmentHeader,
+    first: u64,
+    count: u64,
+    pipes: &[(io::PipeWriter, usize)],
+) -> Result<Option<Vec<u64>>, StoreError> {
+    if find(core, &header.id)? != Some(Slot::File) {
+        return Ok(None);
+    }
+    let open = open_blocks(core, header, first, count)?;
+    let (start, mut done) = (open.geometry.block_at(first), 0);
+    for (pipe, len) in pipes {
+        if open.file.splice(pipe, start + done, *len).is_err() {
+            return Ok(None);
+        }
+        done += *len as u64;
+    }
+    core.counters.read_bytes.add(done);
+    core.health.note_good_read();
+    Ok(Some(open.table))
 }
 
 pub(super) fn stat(core: &Core, id: &FragmentId) -> Result<FragmentHeader, StoreError> {

@@ -162,6 +162,11 @@ impl DiskFile for WatchedFile {
         self.file().read_pieces(pieces, offset, cache)
     }
 
+    fn splice(&self, pipe: &io::PipeWriter, offset: u64, len: usize) -> io::Result<()> {
+        let _call = self.calls.begin("reading");
+        self.file().splice(pipe, offset, len)
+    }
+
     fn preallocate(&self, range: Range<u64>) {
         let _call = self.calls.begin("allocating space");
         self.file().preallocate(range);

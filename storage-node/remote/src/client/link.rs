@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_net::client::Connector;
+use holdfast_net::client::{Connector, DirectBody};
 pub use holdfast_net::node_address::{NodeAddress, NodeAddressError};
 use holdfast_net::peers::PeerIdentity;
 use holdfast_types::mark::Epoch;
 use holdfast_types::{DriveId, RoundTrip, StoreError};
 use http::header::CONTENT_LENGTH;
+use http::request::Parts;
 use http::uri::Scheme;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -25,7 +26,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use self::pools::{Pool, Pools};
+use self::pools::{IDLE_TIMEOUT, Pools};
 use super::round_trips::RoundTrips;
 use super::sent::Sent;
 use super::{AskError, Member};
@@ -48,7 +49,7 @@ pub(super) struct Link {
     member: Member,
     peers: PeerIdentity,
     /// The connections, and the generation of proofs under which they were made.
-    pool: Mutex<Option<(u64, Pools)>>,
+    pool: Mutex<Option<(u64, Arc<Pools>)>>,
     seen: Mutex<Seen>,
     /// The epoch of this process's database, which every request names.
     epoch: Mutex<Option<HeaderValue>>,
@@ -128,13 +129,13 @@ impl Link {
     }
 
     /// The connections to the node. After a change of certificates new ones are made.
-    fn pool(&self, path: &str) -> Result<Pool, Unreached> {
+    fn pools(&self) -> Result<Arc<Pools>, Unreached> {
         let generation = self.peers.generation();
         let mut pool = self.pool.lock();
         if let Some((made_under, pool)) = &*pool
             && *made_under == generation
         {
-            return Ok(pool.for_path(path));
+            return Ok(Arc::clone(pool));
         }
         let address = &self.member.address;
         let wire = self.peers.wire(&address.host, &self.member.name);
@@ -143,8 +144,8 @@ impl Link {
             wire,
             authority: address.authority.clone(),
         };
-        let made = Pools::new(&connector);
-        Ok(pool.insert((generation, made)).1.for_path(path))
+        let made = Arc::new(Pools::new(&connector));
+        Ok(Arc::clone(&pool.insert((generation, made)).1))
     }
 
     fn use_epoch(&self, epoch: Epoch) {
@@ -162,7 +163,9 @@ impl Link {
 
     /// Asks the node how it is.
     pub(super) async fn look(&self) {
-        let asked = Instant::now();
+        let pools = self.pools().inspect(|it| it.reads.close_idle(IDLE_TIMEOUT));
+        let received_bytes = || pools.as_ref().map_or(0, |it| it.reads.received_bytes());
+        let (asked, received_before) = (Instant::now(), received_bytes());
         let answer = self.ask_view().await;
         let mut seen = self.seen.lock();
         match answer {
@@ -182,6 +185,10 @@ impl Link {
                     }
                     was_silent
                 });
+            }
+            // A full link delays the response, but a node whose blocks still arrive is not offline.
+            Err(_) if asked.elapsed() >= LOOK_DEADLINE && received_bytes() > received_before => {
+                seen.failed = seen.failed.max(1);
             }
             Err(error) => {
                 self.silence
@@ -226,6 +233,12 @@ impl Link {
     /// Whether the last look had an answer: what it says of its drives is new.
     pub(super) fn has_answered(&self) -> bool {
         self.seen.lock().failed == 0
+    }
+
+    /// Whether the last poll was answered by this start of a node.
+    pub(super) fn reaches_session(&self, session: u64) -> bool {
+        let seen = self.seen.lock();
+        seen.failed == 0 && seen.view.as_ref().is_some_and(|it| it.session == session)
     }
 
     /// `None` while it is taken for away.
@@ -344,48 +357,77 @@ impl Link {
         headers: impl FnOnce(&mut HeaderMap),
         body: Sent,
     ) -> Result<Response<Incoming>, AskError> {
-        let uri = Uri::builder()
-            .scheme(Scheme::HTTP)
-            .authority(self.member.address.authority.as_str())
-            .path_and_query(path)
-            .build()
-            .expect("an address and a path make one");
-        let mut request = Request::new(body);
-        *request.method_mut() = method;
-        *request.uri_mut() = uri;
-        headers(request.headers_mut());
-        if let Some(epoch) = self.epoch.lock().clone() {
-            request.headers_mut().insert(EPOCH, epoch);
-        }
-        let len = request.body().size_hint().exact().unwrap_or_default();
+        let mut head = self.head(method, headers);
+        let len = body.size_hint().exact().unwrap_or_default();
         if len > 0 {
-            request.headers_mut().insert(CONTENT_LENGTH, len.into());
+            head.headers.insert(CONTENT_LENGTH, len.into());
         }
-        let (mut head, body) = request.into_parts();
-        self.peers.sign(&mut head, &self.member.name);
-        let pool = self.pool(path).map_err(AskError::Unreached)?;
-        let mut silence = self.silence.subscribe();
-        let before = *silence.borrow();
-        let answer = tokio::select! {
-            answer = pool.request(Request::from_parts(head, body)) => answer,
-            // Whatever the request was to do, others have to do it now.
-            _ = silence.wait_for(|now| now.is_away_since(before)) => {
-                let why = self.unreached("has stopped responding");
-                return Err(AskError::Unreached(why));
-            }
-        };
-        let answer =
-            answer.map_err(|error| AskError::Unreached(self.unreached(said_by(&error))))?;
+        let request = Request::from_parts(self.signed(head, path), body);
+        let pool = self.pools().map_err(AskError::Unreached)?.for_path(path);
+        let answer = self.unless_silent(pool.request(request)).await?;
         if answer.status().is_success() {
             return Ok(answer);
         }
         let status = answer.status();
         let body = self.whole(answer.into_body()).await;
-        let body = body.map_err(AskError::Unreached)?;
-        Err(AskError::Failed(
-            serde_json::from_slice(&body)
-                .unwrap_or_else(|_| Failure::invalid(format!("answers {status}"))),
-        ))
+        Err(failure(status, &body.map_err(AskError::Unreached)?))
+    }
+
+    /// A GET whose body is read without a copy. `None` if it has to be repeated with [`Link::ask`].
+    pub(super) async fn get_direct(
+        &self,
+        path: &str,
+        headers: impl FnOnce(&mut HeaderMap),
+    ) -> Result<Option<Response<DirectBody>>, AskError> {
+        let head = self.signed(self.head(Method::GET, headers), path);
+        let pool = Arc::clone(&self.pools().map_err(AskError::Unreached)?.reads);
+        let response = timeout(DEADLINE, self.unless_silent(pool.get(&head))).await;
+        match response.map_err(|_| AskError::Unreached(self.silent(DEADLINE)))?? {
+            Some(mut response) if !response.status().is_success() => {
+                let mut body = vec![0; response.body().remaining_bytes().min(MAX_JSON_BYTES)];
+                self.unless_silent(response.body_mut().read_exact(&mut body))
+                    .await?;
+                Err(failure(response.status(), &body))
+            }
+            response => Ok(response),
+        }
+    }
+
+    /// The head of a request, with this process's epoch.
+    pub(super) fn head(&self, method: Method, headers: impl FnOnce(&mut HeaderMap)) -> Parts {
+        let (mut head, ()) = Request::new(()).into_parts();
+        head.method = method;
+        headers(&mut head.headers);
+        if let Some(epoch) = self.epoch.lock().clone() {
+            head.headers.insert(EPOCH, epoch);
+        }
+        head
+    }
+
+    fn signed(&self, mut head: Parts, path: &str) -> Parts {
+        head.uri = Uri::builder()
+            .scheme(Scheme::HTTP)
+            .authority(self.member.address.authority.as_str())
+            .path_and_query(path)
+            .build()
+            .expect("an address and a path make one");
+        self.peers.sign(&mut head, &self.member.name);
+        head
+    }
+
+    async fn unless_silent<T, E: std::error::Error>(
+        &self,
+        request: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, AskError> {
+        let mut silence = self.silence.subscribe();
+        let before = *silence.borrow();
+        let response = tokio::select! {
+            response = request => response.map_err(|error| self.unreached(said_by(&error))),
+            _ = silence.wait_for(|now| now.is_away_since(before)) => {
+                Err(self.unreached("has stopped responding"))
+            }
+        };
+        response.map_err(AskError::Unreached)
     }
 
     async fn whole(&self, body: Incoming) -> Result<Bytes, Unreached> {
@@ -406,6 +448,11 @@ impl Link {
             why: why.to_string(),
         }
     }
+}
+
+fn failure(status: StatusCode, body: &[u8]) -> AskError {
+    let failure = serde_json::from_slice(body);
+    AskError::Failed(failure.unwrap_or_else(|_| Failure::invalid(format!("answers {status}"))))
 }
 
 /// The innermost reason: what is around it says only that there was an error.

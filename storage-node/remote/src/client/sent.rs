@@ -3,9 +3,11 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
+
+use super::batch::Batch;
 
 /// See the module.
 pub(super) enum Sent {
@@ -13,9 +15,7 @@ pub(super) enum Sent {
     Whole(Bytes),
     /// It is being made.
     Made {
-        pieces: mpsc::Receiver<[Bytes; 2]>,
-        /// The second piece of a pair.
-        next: Bytes,
+        batches: mpsc::Receiver<Batch>,
         left: u64,
     },
 }
@@ -30,39 +30,30 @@ impl Sent {
         Self::Whole(Bytes::new())
     }
 
-    /// `len` bytes that come in pairs of pieces.
-    pub(super) const fn made(pieces: mpsc::Receiver<[Bytes; 2]>, len: u64) -> Self {
-        Self::Made {
-            pieces,
-            next: Bytes::new(),
-            left: len,
-        }
+    /// `len` bytes that come in batches.
+    pub(super) const fn made(batches: mpsc::Receiver<Batch>, len: u64) -> Self {
+        Self::Made { batches, left: len }
     }
 }
 
 impl Body for Sent {
-    type Data = Bytes;
+    type Data = Batch;
     type Error = GivenUp;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, GivenUp>>> {
-        let piece = match &mut *self {
-            Self::Whole(bytes) => std::mem::take(bytes),
-            Self::Made { pieces, next, left } => {
-                let mut piece = std::mem::take(next);
-                if piece.is_empty() && *left > 0 {
-                    let Some([first, second]) = ready!(pieces.poll_recv(cx)) else {
-                        return Poll::Ready(Some(Err(GivenUp)));
-                    };
-                    (piece, *next) = (first, second);
-                }
-                *left = left.saturating_sub(piece.len() as u64);
-                piece
+    ) -> Poll<Option<Result<Frame<Batch>, GivenUp>>> {
+        let mut batch = Batch::default();
+        match &mut *self {
+            Self::Whole(bytes) => batch.push(std::mem::take(bytes)),
+            Self::Made { left: 0, .. } => {}
+            Self::Made { batches, left } => {
+                batch = ready!(batches.poll_recv(cx)).ok_or(GivenUp)?;
+                *left = left.saturating_sub(batch.remaining() as u64);
             }
-        };
-        Poll::Ready((!piece.is_empty()).then(|| Ok(Frame::data(piece))))
+        }
+        Poll::Ready(batch.has_remaining().then(|| Ok(Frame::data(batch))))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -3,6 +3,7 @@
 mod network;
 mod recorded;
 mod slips;
+mod transfers;
 
 use std::path::Path;
 
@@ -20,6 +21,7 @@ use crate::server::{Node, NodeApi, NodeConfig};
 /// A node that is served until it is stopped.
 struct Served {
     node: Arc<Node>,
+    api: Weak<NodeApi>,
     member: Member,
     stop: oneshot::Sender<()>,
     served: tokio::task::JoinHandle<Stopped>,
@@ -59,11 +61,12 @@ impl Served {
         let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let api = NodeApi::new(Arc::clone(&node), PeerIdentity::loopback_only());
+        let api = Arc::new(api);
         let (stop, stopped) = oneshot::channel();
         let served = tokio::spawn(serve(
             listener,
             Transport::default(),
-            Arc::new(api),
+            Arc::clone(&api),
             limits,
             async {
                 let _dropped = stopped.await;
@@ -71,6 +74,7 @@ impl Served {
         ));
         Self {
             node,
+            api: Arc::downgrade(&api),
             member: Member {
                 name: name.to_owned(),
                 address: address.parse().unwrap(),

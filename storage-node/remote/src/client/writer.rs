@@ -3,6 +3,7 @@
 //! A long one is streamed. A short one is sent at its commit, in one piece: that wakes the node once instead of three times.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,17 +11,24 @@ use holdfast_types::{DriveId, FragmentHeader, FragmentWriter, StoreError};
 use http::{HeaderMap, Method};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::Place;
 use super::answered;
+use super::batch::Batch;
 use super::link::Link;
 use super::sent::Sent;
 use super::zones::Zone;
 use crate::frame::{COMMIT, checksum, write_len};
 use crate::message::{describe, fragment_path, io_error};
 
-/// Blocks that wait for the network: one is sent, one is ready.
+/// Batches that wait for the network: one is sent, one is ready.
 const QUEUE: usize = 1;
+
+/// The first blocks are sent at once, so that a refusal arrives while the put can still choose another drive.
+const UNBATCHED_BLOCKS: u64 = 4;
+/// A block that follows the last one within this time waits for the next.
+const FAST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The longest fragment that is sent in one piece.
 const SHORT_BYTES: u64 = 32 << 10;
@@ -108,7 +116,9 @@ struct RemoteWriter {
     header: FragmentHeader,
     /// The number of the next block.
     next: u64,
-    pieces: mpsc::Sender<[Bytes; 2]>,
+    last_written: Instant,
+    batch: Batch,
+    batches: mpsc::Sender<Batch>,
     zone: Arc<Zone>,
     answer: JoinHandle<Result<(), StoreError>>,
 }
@@ -120,7 +130,7 @@ impl RemoteWriter {
         header: FragmentHeader,
         extra_headers: HeaderMap,
     ) -> Self {
-        let (pieces, made) = mpsc::channel(QUEUE);
+        let (batches, made) = mpsc::channel(QUEUE);
         let sent = Sent::made(made, write_len(&header));
         let described = header.clone();
         let answer =
@@ -129,18 +139,20 @@ impl RemoteWriter {
             drive,
             header,
             next: 0,
-            pieces,
+            last_written: Instant::now(),
+            batch: Batch::default(),
+            batches,
             zone,
             answer,
         }
     }
 
-    /// Sends a pair of pieces; gives the node's answer if that comes first, which is then an error.
-    async fn send(&mut self, pieces: [Bytes; 2]) -> Result<(), StoreError> {
+    /// Sends the batch; gives the node's answer if that comes first, which is then an error.
+    async fn send(&mut self) -> Result<(), StoreError> {
         let answer = tokio::select! {
             biased;
             answer = &mut self.answer => answer,
-            sent = self.pieces.send(pieces) => match sent {
+            sent = self.batches.send(std::mem::take(&mut self.batch)) => match sent {
                 Ok(()) => return Ok(()),
                 // The request has ended: its answer says why.
                 Err(_) => (&mut self.answer).await,
@@ -163,7 +175,13 @@ impl FragmentWriter for RemoteWriter {
         check_block(&self.header, self.next, &block)?;
         let (checksum, len) = (checksum(self.next, &block), block.len());
         self.next += 1;
-        self.send([checksum, block]).await?;
+        self.batch.push(checksum);
+        self.batch.push(block);
+        let is_fast = self.next > UNBATCHED_BLOCKS && self.last_written.elapsed() < FAST_INTERVAL;
+        if !is_fast || self.answer.is_finished() || !self.batch.try_grow() {
+            self.send().await?;
+        }
+        self.last_written = Instant::now();
         self.zone.count_written(len);
         Ok(())
     }
@@ -172,8 +190,8 @@ impl FragmentWriter for RemoteWriter {
         if self.next != self.header.blocks() {
             return Err(INCOMPLETE);
         }
-        let commit = Bytes::from_static(COMMIT);
-        self.send([commit, Bytes::new()]).await?;
+        self.batch.push(Bytes::from_static(COMMIT));
+        self.send().await?;
         let answer = (&mut self.answer).await;
         answer.unwrap_or_else(|error| Err(io_error(self.drive, error)))
     }

@@ -3,6 +3,8 @@
 use std::fmt;
 
 use bytes::Bytes;
+use holdfast_net::server::{Pipe, Splicer};
+use holdfast_storage_node::LocalStore;
 use holdfast_types::{Deleted, DriveId, FragmentHeader, FragmentId, FragmentStore};
 use http::header::HeaderValue;
 use http::request::Parts;
@@ -11,12 +13,12 @@ use http_body::Body;
 
 use super::answer::Answer;
 use crate::frame::{COMMIT, Frames, checksum};
-use crate::message::{BAD_BLOCKS, DELETED, Failure, MAX_LISTED, describe, described};
+use crate::message::{BAD_BLOCKS, DELETED, Failure, MAX_LISTED, STORED, describe, described};
 use crate::wanted::WantedFragment;
 
 /// Answers a request for the fragments of a drive, or for one of them.
 pub(super) async fn answer<B>(
-    store: &dyn FragmentStore,
+    store: &LocalStore,
     drive: DriveId,
     fragment: Option<FragmentId>,
     head: &Parts,
@@ -49,7 +51,10 @@ where
             let (first, count) = (number(head, "first")?, number(head, "count")?);
             match parameter(head, "verify") {
                 Some(_) => verify(store, drive, &header, first, count).await,
-                None => read(store, drive, &header, first, count).await,
+                None => match splice(store, drive, &header, first, count, head).await? {
+                    Some(response) => Ok(response),
+                    None => read(store, drive, &header, first, count).await,
+                },
             }
         }
         _ => Err(unknown(head)),
@@ -106,6 +111,43 @@ async fn read(
     let blocks = store.read(drive, header, first, count).await?.blocks;
     Ok(with_blocks(first, blocks))
 }
+
+/// Responds with stored checksums and unverified blocks, straight from the page cache. `None` if that is not possible.
+async fn splice(
+    store: &LocalStore,
+    drive: DriveId,
+    header: &FragmentHeader,
+    first: u64,
+    count: u64,
+    head: &Parts,
+) -> Result<Option<Response<Answer>>, Failure> {
+    let prepare = || {
+        head.headers.get(STORED)?;
+        let splicer = head.extensions.get::<Splicer>()?;
+        let len = store
+            .splice_len(header, first, count)
+            .filter(|len| *len >= MIN_SPLICED_BYTES)?;
+        let pipes = (0..len).step_by(Pipe::MAX_BYTES).map(|start| {
+            let len = Pipe::MAX_BYTES.min(len - start);
+            Pipe::open(len).map(|(pipe, writer)| (pipe, (writer, len)))
+        });
+        Some((splicer, pipes.collect::<Option<(Vec<_>, Vec<_>)>>()?))
+    };
+    let Some((splicer, (pipes, writers))) = prepare() else {
+        return Ok(None);
+    };
+    let Some(table) = store.splice(drive, header, first, count, writers).await? else {
+        return Ok(None);
+    };
+    let table: Bytes = table.into_iter().flat_map(u64::to_le_bytes).collect();
+    let blocks = pipes.into_iter().map(|pipe| splicer.placeholder(pipe));
+    let mut response = Response::new([table].into_iter().chain(blocks).collect::<Answer>());
+    response.headers_mut().insert(STORED, 1.into());
+    Ok(Some(response))
+}
+
+/// Shorter reads are not worth the system calls of a pipe.
+const MIN_SPLICED_BYTES: usize = 128 << 10;
 
 /// Reads blocks from the device, and responds with only the position of the first bad one.
 async fn verify(

@@ -1,11 +1,9 @@
 //! The connections to one node, in a pool for each kind of request.
-//!
-//! hyper grows a connection's read buffer to 400 KiB and keeps it while the connection is idle. A thousand slow clients
-//! need hundreds of connections, so only long reads get such buffers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_net::client::{Connector, QueuedConnector};
+use holdfast_net::client::{Connector, DirectPool, QueuedConnector};
 use hyper_util::client::legacy::{Builder, Client};
 
 use crate::client::sent::Sent;
@@ -16,7 +14,7 @@ pub(super) type Pool = Client<QueuedConnector, Sent>;
 pub(super) struct Pools {
     /// Behind a burst of new connections a healthy node would seem silent.
     health: Pool,
-    long_reads: Pool,
+    pub(super) reads: Arc<DirectPool>,
     others: Pool,
 }
 
@@ -24,35 +22,32 @@ impl Pools {
     pub(super) fn new(connector: &Connector) -> Self {
         let connector = || QueuedConnector::from(connector.clone());
         Self {
-            health: builder(MAX_IDLE).build(connector()),
-            long_reads: builder(MAX_IDLE_LONG_READS).build(connector()),
-            others: builder(MAX_IDLE)
+            health: builder().build(connector()),
+            reads: Arc::new(DirectPool::new(connector())),
+            others: builder()
                 .http1_max_buf_size(SMALL_BUFFER_BYTES)
                 .build(connector()),
         }
     }
 
     pub(super) fn for_path(&self, path: &str) -> Pool {
-        let blocks = path.rsplit_once("&count=").map(|(_, count)| count);
-        match blocks {
-            Some(count) if count != "1" => self.long_reads.clone(),
-            _ if path.ends_with("/node") => self.health.clone(),
-            _ => self.others.clone(),
+        match path.ends_with("/node") {
+            true => self.health.clone(),
+            false => self.others.clone(),
         }
     }
 }
 
-fn builder(max_idle: usize) -> Builder {
+fn builder() -> Builder {
     let mut builder = holdfast_net::client::pool();
     builder
         .pool_idle_timeout(IDLE_TIMEOUT)
-        .pool_max_idle_per_host(max_idle);
+        .pool_max_idle_per_host(MAX_IDLE);
     builder
 }
 
 /// Shorter than the node's own timeout for idle connections.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_IDLE: usize = 128;
-const MAX_IDLE_LONG_READS: usize = 32;
-/// One TLS record. hyper's buffer can reach several times this size.
+/// One TLS record. By default hyper's buffers grow to 400 KiB, and slow uploads need hundreds of connections.
 const SMALL_BUFFER_BYTES: usize = 16 << 10;

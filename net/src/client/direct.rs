@@ -1,0 +1,207 @@
+//! GET requests whose bodies are read from the socket straight into the caller's memory, on the caller's task.
+//!
+//! hyper reads into a buffer of its own on another task, which costs a copy and two wake-ups for each piece. This pool
+//! handles only responses with a `content-length`. For any other, the caller repeats the request with hyper.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use futures::FutureExt as _;
+use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
+use http::request::Parts;
+use http::{Response, Version};
+use parking_lot::Mutex;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::time::Instant;
+
+use super::QueuedConnector;
+use crate::wire::Stream;
+
+type Connection = BufReader<Box<dyn Stream>>;
+
+/// Connections to one server.
+pub struct DirectPool {
+    connector: QueuedConnector,
+    /// With the time of their last use, the oldest first.
+    idle: Mutex<VecDeque<(Connection, Instant)>>,
+    received_bytes: AtomicU64,
+}
+
+/// The body of a response. If it is dropped before its end, the connection closes.
+pub struct DirectBody {
+    pool: Arc<DirectPool>,
+    /// `None` only while it is dropped.
+    connection: Option<Connection>,
+    remaining_bytes: usize,
+    keeps_alive: bool,
+}
+
+impl DirectPool {
+    /// An empty pool.
+    #[must_use]
+    pub fn new(connector: QueuedConnector) -> Self {
+        Self {
+            connector,
+            idle: Mutex::default(),
+            received_bytes: AtomicU64::new(0),
+        }
+    }
+
+    /// Sends a GET. `None` if the connection ends before a response, or the response does not state its length.
+    ///
+    /// # Errors
+    /// If no connection can be opened.
+    #[boxed]
+    pub async fn get(self: Arc<Self>, head: &Parts) -> io::Result<Option<Response<DirectBody>>> {
+        let connection = self.connection().await?;
+        Ok(self.exchange(connection, head).await)
+    }
+
+    /// Closes the connections that have been idle for `timeout`.
+    pub fn close_idle(&self, timeout: Duration) {
+        self.idle
+            .lock()
+            .retain(|(_, used)| used.elapsed() < timeout);
+    }
+
+    /// The bytes of all bodies so far.
+    #[must_use]
+    pub fn received_bytes(&self) -> u64 {
+        self.received_bytes.load(Ordering::Relaxed)
+    }
+
+    async fn connection(&self) -> io::Result<Connection> {
+        if let Some(connection) = self.take_idle() {
+            return Ok(connection);
+        }
+        let QueuedConnector { connector, opening } = &self.connector;
+        let _turn = opening.acquire().await.map_err(io::Error::other)?;
+        match self.take_idle() {
+            Some(connection) => Ok(connection),
+            None => Ok(BufReader::with_capacity(
+                BUFFER_BYTES,
+                connector.connect().await?,
+            )),
+        }
+    }
+
+    fn take_idle(&self) -> Option<Connection> {
+        loop {
+            let (mut connection, _) = self.idle.lock().pop_back()?;
+            // One that the server has closed is readable.
+            if connection.fill_buf().now_or_never().is_none() {
+                return Some(connection);
+            }
+        }
+    }
+
+    async fn exchange(
+        self: Arc<Self>,
+        mut connection: Connection,
+        head: &Parts,
+    ) -> Option<Response<DirectBody>> {
+        connection.write_all(&encode(head)?).await.ok()?;
+        connection.flush().await.ok()?;
+        let response = parse(&read_head(&mut connection).await?)?;
+        let headers = response.headers();
+        if headers.contains_key(TRANSFER_ENCODING) || response.status().is_informational() {
+            return None;
+        }
+        let body = DirectBody {
+            pool: self,
+            connection: Some(connection),
+            remaining_bytes: headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()?,
+            keeps_alive: response.version() == Version::HTTP_11
+                && headers.get(CONNECTION).is_none_or(|it| it == "keep-alive"),
+        };
+        Some(response.map(|()| body))
+    }
+}
+
+impl DirectBody {
+    /// The bytes that have not been read.
+    #[must_use]
+    pub const fn remaining_bytes(&self) -> usize {
+        self.remaining_bytes
+    }
+
+    /// Fills `buffer` with the next bytes.
+    ///
+    /// # Errors
+    /// If the body or the connection ends first.
+    #[boxed]
+    pub async fn read_exact(&mut self, buffer: &mut [u8]) -> io::Result<()> {
+        let short = || io::Error::new(io::ErrorKind::UnexpectedEof, "the body ended early");
+        if buffer.len() > self.remaining_bytes {
+            return Err(short());
+        }
+        let connection = self.connection.as_mut().expect("only `drop` takes it");
+        let mut filled = 0;
+        while filled < buffer.len() {
+            let len = connection.read(&mut buffer[filled..]).await?;
+            if len == 0 {
+                return Err(short());
+            }
+            filled += len;
+            self.remaining_bytes -= len;
+            self.pool
+                .received_bytes
+                .fetch_add(len as u64, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for DirectBody {
+    fn drop(&mut self) {
+        let mut idle = self.pool.idle.lock();
+        if self.remaining_bytes == 0 && self.keeps_alive && idle.len() < MAX_IDLE {
+            idle.extend(self.connection.take().map(|it| (it, Instant::now())));
+        }
+    }
+}
+
+fn encode(head: &Parts) -> Option<Vec<u8>> {
+    let (target, host) = (head.uri.path_and_query()?, head.uri.authority()?);
+    let start = format!("GET {target} HTTP/1.1\r\nhost: {host}\r\n");
+    let mut parts = vec![start.as_bytes()];
+    for (name, value) in &head.headers {
+        parts.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"]);
+    }
+    parts.push(b"\r\n");
+    Some(parts.concat())
+}
+
+async fn read_head(connection: &mut Connection) -> Option<Vec<u8>> {
+    let (mut limited, mut head) = (connection.take(MAX_HEAD_BYTES), Vec::new());
+    while limited.read_until(b'\n', &mut head).await.ok()? > "\r\n".len() {}
+    Some(head)
+}
+
+fn parse(head: &[u8]) -> Option<Response<()>> {
+    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+    let mut parsed = httparse::Response::new(&mut headers);
+    parsed
+        .parse(head)
+        .ok()
+        .filter(httparse::Status::is_complete)?;
+    let mut response = Response::builder().status(parsed.code?);
+    if parsed.version? == 0 {
+        response = response.version(Version::HTTP_10);
+    }
+    for header in parsed.headers {
+        response = response.header(header.name, header.value);
+    }
+    response.body(()).ok()
+}
+
+/// Holds a head with a small body. Longer reads bypass it.
+const BUFFER_BYTES: usize = 8 << 10;
+const MAX_HEAD_BYTES: u64 = 64 << 10;
+const MAX_HEADERS: usize = 32;
+/// A distant region has hundreds of small reads in flight.
+const MAX_IDLE: usize = 512;

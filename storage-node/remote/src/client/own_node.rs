@@ -1,0 +1,63 @@
+//! Reads and writes on the drives of a node in this same process, without the network.
+//!
+//! The node is still polled over the network, which authenticates both sides. Its drives are used directly only while
+//! the last poll of the member's address returned the node's random session. So a cloned, removed or revoked machine
+//! loses its own drives as it loses all others. Each read and write passes the node's checks of epoch and fence.
+
+use std::sync::{Arc, Weak};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_storage_node::LocalStore;
+use holdfast_types::{DriveId, FragmentId, FragmentWriter, StoreError};
+use http::Method;
+
+use super::link::Link;
+use super::zones::Zone;
+use super::{RemoteStore, name_generation};
+use crate::server::NodeApi;
+
+impl RemoteStore {
+    /// Names the node that runs in this process.
+    pub fn set_own_node(&self, node: Weak<NodeApi>) {
+        *self.shared.own_node.write() = node;
+    }
+
+    /// The node's store, if `link` leads to this process. Fails if the node refuses the request.
+    pub(super) async fn own_store(
+        &self,
+        link: &Link,
+        method: Method,
+        drive: DriveId,
+        id: &FragmentId,
+    ) -> Result<Option<Arc<LocalStore>>, StoreError> {
+        let node = self.shared.own_node.read().upgrade();
+        let Some(node) = node.filter(|node| link.reaches_session(node.session())) else {
+            return Ok(None);
+        };
+        let generation = self.generation.filter(|_| method == Method::PUT);
+        let head = link.head(method, |headers| name_generation(generation, headers));
+        let store = node.admit(drive, Some(id), &head).await;
+        store
+            .map(Some)
+            .map_err(|failure| failure.into_store_error(drive, id))
+    }
+}
+
+/// Counts a direct write as traffic to the node's zone.
+pub(super) struct CountedWriter {
+    pub(super) writer: Box<dyn FragmentWriter>,
+    pub(super) zone: Arc<Zone>,
+}
+
+#[async_trait]
+impl FragmentWriter for CountedWriter {
+    async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
+        self.zone.count_written(block.len());
+        self.writer.write_block(block).await
+    }
+
+    async fn commit(self: Box<Self>) -> Result<(), StoreError> {
+        self.writer.commit().await
+    }
+}

@@ -1,0 +1,141 @@
+//! Reads blocks from a node into pooled buffers, and verifies each one.
+//!
+//! A node may send stored blocks that it has not verified. If one does not match, the read is repeated and the node
+//! verifies it. That distinguishes damage on the drive from damage in transit, and counts it against the right drive.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::Bytes;
+use holdfast_net::client::DirectBody;
+use holdfast_storage_node::BlockChecksum;
+use holdfast_types::{Buffer, DriveId, FragmentHeader, StoreError};
+use http::{HeaderMap, Method, Response};
+use hyper::body::Incoming;
+
+use super::answered;
+use super::link::Link;
+use super::sent::Sent;
+use crate::frame::{CHECKSUM_LEN, FrameError, Frames, checksum};
+use crate::message::{BAD_BLOCKS, STORED, describe, fragment_path, io_error};
+
+/// `None` for a damaged block.
+type Blocks = Vec<Option<Bytes>>;
+
+pub(super) async fn read(
+    link: &Link,
+    drive: DriveId,
+    header: &FragmentHeader,
+    first: u64,
+    count: u64,
+) -> Result<Blocks, StoreError> {
+    let path = format!(
+        "{}?first={first}&count={count}",
+        fragment_path(drive, &header.id)
+    );
+    let numbers = first..first + count;
+    let request = link.get_direct(&path, |headers| {
+        describe(header, headers);
+        headers.insert(STORED, 1.into());
+    });
+    if let Some(response) = answered(request.await, drive, &header.id)? {
+        let blocks = match response.headers().contains_key(STORED) {
+            true => take_stored(response.into_body(), header, numbers.clone()).await,
+            false => take_verified(response, header, numbers.clone())
+                .await
+                .map(Some),
+        };
+        if let Some(blocks) = blocks.map_err(|error| io_error(drive, error))? {
+            return Ok(blocks);
+        }
+    }
+    let request = link.ask(
+        Method::GET,
+        &path,
+        |it| describe(header, it),
+        Sent::nothing(),
+    );
+    let response = answered(request.await, drive, &header.id)?;
+    let lens = numbers.map(|number| header.block_len(number));
+    take_blocks(response, first, lens.collect(), drive).await
+}
+
+/// Stored checksums followed by their blocks. `None` if any block does not match.
+async fn take_stored(
+    mut body: DirectBody,
+    header: &FragmentHeader,
+    numbers: Range<u64>,
+) -> io::Result<Option<Blocks>> {
+    let mut table = vec![[0; CHECKSUM_LEN]; (numbers.end - numbers.start) as usize];
+    body.read_exact(table.as_flattened_mut()).await?;
+    let stored = BlockChecksum::new(&header.id);
+    let mut blocks = Vec::with_capacity(table.len());
+    for (number, expected) in numbers.zip(table) {
+        let block = take(&mut body, header.block_len(number)).await?;
+        if !stored.holds(number, &block, u64::from_le_bytes(expected)) {
+            return Ok(None);
+        }
+        blocks.push(Some(block));
+    }
+    Ok(Some(blocks))
+}
+
+/// Blocks that the node has verified, each after its checksum for the wire.
+async fn take_verified(
+    response: Response<DirectBody>,
+    header: &FragmentHeader,
+    numbers: Range<u64>,
+) -> io::Result<Blocks> {
+    let bad = bad_positions(response.headers());
+    let (mut body, mut blocks) = (response.into_body(), Vec::new());
+    for (at, number) in (0..).zip(numbers) {
+        if bad.contains(&at) {
+            blocks.push(None);
+            continue;
+        }
+        let mut expected = [0; CHECKSUM_LEN];
+        body.read_exact(&mut expected).await?;
+        let block = take(&mut body, header.block_len(number)).await?;
+        if checksum(number, &block) != expected[..] {
+            return Err(io::Error::other(FrameError::Changed(number)));
+        }
+        blocks.push(Some(block));
+    }
+    Ok(blocks)
+}
+
+async fn take(body: &mut DirectBody, len: u32) -> io::Result<Bytes> {
+    let mut block = Buffer::new(len as usize);
+    body.read_exact(&mut block).await?;
+    Ok(block.freeze())
+}
+
+/// [`take_verified`] through hyper, for blocks that have these lengths and are numbered from `first`.
+pub(super) async fn take_blocks(
+    response: Response<Incoming>,
+    first: u64,
+    lens: Vec<u32>,
+    drive: DriveId,
+) -> Result<Blocks, StoreError> {
+    let bad = bad_positions(response.headers());
+    let mut frames = Frames::new(response.into_body());
+    let mut blocks = Vec::with_capacity(lens.len());
+    for (at, len) in (0..).zip(lens) {
+        if bad.contains(&at) {
+            blocks.push(None);
+            continue;
+        }
+        let block = frames.block(first + at, len as usize).await;
+        blocks.push(Some(block.map_err(|error| io_error(drive, error))?));
+    }
+    Ok(blocks)
+}
+
+fn bad_positions(headers: &HeaderMap) -> Vec<u64> {
+    let listed = headers.get(BAD_BLOCKS).and_then(|it| it.to_str().ok());
+    listed
+        .unwrap_or_default()
+        .split(',')
+        .filter_map(|at| at.parse().ok())
+        .collect()
+}
