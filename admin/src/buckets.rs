@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use holdfast_admin_api::buckets::{BucketChange, BucketView, BucketsView};
-use holdfast_admin_api::route::DoneView;
+use holdfast_admin_api::route::{DeletedView, DoneView};
 use holdfast_admin_api::status::CountView;
 use holdfast_admin_api::{DEFAULT_POLICY, api};
 use holdfast_identity::BucketAccess;
+use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateBucket;
 use holdfast_metadata::identity::NewBucketAccess;
 use holdfast_metadata::model::{Bucket, Usage};
@@ -16,11 +17,12 @@ use holdfast_types::Region;
 use crate::account_limits;
 use crate::catalog::Catalog;
 use crate::error::AdminError;
+use crate::iam::bucket_access;
 use crate::quotas::quota_view;
 use crate::rate_limits::rate_limit_view;
-use crate::route::{Call, Reply, done, handlers, page_limit};
+use crate::route::{Call, Reply, deleted, done, handlers, page_limit};
 
-handlers!(Catalog: list, create, set_policy);
+handlers!(Catalog: list, create, delete, set_policy);
 
 /// Buckets on one page: each costs a read of its totals.
 const MAX_BUCKETS: usize = 100;
@@ -81,6 +83,19 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateBucket>) -> Reply<Done
     catalog.metadata.make_bucket(create).await?;
     let done = format!("created bucket {name} with policy {policy}");
     Ok(DoneView { done })
+}
+
+async fn delete(catalog: &Catalog, call: &Call<api::DeleteBucket>) -> Reply<DeletedView> {
+    let name = call.params.bucket.as_str();
+    let bucket = bucket_access::context(catalog, name).await?;
+    bucket_access::authorize(catalog, call.caller()?, &bucket, "s3:DeleteBucket").await?;
+    match catalog.metadata.delete_bucket(name).await {
+        Ok(()) => deleted(name),
+        Err(MetadataError::BucketNotEmpty) => Err(AdminError::exists(format!(
+            "bucket {name} is not empty: first delete its objects, old versions and delete markers with an S3 client"
+        ))),
+        Err(error) => Err(error.into()),
+    }
 }
 
 async fn set_policy(

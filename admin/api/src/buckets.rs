@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::endpoint::endpoints;
 use crate::quotas::QuotaView;
 use crate::rate_limits::RateLimitView;
-use crate::route::DoneView;
+use crate::route::{DeletedView, DoneView};
 use crate::status::CountView;
 
 endpoints! {
@@ -16,6 +16,9 @@ endpoints! {
     /// Creates a bucket. In another `account`, this also needs `admin:ManageAccount`.
     CreateBucket: POST "/admin/v1/buckets",
         BucketChange => DoneView, created();
+    /// Deletes an empty bucket. This also needs `s3:DeleteBucket`.
+    DeleteBucket(bucket): DELETE "/admin/v1/buckets/{bucket}",
+        () => DeletedView;
     /// Gives a bucket another storage policy.
     SetBucketStoragePolicy(bucket): PUT "/admin/v1/buckets/{bucket}/policy",
         BucketChange => DoneView;

@@ -1,7 +1,5 @@
 //! The subcommands of `holdfast admin`, and their dispatch.
 
-use std::path::PathBuf;
-
 use anyhow::bail;
 use async_recursion::async_recursion as boxed;
 use clap::{Args, Subcommand};
@@ -10,12 +8,14 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::probes::ReadyView;
 
 use crate::apply::ApplyArgs;
+use crate::buckets::BucketCommand;
 use crate::client::{Answer, Client, Connection};
 use crate::clock::ClockArgs;
 use crate::https::HttpsCommand;
 use crate::iam::IamArgs;
+use crate::key_pair::KeyPairArgs;
 use crate::nodes::NodeCommand;
-use crate::policies::{BucketCommand, PolicyCommand};
+use crate::policies::PolicyCommand;
 use crate::rate_limit::KeyRateArgs;
 use crate::regions::{RegionCommand, ReplicationCommand};
 use crate::snapshots::SnapshotCommand;
@@ -157,21 +157,8 @@ pub enum MasterKeyCommand {
 
 #[derive(Debug, Args)]
 pub struct KeyCreateArgs {
-    /// Import this access key instead of generating one.
-    #[arg(long, value_name = "KEY")]
-    pub(crate) access_key: Option<String>,
-    /// The secret of the imported key. Other users of this machine can see it while the command
-    /// runs: prefer --secret-key-file.
-    #[arg(
-        long,
-        value_name = "SECRET",
-        requires = "access_key",
-        conflicts_with = "secret_key_file"
-    )]
-    pub(crate) secret_key: Option<String>,
-    /// A file whose first line is the secret of the imported key; `-` is standard input.
-    #[arg(long, value_name = "FILE", requires = "access_key")]
-    pub(crate) secret_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) pair: KeyPairArgs,
     /// What the key is for.
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) description: String,

@@ -8,6 +8,7 @@
 pub mod apply;
 pub mod backups;
 mod bandwidth;
+mod buckets;
 pub mod client;
 mod clock;
 pub mod command;
@@ -18,6 +19,7 @@ pub mod https;
 mod iam;
 mod import;
 pub mod invalid;
+mod key_pair;
 mod link;
 mod link_conflicts;
 mod nodes;
@@ -39,7 +41,7 @@ mod webhook;
 use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::BucketsView;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
@@ -135,17 +137,10 @@ impl Admin {
     }
 
     async fn create_key(&self, args: KeyCreateArgs) -> anyhow::Result<()> {
-        let secret_key = match (&args.secret_key, &args.secret_key_file) {
-            (Some(secret), _) => Some(secret.clone()),
-            (None, Some(file)) => Some(first_line(file)?),
-            (None, None) => None,
-        };
-        if args.access_key.is_some() && secret_key.is_none() {
-            bail!("an imported key needs its secret: --secret-key-file or --secret-key");
-        }
-        let is_known = args.secret_key_file.is_some();
+        let is_known = args.pair.secret_key_file.is_some();
+        let (access_key, secret_key) = args.pair.read()?.unzip();
         let body = CreateKey {
-            access_key: args.access_key,
+            access_key,
             secret_key,
             description: args.description,
             s3_only: args.s3_only,

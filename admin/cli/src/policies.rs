@@ -1,5 +1,4 @@
-//! `holdfast admin policy`, and the commands of buckets that have to do with policies: making one,
-//! giving it another, and bringing its old objects over.
+//! `holdfast admin policy`, and `holdfast admin bucket reencode`.
 
 pub(super) mod copies;
 pub(super) mod on_demand;
@@ -11,7 +10,6 @@ use anyhow::bail;
 use clap::{Args, Subcommand, ValueEnum};
 use comfy_table::Cell;
 use holdfast_admin_api::api;
-use holdfast_admin_api::buckets::BucketChange;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::policies::check::PolicyCheckView;
 use holdfast_admin_api::policies::{
@@ -24,13 +22,8 @@ use holdfast_model::reencode::{JobState, Stage};
 use holdfast_model::regions::ObjectFilter;
 use holdfast_types::{DriveClass, FailureDomain};
 
-use super::iam::publish::PublishArgs;
-use super::quota::BucketQuotaArgs;
-use super::rate_limit::BucketRateArgs;
-use super::read_mode::BucketReadModeArgs;
-use super::regions::BucketConfineArgs;
-use super::show::{self, headed, number, on_class};
-use super::{Admin, done, out};
+use super::show::{headed, number, on_class};
+use super::{Admin, out};
 use crate::progress::{Position, Progress};
 use crate::units::object_size;
 
@@ -174,50 +167,6 @@ pub struct PolicyCheckArgs {
     /// Days to rebuild a lost zone [default: 14].
     #[arg(long, value_name = "DAYS")]
     zone_rebuild_days: Option<f64>,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum BucketCommand {
-    /// List the buckets with their usage and limits.
-    List,
-    /// Create a bucket.
-    Create(BucketCreateArgs),
-    /// Set the storage policy for new objects of a bucket.
-    SetPolicy {
-        /// The bucket.
-        #[arg(value_name = "NAME")]
-        name: String,
-        /// The policy.
-        #[arg(value_name = "POLICY")]
-        policy: String,
-    },
-    /// Convert existing objects to the bucket's current policy. The bucket stays online.
-    Reencode(ReencodeArgs),
-    /// Restrict the data of an empty bucket to some regions.
-    Confine(BucketConfineArgs),
-    /// Show or set the default read mode of a bucket.
-    ReadMode(BucketReadModeArgs),
-    /// Set the quota of a bucket. A limit that you leave out is removed.
-    Quota(BucketQuotaArgs),
-    /// Set the rate limit of a bucket. A limit that you leave out is removed.
-    RateLimit(BucketRateArgs),
-    /// Let anyone read the objects of a bucket, but not list them.
-    Publish(PublishArgs),
-    /// Undo `publish`, for one prefix or for all.
-    Unpublish(PublishArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct BucketCreateArgs {
-    /// Its name.
-    #[arg(value_name = "NAME")]
-    name: String,
-    /// Its storage policy [default: default].
-    #[arg(long, value_name = "POLICY")]
-    policy: Option<String>,
-    /// The account that owns the bucket, by name or id [default: the first account].
-    #[arg(long, value_name = "ACCOUNT")]
-    account: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -379,36 +328,7 @@ impl Admin {
         Ok(())
     }
 
-    pub(super) async fn bucket(&self, command: BucketCommand) -> anyhow::Result<()> {
-        match command {
-            BucketCommand::List => self.print_value(&self.all_buckets().await?, show::buckets),
-            BucketCommand::Create(args) => {
-                let change = BucketChange {
-                    name: Some(args.name),
-                    policy: args.policy,
-                    account: args.account,
-                };
-                self.show(api::CreateBucket.with(&change), done).await
-            }
-            BucketCommand::SetPolicy { name, policy } => {
-                let change = BucketChange {
-                    policy: Some(policy),
-                    ..BucketChange::default()
-                };
-                let request = api::SetBucketStoragePolicy::new(name).with(&change);
-                self.show(request, done).await
-            }
-            BucketCommand::Reencode(args) => self.reencode(args).await,
-            BucketCommand::ReadMode(args) => self.read_mode(args).await,
-            BucketCommand::Confine(args) => self.confine(args).await,
-            BucketCommand::Publish(args) => self.publish(args).await,
-            BucketCommand::Unpublish(args) => self.unpublish(args).await,
-            BucketCommand::Quota(args) => self.set_quota(args).await,
-            BucketCommand::RateLimit(args) => self.limit_bucket(args).await,
-        }
-    }
-
-    async fn reencode(&self, args: ReencodeArgs) -> anyhow::Result<()> {
+    pub(super) async fn reencode(&self, args: ReencodeArgs) -> anyhow::Result<()> {
         let bucket = match asked(&args)? {
             Asked::StatusOfAll => return self.show(api::ListReencodes, reencodes).await,
             Asked::Order("status", bucket) if !args.watch => {

@@ -1,7 +1,7 @@
 //! Responses of the admin API as tables.
 
 use comfy_table::{Cell, CellAlignment, Table, presets};
-use holdfast_admin_api::buckets::BucketsView;
+use holdfast_admin_api::buckets::{BucketView, BucketsView};
 use holdfast_admin_api::drives::{DriveView, DrivesView};
 use holdfast_admin_api::keys::{KeysView, NewKeyView};
 use holdfast_admin_api::master_keys::{MasterKeyView, MasterKeysView};
@@ -68,21 +68,52 @@ pub(super) fn buckets(view: &BucketsView) -> String {
             Cell::new(super::rate_limit::short(&bucket.rate_limit)),
             Cell::new(day(bucket.created_ms)),
         ];
-        let access = match (bucket.public, bucket.conditionally_public) {
-            (true, _) => "PUBLIC",
-            (false, true) => "conditional",
-            (false, false) => "private",
-        };
-        let regions = match bucket.regions.is_empty() {
-            true => "-".to_owned(),
-            false => bucket.regions.join(", "),
-        };
-        row.extend(has_confined.then(|| Cell::new(regions)));
+        row.extend(has_confined.then(|| Cell::new(confinement(bucket))));
         row.extend(has_owners.then(|| Cell::new(bucket.owner.as_deref().unwrap_or("-"))));
-        row.extend(has_public.then(|| Cell::new(access)));
+        row.extend(has_public.then(|| Cell::new(access(bucket))));
         table.add_row(row);
     }
     format!("{table}\n")
+}
+
+/// `admin bucket show`.
+pub(super) fn bucket(bucket: &BucketView) -> String {
+    let mut rows = vec![
+        ("bucket", bucket.name.clone()),
+        ("created", minute(bucket.created_ms)),
+        ("policy", bucket.policy.clone()),
+        (
+            "versioning",
+            format!("{:?}", bucket.versioning).to_lowercase(),
+        ),
+        ("objects", bucket.objects.count.to_string()),
+        ("size", bytes(bucket.objects.bytes)),
+        ("quota", super::quota::short(&bucket.quota)),
+        ("rate limit", super::rate_limit::short(&bucket.rate_limit)),
+        ("confined to", confinement(bucket)),
+        ("access", access(bucket).to_owned()),
+    ];
+    rows.extend(bucket.owner.clone().map(|owner| ("owner", owner)));
+    let mut text = String::new();
+    for (label, value) in rows {
+        line(&mut text, &format!("{label:<13}{value}"));
+    }
+    text
+}
+
+const fn access(bucket: &BucketView) -> &'static str {
+    match (bucket.public, bucket.conditionally_public) {
+        (true, _) => "PUBLIC",
+        (false, true) => "conditional",
+        (false, false) => "private",
+    }
+}
+
+fn confinement(bucket: &BucketView) -> String {
+    match bucket.regions.is_empty() {
+        true => "-".to_owned(),
+        false => bucket.regions.join(", "),
+    }
 }
 
 /// `admin key list`.

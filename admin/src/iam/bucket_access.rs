@@ -224,7 +224,7 @@ fn stored(bucket: &BucketContext) -> Reply<Parts> {
         .map_or_else(|| Ok(Parts::default()), split)
 }
 
-async fn context(catalog: &Catalog, name: &str) -> Reply<Arc<BucketContext>> {
+pub(crate) async fn context(catalog: &Catalog, name: &str) -> Reply<Arc<BucketContext>> {
     let missing = || AdminError::not_found(format!("there is no bucket {name}"));
     BucketName::parse(name).map_err(|_| missing())?;
     let context = catalog.metadata.request_context(None, Some(name)).await?;
@@ -232,7 +232,7 @@ async fn context(catalog: &Catalog, name: &str) -> Reply<Arc<BucketContext>> {
 }
 
 /// Decides as for the S3 request. In another account an administrator acts as that account's root.
-async fn authorize(
+pub(crate) async fn authorize(
     catalog: &Catalog,
     caller: &Caller,
     bucket: &BucketContext,

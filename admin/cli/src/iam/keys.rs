@@ -2,20 +2,22 @@
 
 use std::path::PathBuf;
 
+use anyhow::Context as _;
 use clap::Subcommand;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::iam::changes::IamRequest;
+use holdfast_admin_api::iam::changes::{IamRequest, ImportedKey};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::document::read_policy;
 use super::show;
 use crate::Admin;
+use crate::key_pair::KeyPairArgs;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum IamKeyCommand {
-    /// Create a key and print its secret once.
+    /// Create a key and print its secret once, or give a user a pair that you choose.
     Create {
         /// The user that the key is for.
         #[arg(long, value_name = "USER", required_unless_present = "root")]
@@ -34,6 +36,8 @@ pub(super) enum IamKeyCommand {
         /// What the key is for.
         #[arg(long, value_name = "TEXT", default_value = "")]
         description: String,
+        #[command(flatten)]
+        pair: KeyPairArgs,
     },
     /// List keys with their last use. Secrets are never shown.
     List {
@@ -66,12 +70,31 @@ impl Admin {
                 expires,
                 policy,
                 description,
-            } => IamRequest::CreateKey {
-                user,
-                description,
-                expires_ms: expires,
-                document: policy.as_deref().map(read_policy).transpose()?,
-            },
+                pair,
+            } => {
+                let document = policy.as_deref().map(read_policy).transpose()?;
+                match pair.read()? {
+                    None => IamRequest::CreateKey {
+                        user,
+                        description,
+                        expires_ms: expires,
+                        document,
+                    },
+                    Some((access_key, secret_key)) => IamRequest::ImportKey {
+                        user: user.context(
+                            "a chosen pair needs --user; for a root key of the first account, run `holdfast admin key create`",
+                        )?,
+                        key: ImportedKey {
+                            access_key,
+                            secret_key,
+                            description,
+                            expires_ms: expires,
+                            document,
+                            disabled: false,
+                        },
+                    },
+                }
+            }
             IamKeyCommand::Disable { access_key } => IamRequest::DisableKey { access_key },
             IamKeyCommand::Enable { access_key } => IamRequest::EnableKey { access_key },
             IamKeyCommand::Delete { access_key } => IamRequest::DeleteKey { access_key },
