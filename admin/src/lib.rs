@@ -28,6 +28,7 @@ mod front;
 pub mod https;
 mod iam;
 mod keys;
+pub mod lag_history;
 mod links;
 mod listener;
 mod listing;

@@ -1,6 +1,7 @@
 //! Policies: made, changed, deleted, and checked against the drives there are.
 
 mod check;
+mod preview;
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ use crate::placement::{Shortfall, can_write, lacks_new_class, shortfall};
 use crate::route::{Call, Reply, deleted, handlers};
 use crate::state::Admin;
 
-handlers!(Admin: list, create, show, update, delete, check::check);
+handlers!(Admin: list, create, show, update, delete, check::check, preview::preview);
 
 async fn list(admin: &Admin, _: &Call<api::ListStoragePolicies>) -> Reply<PoliciesView> {
     let policies = admin.metadata.policies().await?;
@@ -35,15 +36,8 @@ async fn show(admin: &Admin, call: &Call<api::GetStoragePolicy>) -> Reply<Policy
 
 async fn create(admin: &Admin, call: &Call<api::CreateStoragePolicy>) -> Reply<PolicyView> {
     let change: PolicyChange = call.body_or_default()?;
-    let policy = change.new_policy()?;
+    let policy = admin.new_policy(&change).await?;
     let name = &policy.name;
-    let regions = admin.regions().await?;
-    if regions.iter().any(|region| region.as_str() == policy.name) {
-        return Err(AdminError::invalid(
-            "a policy can't have the name of a region, because a LocationConstraint would be ambiguous",
-        ));
-    }
-    admin.fits(&policy, change.force).await?;
     match admin.metadata.create_policy(policy.clone()).await {
         Err(MetadataError::Exists(_)) => Err(AdminError::exists(format!(
             "there is a policy {name} already: change it with `holdfast admin policy update`"
@@ -61,16 +55,9 @@ async fn update(admin: &Admin, call: &Call<api::UpdateStoragePolicy>) -> Reply<P
     if change.name.as_deref().is_some_and(|new| new != name) {
         return Err(AdminError::invalid("a policy can't be renamed"));
     }
-    let mut policy = admin.policy(name).await?;
-    let before: Vec<Region> = policy.regions.iter().map(|it| it.region.clone()).collect();
-    let previous = policy.clone();
-    apply(&mut policy, &change)?;
-    policy.generation += 1;
-    admin.fits(&policy, change.force).await?;
-    if !change.force {
-        admin.keeps_writes(&previous, &policy)?;
-        admin.keeps_writes_elsewhere(&previous, &policy).await?;
-    }
+    let previous = admin.policy(name).await?;
+    let policy = admin.changed_policy(&previous, &change).await?;
+    let before: Vec<Region> = previous.regions.into_iter().map(|it| it.region).collect();
     match admin.metadata.update_policy(policy.clone()).await {
         Err(MetadataError::SourceChanged) => Err(AdminError::exists(format!(
             "policy {name} was changed by another request: check it and try again"
@@ -118,6 +105,44 @@ impl Catalog {
 }
 
 impl Admin {
+    /// The policy that `change` would create, if the store can take it.
+    async fn new_policy(&self, change: &PolicyChange) -> Reply<Policy> {
+        let policy = change.new_policy()?;
+        let regions = self.regions().await?;
+        if regions.iter().any(|region| region.as_str() == policy.name) {
+            return Err(AdminError::invalid(
+                "a policy can't have the name of a region, because a LocationConstraint would be ambiguous",
+            ));
+        }
+        self.fits(&policy, change.force).await?;
+        Ok(policy)
+    }
+
+    /// The next generation of a policy, if the store can take it.
+    async fn changed_policy(&self, previous: &Policy, change: &PolicyChange) -> Reply<Policy> {
+        let mut policy = previous.clone();
+        apply(&mut policy, change)?;
+        policy.generation += 1;
+        self.fits(&policy, change.force).await?;
+        if !change.force {
+            self.keeps_writes(previous, &policy)?;
+            self.keeps_writes_elsewhere(previous, &policy).await?;
+        }
+        Ok(policy)
+    }
+
+    /// The drives in use in all regions, as if they were online and empty.
+    async fn drives_in_use(&self) -> Reply<Vec<Drive>> {
+        let mut drives = self.drives_now().await;
+        let mut records = self.metadata.drive_records().await?;
+        records.retain(|record| record.duty == DriveDuty::InUse);
+        drives.retain(|drive| records.iter().any(|record| record.id == drive.id));
+        // The drives of other regions are as they were last recorded.
+        let elsewhere = records.into_iter().filter_map(|record| record.drive);
+        drives.extend(elsewhere.filter(|drive| drive.region != self.facts.region));
+        Ok(drives.iter().map(as_if_well).collect())
+    }
+
     /// Whether the drives in use, all being well, can hold what the policy says, in this region and in
     /// those that it names.
     async fn fits(&self, policy: &Policy, force: bool) -> Result<(), AdminError> {
@@ -139,14 +164,7 @@ impl Admin {
             return Ok(());
         }
         let here = &self.facts.region;
-        let mut drives = self.drives_now().await;
-        let mut records = self.metadata.drive_records().await?;
-        records.retain(|record| record.duty == DriveDuty::InUse);
-        drives.retain(|drive| records.iter().any(|record| record.id == drive.id));
-        // This worker looks after its own region's alone. Those of others are as they were last seen.
-        let elsewhere = records.into_iter().filter_map(|record| record.drive);
-        drives.extend(elsewhere.filter(|drive| drive.region != *here));
-        let drives: Vec<Drive> = drives.iter().map(as_if_well).collect();
+        let drives = self.drives_in_use().await?;
         for region in std::iter::once(here).chain(policy.copy_regions()) {
             if let Some(shortfall) = shortfall(policy, region, &drives, Writes::Whole) {
                 let there = drives.iter().filter(|it| shortfall.pool.admits(it));

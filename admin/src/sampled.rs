@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// The pause after a query, as a multiple of its duration.
-const PAUSE_FACTOR: u32 = 20;
+pub(crate) const PAUSE_FACTOR: u32 = 20;
 
 /// Runs at most one query at a time, and a slow one seldom.
 #[derive(Debug, Default)]

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use crate::backups::keeper::Backups;
 use crate::catalog::Catalog;
 use crate::forecast;
+use crate::lag_history::LagHistory;
 use crate::master_keys::keeper::MasterKeys;
 use crate::nodes::set::NodeSet;
 use crate::upkeep::Upkeep;
@@ -47,6 +48,8 @@ pub struct Admin {
     pub findings: crate::findings::facts::Sources,
     /// How fast the drives fill.
     pub space_history: Arc<forecast::SpaceHistory>,
+    /// Recent replication lag.
+    pub lag_history: Arc<LagHistory>,
 }
 
 impl std::ops::Deref for Admin {

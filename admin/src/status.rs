@@ -142,7 +142,9 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     if call.params.brief.is_some() {
         status.drives.clear();
         status.nodes.clear();
-        status.processes.clear();
+        if call.params.processes.is_none() {
+            status.processes.clear();
+        }
     }
     Ok(status)
 }

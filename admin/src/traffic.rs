@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_admin_api::traffic::{TrafficPeriod, TrafficView, summed};
-use holdfast_gateway::metrics::Metrics;
+use holdfast_gateway::metrics::{LATENCY_BUCKETS, Metrics};
 use holdfast_types::Clock;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
 const SAMPLE_MS: u64 = 10_000;
-const MAX_MINUTES: u64 = 360;
+pub(crate) const MAX_MINUTES: u64 = 360;
 /// Periods of one response, at most.
 const MAX_PERIODS: u64 = 120;
 
@@ -29,6 +29,7 @@ fn traffic_totals(metrics: &Metrics) -> TrafficPeriod {
         server_errors,
         received_bytes: metrics.bytes_in.get(),
         sent_bytes: metrics.bytes_out.get(),
+        latency_counts: metrics.latency_totals(),
     }
 }
 
@@ -93,6 +94,9 @@ impl TrafficHistory {
             periods: summed(recent.copied(), period_ms),
             sources: [self.id].into(),
             missing_gateways: 0,
+            latency_bounds_us: LATENCY_BUCKETS
+                .map(|seconds| (seconds * 1e6).round() as u64)
+                .into(),
         }
     }
 }

@@ -59,7 +59,7 @@ pub(crate) struct AuditMetrics {
 }
 
 /// Seconds: from a small read of cached metadata to a long upload.
-const LATENCY_BUCKETS: [f64; 14] = [
+pub const LATENCY_BUCKETS: [f64; 14] = [
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0, 600.0,
 ];
 
@@ -220,6 +220,25 @@ impl Metrics {
                     Some(b'4') => totals[1] += count,
                     Some(b'5') => totals[2] += count,
                     _ => {}
+                }
+            }
+        }
+        totals
+    }
+
+    /// The responses so far within each of the [`LATENCY_BUCKETS`], and then all responses.
+    #[must_use]
+    pub fn latency_totals(&self) -> [u64; LATENCY_BUCKETS.len() + 1] {
+        let mut totals = [0; LATENCY_BUCKETS.len() + 1];
+        for family in self.seconds.collect() {
+            for histogram in family.get_metric().iter().map(|it| it.get_histogram()) {
+                let within = histogram
+                    .get_bucket()
+                    .iter()
+                    .map(|it| it.cumulative_count());
+                let counts = within.chain([histogram.get_sample_count()]);
+                for (total, count) in totals.iter_mut().zip(counts) {
+                    *total += count;
                 }
             }
         }

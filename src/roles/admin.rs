@@ -5,6 +5,7 @@ use std::time::{Instant, SystemTime};
 
 use holdfast_admin::backups::Backups;
 use holdfast_admin::forecast::SpaceHistory;
+use holdfast_admin::lag_history::LagHistory;
 use holdfast_admin::master_keys::MasterKeys;
 use holdfast_admin::metrics::Sources;
 use holdfast_admin::nodes::NodeSet;
@@ -74,6 +75,7 @@ impl Administered<'_> {
         Arc::new(Admin {
             findings: findings::Sources::start(&fragments, self.worker_config),
             space_history: SpaceHistory::start(&fragments),
+            lag_history: LagHistory::start(&cluster.metadata, self.nodes.clone()),
             catalog: catalog(facts, cluster, gateway),
             drives: fragments,
             risk: worker.checking.risk.clone(),

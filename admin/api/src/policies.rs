@@ -1,6 +1,7 @@
 //! The API for storage policies.
 
 pub mod check;
+pub mod preview;
 
 use holdfast_model::policy::{CommitMode, Policy, PolicyError, PolicyRegion, PolicyRule};
 use holdfast_model::regions::{DemandRule, ObjectFilter};
@@ -8,6 +9,7 @@ use holdfast_types::{DriveClass, FailureDomain, Layout, LayoutError, Region, Siz
 use serde::{Deserialize, Serialize};
 
 use self::check::PolicyCheckView;
+use self::preview::PolicyPreviewView;
 use crate::endpoint::endpoints;
 use crate::regions::InvalidRegionName;
 use crate::route::DeletedView;
@@ -31,6 +33,9 @@ endpoints! {
     /// Shows which failures a storage policy survives on the current drives.
     CheckStoragePolicy(policy; afr, repair_hours, scrub_days, rot_per_year, zone_loss_years, zone_rebuild_days): GET "/admin/v1/policies/{policy}/check",
         () => PolicyCheckView;
+    /// Validates a change, or with `name` a new policy, and shows its cost and the failures that it survives. Saves nothing.
+    PreviewStoragePolicy(policy): POST "/admin/v1/policies/{policy}/preview",
+        PolicyChange => PolicyPreviewView;
 }
 
 /// `GET /admin/v1/policies`.

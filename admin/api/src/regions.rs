@@ -34,8 +34,8 @@ endpoints! {
     ForgetRegion(name; after): POST "/admin/v1/regions/{name}/forget",
         () => ForgottenView;
     /// Shows the backlog by region and bucket, and the budgets for copies on demand; with `limit`, the most urgent
-    /// rows and totals.
-    GetReplication(; limit): GET "/admin/v1/replication",
+    /// rows and totals; with `minutes`, the recent lag.
+    GetReplication(; limit, minutes): GET "/admin/v1/replication",
         () => ReplicationView;
     /// Lists one page of the versions that a region lacks.
     ListPendingVersions(; region, after, limit): GET "/admin/v1/replication/pending",
@@ -175,6 +175,19 @@ pub struct ReplicationView {
     /// Present with `limit`, which shortens each list above. A bucket that is not listed may then have a backlog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub totals: Option<BacklogTotals>,
+    /// With `minutes`: the responding worker's readings in that time, oldest first. A restart loses them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lag_history: Vec<LagReading>,
+}
+
+/// The replication lag at one moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LagReading {
+    /// When it was read, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The largest lag of any bucket; `null` if that of some bucket was unknown.
+    pub largest_lag_ms: Option<u64>,
 }
 
 /// The backlog of one bucket in one region.

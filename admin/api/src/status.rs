@@ -17,8 +17,8 @@ use crate::units::{bytes, count};
 use crate::workers::WorkerView;
 
 endpoints! {
-    /// Shows the verdict, findings and state of the store. `brief` omits drives, nodes and processes.
-    GetStatus(; brief): GET "/admin/v1/status",
+    /// Shows the verdict, findings and state of the store. `brief` omits drives, nodes and, without `processes`, processes.
+    GetStatus(; brief, processes): GET "/admin/v1/status",
         () => StatusView;
 }
 

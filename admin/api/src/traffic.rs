@@ -8,7 +8,7 @@ use uuid::Uuid;
 use crate::endpoint::endpoints;
 
 endpoints! {
-    /// Shows requests, errors and bytes of the last `minutes` (default 15, at most 360), in up to 120 periods. A
+    /// Shows requests, errors, bytes and latency of the last `minutes` (default 15, at most 360), in up to 120 periods. A
     /// gateway sums all gateways.
     GetTraffic(; minutes): GET "/admin/v1/traffic",
         () => TrafficView;
@@ -26,6 +26,9 @@ pub struct TrafficView {
     pub sources: BTreeSet<Uuid>,
     /// The number of running gateways that did not respond, and are not counted.
     pub missing_gateways: u64,
+    /// The upper bounds of the latency histogram, in microseconds.
+    #[serde(default)]
+    pub latency_bounds_us: Vec<u64>,
 }
 
 /// The traffic of one period.
@@ -44,6 +47,9 @@ pub struct TrafficPeriod {
     pub received_bytes: u64,
     /// Bytes of object data to clients.
     pub sent_bytes: u64,
+    /// The responses that began within each of `latency_bounds_us`, and then all. Older gateways count none.
+    #[serde(default)]
+    pub latency_counts: [u64; 15],
 }
 
 impl TrafficPeriod {
@@ -56,6 +62,9 @@ impl TrafficPeriod {
             server_errors: by(self.server_errors, other.server_errors),
             received_bytes: by(self.received_bytes, other.received_bytes),
             sent_bytes: by(self.sent_bytes, other.sent_bytes),
+            latency_counts: std::array::from_fn(|at| {
+                by(self.latency_counts[at], other.latency_counts[at])
+            }),
         }
     }
 }

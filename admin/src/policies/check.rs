@@ -54,12 +54,17 @@ pub(super) async fn check(
 ) -> Reply<PolicyCheckView> {
     let inputs = inputs(&call.params)?;
     let policy = admin.policy(&call.params.policy).await?;
+    let metadata = metadata_losses(admin).await?;
+    Ok(admin.check_policy(&policy, &inputs, metadata).await)
+}
+
+pub(super) async fn metadata_losses(admin: &Admin) -> Reply<Vec<MetadataLossView>> {
     let (copies, regions) = (MetadataCopies::read(admin).await?, admin.regions().await?);
     let mut metadata = vec![copies.local_loss()];
     if regions.len() > 1 {
         metadata.extend(regions.iter().map(|it| copies.region_loss(it)));
     }
-    Ok(admin.check_policy(&policy, &inputs, metadata).await)
+    Ok(metadata)
 }
 
 fn inputs(query: &api::CheckStoragePolicy) -> Result<CheckInputs, AdminError> {
@@ -265,7 +270,7 @@ fn check_layout(what_if: &WhatIf<'_>, used_for: String, assumed: &Assumed) -> La
 }
 
 /// Which objects a scheme is for.
-fn used_for(policy: &Policy, scheme: &Scheme) -> String {
+pub(super) fn used_for(policy: &Policy, scheme: &Scheme) -> String {
     let region = &scheme.pool.region;
     let mut uses = Vec::new();
     let [large, small] = policy.schemes_by(None, region);

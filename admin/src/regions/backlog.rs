@@ -14,18 +14,20 @@ use holdfast_metadata::regions::{Lag, PendingPlace, PendingVersion};
 use holdfast_types::FragmentStore as _;
 
 use crate::error::AdminError;
+use crate::lag_history::complete_until_ms;
 use crate::listing::KeyFilter;
 use crate::route::{Call, Reply, page_limit};
 use crate::state::Admin;
+use crate::traffic::routes::parse_minutes;
 
 fn lag_view(lag: Lag) -> LagView {
     LagView {
+        complete_until_ms: complete_until_ms(&lag),
         region: lag.region.to_string(),
         bucket: lag.bucket,
         blobs: lag.blobs,
         bytes: lag.bytes,
         older: lag.older,
-        complete_until_ms: lag.oldest_ms.filter(|_| lag.older == 0),
         overdue_since_ms: lag.overdue_since_ms,
         backfill: lag.backfill,
         is_estimate: lag.is_estimate,
@@ -62,6 +64,12 @@ pub(super) async fn replication(
     let mut view = ReplicationView {
         unreadable: admin.availability().await.map(|it| it.unreadable),
         totals: None,
+        lag_history: match call.params.minutes.as_deref() {
+            Some(minutes) => admin
+                .lag_history
+                .recent(parse_minutes(minutes)?, lags.as_of_ms),
+            None => Vec::new(),
+        },
         on_demand: on_demand.map(demand_usage_view).collect(),
         missed: lags.missed,
         lost_versions: lags.lost_versions,

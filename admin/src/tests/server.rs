@@ -222,6 +222,7 @@ impl Server {
         let credentials = Arc::new(MetadataCredentials::new(metadata.clone()));
         let admin = Admin {
             findings: crate::findings::facts::Sources::start(&drives, &Default::default()),
+            lag_history: Arc::default(),
             space_history: Arc::default(),
             catalog: Arc::new(crate::catalog::Catalog {
                 traffic: crate::traffic::TrafficHistory::start(

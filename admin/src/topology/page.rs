@@ -78,8 +78,12 @@ fn totals(drives: &[DriveView], zone: Option<&String>, node: Option<&String>) ->
     }
 }
 
+/// A drained drive holds no data, so it counts only if the unit has no other.
 fn state(drives: &[DriveView]) -> UnitState {
-    let states = || drives.iter().map(|it| it.state);
+    let is_drained = |drive: &DriveView| drive.draining.as_ref().is_some_and(|it| it.drained);
+    let all_drained = drives.iter().all(is_drained);
+    let counted = drives.iter().filter(|it| all_drained || !is_drained(it));
+    let states = || counted.clone().map(|it| it.state);
     if !states().any(DriveState::readable) {
         UnitState::Offline
     } else if !states().all(DriveState::is_well) {

@@ -15,9 +15,15 @@ async fn show(catalog: &Catalog, call: &Call<api::GetTraffic>) -> Reply<TrafficV
         .params
         .minutes
         .as_deref()
-        .map_or(Some(15), |it| it.parse().ok());
-    let minutes = minutes.filter(|it| (1..=MAX_MINUTES).contains(it));
-    let minutes = minutes
-        .ok_or_else(|| AdminError::invalid(format!("`minutes` must be 1 to {MAX_MINUTES}")))?;
+        .map_or(Ok(15), parse_minutes)?;
     Ok(catalog.traffic.view(minutes, catalog.clock.now_ms()))
+}
+
+/// The time span of a chart.
+pub(crate) fn parse_minutes(text: &str) -> Reply<u64> {
+    let minutes = text
+        .parse::<u64>()
+        .ok()
+        .filter(|it| (1..=MAX_MINUTES).contains(it));
+    minutes.ok_or_else(|| AdminError::invalid(format!("`minutes` must be 1 to {MAX_MINUTES}")))
 }
