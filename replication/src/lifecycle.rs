@@ -12,6 +12,7 @@ use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::join_all;
 use futures::{StreamExt, stream};
 use holdfast_metadata::lifecycle::{DueLifecycle, LifecycleBacklog, LifecycleDay, LifecycleTurn};
 use holdfast_metadata::queues::Queue;
@@ -97,13 +98,15 @@ impl Lifecycle {
             self.after_upload = Some(last.clone());
         }
         let count = versions.len() + uploads.len();
-        // Side by side, so that their transactions share a commit.
-        let turns: Vec<Result<LifecycleTurn, MetadataError>> =
-            stream::iter(versions.into_iter().chain(uploads))
-                .map(|due| metadata.examine_lifecycle(due))
-                .buffer_unordered(AT_ONCE)
-                .collect()
-                .await;
+        let mut turns = Vec::with_capacity(count);
+        // Concurrent checks of different keys share their transactions.
+        for wave in waves(versions) {
+            turns.extend(
+                join_all(wave.into_iter().map(|due| metadata.examine_lifecycle(due))).await,
+            );
+        }
+        let uploads = stream::iter(uploads).map(|due| metadata.examine_lifecycle(due));
+        turns.extend(uploads.buffer_unordered(AT_ONCE).collect::<Vec<_>>().await);
         self.report.send_modify(|report| {
             for turn in turns.iter().flatten() {
                 *report.turns.entry(*turn).or_default() += 1;
@@ -214,6 +217,19 @@ impl fmt::Debug for Lifecycle {
     }
 }
 
+/// Splits versions into groups in which each key appears once.
+fn waves(versions: Vec<DueLifecycle>) -> Vec<Vec<DueLifecycle>> {
+    let mut waves: Vec<Vec<DueLifecycle>> = Vec::new();
+    for due in versions {
+        let is_other = |it: &DueLifecycle| it.bucket != due.bucket || it.key != due.key;
+        match waves.iter_mut().find(|wave| wave.iter().all(is_other)) {
+            Some(wave) => wave.push(due),
+            None => waves.push(vec![due]),
+        }
+    }
+    waves
+}
+
 /// Between two rounds: three questions to indexes that are mostly empty.
 fn pause(day: LifecycleDay) -> Duration {
     Duration::from_millis(day.as_ms() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
@@ -221,7 +237,7 @@ fn pause(day: LifecycleDay) -> Duration {
 
 /// Looks of one step: some hundred statements, a fraction of a second.
 const PAGE: usize = 64;
-/// Looks at once.
+/// Uploads that are checked at once.
 const AT_ONCE: usize = 16;
 /// Versions that one step walks over: one transaction of some ten milliseconds.
 const WALK_PAGE: usize = 256;

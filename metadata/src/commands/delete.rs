@@ -3,11 +3,11 @@
 use async_trait::async_trait;
 
 use crate::command::{DeleteObject, DeleteOutcome};
-use crate::commands::Apply;
 use crate::commands::condition;
 use crate::commands::group_staging::{Staged, Staging};
 use crate::commands::open::{Keys, Open, Opened};
 use crate::commands::outcomes::Recorded;
+use crate::commands::{Apply, SetKey, SetKind};
 use crate::error::{MetadataError, Result};
 use crate::groups::GroupWrite;
 use crate::model::{Attributes, ChangeCause, ChangeEvent, OpId, VersionId, Versioning};
@@ -20,6 +20,10 @@ use crate::versions::{KeyChange, Kind};
 impl Apply for DeleteObject {
     type Outcome = DeleteOutcome;
     const MAY_CHANGE_SETTINGS: bool = false;
+
+    fn set_key(&self) -> Option<SetKey> {
+        Some(SetKey::new(SetKind::Objects, &self.bucket, &self.key))
+    }
 
     fn locked_keys(&self) -> Vec<&[u8]> {
         vec![&self.key]

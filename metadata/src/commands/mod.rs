@@ -53,6 +53,8 @@ pub(crate) mod tags;
 pub(crate) mod transfer;
 pub(crate) mod wrapping_key;
 
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+
 use async_trait::async_trait;
 use serde::Serialize;
 
@@ -93,9 +95,37 @@ pub(crate) trait Apply: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// With a key, it may share its transaction and its statements with concurrent commands: see [`crate::sql::set`].
+    fn set_key(&self) -> Option<SetKey> {
+        None
+    }
+
     /// Sends the statements. May be called again after a rollback. An error must be returned, never
     /// swallowed: the transaction may be gone.
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome>;
+}
+
+/// Commands of one kind take their locks in the same round trips, so a set of them keeps the order of locks.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum SetKind {
+    Objects,
+    Lifecycle,
+}
+
+/// The object key that a command locks. A set has each at most once, so a collision only separates two commands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SetKey {
+    pub(crate) kind: SetKind,
+    hash: u64,
+}
+
+impl SetKey {
+    fn new(kind: SetKind, bucket: impl Hash, key: &[u8]) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (bucket, key).hash(&mut hasher);
+        let hash = hasher.finish();
+        Self { kind, hash }
+    }
 }
 
 /// A value as the JSON that its column holds.

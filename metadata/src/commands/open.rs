@@ -11,7 +11,9 @@ use crate::pin::Pin;
 use crate::regions::tables::copies::Policies;
 use crate::sql::{Dialect, Fetched, Reads, RowsHandle, Statement, Tx, values};
 use crate::tables::heads::first_sequence;
-use crate::versions::write::{Existing, Head, Writing, existing_columns, locked_head, read_head};
+use crate::versions::write::{
+    Existing, Head, Writing, existing_columns, locked_head, locked_heads, read_head,
+};
 
 /// The statements that PUT and DELETE begin with on PostgreSQL, for [`crate::sql::prepared`].
 pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
@@ -30,11 +32,11 @@ pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Keys {
     /// All.
-    All,
+    All = 0,
     /// Those that have a head, as every key with a version does.
-    Known,
+    Known = 1,
     /// Those that have a head, and all of a bucket that has or had versions.
-    KnownOrVersioned,
+    KnownOrVersioned = 2,
 }
 
 /// See the module.
@@ -187,10 +189,16 @@ impl<'o> Open<'o> {
                  WHERE known.bucket_id = buckets.bucket_id AND known.key = $2))"
             ),
         };
-        Statement::new(
-            dialect.pick(sqlite, postgres),
-            values![self.bucket, self.key, now_ms],
-        )
+        let (bucket, key) = (self.bucket, self.key);
+        if dialect == Dialect::Sqlite {
+            return Statement::new(sqlite, values![bucket, key, now_ms]);
+        }
+        // A set needs one statement for all three, so that it locks its keys in one order.
+        Statement::new(postgres, values![bucket, key, now_ms, self.keys as u32]).in_sets(locked_heads!(
+            "SELECT bucket_id FROM buckets WHERE name = ($1)[member] AND (($4)[member] = 0 \
+             OR (($4)[member] = 2 AND versioning <> 'unversioned') OR (SELECT 1 FROM heads AS known \
+             WHERE known.bucket_id = buckets.bucket_id AND known.key = ($2)[member]) IS NOT NULL)"
+        ))
     }
 
     /// Reads the version that was asked for.

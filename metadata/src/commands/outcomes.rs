@@ -31,6 +31,7 @@ fn outcome<'o>(op: &'o OpId, state: &'static str, now_ms: u64) -> Statement<'o> 
          ON CONFLICT (op_id) DO NOTHING",
         values![&op.0, state, now_ms],
     )
+    .counted_by("op_id")
 }
 
 async fn insert_outcome(tx: &mut Tx<'_>, op: OpId, state: &'static str) -> Result<u64> {

@@ -4,10 +4,10 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use crate::command::{CopyObject, NewBlob, Published, PutObject};
-use crate::commands::Apply;
 use crate::commands::group_staging::{Staged, Staging, StagingRead};
 use crate::commands::open::{BucketRead, Keys, Open, Opened};
 use crate::commands::outcomes::{self, Owner, Publishing, Recorded};
+use crate::commands::{Apply, SetKey, SetKind};
 use crate::commands::{condition, locks, object_lock};
 use crate::error::{MetadataError, Result};
 use crate::groups::GroupWrite;
@@ -45,6 +45,10 @@ pub(crate) fn published(
 impl Apply for PutObject {
     type Outcome = Published;
     const MAY_CHANGE_SETTINGS: bool = false;
+
+    fn set_key(&self) -> Option<SetKey> {
+        Some(SetKey::new(SetKind::Objects, &self.bucket, &self.key))
+    }
 
     fn locked_keys(&self) -> Vec<&[u8]> {
         vec![&self.key]

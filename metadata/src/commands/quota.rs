@@ -5,9 +5,11 @@
 //! own), and is refused if the quota does not hold with it. What it can't see is what other
 //! transactions are just about to commit: on PostgreSQL N transactions at once may together
 //! overshoot by what N - 1 of them add; on SQLite, where one writer does one command after the
-//! other, by nothing. A write that adds nothing is never refused.
+//! other, by nothing. A write that adds nothing is never refused. The members of a set count each other.
 
 use async_trait::async_trait;
+use holdfast_identity::AccountId;
+use parking_lot::Mutex;
 
 use crate::commands::locks::Lock;
 use crate::commands::{Apply, account_quota};
@@ -34,6 +36,28 @@ impl Growth {
     }
 }
 
+/// What the members of a set are about to add. They check their quotas before any of them writes.
+#[derive(Default)]
+pub(crate) struct Reservations(Mutex<Vec<(BucketId, AccountId, Usage)>>);
+
+impl Reservations {
+    /// Reserves `more`, and returns all that is reserved in the bucket and in its account.
+    fn add(&self, bucket: &Bucket, more: Usage) -> (Usage, Usage) {
+        let mut all = self.0.lock();
+        all.push((bucket.id, bucket.owner, more));
+        let sum = |total: Usage, (.., it): &(_, _, Usage)| Usage {
+            versions: total.versions + it.versions,
+            bytes: total.bytes + it.bytes,
+        };
+        let in_bucket = all.iter().filter(|it| it.0 == bucket.id);
+        let in_account = all.iter().filter(|it| it.1 == bucket.owner);
+        (
+            in_bucket.fold(Usage::default(), sum),
+            in_account.fold(Usage::default(), sum),
+        )
+    }
+}
+
 /// Adds to the totals, if the bucket's quota holds with it.
 pub(crate) async fn count(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> Result<()> {
     check(tx, bucket, growth).await?;
@@ -47,13 +71,16 @@ pub(crate) async fn count(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
 pub(crate) fn write(bucket: &Bucket, growth: Growth) -> Option<Statement<'static>> {
     let insertion = "INSERT INTO usage_deltas (bucket_id, versions, bytes, part_bytes) \
                      VALUES ($1, $2, $3, $4)";
+    let summed = "INSERT INTO usage_deltas (bucket_id, versions, bytes, part_bytes) \
+                  SELECT bucket_id, SUM(versions), SUM(bytes), SUM(part_bytes) \
+                  FROM unnest($1, $2, $3, $4) AS member (bucket_id, versions, bytes, part_bytes) GROUP BY bucket_id";
     let Growth {
         versions,
         bytes,
         part_bytes,
     } = growth;
     let values = values![bucket.id.0, versions, bytes, part_bytes];
-    (growth != Growth::default()).then(|| Statement::new(insertion, values))
+    (growth != Growth::default()).then(|| Statement::new(insertion, values).in_sets(summed))
 }
 
 /// Refuses what the quota of the bucket, or of its account, has no room for.
@@ -62,13 +89,18 @@ pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
         versions: growth.versions.max(0).unsigned_abs(),
         bytes: (growth.bytes + growth.part_bytes).max(0).unsigned_abs(),
     };
-    if !bucket.quota.is_none() && (more.bytes > 0 || more.versions > 0) {
+    if more == Usage::default() {
+        return Ok(());
+    }
+    let reserved = tx.member().map(|it| it.reservations.add(bucket, more));
+    let (in_bucket, in_account) = reserved.unwrap_or((more, more));
+    if !bucket.quota.is_none() {
         let used = stored(tx, bucket.id).await?;
-        if let Some(over) = bucket.quota.exceeded_by("bucket", used, more) {
+        if let Some(over) = bucket.quota.exceeded_by("bucket", used, in_bucket) {
             return Err(MetadataError::OverQuota(over));
         }
     }
-    account_quota::check(tx, bucket, more).await
+    account_quota::check(tx, bucket, in_account).await
 }
 
 /// What counts against a bucket's quota.

@@ -1,5 +1,5 @@
 //! The sweeper's two transactions: one declares blobs dead, the other forgets them when their fragments are gone.
-//! Each takes a batch of blobs in a fixed number of round trips, since the leader may be far away.
+//! Each takes a batch of blobs in a fixed number of statements and round trips.
 //!
 //! The blobs' locks are taken exclusively, against transactions that add references (they share the lock and require
 //! `live`). Then the order of the reads matters, because transactions that *drop* references do not
@@ -21,8 +21,8 @@ use crate::drive_numbers::PackedPlacement;
 use crate::error::Result;
 use crate::queries::horizon;
 use crate::regions::tables::{copies, objectives};
-use crate::sql::{Reads, Row, Statement, Tx, values};
-use crate::tables::{blobs, debts, layout_checks, placements};
+use crate::sql::{Column, ListSql, Reads, Row, Tx, list, values};
+use crate::tables::{BLOB, blob_list, blobs, debts, layout_checks, placements};
 
 /// See [`crate::command::SweepOutcome`].
 #[derive(Debug, PartialEq, Eq)]
@@ -49,175 +49,122 @@ impl Apply for BeginSweeps {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome> {
-        let Locked { live, mut dead } = self.lock(tx).await?;
-        let mut outcomes =
-            BTreeMap::from_iter(self.blobs.iter().map(|it| (*it, BegunSweep::Unknown)));
-        let unreferenced = unreferenced(tx, Vec::from_iter(live.keys().copied())).await?;
+        let locked = self.lock(tx).await?;
+        let unreferenced = unreferenced(tx, &locked.live).await?;
         let due_ms = horizon::due_sooner_ms(tx, self.sooner_ms).await?;
-        let unneeded = self.all_due(tx, &unreferenced, due_ms).await?;
+        let (dying, overdue) = self.all_due(tx, &unreferenced, due_ms).await?;
+        // A blob that stays loses its due garbage rows.
+        let mut dropped = locked.garbage;
+        dropped.retain(|row| {
+            locked.live.contains(&row.blob)
+                && !dying.contains(&row.blob)
+                && self.is_due(row, due_ms)
+        });
 
-        let mut writes = Vec::new();
-        for (&blob, garbage) in &live {
-            if let Some(&has_overdue_copy) = unneeded.get(blob) {
-                writes.extend(declare_dead(tx, blob, has_overdue_copy));
-                dead.push(blob);
-            } else {
-                writes.extend(self.drop_due(blob, garbage, due_ms));
-                outcomes.insert(*blob, BegunSweep::Referenced);
+        let dead = &locked.dead | &dying;
+        let (dead_list, dying_list) = (listed(&dead)?, listed(&dying)?);
+        let dropped_list = list(dropped.iter().map(GarbageRow::listed))?;
+        let staying_list = listed(&dropped.iter().map(|row| row.blob).collect())?;
+        let mut batch = Reads::new();
+        if !dying.is_empty() {
+            batch.push(blobs::DECLARE_DEAD.with(tx, values![&dying_list, tx.now_ms()]));
+            for blob in overdue.intersection(&dying) {
+                batch.push(objectives::record_missed(blob, tx.now_ms()));
+            }
+            if tx.has_regions() {
+                batch.extend(copies::forget_dead(tx, &dying_list));
             }
         }
-        let mut batch = Reads::new();
-        batch.extend(writes);
-        let mut placed = Vec::with_capacity(dead.len());
-        for blob in dead {
-            placed.push((*blob, batch.add(placements_of(blob, &self.region))));
+        if !dropped.is_empty() {
+            batch.push(DROP_GARBAGE.with(tx, values![&dropped_list]));
+            batch.push(layout_checks::CHECK_AFTER_DROP.with(tx, values![&staying_list]));
         }
-        let mut rows = tx.fetch_batch(&batch).await?;
-        for (blob, handle) in placed {
-            let rows = rows.take(handle);
-            let packed = rows
-                .iter()
-                .map(|row| placements::read(row, 0, &self.region));
-            outcomes.insert(blob, BegunSweep::Dead(packed.collect::<Result<_, _>>()?));
+        let placed = batch.add(PLACEMENTS.with(tx, values![&dead_list, self.region.as_str()]));
+
+        let mut outcomes =
+            BTreeMap::from_iter(self.blobs.iter().map(|it| (*it, BegunSweep::Unknown)));
+        outcomes.extend(locked.live.iter().map(|it| (*it, BegunSweep::Referenced)));
+        outcomes.extend(dead.iter().map(|it| (*it, BegunSweep::Dead(Vec::new()))));
+        for row in tx.fetch_batch(&batch).await?.take(placed) {
+            if let Some(BegunSweep::Dead(packed)) = outcomes.get_mut(&row.blob(0)?) {
+                packed.push(placements::read(&row, 1, &self.region)?);
+            }
         }
         Ok(outcomes)
     }
 }
 
+type Blobs = BTreeSet<BlobId>;
+
 /// The blobs of a batch that are known, as read under their locks.
-struct Locked<'b> {
-    /// With their garbage rows.
-    live: BTreeMap<&'b BlobId, Vec<GarbageRow>>,
-    dead: Vec<&'b BlobId>,
+struct Locked {
+    live: Blobs,
+    dead: Blobs,
+    garbage: Vec<GarbageRow>,
 }
 
 impl BeginSweeps {
-    async fn lock(&self, tx: &mut Tx<'_>) -> Result<Locked<'_>> {
-        let (mut reads, mut handles) = (Reads::new(), Vec::with_capacity(self.blobs.len()));
+    async fn lock(&self, tx: &mut Tx<'_>) -> Result<Locked> {
+        let (blobs, mut reads) = (listed(&self.blobs)?, Reads::new());
         reads.extend(locks::blobs_alone(&self.blobs));
-        for blob in &self.blobs {
-            let state = reads.add(blobs::locked_state(blob));
-            handles.push((blob, state, reads.add(garbage_of(blob))));
-        }
+        let states = reads.add(placements::LOCK_BLOBS.with(tx, values![&blobs]));
+        let garbage = reads.add(GARBAGE.with(tx, values![&blobs]));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let (mut live, mut dead) = (BTreeMap::new(), Vec::new());
-        for (blob, state, garbage) in handles {
-            let state = rows.row(state).map(|row| row.text(0)).transpose()?;
-            match state.as_deref() {
-                Some("live") => drop(live.insert(blob, read_garbage(&rows.take(garbage))?)),
-                Some("dead") => dead.push(blob),
-                _ => {}
-            }
-        }
-        Ok(Locked { live, dead })
+        let states = rows.take(states);
+        Ok(Locked {
+            live: in_state(&states, "live")?,
+            dead: in_state(&states, "dead")?,
+            garbage: read_garbage(&rows.take(garbage))?,
+        })
     }
 
-    /// The blobs that no read can need any more, each with whether a copy of it to a region is overdue.
-    async fn all_due(
-        &self,
-        tx: &mut Tx<'_>,
-        blobs: &[&BlobId],
-        due_ms: u64,
-    ) -> Result<BTreeMap<BlobId, bool>> {
-        let (mut reads, mut handles) = (Reads::new(), Vec::with_capacity(blobs.len()));
-        for blob in blobs {
-            let overdue = tx
-                .has_regions()
-                .then(|| reads.add(overdue_copy(blob, tx.now_ms())));
-            handles.push((**blob, reads.add(garbage_of(blob)), overdue));
+    /// The blobs that no read can need any more, and those whose copy to a region is overdue.
+    async fn all_due(&self, tx: &mut Tx<'_>, blobs: &Blobs, due_ms: u64) -> Result<(Blobs, Blobs)> {
+        if blobs.is_empty() {
+            return Ok(Default::default());
         }
+        let (blobs, mut reads) = (listed(blobs)?, Reads::new());
+        let overdue = OVERDUE.with(tx, values![&blobs, tx.now_ms()]);
+        let overdue = tx.has_regions().then(|| reads.add(overdue));
+        let garbage = reads.add(GARBAGE.with(tx, values![&blobs]));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let is_due =
-            |row: &GarbageRow| self.is_due(row, due_ms) || mutant::active(Mutant::SweepEarly);
-        let mut due = BTreeMap::new();
-        for (blob, garbage, overdue) in handles {
-            let garbage = read_garbage(&rows.take(garbage))?;
-            // A blob without any row is not garbage.
-            if !garbage.is_empty() && garbage.iter().all(is_due) {
-                due.insert(blob, overdue.and_then(|it| rows.row(it)).is_some());
+        let garbage = read_garbage(&rows.take(garbage))?;
+        // A blob without any row is not garbage.
+        let mut due = Blobs::from_iter(garbage.iter().map(|row| row.blob));
+        for row in &garbage {
+            if !self.is_due(row, due_ms) && !mutant::active(Mutant::SweepEarly) {
+                due.remove(&row.blob);
             }
         }
-        Ok(due)
+        let overdue = overdue.map(|it| rows.take(it)).unwrap_or_default();
+        Ok((due, read_blobs(&overdue)?))
     }
 
     fn is_due(&self, row: &GarbageRow, due_ms: u64) -> bool {
         row.not_before_ms <= due_ms && !self.being_read.contains(&row.owner)
     }
-
-    /// Removes the due garbage rows of a blob that stays.
-    fn drop_due<'v>(
-        &self,
-        blob: &'v BlobId,
-        garbage: &'v [GarbageRow],
-        due_ms: u64,
-    ) -> Vec<Statement<'v>> {
-        let mut writes = Vec::new();
-        for row in garbage.iter().filter(|row| self.is_due(row, due_ms)) {
-            writes.push(Statement::new(
-                "DELETE FROM garbage WHERE not_before_ms = $1 AND blob_id = $2 AND owner = $3",
-                values![row.not_before_ms, blob, &row.owner],
-            ));
-        }
-        if !writes.is_empty() {
-            writes.push(layout_checks::check_after_drop(blob));
-        }
-        writes
-    }
 }
 
-async fn unreferenced<'b>(tx: &mut Tx<'_>, blobs: Vec<&'b BlobId>) -> Result<Vec<&'b BlobId>> {
-    let (mut reads, mut handles) = (Reads::new(), Vec::new());
-    for blob in blobs {
-        let sql = "SELECT start FROM slices WHERE blob_id = $1 LIMIT 1";
-        handles.push((blob, reads.add(Statement::new(sql, values![blob]))));
+async fn unreferenced(tx: &mut Tx<'_>, blobs: &Blobs) -> Result<Blobs> {
+    if blobs.is_empty() || mutant::active(Mutant::SweepReferenced) {
+        return Ok(blobs.clone());
     }
-    let mut rows = tx.fetch_batch(&reads).await?;
-    let mut unreferenced = Vec::new();
-    for (blob, reference) in handles {
-        if rows.row(reference).is_none() || mutant::active(Mutant::SweepReferenced) {
-            unreferenced.push(blob);
-        }
-    }
-    Ok(unreferenced)
-}
-
-fn declare_dead<'v>(tx: &Tx<'_>, blob: &'v BlobId, has_overdue_copy: bool) -> Vec<Statement<'v>> {
-    let mut writes = vec![blobs::declare_dead(blob, tx.now_ms())];
-    // Only if needed: PostgreSQL takes longer to plan this statement than to run all the others.
-    if has_overdue_copy {
-        writes.push(objectives::record_missed(blob, tx.now_ms()));
-    }
-    if tx.has_regions() {
-        writes.extend(copies::forget_dead(blob));
-    }
-    writes
-}
-
-fn overdue_copy(blob: &BlobId, now_ms: u64) -> Statement<'_> {
-    Statement::new(
-        "SELECT due_ms FROM owed_copies WHERE blob_id = $1 AND due_ms < $2 LIMIT 1",
-        values![blob, now_ms],
-    )
-}
-
-fn placements_of<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
-    Statement::new(
-        "SELECT generation, layout, drives FROM placements \
-         WHERE blob_id = $1 AND region = $2 ORDER BY generation",
-        values![blob, region.as_str()],
-    )
+    let (blobs, mut reads) = (listed(blobs)?, Reads::new());
+    let found = reads.add(UNREFERENCED.with(tx, values![&blobs]));
+    read_blobs(&tx.fetch_batch(&reads).await?.take(found))
 }
 
 struct GarbageRow {
     not_before_ms: u64,
+    blob: BlobId,
     owner: Uuid,
 }
 
-fn garbage_of(blob: &BlobId) -> Statement<'_> {
-    Statement::new(
-        "SELECT not_before_ms, owner FROM garbage WHERE blob_id = $1",
-        values![blob],
-    )
+impl GarbageRow {
+    fn listed(&self) -> (u64, String, String) {
+        let blob = hex::encode(self.blob.as_bytes());
+        (self.not_before_ms, blob, hex::encode(self.owner))
+    }
 }
 
 fn read_garbage(rows: &[Row]) -> Result<Vec<GarbageRow>> {
@@ -225,7 +172,8 @@ fn read_garbage(rows: &[Row]) -> Result<Vec<GarbageRow>> {
         .map(|row| {
             Ok(GarbageRow {
                 not_before_ms: row.number(0)?,
-                owner: row.uuid(1)?,
+                blob: row.blob(1)?,
+                owner: row.uuid(2)?,
             })
         })
         .collect()
@@ -244,35 +192,82 @@ impl Apply for FinishSweeps {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let region = &self.region;
-        let (mut reads, mut handles) = (Reads::new(), Vec::with_capacity(self.blobs.len()));
-        for blob in &self.blobs {
-            let state = reads.add(blobs::locked_state(blob));
-            let debt = Statement::new(
-                "SELECT generation FROM debts WHERE blob_id = $1 AND region = $2 LIMIT 1",
-                values![blob, region.as_str()],
-            );
-            handles.push((blob, state, reads.add(debt)));
-        }
+        let (blobs, region) = (listed(&self.blobs)?, &self.region);
+        let mut reads = Reads::new();
+        let states = reads.add(placements::LOCK_BLOBS.with(tx, values![&blobs]));
+        let indebted = reads.add(INDEBTED.with(tx, values![&blobs, region.as_str()]));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let mut writes = Vec::new();
-        for (blob, state, debt) in handles {
-            let state = rows.row(state).map(|row| row.text(0)).transpose()?;
-            // Garbage of an id that has no blob (any more) is garbage itself.
-            if !matches!(state.as_deref(), Some("dead") | None) {
-                continue;
-            }
-            if rows.row(debt).is_some() {
-                writes.extend(debts::stale_removal(tx, blob, region));
-            }
-            writes.push(placements::deletion(blob, region));
-            // Another region may still have its fragments.
-            writes.push(Statement::new(
-                "DELETE FROM garbage WHERE blob_id = $1 AND NOT EXISTS \
-                 (SELECT 1 FROM placements WHERE placements.blob_id = $1)",
-                values![blob],
-            ));
+        let (states, indebted) = (rows.take(states), read_blobs(&rows.take(indebted))?);
+        // Garbage of an id that has no blob (any more) is garbage itself.
+        let unknown = &self.blobs - &read_blobs(&states)?;
+        let finished = &in_state(&states, "dead")? | &unknown;
+        let (blobs, mut writes) = (listed(&finished)?, Vec::new());
+        for blob in indebted.intersection(&finished) {
+            writes.extend(debts::stale_removal(tx, blob, region));
         }
+        writes.push(placements::DELETE_ALL.with(tx, values![&blobs, region.as_str()]));
+        writes.push(FORGET_GARBAGE.with(tx, values![&blobs]));
         tx.fetch_in_turn(&writes).await
     }
 }
+
+fn listed(blobs: &Blobs) -> Result<String> {
+    blob_list(&Vec::from_iter(blobs.iter().copied()))
+}
+
+fn read_blobs(rows: &[Row]) -> Result<Blobs> {
+    rows.iter().map(|row| row.blob(0)).collect()
+}
+
+/// Selects from the rows of [`placements::LOCK_BLOBS`].
+fn in_state(rows: &[Row], state: &str) -> Result<Blobs> {
+    let mut blobs = Blobs::new();
+    for row in rows {
+        if row.str(1)? == state {
+            blobs.insert(row.blob(0)?);
+        }
+    }
+    Ok(blobs)
+}
+
+static GARBAGE: ListSql = ListSql::new(
+    BLOB,
+    "SELECT not_before_ms, blob_id, owner FROM garbage WHERE blob_id {IN_LIST}",
+);
+
+static UNREFERENCED: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id FROM listed WHERE (SELECT 1 FROM slices WHERE slices.blob_id = listed.blob_id LIMIT 1) IS NULL",
+);
+
+static OVERDUE: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id FROM owed_copies WHERE blob_id {IN_LIST} AND due_ms < $2",
+);
+
+static PLACEMENTS: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id, generation, layout, drives FROM placements WHERE blob_id {IN_LIST} AND region = $2 \
+     ORDER BY blob_id, generation",
+);
+
+static DROP_GARBAGE: ListSql = ListSql::new(
+    &[
+        Column::Number("not_before_ms"),
+        Column::Bytes("blob_id"),
+        Column::Bytes("owner"),
+    ],
+    "DELETE FROM garbage WHERE {ROW_IN_LIST garbage}",
+);
+
+static INDEBTED: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id FROM debts WHERE blob_id {IN_LIST} AND region = $2",
+);
+
+/// Another region may still have a blob's fragments.
+static FORGET_GARBAGE: ListSql = ListSql::new(
+    BLOB,
+    "DELETE FROM garbage WHERE blob_id {IN_LIST} \
+     AND (SELECT 1 FROM placements WHERE placements.blob_id = garbage.blob_id LIMIT 1) IS NULL",
+);

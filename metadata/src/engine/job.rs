@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use tokio::sync::oneshot;
 
 use super::requester::Requester;
-use crate::commands::Apply;
 use crate::commands::leases::LeaseTerm;
+use crate::commands::{Apply, SetKey};
 use crate::context_cache::Assumption;
 use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, OpId};
@@ -33,6 +33,9 @@ pub(super) trait Job: Send {
 
     /// The keys in whose queues it waits: see [`Apply::locked_keys`].
     fn queued_keys(&self) -> Vec<(Option<BucketId>, &[u8])>;
+
+    /// See [`Apply::set_key`].
+    fn set_key(&self) -> Option<SetKey>;
 
     /// See [`Apply::op`].
     fn op(&self) -> Option<OpId>;
@@ -144,6 +147,10 @@ impl<C: Apply> Job for Pending<C> {
         }
         let keys = self.command.locked_keys().into_iter();
         keys.map(|key| (self.pin.bucket, key)).collect()
+    }
+
+    fn set_key(&self) -> Option<SetKey> {
+        self.command.set_key()
     }
 
     fn op(&self) -> Option<OpId> {

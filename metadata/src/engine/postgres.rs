@@ -1,4 +1,4 @@
-//! The cluster's database: each command in a transaction and a task of its own, on whichever server
+//! The cluster's database: each command, or each [set](sets) of commands, is a transaction on whichever server
 //! leads.
 //!
 //! READ COMMITTED with explicit row locks: what a command relies on it locks, in the order bucket,
@@ -23,6 +23,7 @@ mod queues;
 mod read_lease;
 mod replica;
 mod sessions;
+mod sets;
 mod settings;
 mod standby_rule;
 mod warnings;
@@ -43,6 +44,7 @@ use self::hosts::NoLeader;
 use self::key_queues::KeyQueues;
 use self::leader::{Lapse, Seen};
 use self::notices::hearing;
+use self::sets::Sets;
 use self::settings::Look;
 use self::watch::{Ask, Watch};
 use super::job::{Job, Pending};
@@ -109,10 +111,18 @@ pub(crate) struct PostgresEngine {
 struct Shared {
     seen: Arc<Seen>,
     keys: KeyQueues,
+    sets: Sets,
     surroundings: Surroundings,
 }
 
+/// The content of a transaction.
+enum Work<'w> {
+    One(&'w mut dyn Job),
+    Set(&'w mut [sets::Entry]),
+}
+
 /// How one attempt to run a command ended.
+#[derive(Clone)]
 enum Attempt {
     /// Committed.
     Done,
@@ -176,6 +186,7 @@ impl PostgresEngine {
             shared: Arc::new(Shared {
                 seen,
                 keys: KeyQueues::default(),
+                sets: Sets::default(),
                 surroundings,
             }),
             tasks: TaskTracker::new(),
@@ -238,19 +249,13 @@ impl PostgresEngine {
     }
 
     /// Runs a command in a task of its own.
-    pub(super) fn submit(&self, mut job: Box<dyn Job>) -> Result<()> {
+    pub(super) fn submit(&self, job: Box<dyn Job>) -> Result<()> {
         if self.tasks.is_closed() {
             return Err(MetadataError::Unavailable(CLOSED.to_owned()));
         }
         let refusal = self.shared.seen.refusal(Need::Writes);
         refusal.map_err(MetadataError::Unavailable)?;
-        let shared = Arc::clone(&self.shared);
-        self.tasks.spawn(async move {
-            match shared.run(&mut *job).await {
-                Ok(()) => job.committed(),
-                Err(error) => job.failed(error),
-            }
-        });
+        self.tasks.spawn(Arc::clone(&self.shared).run(job));
         Ok(())
     }
 
@@ -443,16 +448,41 @@ impl Shared {
         }
     }
 
-    async fn run(&self, job: &mut dyn Job) -> Result<()> {
+    async fn run(self: Arc<Self>, mut job: Box<dyn Job>) {
         let deadline = Instant::now() + DEADLINE;
         let turns = timeout_at(deadline, self.keys.wait_for(job.queued_keys()));
         let turns = async { turns.await.unwrap_or_else(|_| Err(late())) };
-        let _turns = job.requester().while_present(turns).await?;
+        let turns = match job.requester().while_present(turns).await {
+            Ok(turns) => turns,
+            Err(error) => return job.failed(error),
+        };
+        let Some((mut job, first)) = self.attempt_in_set(job, deadline).await else {
+            return;
+        };
+        let result = self.finish(&mut *job, first, deadline).await;
+        drop(turns);
+        match result {
+            Ok(()) => job.committed(),
+            Err(error) => job.failed(error),
+        }
+    }
+
+    /// Attempts a command until its outcome is final. The `first` attempt may have been made already.
+    async fn finish(
+        &self,
+        job: &mut dyn Job,
+        mut first: Option<Attempt>,
+        deadline: Instant,
+    ) -> Result<()> {
         let mut attempts = 0;
         loop {
             attempts += 1;
             let may_try = attempts < ATTEMPTS && Instant::now() < deadline;
-            match self.attempt(job, deadline).await {
+            let attempt = match first.take() {
+                Some(attempt) => attempt,
+                None => self.attempt(job, deadline).await,
+            };
+            match attempt {
                 Attempt::Done => return Ok(()),
                 Attempt::Failed(error) => return Err(error),
                 // Whoever met here shall not meet again at once.
@@ -469,32 +499,53 @@ impl Shared {
     }
 
     async fn attempt(&self, job: &mut dyn Job, deadline: Instant) -> Attempt {
-        let requester = job.requester();
-        let leader = match requester
-            .while_present(self.seen.leader(Need::Writes, deadline))
-            .await
-        {
-            Ok(leader) => leader,
-            Err(error) => return Attempt::Failed(error),
-        };
+        match self.connect(job.requester(), deadline).await {
+            Ok(loan) => self.transact(loan, Work::One(job), deadline).await,
+            Err(attempt) => attempt,
+        }
+    }
+
+    /// A connection for commands.
+    async fn connect(
+        &self,
+        requester: &Requester,
+        deadline: Instant,
+    ) -> Result<(Arc<Leader>, Pooled), Attempt> {
+        let leader = requester.while_present(self.seen.leader(Need::Writes, deadline));
+        let leader = leader.await.map_err(Attempt::Failed)?;
         let acquired = self.acquire(&leader, Need::Writes, requester, deadline);
-        let mut connection = match requester.while_present(acquired).await {
-            Ok(connection) => connection,
-            Err(error @ MetadataError::Abandoned) => return Attempt::Failed(error),
-            Err(error) => return Attempt::Moved(error),
-        };
+        match requester.while_present(acquired).await {
+            Ok(connection) => Ok((leader, connection)),
+            Err(error @ MetadataError::Abandoned) => Err(Attempt::Failed(error)),
+            Err(error) => Err(Attempt::Moved(error)),
+        }
+    }
+
+    async fn transact(
+        &self,
+        (leader, mut connection): (Arc<Leader>, Pooled),
+        work: Work<'_>,
+        deadline: Instant,
+    ) -> Attempt {
         // A connection that is left inside a transaction must not be reused.
         connection.close_on_drop();
         let silent = connection.silent();
         let mut tx = self.surroundings.tx(Connection::Postgres(&mut connection));
-        tx.begin_with(match requester {
-            Requester::Process => BEGIN,
-            _ => BEGIN_FOR_CLIENT,
-        });
-        let ended = match leader
-            .during_loan(&silent, deadline, job.apply(&mut tx))
-            .await
-        {
+        let is_alone = matches!(work, Work::One(_));
+        let applying = match work {
+            Work::One(job) => {
+                tx.begin_with(match job.requester() {
+                    Requester::Process => BEGIN,
+                    _ => BEGIN_FOR_CLIENT,
+                });
+                job.apply(&mut tx)
+            }
+            Work::Set(members) => {
+                tx.begin_with(sets::BEGIN);
+                Box::pin(sets::apply(members, &mut tx))
+            }
+        };
+        let ended = match leader.during_loan(&silent, deadline, applying).await {
             Err(lapse) => return lapsed(lapse),
             Ok(Ok(())) => self.commit(&leader, &silent, &mut tx, deadline).await,
             // A connection that broke while it was idle: nothing was sent that could have happened.
@@ -507,7 +558,8 @@ impl Shared {
                 }
             }
         };
-        let must_pause = matches!(ended.attempt, Attempt::Blocked(_))
+        let must_pause = is_alone
+            && matches!(ended.attempt, Attempt::Blocked(_))
             && leader.queue(Need::Writes).has_waiters();
         if ended.reusable {
             connection.give_back();

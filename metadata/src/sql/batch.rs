@@ -60,7 +60,7 @@ impl<'v, R> Batch<'v, R> {
 
     /// Appends a statement and returns the handle to its result.
     pub(crate) fn add(&mut self, statement: Statement<'v>) -> Handle<R> {
-        self.statements.push(statement);
+        self.statements.push(statement.counted());
         Handle {
             batch: self.id,
             index: self.statements.len() - 1,

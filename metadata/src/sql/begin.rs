@@ -84,6 +84,13 @@ impl Tx<'_> {
             Some(_) => &[statements, &[Check::statement()]].concat(),
             None => statements,
         };
+        if let Connection::Member(member) = self.connection {
+            let mut answers = member.read(statements).await?;
+            if let Some(check) = check {
+                check.decide(answers.pop().unwrap_or_default().first())?;
+            }
+            return Ok(answers);
+        }
         // Only the first message is known to go to a prepared connection.
         let form = begin.map_or(Form::Text, |_| Form::Prepared);
         let sql = statement::in_turn(begin, statements, form);

@@ -160,6 +160,7 @@ fn borrowed<'v>(value: &Value<'v>) -> ValueRef<'v> {
         Value::Number(number) => number.map_or(ValueRef::Null, ValueRef::Integer),
         Value::Text(text) => text.into(),
         Value::Bytes(bytes) => bytes.into(),
+        Value::Array(_) => unreachable!("only PostgreSQL runs sets"),
     }
 }
 
@@ -168,6 +169,7 @@ fn owned(value: &Value<'_>) -> rusqlite::types::Value {
         Value::Number(number) => number.into(),
         Value::Text(text) => text.map(str::to_owned).into(),
         Value::Bytes(bytes) => bytes.map(<[u8]>::to_vec).into(),
+        Value::Array(_) => unreachable!("only PostgreSQL runs sets"),
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 
 use serde::Serialize;
 
-use super::Dialect;
+use super::{Dialect, Statement, Tx, Value};
 use crate::error::{MetadataError, Result};
 
 /// A column of a list, by its name.
@@ -53,6 +53,11 @@ impl ListSql {
             Dialect::Postgres => &self.postgres,
         };
         text.get_or_init(|| self.expand(dialect))
+    }
+
+    /// The same with its values, of which the list is the first.
+    pub(crate) fn with<'v>(&'static self, tx: &Tx<'_>, values: &[Value<'v>]) -> Statement<'v> {
+        Statement::new(self.text(tx.dialect()), values)
     }
 
     fn expand(&self, dialect: Dialect) -> String {

@@ -12,6 +12,7 @@ pub(crate) mod embedded;
 mod list;
 pub(crate) mod prepared;
 mod row;
+pub(crate) mod set;
 mod statement;
 mod transactions;
 mod value;
@@ -77,6 +78,8 @@ pub(crate) enum Connection<'c> {
     Sqlite(&'c mut Embedded),
     /// See [`Dialect`].
     Postgres(&'c mut PgConnection),
+    /// A share in a PostgreSQL transaction.
+    Member(set::Member<'c>),
 }
 
 /// A connection inside a transaction (or about to send a single statement), and what commands need
@@ -134,6 +137,33 @@ impl<'c> Tx<'c> {
         }
     }
 
+    /// A transaction with the same time and settings on another connection.
+    fn on<'o>(&self, connection: Connection<'o>) -> Tx<'o> {
+        let (drives, rules) = (Arc::clone(&self.drives), Arc::clone(&self.rules));
+        let (grace_ms, region) = (self.garbage_grace_ms, self.region.clone());
+        Tx::new(
+            connection,
+            None,
+            drives,
+            self.now_ms,
+            grace_ms,
+            rules,
+            region,
+        )
+        .sampling(self.sample_rule())
+        .in_regions(self.in_regions)
+        .by_clock(self.clock_is_set)
+        .trusting(self.trusted_ms)
+    }
+
+    /// `None` unless the command runs in a [`set`].
+    pub(crate) const fn member(&self) -> Option<set::Member<'c>> {
+        match self.connection {
+            Connection::Member(member) => Some(member),
+            Connection::Sqlite(_) | Connection::Postgres(_) => None,
+        }
+    }
+
     /// The same, which chooses writes to be read again by a rule.
     pub(crate) const fn sampling(mut self, rule: SampleRule) -> Self {
         self.samples = Some(rule);
@@ -167,7 +197,7 @@ impl<'c> Tx<'c> {
     pub(crate) const fn dialect(&self) -> Dialect {
         match self.connection {
             Connection::Sqlite(_) => Dialect::Sqlite,
-            Connection::Postgres(_) => Dialect::Postgres,
+            Connection::Postgres(_) | Connection::Member(_) => Dialect::Postgres,
         }
     }
 
@@ -175,14 +205,14 @@ impl<'c> Tx<'c> {
     pub(crate) const fn sqlite(&mut self) -> Option<&mut Embedded> {
         match &mut self.connection {
             Connection::Sqlite(connection) => Some(connection),
-            Connection::Postgres(_) => None,
+            Connection::Postgres(_) | Connection::Member(_) => None,
         }
     }
 
     /// PostgreSQL's connection itself, for statements that are generated from the schema.
     pub(crate) const fn postgres(&mut self) -> Option<&mut PgConnection> {
         match &mut self.connection {
-            Connection::Sqlite(_) => None,
+            Connection::Sqlite(_) | Connection::Member(_) => None,
             Connection::Postgres(connection) => Some(connection),
         }
     }
@@ -194,8 +224,8 @@ impl<'c> Tx<'c> {
 
     /// How far dates of two processes for the same moment may be apart.
     pub(crate) const fn dates_apart_ms(&self) -> u64 {
-        match self.connection {
-            Connection::Postgres(_) if !self.clock_is_set => database_clock::APART_MS,
+        match self.dialect() {
+            Dialect::Postgres if !self.clock_is_set => database_clock::APART_MS,
             _ => 0,
         }
     }
@@ -279,6 +309,11 @@ impl<'c> Tx<'c> {
                 .execute(&mut **connection)
                 .await?
                 .rows_affected(),
+            Connection::Member(member) => {
+                member
+                    .write(&[Statement::new(sql, values).counted()])
+                    .await?[0]
+            }
         };
         self.after(sql, changed).await?;
         Ok(changed)
@@ -304,32 +339,33 @@ impl<'c> Tx<'c> {
     }
 
     async fn execute_all_now(&mut self, writes: &[Statement<'_>]) -> Result<Vec<u64>> {
-        if writes.len() > 1 && self.dialect() == Dialect::Postgres {
+        if let Some(member) = self.member().filter(|_| !writes.is_empty()) {
             self.confirm_context().await?;
-            self.begin().await?;
+            return member.write(writes).await;
         }
-        if writes.len() > 1
-            && let Connection::Postgres(connection) = &mut self.connection
-        {
-            let (sql, values) = statement::together(writes);
-            if let Some(hook) = &self.hook {
-                hook.before(&sql).await?;
-            }
-            let arguments = postgres_arguments(&values)?;
-            let row = sqlx::query_with(AssertSqlSafe(sql.clone()), arguments)
-                .fetch_one(&mut **connection)
-                .await?;
-            let row = Row::from(row);
-            let changed = (0..writes.len()).map(|column| row.number(column));
-            let changed = changed.collect::<Result<Vec<u64>, _>>()?;
-            self.after(&sql, changed.iter().sum()).await?;
-            return Ok(changed);
+        if writes.len() > 1 && self.dialect() == Dialect::Postgres {
+            return Ok(self.send_together(writes).await?.0);
         }
         let mut changed = Vec::with_capacity(writes.len());
         for write in writes {
             changed.push(self.execute_now(write.sql, &write.values).await?);
         }
         Ok(changed)
+    }
+
+    /// Returns the counts of [`statement::together`], and its whole row.
+    async fn send_together(&mut self, writes: &[Statement<'_>]) -> Result<(Vec<u64>, Row)> {
+        self.confirm_context().await?;
+        self.begin().await?;
+        let (sql, values) = statement::together(writes);
+        self.before(&sql).await?;
+        let connection = self.postgres().expect("only PostgreSQL joins writes");
+        let query = sqlx::query_with(AssertSqlSafe(sql.clone()), postgres_arguments(&values)?);
+        let row = Row::from(query.fetch_one(connection).await?);
+        let changed = (0..writes.len()).map(|column| row.number(column));
+        let changed = changed.collect::<Result<Vec<u64>, _>>()?;
+        self.after(&sql, changed.iter().sum()).await?;
+        Ok((changed, row))
     }
 
     /// Runs a statement and takes all its rows, which its LIMIT or its key bounds.
@@ -357,6 +393,7 @@ impl<'c> Tx<'c> {
                 .into_iter()
                 .map(Row::from)
                 .collect(),
+            Connection::Member(member) => member.read_one(&Statement::new(sql, values)).await?,
         };
         self.rows_visited += rows.len() as u64;
         self.after(sql, rows.len() as u64).await?;
@@ -368,6 +405,10 @@ impl<'c> Tx<'c> {
         &'t mut self,
         statement: &'t Statement<'t>,
     ) -> BoxFuture<'t, Result<Vec<Row>>> {
+        if self.member().is_some() {
+            let rows = self.rows_in_turn(std::slice::from_ref(statement));
+            return Box::pin(async { Ok(rows.await?.remove(0)) });
+        }
         self.fetch(statement.sql, &statement.values)
     }
 
@@ -412,6 +453,7 @@ impl<'c> Tx<'c> {
             Connection::Postgres(connection) => {
                 sqlx::raw_sql(sql).execute(&mut **connection).await?;
             }
+            Connection::Member(_) => unreachable!("a member does not end its set's transaction"),
         }
         if let Some(hook) = &self.hook {
             hook.after(sql, 0).await?;

@@ -10,12 +10,19 @@ use std::sync::LazyLock;
 use sqlx::{AssertSqlSafe, PgConnection};
 
 use super::checked::Check;
-use super::{Statement, Value};
+use super::{Statement, Value, set};
 use crate::commands::open;
 
 /// Only the types of their values matter.
-static STATEMENTS: LazyLock<Vec<Statement<'static>>> =
-    LazyLock::new(|| [open::frequent_statements(), vec![Check::statement()]].concat());
+static STATEMENTS: LazyLock<Vec<Statement<'static>>> = LazyLock::new(|| {
+    let frequent = open::frequent_statements();
+    let mut merged = Vec::from_iter(frequent.iter().filter_map(|it| {
+        let arrays = it.values.clone().leak().chunks(1).map(Value::Array);
+        Some(it.with(set::of_read(it)?, arrays.collect()))
+    }));
+    merged.dedup_by_key(|it| it.sql);
+    [frequent, merged, vec![Check::statement()]].concat()
+});
 
 /// Prepares them on a new connection, in one round trip.
 pub(crate) async fn prepare(connection: &mut PgConnection) -> Result<(), sqlx::Error> {

@@ -15,19 +15,21 @@ use super::embedded::Rows;
 use crate::error::{MetadataError, Result};
 
 /// A row of either database, or its columns from one of them on.
+#[derive(Clone)]
 pub(crate) struct Row {
     cells: Cells,
     first: usize,
 }
 
+#[derive(Clone)]
 enum Cells {
     Sqlite(Arc<Rows>, usize),
-    Postgres(PgRow),
+    Postgres(Arc<PgRow>),
 }
 
 impl From<PgRow> for Row {
     fn from(row: PgRow) -> Self {
-        let cells = Cells::Postgres(row);
+        let cells = Cells::Postgres(Arc::new(row));
         Self { cells, first: 0 }
     }
 }

@@ -15,7 +15,11 @@ pub(crate) struct Statement<'v> {
     pub(super) values: Vec<Value<'v>>,
     /// Whether only PostgreSQL gets it, because it only takes a lock.
     pub(super) is_lock: bool,
-    comes_after: bool,
+    pub(super) comes_after: bool,
+    /// Whether the caller reads how many rows it changed.
+    pub(super) is_counted: bool,
+    pub(super) id_column: Option<&'static str>,
+    pub(super) set_sql: Option<&'static str>,
 }
 
 impl<'v> Statement<'v> {
@@ -26,6 +30,44 @@ impl<'v> Statement<'v> {
             values: values.to_vec(),
             is_lock: false,
             comes_after: false,
+            is_counted: false,
+            id_column: None,
+            set_sql: None,
+        }
+    }
+
+    /// Gives an `UPDATE`, a `DELETE` or a key's lock its text for a [set](super::set), where each placeholder is an
+    /// array. It must do what the statement does for each index. Avoid joins with the target, which may scan it.
+    pub(crate) const fn in_sets(mut self, sql: &'static str) -> Self {
+        self.set_sql = Some(sql);
+        self
+    }
+
+    /// Names the column that has the UUID `$1` in every changed row. By it, a set counts the rows of each member.
+    pub(crate) const fn counted_by(mut self, column: &'static str) -> Self {
+        self.id_column = Some(column);
+        self
+    }
+
+    pub(super) const fn counted(mut self) -> Self {
+        self.is_counted = true;
+        self
+    }
+
+    /// The same kind of statement with another text and other values.
+    pub(super) const fn with<'o>(
+        &self,
+        sql: &'static str,
+        values: Vec<Value<'o>>,
+    ) -> Statement<'o> {
+        Statement {
+            sql,
+            values,
+            is_lock: self.is_lock,
+            comes_after: self.comes_after,
+            is_counted: self.is_counted,
+            id_column: self.id_column,
+            set_sql: self.set_sql,
         }
     }
 
@@ -49,8 +91,11 @@ impl<'v> Statement<'v> {
 
 /// One statement for PostgreSQL that does all the writes and gives one row: how many rows each of
 /// them changed. The same writes give the same text, which the server has prepared.
+///
+/// A merged write that is [counted by an id](Statement::counted_by) adds a column at the end, with all changed ids.
 pub(super) fn together<'v>(writes: &[Statement<'v>]) -> (String, Vec<Value<'v>>) {
     let (mut sql, mut counts, mut values) = (String::new(), String::new(), Vec::new());
+    let mut ids = String::new();
     for (number, write) in writes.iter().enumerate() {
         let (with, comma) = if number == 0 {
             ("WITH", "")
@@ -66,11 +111,19 @@ pub(super) fn together<'v>(writes: &[Statement<'v>]) -> (String, Vec<Value<'v>>)
             // Whoever counts another's rows waits until it has done them all.
             let _ = write!(sql, " AND {} >= 0", counts.replace(", ", " + "));
         }
-        sql.push_str(" RETURNING 1)");
+        if let (Some(id), [Value::Array(_), ..]) = (write.id_column, &write.values[..]) {
+            let _ = write!(sql, " RETURNING {id})");
+            let _ = write!(
+                ids,
+                ", (SELECT COALESCE(string_agg({id}, ''), '') FROM write_{number})"
+            );
+        } else {
+            sql.push_str(" RETURNING 1)");
+        }
         let _ = write!(counts, "{comma}(SELECT COUNT(*) FROM write_{number})");
         values.extend_from_slice(&write.values);
     }
-    (format!("{sql} SELECT {counts}"), values)
+    (format!("{sql} SELECT {counts}{ids}"), values)
 }
 
 /// How a message names the statements that are [`prepared`].
@@ -102,7 +155,11 @@ pub(super) fn in_turn(begin: Option<&str>, statements: &[Statement<'_>], form: F
 }
 
 /// Adds a statement, with what `put` writes in the place of each placeholder.
-fn replace_placeholders(sql: &mut String, statement: &str, put: impl Fn(&mut String, usize)) {
+pub(super) fn replace_placeholders(
+    sql: &mut String,
+    statement: &str,
+    put: impl Fn(&mut String, usize),
+) {
     let mut pieces = statement.split('$');
     sql.push_str(pieces.next().unwrap_or_default());
     for piece in pieces {

@@ -16,12 +16,25 @@ pub(crate) enum Value<'v> {
     Text(Option<&'v str>),
     /// BYTEA or BLOB.
     Bytes(Option<&'v [u8]>),
+    /// One or more values of one type, from the members of a [set](super::set).
+    Array(&'v [Value<'v>]),
 }
 
 impl Value<'_> {
     /// Adds it to a statement's arguments.
     pub(super) fn bind(&self, arguments: &mut PgArguments) -> Result<(), sqlx::Error> {
+        macro_rules! add_array {
+            ($all:expr, $variant:path) => {
+                arguments.add(Vec::from_iter($all.iter().map(|it| match it {
+                    $variant(element) => *element,
+                    _ => unreachable!("a placeholder has one type"),
+                })))
+            };
+        }
         match *self {
+            Self::Array(all @ [Self::Number(_), ..]) => add_array!(all, Self::Number),
+            Self::Array(all @ [Self::Text(_), ..]) => add_array!(all, Self::Text),
+            Self::Array(all) => add_array!(all, Self::Bytes),
             Self::Number(number) => arguments.add(number),
             Self::Text(text) => arguments.add(text),
             Self::Bytes(bytes) => arguments.add(bytes),
@@ -34,6 +47,9 @@ impl Value<'_> {
             Self::Number(_) => "BIGINT",
             Self::Text(_) => "TEXT",
             Self::Bytes(_) => "BYTEA",
+            Self::Array([Self::Number(_), ..]) => "BIGINT[]",
+            Self::Array([Self::Text(_), ..]) => "TEXT[]",
+            Self::Array(_) => "BYTEA[]",
         }
     }
 
@@ -61,7 +77,34 @@ impl Value<'_> {
             Self::Number(None) => sql.push_str("CAST(NULL AS BIGINT)"),
             Self::Text(None) => sql.push_str("CAST(NULL AS TEXT)"),
             Self::Bytes(None) => sql.push_str("CAST(NULL AS BYTEA)"),
+            Self::Array(all) => {
+                for (place, element) in all.iter().enumerate() {
+                    sql.push_str(if place == 0 { "CAST(E'{" } else { "," });
+                    element.write_element(sql);
+                }
+                let _ = write!(sql, "}}' AS {})", self.postgres_type());
+            }
         }
+    }
+
+    /// Adds it to an array in an escape string. The string and the array each remove one level of backslashes.
+    fn write_element(&self, sql: &mut String) {
+        let _ = match *self {
+            Self::Number(Some(number)) => write!(sql, "{number}"),
+            Self::Bytes(Some(bytes)) => write!(sql, r"\\\\x{}", hex::encode(bytes)),
+            Self::Text(Some(text)) => {
+                sql.push('"');
+                for byte in text.bytes() {
+                    let _ = match byte {
+                        b'"' | b'\\' => write!(sql, r"\\\x{byte:02x}"),
+                        _ if byte.is_ascii_alphanumeric() => sql.write_char(byte.into()),
+                        _ => write!(sql, r"\x{byte:02x}"),
+                    };
+                }
+                sql.write_char('"')
+            }
+            _ => sql.write_str("NULL"),
+        };
     }
 }
 

@@ -14,7 +14,8 @@ use holdfast_types::BlobId;
 
 use crate::error::Result;
 use crate::model::{Rewrapped, Seal, WrappedRow};
-use crate::sql::{Statement, Tx, values};
+use crate::sql::{ListSql, Statement, Tx, values};
+use crate::tables::BLOB;
 
 /// Inserts a row if the id has none; how many were inserted.
 pub(crate) async fn insert(
@@ -33,6 +34,7 @@ fn insertion<'v>(blob: &'v BlobId, state: &'static str, len: u64, now_ms: u64) -
          ON CONFLICT (blob_id) DO NOTHING",
         values![blob, state, len, now_ms],
     )
+    .counted_by("blob_id")
 }
 
 /// Inserts the row of a live blob; nothing if its id has one, or if its master key was retired. The
@@ -61,6 +63,7 @@ pub(crate) fn publish<'v>(
             seal.master_key.as_deref()
         ],
     )
+    .counted_by("blob_id")
 }
 
 /// Condemns an id that has no row; whether it had none.
@@ -95,14 +98,11 @@ pub(crate) async fn lock_live(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
     Ok(lock(tx, blob).await?.as_deref() == Some("live"))
 }
 
-/// Declares a blob dead whose row the caller has locked. Its key goes at once.
-pub(crate) fn declare_dead(blob: &BlobId, now_ms: u64) -> Statement<'_> {
-    Statement::new(
-        "UPDATE blobs SET state = 'dead', since_ms = $2, wrapped_key = NULL, \
-         master_key = NULL WHERE blob_id = $1",
-        values![blob, now_ms],
-    )
-}
+/// Declares blobs dead at the time `$2`. The caller has locked their rows. Their keys go at once.
+pub(crate) static DECLARE_DEAD: ListSql = ListSql::new(
+    BLOB,
+    "UPDATE blobs SET state = 'dead', since_ms = $2, wrapped_key = NULL, master_key = NULL WHERE blob_id {IN_LIST}",
+);
 
 /// Forgets ids that ended before a time, `limit` at most; how many. A dead blob whose fragments are
 /// still somewhere is not forgotten.

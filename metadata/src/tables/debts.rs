@@ -91,7 +91,7 @@ pub(crate) fn insert_of_removed<'v>(
     );
     let region = placement.region.as_str();
     let generation = placement.generation.0;
-    Statement::new(sql, values![blob, region, generation, numbers, now_ms])
+    Statement::new(sql, values![blob, region, generation, numbers, now_ms]).counted_by("blob_id")
 }
 
 static INSERT_ALL: ListSql = ListSql::new(

@@ -94,6 +94,12 @@ pub(crate) fn advance_clock(bucket: BucketId, key: &[u8], past_ms: u64) -> State
         "UPDATE heads SET last_modified_ms = $3 WHERE bucket_id = $1 AND key = $2 AND last_modified_ms < $3",
         values![bucket.0, key, past_ms + 1],
     )
+    // Every row exists, because it is locked.
+    .in_sets(
+        "INSERT INTO heads (bucket_id, key, last_modified_ms, last_sequence) SELECT *, 0 FROM unnest($1, $2, $3) \
+         ON CONFLICT (bucket_id, key) DO UPDATE SET last_modified_ms = excluded.last_modified_ms \
+         WHERE heads.last_modified_ms < excluded.last_modified_ms",
+    )
 }
 
 /// When the first key of the queue was queued.

@@ -7,14 +7,15 @@
 //!   row is harmless, and the last row of a blob leaves it right.
 //! - Requests only append. A change during a check adds a new row, which the end of that check does not remove.
 
-use holdfast_types::{BlobId, Region};
+use holdfast_types::Region;
 use uuid::Uuid;
 
 use crate::error::Result;
 use crate::model::Attributes;
 use crate::reencode::LayoutCheck;
 use crate::regions::tables::copies;
-use crate::sql::{Row, Statement, Tx, values};
+use crate::sql::{ListSql, Row, Statement, Tx, values};
+use crate::tables::BLOB;
 use crate::tables::placements::{self, PackedBlob};
 
 /// Queues the blobs of the slices that meet the first condition, if the second holds.
@@ -66,20 +67,20 @@ pub(crate) fn check_version(version: &Uuid) -> Statement<'_> {
     Statement::new(check_slices!("slices.owner = $1", "true"), values![version])
 }
 
-/// Queues a blob that has lost an owner, perhaps its hottest. It can only get colder if all remaining owners have a
-/// class, so testing one of them is enough.
-pub(crate) fn check_after_drop(blob: &BlobId) -> Statement<'_> {
-    let sql = concat!(
-        "INSERT INTO layout_checks (region, blob_id) SELECT held.region, $1 FROM ( \
-         SELECT region FROM placements WHERE blob_id = $1 \
-         UNION SELECT region FROM owed_copies WHERE blob_id = $1) AS held WHERE ",
+/// Queues blobs that have lost an owner, perhaps their hottest. A blob can only get colder if all remaining owners have
+/// a class, so testing one of them is enough.
+pub(crate) static CHECK_AFTER_DROP: ListSql = ListSql::new(
+    BLOB,
+    concat!(
+        "INSERT INTO layout_checks (region, blob_id) SELECT held.region, held.blob_id FROM ( \
+         SELECT region, blob_id FROM placements WHERE blob_id {IN_LIST} \
+         UNION SELECT region, blob_id FROM owed_copies WHERE blob_id {IN_LIST}) AS held WHERE ",
         has_class!(
             "SELECT versions.attributes FROM slices JOIN versions ON versions.uid = slices.owner \
-             WHERE slices.blob_id = $1 LIMIT 1"
+             WHERE slices.blob_id = held.blob_id LIMIT 1"
         )
-    );
-    Statement::new(sql, values![blob])
-}
+    ),
+);
 
 /// A region's checks that are due, new ones first, each with its blob's placement still packed.
 pub(crate) async fn due(

@@ -138,6 +138,12 @@ pub(crate) fn deletion<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v
     )
 }
 
+/// The same for a list of blobs, in the region `$2`.
+pub(crate) static DELETE_ALL: ListSql = ListSql::new(
+    BLOB,
+    "DELETE FROM placements WHERE blob_id {IN_LIST} AND region = $2",
+);
+
 /// Notes with a placement that a later generation was given out.
 pub(crate) async fn set_last_generation(
     tx: &mut Tx<'_>,
@@ -240,7 +246,7 @@ pub(crate) struct Locked {
     changed: BTreeSet<Key>,
 }
 
-static LOCK_BLOBS: ListSql = ListSql::new(
+pub(crate) static LOCK_BLOBS: ListSql = ListSql::new(
     BLOB,
     "SELECT blob_id, state, len FROM blobs WHERE blob_id {IN_LIST} ORDER BY blob_id FOR UPDATE",
 );

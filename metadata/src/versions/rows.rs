@@ -74,6 +74,7 @@ pub(super) fn set_sequence<'w>(uid: &'w Uuid, sequence: u64, sealed: &'w str) ->
 
 pub(super) fn delete(old: &Unlocked) -> Statement<'_> {
     Statement::new("DELETE FROM versions WHERE uid = $1", values![old.uid()])
+        .in_sets("DELETE FROM versions WHERE uid = ANY($1)")
 }
 
 pub(super) fn make_noncurrent(uid: &Uuid, since_ms: u64, due_ms: Option<u64>) -> Statement<'_> {
@@ -81,6 +82,10 @@ pub(super) fn make_noncurrent(uid: &Uuid, since_ms: u64, due_ms: Option<u64>) ->
         "UPDATE versions SET is_current = 0, noncurrent_since_ms = $2, lifecycle_due_ms = $3 \
          WHERE uid = $1",
         values![uid, since_ms, due_ms],
+    )
+    .in_sets(
+        "UPDATE versions SET is_current = 0, noncurrent_since_ms = $2[array_position($1, uid)], \
+         lifecycle_due_ms = $3[array_position($1, uid)] WHERE uid = ANY($1)",
     )
 }
 
@@ -97,6 +102,12 @@ pub(super) fn promote_next<'w>(
          ORDER BY next.sequence DESC LIMIT 1)",
         values![bucket.0, key, removed],
     )
+    .in_sets(
+        "UPDATE versions SET is_current = 1, noncurrent_since_ms = NULL, lifecycle_due_ms = NULL \
+         WHERE uid = ANY(ARRAY(SELECT (SELECT next.uid FROM versions AS next \
+         WHERE next.bucket_id = $1[member] AND next.key = $2[member] AND next.uid <> $3[member] \
+         ORDER BY next.sequence DESC LIMIT 1) FROM generate_subscripts($1, 1) AS member))",
+    )
     .after_those_before()
 }
 
@@ -104,6 +115,7 @@ pub(super) fn promote_next<'w>(
 pub(super) fn set_attributes<'w>(uid: &'w Uuid, sealed: &'w str) -> Statement<'w> {
     let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1";
     Statement::new(sql, values![uid, sealed])
+        .in_sets("UPDATE versions SET attributes = $2[array_position($1, uid)] WHERE uid = ANY($1)")
 }
 
 pub(super) fn set_lock(uid: &Uuid, edit: LockEdit) -> Statement<'_> {
@@ -121,7 +133,9 @@ pub(super) fn set_lock(uid: &Uuid, edit: LockEdit) -> Statement<'_> {
 
 pub(super) fn set_lifecycle_due(uid: &Uuid, due_ms: Option<u64>) -> Statement<'_> {
     let sql = "UPDATE versions SET lifecycle_due_ms = $2 WHERE uid = $1";
-    Statement::new(sql, values![uid, due_ms])
+    Statement::new(sql, values![uid, due_ms]).in_sets(
+        "UPDATE versions SET lifecycle_due_ms = $2[array_position($1, uid)] WHERE uid = ANY($1)",
+    )
 }
 
 /// Sets the lifecycle date unless it is earlier already.
@@ -133,7 +147,7 @@ pub(super) fn advance_lifecycle_due(uid: &Uuid, due_ms: u64) -> Statement<'_> {
     )
 }
 
-/// The same for the version that has `newer` newer ones.
+/// The same for the version that has `newer` newer ones. `due_ms` is the transaction's time, which a set shares.
 pub(super) fn advance_lifecycle_due_of_nth(
     bucket: BucketId,
     key: &[u8],
@@ -145,5 +159,9 @@ pub(super) fn advance_lifecycle_due_of_nth(
          WHERE bucket_id = $1 AND key = $2 ORDER BY sequence DESC LIMIT 1 OFFSET $3) \
          AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $4)",
         values![bucket.0, key, newer, due_ms],
+    ).in_sets(
+        "UPDATE versions SET lifecycle_due_ms = $4[1] WHERE uid = ANY(ARRAY(SELECT (SELECT uid FROM versions \
+         WHERE bucket_id = $1[member] AND key = $2[member] ORDER BY sequence DESC LIMIT 1 OFFSET $3[member]) \
+         FROM generate_subscripts($1, 1) AS member)) AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $4[1])",
     )
 }

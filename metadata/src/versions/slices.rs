@@ -47,6 +47,22 @@ pub(crate) fn reassign<'w>(from: &'w Uuid, to: &'w Uuid) -> [Statement<'w>; 2] {
     .map(|sql| Statement::new(sql, values![from, to]))
 }
 
+/// For a set: deletes each owner's last rows. Nothing else changes them, so their addresses stay valid.
+macro_rules! delete_last {
+    ($table:literal, $order:literal) => {
+        concat!(
+            "DELETE FROM ",
+            $table,
+            " WHERE ctid = ANY(ARRAY(SELECT address FROM generate_subscripts($1, 1) AS member, \
+             LATERAL (SELECT ctid AS address FROM ",
+            $table,
+            " WHERE owner = $1[member] ORDER BY ",
+            $order,
+            " DESC LIMIT $2[member] + 1) AS last))"
+        )
+    };
+}
+
 /// Inserts garbage rows for the owner's last `most` slices, removes those slices, and removes its last `most` parts.
 pub(super) fn remove_last(owner: &Uuid, most: u64, not_before_ms: u64) -> [Statement<'_>; 3] {
     // The step before may have been in the same millisecond and have met the same blob.
@@ -70,7 +86,9 @@ pub(super) fn remove_last(owner: &Uuid, most: u64, not_before_ms: u64) -> [State
          ORDER BY cut.part_number DESC LIMIT 1 OFFSET $2), 0)",
         values![owner, most - 1],
     );
-    [garbage, slices, parts]
+    let slices = slices.in_sets(delete_last!("slices", "start"));
+    let parts = parts.in_sets(delete_last!("object_parts", "part_number"));
+    [garbage, slices, parts].map(|write| write.counted_by("owner"))
 }
 
 /// The slices of $1 that overlap the range from $2 to $3. They lie end to end: the one that holds the

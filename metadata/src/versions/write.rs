@@ -78,7 +78,28 @@ macro_rules! locked_head {
     };
 }
 
-pub(crate) use locked_head;
+/// The same for a set, in the order of the keys. `$bucket` selects the `bucket_id` of a `member` that is to be locked.
+macro_rules! locked_heads {
+    ($bucket:literal) => {
+        concat!(
+            "WITH wanted AS MATERIALIZED (SELECT member, bucket_id, ($2)[member] AS key \
+             FROM generate_subscripts($1, 1) AS member, LATERAL (",
+            $bucket,
+            " OFFSET 0) AS bucket), locked AS (",
+            locked_head!(concat!(
+                "SELECT bucket_id, key, ",
+                first_sequence!(),
+                ", ($3)[member], ",
+                transaction_id!(),
+                " FROM wanted ORDER BY bucket_id, key"
+            )),
+            ", bucket_id, key) SELECT CAST(member AS BIGINT), last_sequence, last_modified_ms, last_transaction \
+             FROM locked JOIN wanted USING (bucket_id, key)"
+        )
+    };
+}
+
+pub(crate) use {locked_head, locked_heads};
 
 /// Takes the key's lock until the transaction ends, and the next sequence.
 pub(crate) async fn lock_key(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8]) -> Result<Head> {
@@ -93,7 +114,9 @@ pub(crate) async fn lock_key(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8]) -> R
             ")"
         )),
     );
-    let row = tx.fetch_one(sql, values![bucket.0, key, now_ms]).await?;
+    let lock = Statement::new(sql, values![bucket.0, key, now_ms])
+        .in_sets(locked_heads!("SELECT ($1)[member] AS bucket_id"));
+    let row = tx.fetch_statement(&lock).await?.pop();
     let headless = || MetadataError::Corrupt("a key without a head".to_owned());
     read_head(&row.ok_or_else(headless)?)
 }

@@ -81,6 +81,7 @@ mod row_checks;
 mod row_journal;
 mod seals;
 mod secrets;
+mod sets;
 mod shared_locks;
 mod snapshots;
 mod stage;

@@ -8,7 +8,7 @@
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use crate::commands::Apply;
+use crate::commands::{Apply, SetKey, SetKind};
 use crate::commands::{buckets, locks, release};
 use crate::error::{MetadataError, Result};
 use crate::foreign::Provenance;
@@ -42,6 +42,10 @@ struct Found {
 #[async_trait]
 impl Apply for ExamineVersion {
     type Outcome = LifecycleTurn;
+
+    fn set_key(&self) -> Option<SetKey> {
+        Some(SetKey::new(SetKind::Lifecycle, self.bucket, &self.key))
+    }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<LifecycleTurn> {
         let Some(bucket) = buckets::lock_by_id(tx, self.bucket).await? else {

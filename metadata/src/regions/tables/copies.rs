@@ -24,8 +24,9 @@ use crate::regions::tables::intact::is_intact;
 use crate::regions::tables::{objectives, searches};
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::copies::is_snapshot_pending;
-use crate::sql::{Row, Statement, Tx, Value, Writes, values};
+use crate::sql::{ListSql, Row, Statement, Tx, Value, Writes, values};
 use crate::storage_class;
+use crate::tables::BLOB;
 
 /// Policies as a transaction has read them, after it took its bucket's lock.
 #[derive(Default)]
@@ -305,13 +306,11 @@ pub(crate) fn settle<'v>(blob: &'v BlobId, region: &'v Region) -> [Statement<'v>
     [demand::promote(blob, region), delete]
 }
 
-/// Forgets the pending copies of a dead blob. The caller has recorded the objectives that they missed.
-pub(crate) fn forget_dead(blob: &BlobId) -> [Statement<'_>; 3] {
-    [
-        Statement::new("DELETE FROM owed_copies WHERE blob_id = $1", values![blob]),
-        Statement::new("DELETE FROM lost_blobs WHERE blob_id = $1", values![blob]),
-        demand::end_dead(blob),
-    ]
+/// Forgets the pending copies of a list of dead blobs. The caller has recorded the objectives that they missed.
+pub(crate) fn forget_dead<'v>(tx: &Tx<'_>, blobs: &'v str) -> [Statement<'v>; 3] {
+    static OWED: ListSql = ListSql::new(BLOB, "DELETE FROM owed_copies WHERE blob_id {IN_LIST}");
+    static LOST: ListSql = ListSql::new(BLOB, "DELETE FROM lost_blobs WHERE blob_id {IN_LIST}");
+    [&OWED, &LOST, &demand::END_DEAD].map(|sql| sql.with(tx, values![blobs]))
 }
 
 /// Gives the age and deadline of an old version's pending copies to the next version of its key. The same transaction
@@ -335,6 +334,20 @@ pub(crate) fn pass_age_to_next_version<'v>(
          (SELECT uid FROM versions WHERE bucket_id = $1 AND key = $2 \
          AND sequence > (SELECT sequence FROM versions WHERE uid = $3) ORDER BY sequence LIMIT 1))",
         values![bucket.0, key, old],
+    )
+    // Grouped again, because the versions of two keys may share a blob.
+    .in_sets(
+        "UPDATE owed_copies SET since_ms = LEAST(debt.since_ms, owed_copies.since_ms), \
+         due_ms = LEAST(debt.due_ms, owed_copies.due_ms) \
+         FROM (SELECT bucket, age.region, next.blob_id, MIN(age.since_ms) AS since_ms, MIN(age.due_ms) AS due_ms \
+         FROM unnest($1, $2, $3) AS member (bucket, name, removed), \
+         LATERAL (SELECT owed.region, MIN(owed.since_ms) AS since_ms, MIN(owed.due_ms) AS due_ms \
+         FROM slices JOIN owed_copies AS owed ON owed.blob_id = slices.blob_id \
+         WHERE slices.owner = removed AND owed.bucket_id = bucket AND owed.turn < 2 GROUP BY owed.region) AS age, \
+         LATERAL (SELECT blob_id FROM slices WHERE owner = (SELECT uid FROM versions WHERE bucket_id = bucket \
+         AND key = name AND sequence > (SELECT sequence FROM versions WHERE uid = removed) \
+         ORDER BY sequence LIMIT 1) OFFSET 0) AS next GROUP BY 1, 2, 3) AS debt \
+         WHERE (owed_copies.blob_id, owed_copies.region, owed_copies.bucket_id) = (debt.blob_id, debt.region, debt.bucket)",
     )
 }
 

@@ -13,7 +13,8 @@
 use holdfast_types::{BlobId, Region};
 
 use crate::regions::demand::{DEMAND_QUEUE, ReadCount};
-use crate::sql::{Statement, values};
+use crate::sql::{ListSql, Statement, values};
+use crate::tables::BLOB;
 
 // Statements name the queue by its number.
 const _: () = assert!(DEMAND_QUEUE.0 == 0);
@@ -88,13 +89,11 @@ pub(crate) fn cancel<'v>(blob: &'v BlobId, region: &'v Region) -> [Statement<'v>
     .map(|sql| Statement::new(sql, values![blob, region.as_str()]))
 }
 
-/// Frees the budget of a dead blob in all regions. Their sweepers delete the fragments.
-pub(crate) fn end_dead(blob: &BlobId) -> Statement<'_> {
-    Statement::new(
-        "UPDATE demand_copies SET is_ended = 1 WHERE blob_id = $1 AND is_ended = 0",
-        values![blob],
-    )
-}
+/// Frees the budget of dead blobs in all regions. Their sweepers delete the fragments.
+pub(crate) static END_DEAD: ListSql = ListSql::new(
+    BLOB,
+    "UPDATE demand_copies SET is_ended = 1 WHERE blob_id {IN_LIST} AND is_ended = 0",
+);
 
 /// Deletes a copy's placement and its row. The caller records the fragments as strays.
 pub(crate) fn remove<'v>(blob: &'v BlobId, region: &'v Region) -> [Statement<'v>; 2] {

@@ -143,6 +143,10 @@ pub(crate) fn end(bucket: BucketId, key: &[u8]) -> Statement<'_> {
     Statement::new(
         "UPDATE fallbacks SET ended = 1, due_ms = 0 WHERE bucket_id = $1 AND key = $2 AND ended = 0",
         values![bucket.0, key],
+    ).in_sets(
+        "UPDATE fallbacks SET ended = 1, due_ms = 0 WHERE uid = ANY(ARRAY(SELECT found.uid \
+         FROM generate_subscripts($1, 1) AS member, LATERAL (SELECT uid FROM fallbacks \
+         WHERE bucket_id = $1[member] AND key = $2[member] OFFSET 0) AS found)) AND ended = 0",
     )
 }
 

@@ -223,13 +223,14 @@ fn writers_of_locked_keys_leave_connections_to_others() {
 }
 
 /// Returns the keys and responses of the clients that did not give up.
-fn put_25_a_second(client: &Client, round: u32) -> Vec<(String, Response)> {
+fn copy_25_a_second(client: &Client, round: u32) -> Vec<(String, Response)> {
     let began = Instant::now();
     thread::scope(|scope| {
         let requests = Vec::from_iter((0..300).map(|number| {
             thread::sleep(Duration::from_millis(40 * number).saturating_sub(began.elapsed()));
             let key = format!("{round}/{number}");
-            scope.spawn(move || impatiently(client, &put(&key, "bytes")).map(|it| (key, it)))
+            let copy = put(&key, "").header("x-amz-copy-source", "bucket/key");
+            scope.spawn(move || impatiently(client, &copy).map(|it| (key, it)))
         }));
         requests
             .into_iter()
@@ -243,18 +244,19 @@ fn an_overloaded_database_causes_slow_down_and_a_slow_one_is_named() {
     let (mut server, firewall) = start_cluster("overloaded");
     let client = &server.client_of("g1");
     client.create_bucket(BUCKET);
+    client.expect(200, &put("key", "bytes"));
 
-    // Three connections commit at most 12.5 writes a second.
+    // Copies share no transactions, so three connections commit at most 12.5 a second.
     firewall.delay_requests(Duration::from_millis(80));
     let (other, mut round) = (server.client_of("g2"), 0);
     // A busy machine may be slower than the database for a while.
-    server.wait_until("some PUTs are stored and some refused", DEADLINE, |_| {
+    server.wait_until("some copies are stored and some refused", DEADLINE, |_| {
         round += 1;
-        let responses = put_25_a_second(client, round);
+        let responses = copy_25_a_second(client, round);
         let stored = responses.iter().filter(|it| it.1.status == 200).count();
         let refused = Vec::from_iter(responses.iter().filter(|it| it.1.code() == "SlowDown"));
         println!(
-            "of 300 PUTs in 12 s, {stored} were stored and {} refused",
+            "of 300 copies in 12 s, {stored} were stored and {} refused",
             refused.len()
         );
         for (key, response) in &refused {

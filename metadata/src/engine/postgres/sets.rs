@@ -1,0 +1,222 @@
+//! Gathers concurrent commands into sets, each of which is one transaction (`sql/set.rs`).
+//!
+//! No command waits for others to arrive. A set takes members while it waits for a slot and then for a connection, so
+//! its size follows the load. If a set is rolled back, its members continue alone, except when some of them were the
+//! cause: then the rest stays together.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{Attempt, Shared, Work, after_rollback};
+use crate::commands::{SetKey, SetKind};
+use crate::engine::DEADLINE;
+use crate::engine::job::Job;
+use crate::engine::requester::Requester;
+use crate::error::{MetadataError, Result};
+use crate::sql::Tx;
+use crate::sql::set::{self, Dropout};
+
+/// Larger sets are hardly cheaper for each member.
+const MAX_MEMBERS: usize = 64;
+
+/// Running sets behind which the next one waits, unless it is full.
+const SLOTS: usize = 2;
+
+/// A set that takes longer gives up its slot, so a distant leader or a locked key delays later writes by no more.
+const MAX_SLOT_TIME: Duration = Duration::from_millis(50);
+
+/// How often a set is run at most while members drop out.
+const ROUNDS: usize = 3;
+
+/// A set gives up on a lock before PostgreSQL looks for a deadlock, and before its other keys have waited long. Without
+/// the generic plan, the server would plan again for each length of the arrays.
+pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = 250; \
+     SET LOCAL plan_cache_mode = force_generic_plan";
+
+/// The queues, by the kind of their commands and by whether those are the process's own.
+#[derive(Default)]
+pub(super) struct Sets(Mutex<HashMap<(SetKind, bool), Arc<SetQueue>>>);
+
+struct SetQueue {
+    requester: Requester,
+    slots: Semaphore,
+    open: Mutex<Vec<Arc<OpenSet>>>,
+}
+
+#[derive(Default)]
+struct OpenSet {
+    members: Mutex<Vec<Entry>>,
+    full: Notify,
+}
+
+/// A job, and how its first attempt ended. `None`: it has had no effect, and is to run alone.
+type Returned = (Box<dyn Job>, Option<Attempt>);
+
+/// A member of a set.
+pub(super) struct Entry {
+    job: Box<dyn Job>,
+    key: SetKey,
+    deadline: Instant,
+    dropout: Option<Dropout>,
+    owner: oneshot::Sender<Returned>,
+}
+
+impl Sets {
+    fn queue(&self, kind: SetKind, requester: &Requester) -> Arc<SetQueue> {
+        let mut queues = self.0.lock();
+        let queue = queues.entry((kind, matches!(requester, Requester::Process)));
+        Arc::clone(queue.or_insert_with(|| {
+            Arc::new(SetQueue {
+                requester: requester.detached(),
+                slots: Semaphore::new(SLOTS),
+                open: Mutex::default(),
+            })
+        }))
+    }
+}
+
+impl SetQueue {
+    /// Adds the member to the oldest set that has space and lacks its key. Returns that set, and whether it is new.
+    fn join(&self, entry: Entry) -> (Arc<OpenSet>, bool) {
+        let mut open = self.open.lock();
+        let known = open.iter().find(|set| {
+            let members = set.members.lock();
+            members.len() < MAX_MEMBERS && members.iter().all(|it| it.key != entry.key)
+        });
+        let (set, is_new) = (known.cloned().unwrap_or_default(), known.is_none());
+        open.extend(is_new.then(|| Arc::clone(&set)));
+        let mut members = set.members.lock();
+        members.push(entry);
+        if members.len() == MAX_MEMBERS {
+            set.full.notify_one();
+        }
+        drop(members);
+        (set, is_new)
+    }
+
+    fn close(&self, set: &Arc<OpenSet>) -> Vec<Entry> {
+        self.open.lock().retain(|it| !Arc::ptr_eq(it, set));
+        std::mem::take(&mut set.members.lock())
+    }
+}
+
+impl Entry {
+    fn finish(self, attempt: Option<Attempt>) {
+        let _ = self.owner.send((self.job, attempt));
+    }
+}
+
+impl Shared {
+    /// Makes a job's first attempt, if it can join a set. `None` if the set's task has panicked.
+    pub(super) async fn attempt_in_set(
+        self: &Arc<Self>,
+        job: Box<dyn Job>,
+        deadline: Instant,
+    ) -> Option<Returned> {
+        let Some(key) = job.set_key() else {
+            return Some((job, None));
+        };
+        let requester = job.requester().clone();
+        let queue = self.sets.queue(key.kind, &requester);
+        let (owner, mut returned) = oneshot::channel();
+        let (set, is_new) = queue.join(Entry {
+            job,
+            key,
+            deadline,
+            dropout: None,
+            owner,
+        });
+        if is_new {
+            tokio::spawn(Arc::clone(self).schedule(queue, Arc::clone(&set)));
+        }
+        let in_time = async { Ok(timeout_at(deadline, &mut returned).await) };
+        if let Ok(Ok(returned)) = requester.while_present(in_time).await {
+            return returned.ok();
+        }
+        // It can leave only while its set is open.
+        let left = set.members.lock().extract_if(.., |it| it.key == key).next();
+        match left {
+            Some(entry) => Some((entry.job, None)),
+            None => returned.await.ok(),
+        }
+    }
+
+    async fn schedule(self: Arc<Self>, queue: Arc<SetQueue>, set: Arc<OpenSet>) {
+        let slot = tokio::select! {
+            biased;
+            slot = queue.slots.acquire() => slot.ok(),
+            () = set.full.notified() => None,
+        };
+        let mut running = Box::pin(self.run_set(&queue, &set));
+        if timeout(MAX_SLOT_TIME, &mut running).await.is_err() {
+            drop(slot);
+            running.await;
+        }
+    }
+
+    async fn run_set(&self, queue: &SetQueue, set: &Arc<OpenSet>) {
+        let (mut members, mut afterwards) = (Vec::new(), Vec::new());
+        let (mut deadline, mut outcome) = (Instant::now() + DEADLINE, None);
+        for _ in 0..ROUNDS {
+            let connected = self.connect(&queue.requester, deadline).await;
+            members.extend(queue.close(set));
+            deadline = members.iter().fold(deadline, |at, it| at.min(it.deadline));
+            let attempt = match (connected, &mut members[..]) {
+                (_, []) => break,
+                (Err(attempt), _) => attempt,
+                (Ok(loan), [only]) => {
+                    self.transact(loan, Work::One(&mut *only.job), deadline)
+                        .await
+                }
+                (Ok(loan), all) => self.transact(loan, Work::Set(all), deadline).await,
+            };
+            if members.iter().all(|it| it.dropout.is_none()) {
+                outcome = outcome_for_each(attempt, members.len());
+                break;
+            }
+            for mut entry in members.extract_if(.., |it| it.dropout.is_some()) {
+                match entry.dropout.take() {
+                    // The quota has counted members that may still fail.
+                    Some(Dropout::Failed(MetadataError::OverQuota(_))) => afterwards.push(entry),
+                    Some(Dropout::Failed(error)) => entry.finish(Some(after_rollback(error))),
+                    Some(Dropout::Unmergeable) | None => entry.finish(None),
+                }
+            }
+            if members.is_empty() {
+                break;
+            }
+        }
+        for entry in members {
+            entry.finish(outcome.clone());
+        }
+        for entry in afterwards {
+            entry.finish(None);
+        }
+    }
+}
+
+/// An error of a shared statement may be one member's, so each must find out alone.
+fn outcome_for_each(attempt: Attempt, members: usize) -> Option<Attempt> {
+    match attempt {
+        Attempt::Failed(error) | Attempt::Again(error) | Attempt::Blocked(error) if members > 1 => {
+            tracing::debug!(%error, members, "a set of writes was rolled back: running each alone");
+            None
+        }
+        attempt => Some(attempt),
+    }
+}
+
+/// Applies all members. Fails if some drop out, and marks those.
+pub(super) async fn apply(members: &mut [Entry], tx: &mut Tx<'_>) -> Result<()> {
+    let mut result = Ok(());
+    for (index, dropout) in set::run(tx, members, |it, tx| it.job.apply(tx)).await? {
+        members[index].dropout = Some(dropout);
+        result = Err(MetadataError::conflict("a write of the set failed"));
+    }
+    result
+}

@@ -1,0 +1,57 @@
+//! The text of a statement for a whole set, in which each placeholder is an array with one element for each member.
+//!
+//! A `SELECT`, and the source of an `INSERT`, become a lateral subquery. `OFFSET 0` gives it the plan that it has alone,
+//! whatever the planner believes about a table's size. Other statements need [`Statement::in_sets`].
+
+use std::collections::HashMap;
+use std::fmt::Write as _;
+use std::sync::LazyLock;
+
+use parking_lot::RwLock;
+
+use crate::sql::Statement;
+use crate::sql::statement::replace_placeholders;
+
+/// Each of its rows begins with the index of the elements that it belongs to.
+pub(in crate::sql) fn of_read(read: &Statement<'_>) -> Option<&'static str> {
+    let is_plain = read.sql.starts_with("SELECT ") && !read.sql.contains(" FOR ");
+    read.set_sql.or_else(|| {
+        is_plain.then(|| {
+            cached(read.sql, || {
+                format!("SELECT CAST(member AS BIGINT), {}", for_each(read.sql))
+            })
+        })
+    })
+}
+
+pub(super) fn of_write(write: &Statement<'_>) -> Option<&'static str> {
+    if write.is_counted && write.id_column.is_none() {
+        return None;
+    }
+    write.set_sql.or_else(|| {
+        let (target, rest) = write.sql.strip_prefix("INSERT ")?.split_once(") ")?;
+        let (source, conflict) = rest.split_at(rest.find(" ON CONFLICT").unwrap_or(rest.len()));
+        let text = || format!("INSERT {target}) SELECT {}{conflict}", for_each(source));
+        (!conflict.contains('$')).then(|| cached(write.sql, text))
+    })
+}
+
+fn for_each(query: &str) -> String {
+    let mut indexed = String::new();
+    replace_placeholders(&mut indexed, query, |sql, number| {
+        let _ = write!(sql, "(${number})[member]");
+    });
+    if !query.starts_with("VALUES") {
+        indexed = format!("SELECT * FROM ({indexed}) AS alone OFFSET 0");
+    }
+    format!(
+        "own.* FROM generate_subscripts($1, 1) AS member, LATERAL ({indexed}) AS own WHERE true"
+    )
+}
+
+/// The texts stay for ever: there is at most one for each statement of the program.
+fn cached(sql: &'static str, text: impl FnOnce() -> String) -> &'static str {
+    static TEXTS: LazyLock<RwLock<HashMap<&str, &str>>> = LazyLock::new(RwLock::default);
+    let known = TEXTS.read().get(sql).copied();
+    known.unwrap_or_else(|| TEXTS.write().entry(sql).or_insert_with(|| text().leak()))
+}
