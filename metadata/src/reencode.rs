@@ -107,7 +107,7 @@ pub struct SettleLayoutChecks {
 }
 
 /// A version, part or staged write that refers to a blob.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct BlobOwner {
     /// Its key.
     pub key: Vec<u8>,
@@ -118,7 +118,7 @@ pub struct BlobOwner {
 }
 
 /// The owners of one blob.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct BlobOwners {
     /// The oldest first.
     pub known: Vec<BlobOwner>,

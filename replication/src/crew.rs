@@ -13,6 +13,7 @@ use holdfast_metadata::MetadataError;
 use holdfast_types::BlobId;
 
 pub use self::helper::MoveWorker;
+pub(crate) use self::helper::keep_claim;
 use crate::moves::{Job, Kind, Mover, Outcome, Role, Style, Task};
 
 /// Jobs of a task. It begins small, so that slow work shows progress early, and grows while tasks are quick.

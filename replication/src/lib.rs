@@ -66,7 +66,7 @@ pub use notify::{EventFacts, Notifier, WebhookBoard, WebhookStatus};
 pub use parity::{ParityReport, ParitySampler};
 pub use rebalance::{RebalanceHandle, Rebalancer};
 pub use reencode::{ReencodeHandle, ReencodeStatus, Reencoder};
-pub use regions::Copier;
+pub use regions::{Copier, CopyHelper};
 pub use relocate::Relocator;
 pub use repair::{Owed, RepairHandle, RepairStatus, Repairer};
 pub use rewrap::Rewrapper;

@@ -5,12 +5,16 @@
 //! stray.
 //!
 //! Each source region has [lanes](lane) of its own, so one that is slow, throttled or dead delays no other.
+//! One worker of the region holds the lease and [offers] the others what its own link can't carry.
 
 mod batch;
 mod demand;
+mod helper;
 mod lane;
+mod offers;
 mod one;
 mod queue;
+mod rate;
 mod search;
 mod source;
 mod throttle;
@@ -23,9 +27,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::Metadata;
+use holdfast_metadata::move_tasks::COPY_WORKER;
 use holdfast_metadata::queues::Queue;
 
 use self::demand::Demand;
+pub use self::helper::CopyHelper;
+use self::one::Copied;
 use self::search::Search;
 use self::transfers::Transfers;
 use crate::worker::{Progress, WorkError, Worker};
@@ -40,6 +47,31 @@ struct Done {
     failed: u64,
     /// Why the last of them failed.
     last_failure: Option<String>,
+}
+
+impl Done {
+    fn count(&mut self, copied: Copied) {
+        match copied {
+            Copied::Whole { bytes } => {
+                self.blobs += 1;
+                self.bytes += bytes;
+            }
+            Copied::Needless => {}
+            Copied::Not(why) | Copied::Discarded(why) => {
+                self.failed += 1;
+                self.last_failure = Some(why);
+            }
+        }
+    }
+
+    fn describe(&self, state: &str) -> String {
+        let (blobs, mib, failed) = (self.blobs, self.bytes >> 20, self.failed);
+        let counts = format!("{blobs} blobs ({mib} MiB) copied {state}, {failed} attempts failed");
+        match &self.last_failure {
+            Some(why) => format!("{counts}; last failure: {why}"),
+            None => counts,
+        }
+    }
 }
 
 /// The worker that copies to the region of its metadata handle.
@@ -70,7 +102,7 @@ impl Copier {
 #[async_trait]
 impl Worker for Copier {
     fn name(&self) -> &'static str {
-        "copy"
+        COPY_WORKER
     }
 
     fn is_regional(&self) -> bool {
@@ -137,25 +169,18 @@ impl Worker for Copier {
     }
 
     fn doing(&self) -> String {
-        let Done {
-            blobs,
-            bytes,
-            failed,
-            last_failure,
-        } = &self.done;
-        let mib = bytes >> 20;
-        let mut words = format!(
-            "{blobs} blobs ({mib} MiB) copied to this region, {} in progress, {failed} attempts \
-             failed",
-            self.transfers.under_way()
+        let offered = self.transfers.offered();
+        let mut state = format!(
+            "to this region, {} in progress",
+            self.transfers.under_way() - offered
         );
+        if offered > 0 {
+            state += &format!(", {offered} offered to other workers");
+        }
         if self.search.goes_on() {
-            words += "; backfilling older objects";
+            state += ", backfilling older objects";
         }
-        if let Some(why) = last_failure {
-            words += &format!("; last failure: {why}");
-        }
-        words
+        self.done.describe(&state)
     }
 }
 

@@ -9,6 +9,7 @@ use futures::stream;
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, NoObserver, PutSpec, Receipt};
 use holdfast_metadata::command::{CopyObject, DeleteObject, NewBlob, PutObject, WriteCondition};
+use holdfast_metadata::lease::{Fence, LeaseAnswer, TakeLease};
 use holdfast_metadata::model::{
     Attributes, Bucket, OpId, Origin, Policy, Seal, Version, VersionSelector,
 };
@@ -42,6 +43,23 @@ pub(crate) const WEST: &str = "west";
 pub(crate) const NORTH: &str = "north";
 
 impl World {
+    /// A handle under a new term of a lease.
+    pub(crate) async fn take_lease(&self, name: &str) -> Metadata {
+        let take = TakeLease {
+            name: name.to_owned(),
+            holder: uuid::Uuid::nil(),
+            holder_name: "holder".to_owned(),
+            kept: None,
+            term_ms: HOUR_MS,
+        };
+        let LeaseAnswer::Ours { generation, .. } = self.metadata.take_lease(take).await.unwrap()
+        else {
+            panic!("no other process has the lease");
+        };
+        let until = tokio::time::Instant::now() + std::time::Duration::from_millis(HOUR_MS);
+        self.metadata.under(&Fence::held(name, generation, until))
+    }
+
     pub(crate) async fn new() -> Self {
         Self::over(MemoryStore::with_drives(6, 1)).await
     }

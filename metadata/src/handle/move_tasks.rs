@@ -1,20 +1,28 @@
 //! Tasks that processes share: see [`crate::move_tasks`].
 
 use async_recursion::async_recursion as boxed;
+use tokio::time::Instant;
 
 use super::{Metadata, Result};
 use crate::error::MetadataError;
 use crate::lease::Fence;
-use crate::move_tasks::{ClaimedTask, CollectedTasks};
+use crate::move_tasks::{COPY_WORKER, ClaimedTask, CollectedTasks};
 use crate::tables::move_tasks::{self, ClaimTask, CollectTasks, PostTasks, Poster, ReportTask};
 
 /// Shared tasks.
 impl Metadata {
+    fn copy_queue(&self) -> String {
+        format!("{}/{COPY_WORKER}", self.inner.region)
+    }
+
     fn poster(&self, worker: &'static str) -> Result<Poster> {
         let (fence, generation) =
             (self.fence.as_ref().zip(self.term()?)).ok_or(MetadataError::NotFound("lease"))?;
         Ok(Poster {
-            region: self.inner.region.clone(),
+            queue: match worker {
+                COPY_WORKER => self.copy_queue(),
+                _ => self.inner.region.to_string(),
+            },
             worker,
             lease: fence.name().to_owned(),
             generation,
@@ -37,22 +45,45 @@ impl Metadata {
     /// As [`Metadata::post_tasks`].
     #[boxed]
     pub async fn collect_tasks(&self, worker: &'static str) -> Result<CollectedTasks> {
-        self.run(CollectTasks(self.poster(worker)?)).await
+        self.run(CollectTasks(self.poster(worker)?, None)).await
     }
 
-    /// Claims the next task of this region, if there is one.
+    /// The same for [`COPY_WORKER`], but takes back the unclaimed tasks up to the number `last`.
+    ///
+    /// # Errors
+    /// As [`Metadata::post_tasks`].
+    #[boxed]
+    pub async fn collect_copy_tasks(&self, last: u64) -> Result<CollectedTasks> {
+        self.run(CollectTasks(self.poster(COPY_WORKER)?, Some(last)))
+            .await
+    }
+
+    /// Claims the next repairs or moves of this region, if there are any.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn claim_task(&self) -> Result<Option<ClaimedTask>> {
-        let region = &self.inner.region;
-        if !query!(self.reader, move_tasks::any_waiting(region))? {
+        self.claim_from(self.inner.region.as_str()).await
+    }
+
+    /// The same for copies to this region.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn claim_copy_task(&self) -> Result<Option<ClaimedTask>> {
+        self.claim_from(&self.copy_queue()).await
+    }
+
+    async fn claim_from(&self, queue: &str) -> Result<Option<ClaimedTask>> {
+        if !query!(self.reader, move_tasks::any_waiting(queue))? {
             return Ok(None);
         }
-        let claimed = self.run(ClaimTask(region.clone())).await?;
+        let claimed = self.run(ClaimTask(queue.to_owned())).await?;
         Ok(claimed.map(|(task, lease, generation, jobs)| ClaimedTask {
             jobs,
+            term: Fence::held(lease.clone(), generation, Instant::now()),
             fence: Fence::of_task(lease, generation, task),
         }))
     }

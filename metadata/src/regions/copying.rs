@@ -24,8 +24,8 @@ pub struct OwedPage {
     pub after: Option<OwedCursor>,
 }
 
-/// A blob that a region is to get.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A blob that a region is to get. Workers send it to each other as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct OwedCopy {
     /// The blob.
     pub blob: BlobId,

@@ -30,6 +30,7 @@ pub(crate) mod queries {
 }
 
 pub(crate) mod tables {
+    pub(crate) mod attempts;
     pub(crate) mod copies;
     pub(crate) mod demand;
     pub(crate) mod fallbacks;
@@ -67,7 +68,9 @@ pub struct ExposedVersion {
 }
 
 /// What a region gets first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
 pub enum Turn {
     /// What a request waits for.
     Awaited,

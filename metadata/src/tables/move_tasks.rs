@@ -1,10 +1,10 @@
 //! The commands on `move_tasks`: see [`crate::move_tasks`].
 //!
 //! - `claimed_until_ms` is 0 until a task is claimed, and never again.
+//! - `region` names a queue. Copies have one of their own, so that older releases don't claim them.
 //! - Each transaction of the claimer locks the task's row, so the holder takes a task back only between two of them.
 
 use async_trait::async_trait;
-use holdfast_types::Region;
 
 use crate::commands::Apply;
 use crate::error::Result;
@@ -13,7 +13,7 @@ use crate::sql::{Column, ListSql, Tx, list, values};
 
 /// Whose tasks: a worker of a region, under a term of a lease.
 pub(crate) struct Poster {
-    pub(crate) region: Region,
+    pub(crate) queue: String,
     pub(crate) worker: &'static str,
     pub(crate) lease: String,
     pub(crate) generation: u64,
@@ -36,11 +36,11 @@ impl Apply for PostTasks {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<u64>> {
         let (by, tasks) = (&self.0, list(self.1.iter().enumerate())?);
-        let (sql, region) = (POST.text(tx.dialect()), by.region.as_str());
+        let sql = POST.text(tx.dialect());
         let rows = tx
             .fetch(
                 sql,
-                values![&tasks, region, by.worker, &by.lease, by.generation],
+                values![&tasks, &by.queue, by.worker, &by.lease, by.generation],
             )
             .await?;
         let numbers = rows.iter().map(|row| row.number(0));
@@ -50,9 +50,9 @@ impl Apply for PostTasks {
     }
 }
 
-/// Removes the poster's tasks that are finished or whose claim has expired, its oldest unclaimed one, and all tasks of
-/// earlier terms.
-pub(crate) struct CollectTasks(pub(crate) Poster);
+/// Removes the poster's tasks that are finished or whose claim has expired, and all tasks of earlier terms. Also removes
+/// its unclaimed ones up to a number, or without a number the oldest.
+pub(crate) struct CollectTasks(pub(crate) Poster, pub(crate) Option<u64>);
 
 macro_rules! collect {
     ($locking:literal) => {
@@ -60,7 +60,7 @@ macro_rules! collect {
             "DELETE FROM move_tasks WHERE task_number IN (SELECT task_number FROM move_tasks \
              WHERE lease = $1 AND (generation < $2 OR worker = $3 AND (outcome IS NOT NULL \
              OR claimed_until_ms > 0 AND claimed_until_ms NOT BETWEEN $4 AND $5 \
-             OR claimed_until_ms = 0 AND task_number = (SELECT MIN(task_number) FROM move_tasks \
+             OR claimed_until_ms = 0 AND task_number <= (SELECT COALESCE($6, MIN(task_number)) FROM move_tasks \
              WHERE lease = $1 AND generation = $2 AND worker = $3 AND claimed_until_ms = 0)))",
             $locking,
             ") RETURNING task_number, outcome"
@@ -84,7 +84,14 @@ impl Apply for CollectTasks {
         let removed = tx
             .fetch(
                 sql,
-                values![&by.lease, by.generation, by.worker, now_ms, latest_ms],
+                values![
+                    &by.lease,
+                    by.generation,
+                    by.worker,
+                    now_ms,
+                    latest_ms,
+                    self.1
+                ],
             )
             .await?;
         let mut tasks = CollectedTasks::default();
@@ -108,7 +115,7 @@ impl Apply for CollectTasks {
     }
 }
 
-/// The next task of the region `$1`: repairs first, and none of a worker that is paused or of a term that is over.
+/// The next task of the queue `$1`: repairs first, and none of a worker that is paused or of a term that is over.
 macro_rules! next_task {
     () => {
         "SELECT task_number FROM move_tasks WHERE region = $1 AND claimed_until_ms = 0 \
@@ -119,12 +126,12 @@ macro_rules! next_task {
 }
 
 /// Whether a task could be claimed.
-pub(crate) async fn any_waiting(tx: &mut Tx<'_>, region: &Region) -> Result<bool> {
-    tx.exists(next_task!(), values![region.as_str()]).await
+pub(crate) async fn any_waiting(tx: &mut Tx<'_>, queue: &str) -> Result<bool> {
+    tx.exists(next_task!(), values![queue]).await
 }
 
-/// Claims the next task of a region; its number, lease, generation and jobs.
-pub(crate) struct ClaimTask(pub(crate) Region);
+/// Claims the next task of a queue; its number, lease, generation and jobs.
+pub(crate) struct ClaimTask(pub(crate) String);
 
 macro_rules! claim {
     ($locking:literal) => {

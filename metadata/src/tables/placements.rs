@@ -87,22 +87,6 @@ pub(crate) fn publish<'v>(
     )
 }
 
-/// Makes the first placement of a blob in a region that has copied it; `packed` are its drives.
-pub(crate) fn insert_copied<'v>(
-    blob: &'v BlobId,
-    placement: &'v Placement,
-    layout: &'v str,
-    packed: &'v [u8],
-    last_generation: u32,
-) -> Statement<'v> {
-    let (region, generation) = (placement.region.as_str(), placement.generation.0);
-    Statement::new(
-        "INSERT INTO placements (blob_id, region, generation, layout, drives, \
-         last_generation, made_by) VALUES ($1, $2, $3, $4, $5, $6, 0)",
-        values![blob, region, generation, layout, packed, last_generation],
-    )
-}
-
 /// Makes the placement that a re-encode has written; `packed` are its drives.
 pub(crate) async fn insert_reencoded(
     tx: &mut Tx<'_>,
@@ -191,14 +175,6 @@ pub(crate) async fn is_past(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<bo
         ],
     )
     .await
-}
-
-/// Gives a row if a blob has a placement in a region.
-pub(crate) fn any_in<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
-    Statement::new(
-        "SELECT generation FROM placements WHERE blob_id = $1 AND region = $2 LIMIT 1",
-        values![blob, region.as_str()],
-    )
 }
 
 /// Whether a blob has a placement in any region.

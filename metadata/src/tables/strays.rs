@@ -23,7 +23,7 @@ use super::{listed_fragment, place_after, read_fragment};
 use crate::error::{MetadataError, Result};
 use crate::queries::horizon;
 use crate::repair::{DueStray, OldCopies, StrayPage};
-use crate::sql::{Column, Dialect, ListSql, Reads, Row, Statement, Tx, Value, list, values};
+use crate::sql::{Column, ListSql, Reads, Row, Statement, Tx, Value, list, values};
 
 /// Strays of a removed drive that one transaction forgets.
 const FORGOTTEN_AT_ONCE: u64 = 500;
@@ -31,7 +31,7 @@ const FORGOTTEN_AT_ONCE: u64 = 500;
 /// Fragments, each with the number of a drive.
 type OnDrives = BTreeSet<(u32, FragmentId)>;
 
-const KEY: &[Column] = &[
+pub(crate) const KEY: &[Column] = &[
     Column::Number("drive_number"),
     Column::Bytes("blob_id"),
     Column::Text("region"),
@@ -267,15 +267,6 @@ pub(crate) fn hasten_beyond<'v>(
     )
 }
 
-/// Gives generation, fragment index, drive number and `doomed` of all that is noted of a blob in a region.
-pub(crate) fn of_blob<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
-    Statement::new(
-        "SELECT generation, fragment_index, drive_number, doomed FROM strays \
-         WHERE drive_number IN (SELECT drive_number FROM drives) AND blob_id = $1 AND region = $2",
-        values![blob, region.as_str()],
-    )
-}
-
 /// A blob's strays in all regions, except the doomed ones.
 pub(crate) async fn undoomed(tx: &mut Tx<'_>, blob: &BlobId) -> Result<OnDrives> {
     let sql = "SELECT blob_id, region, generation, fragment_index, drive_number FROM strays \
@@ -291,29 +282,6 @@ pub(crate) struct Reservation<'v> {
 }
 
 impl<'v> Reservation<'v> {
-    /// [`reserve_new`] for `drives`: the dialect's list of each fragment's drive number, 0 for none.
-    pub(crate) fn make(
-        &self,
-        dialect: Dialect,
-        drives: &'v str,
-        not_before_ms: u64,
-    ) -> Statement<'v> {
-        let sql = dialect.pick(
-            "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
-             not_before_ms, doomed) SELECT named.value, $1, $2, $3, named.key, $5, 0 \
-             FROM json_each($4) AS named WHERE named.value <> 0",
-            "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
-             not_before_ms, doomed) SELECT named.number, $1, $2, $3, named.place - 1, $5, 0 \
-             FROM unnest(CAST($4 AS BIGINT[])) WITH ORDINALITY AS named (number, place) \
-             WHERE named.number <> 0",
-        );
-        let (region, generation) = (self.region.as_str(), self.generation.0);
-        Statement::new(
-            sql,
-            values![self.blob, region, generation, drives, not_before_ms],
-        )
-    }
-
     /// Makes them last until a time at least. The caller has locked the blob's row.
     pub(crate) fn renew(&self, not_before_ms: u64) -> Statement<'v> {
         Statement::new(
@@ -326,21 +294,6 @@ impl<'v> Reservation<'v> {
                 self.generation.0,
                 not_before_ms
             ],
-        )
-    }
-
-    /// Ends those on `drives`, which a placement is about to name. The caller has locked the blob's row, and has seen
-    /// since that each is there and not doomed.
-    pub(crate) fn take(&self, dialect: Dialect, drives: &'v str) -> Statement<'v> {
-        let sql = dialect.pick(
-            "DELETE FROM strays WHERE drive_number IN (SELECT value FROM json_each($4)) \
-             AND blob_id = $1 AND region = $2 AND generation = $3",
-            "DELETE FROM strays WHERE drive_number = ANY(CAST($4 AS BIGINT[])) \
-             AND blob_id = $1 AND region = $2 AND generation = $3",
-        );
-        Statement::new(
-            sql,
-            values![self.blob, self.region.as_str(), self.generation.0, drives],
         )
     }
 }

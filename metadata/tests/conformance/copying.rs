@@ -79,6 +79,8 @@ fn a_batch_of_copies_takes_eight_round_trips() {
         let settled = metadata.settle_copies(all.iter().map(|it| settle(it, drive)).collect());
         assert_eq!(settled.await.unwrap(), [Switched::Made; 20]);
         assert_eq!(watch.statements().len(), 8);
+        let statements = watch.statements().join("; ").split("; ").count();
+        assert!(statements < 30, "{statements} statements for 20 copies");
         assert!(metadata.owed_lists().await.unwrap().is_empty());
         assert_eq!(metadata.stray_count().await.unwrap(), 0);
         metadata.close().await;

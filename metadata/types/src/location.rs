@@ -4,7 +4,7 @@ use crate::id::{BlobId, DriveId, FragmentId, FragmentIndex};
 use crate::topology::Placement;
 
 /// A blob, its length, and the drives that hold its fragments in one region.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct BlobLocation {
     /// The blob.
     pub blob: BlobId,

@@ -57,10 +57,8 @@ impl MoveWorker {
     }
 
     fn holds_lease(&self) -> bool {
-        let workers = self.beside.iter().flat_map(WorkerTable::list);
-        let mut movers =
-            workers.filter(|it| ["repair", "drain", "rebalance", "spread"].contains(&it.name));
-        movers.any(|it| it.lease.is_some_and(|lease| lease.is_ours))
+        let movers = ["repair", "drain", "rebalance", "spread"];
+        self.beside.iter().any(|it| it.holds_lease(&movers))
     }
 
     /// Claims and runs a task; `None` if there is none.
@@ -89,7 +87,7 @@ impl MoveWorker {
 }
 
 /// Renews a claim until it is lost.
-async fn keep_claim(metadata: &Metadata) -> MetadataError {
+pub(crate) async fn keep_claim(metadata: &Metadata) -> MetadataError {
     loop {
         tokio::time::sleep(RENEW_EVERY).await;
         if let Err(lost @ MetadataError::LeaseLost(_)) = metadata.report_task(None).await {

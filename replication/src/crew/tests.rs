@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use holdfast_metadata::Metadata;
 use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::lease::{Fence, LeaseAnswer, TakeLease};
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::move_tasks::CLAIM_MS;
 use holdfast_types::{FragmentIndex, FragmentStore, Generation};
@@ -13,25 +12,6 @@ use super::*;
 use crate::moves::MOVING;
 use crate::testing::World;
 use crate::worker::{Progress, Worker};
-
-/// A handle under a new term of the lease.
-async fn take_lease(world: &World) -> Metadata {
-    let take = TakeLease {
-        name: MOVING.to_owned(),
-        holder: uuid::Uuid::nil(),
-        holder_name: "holder".to_owned(),
-        kept: None,
-        term_ms: 3_600_000,
-    };
-    let LeaseAnswer::Ours { generation, .. } = world.metadata.take_lease(take).await.unwrap()
-    else {
-        panic!("no other process has the lease");
-    };
-    let until = tokio::time::Instant::now() + Duration::from_secs(3600);
-    world
-        .metadata
-        .under(&Fence::held(MOVING, generation, until))
-}
 
 fn mover(world: &World, metadata: Metadata) -> Mover {
     Mover {
@@ -49,7 +29,7 @@ fn helper(world: &World) -> MoveWorker {
 /// A crew that has repaired four of eight damaged blobs, and posted a task with the others.
 async fn crew_with_a_posted_task(world: &World, damage: DebtKind) -> Crew {
     let mut crew = Crew::new(
-        mover(world, take_lease(world).await),
+        mover(world, world.take_lease(MOVING).await),
         "repair",
         Kind::Repair,
     );
@@ -137,7 +117,7 @@ async fn a_frozen_helper_changes_nothing_once_its_task_is_taken_back_or_the_leas
         let claimed = world.metadata.claim_task().await.unwrap().unwrap();
         assert_eq!(written(&mut crew).await, 0, "a claimed task is left alone");
         if has_lease_moved {
-            take_lease(&world).await;
+            world.take_lease(MOVING).await;
         } else {
             world.clock.advance_ms(CLAIM_MS + 1);
             crew.collect(&mut Vec::new()).await.unwrap();

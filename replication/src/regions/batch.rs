@@ -1,16 +1,22 @@
-//! Group commit: copies that begin or settle at the same time share a transaction.
+//! Group commit: copies that begin or settle at the same time share a transaction, and small blobs share a read.
 //!
-//! Hundreds of copies are under way while the database is far, and they need few connections. Nobody waits for a batch
+//! Thousands of copies are under way while the database is far, and they need few connections. Nobody waits for a batch
 //! to fill: it is what has gathered while the ones before it were committed.
 
+use bytes::Bytes;
+use futures::future::join_all;
+use holdfast_erasure::Blobs;
 use holdfast_metadata::reencode::{Begun, Switched};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_metadata::{ErrorKind, Metadata, MetadataError};
+use holdfast_types::BlobLocation;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 /// Copies in one transaction, which keeps their blobs locked for two round trips.
-const MAX_BATCH: usize = 128;
+const MAX_BATCH: usize = 512;
+/// Small blobs in one request to a drive.
+const MAX_READ: usize = 64;
 /// Transactions of each kind at once.
 const BATCHES_AT_ONCE: usize = 3;
 const SINGLES_AT_ONCE: usize = 8;
@@ -54,13 +60,31 @@ impl Batches {
     }
 }
 
+/// Reads from one region. Single reads would need a connection for each blob in flight.
+pub(super) type SmallReads = Batcher<BlobLocation, Option<Bytes>>;
+
+impl SmallReads {
+    /// See [`Blobs::get_small`].
+    pub(super) async fn read(&self, blobs: &Blobs, place: BlobLocation) -> Option<Bytes> {
+        let read = self.submit(place, |places| async move {
+            let places: Vec<&BlobLocation> = places.iter().collect();
+            let reads: Vec<_> = places
+                .chunks(MAX_READ)
+                .map(|it| blobs.get_small(it))
+                .collect();
+            Ok(join_all(reads).await.concat())
+        });
+        read.await.ok().flatten()
+    }
+}
+
 pub(super) struct Batcher<R, T> {
     waiting: Mutex<Vec<(R, oneshot::Sender<Outcome<T>>)>>,
     committing: Semaphore,
 }
 
 impl<R: Clone, T> Batcher<R, T> {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
             waiting: Mutex::default(),
             committing: Semaphore::new(BATCHES_AT_ONCE),
@@ -124,14 +148,16 @@ where
 
 #[cfg(test)]
 mod tests {
-    use futures::future::join_all;
-
     use super::*;
 
     impl<R, T> Batcher<R, T> {
         /// Nothing is committed from now on.
         pub(in crate::regions) fn stall(&self) {
             self.committing.forget_permits(BATCHES_AT_ONCE);
+        }
+
+        pub(in crate::regions) fn resume(&self) {
+            self.committing.add_permits(BATCHES_AT_ONCE);
         }
 
         pub(in crate::regions) fn is_waited_for(&self) -> bool {
@@ -146,16 +172,16 @@ mod tests {
             sizes.lock().push(batch.len());
             async move {
                 tokio::task::yield_now().await;
-                match batch.contains(&299) {
-                    true => Err(MetadataError::Corrupt("299".to_owned())),
+                match batch.contains(&1099) {
+                    true => Err(MetadataError::Corrupt("1099".to_owned())),
                     false => Ok(batch),
                 }
             }
         };
-        let outcomes = join_all((0..300).map(|it| batcher.submit(it, commit))).await;
+        let outcomes = join_all((0..1100).map(|it| batcher.submit(it, commit))).await;
         for (request, outcome) in outcomes.into_iter().enumerate() {
-            assert_eq!(outcome.ok(), Some(request).filter(|it| *it != 299));
+            assert_eq!(outcome.ok(), Some(request).filter(|it| *it != 1099));
         }
-        assert_eq!(sizes.lock()[..3], [128, 128, 44]);
+        assert_eq!(sizes.lock()[..3], [512, 512, 76]);
     }
 }

@@ -1,33 +1,45 @@
 //! How many copies run at once. Each source region has one lane for small blobs and one for large ones.
 //!
 //! A copy is *admitted* from its begin to its settle. Most of that time a small one waits for the database and holds no
-//! bytes, so many are admitted. Fewer may *transfer* at once, which bounds memory and requests to the nodes.
+//! bytes, so seconds' worth of the [measured rate](DeliveryRate) are admitted. Fewer may *transfer* at once, which bounds
+//! memory and requests to the nodes. The bytes in flight on the link are bounded by [`Blobs`], for all reads together.
 //!
 //! One copy of each [`Turn`] runs whatever the others do, so that a backfill of huge blobs holds up no new write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use holdfast_erasure::Blobs;
 use holdfast_metadata::regions::Turn;
 use holdfast_metadata::regions::copying::OwedCopy;
 use holdfast_types::Region;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::batch::SmallReads;
+use super::rate::{DeliveryRate, SampleStart};
 
 /// The longest blob that is small.
 pub(super) const SMALL_BYTES: u64 = 1 << 20;
-/// A copy is admitted for about a second if the database is 80 ms away.
-const MAX_ADMITTED: u64 = 512;
-const MAX_ADMITTED_BYTES: u64 = 128 << 20;
-/// No blob counts for more, so that eight of any size are admitted.
-const MAX_COUNTED_BYTES: u64 = MAX_ADMITTED_BYTES / 8;
+/// No blob counts for less, because its rows cross the link too.
+const MIN_COUNTED_BYTES: u64 = 4 << 10;
+/// A worker without helpers counts no admitted blob for more, so that it copies many huge ones at once.
+const MAX_COUNTED_BYTES: u64 = 16 << 20;
+/// A copy is admitted for almost two seconds if the database is 100 ms away.
+const MAX_ADMITTED: u64 = 4096;
 /// Under a bandwidth limit, what it allows in so many seconds is admitted. More would only finish each copy later.
 const ADMITTED_SECONDS: u64 = 2;
 /// Always admitted, so that one huge blob does not stop all buckets.
 const MIN_ADMITTED: u64 = 2;
-/// A transfer takes a permit for each [`PERMIT_BYTES`] of its blob up to [`SMALL_BYTES`]: 8 to 64 run at once.
+/// A transfer takes a permit for each [`PERMIT_BYTES`] of its blob: 16 to 64 run at once.
 const PERMITS: usize = 64;
-const PERMIT_BYTES: u64 = 128 << 10;
+const PERMIT_BYTES: u64 = 256 << 10;
+/// The window is the bytes that arrive in [`ADMITTED_SECONDS`] and so many round trips, which cover a copy's transactions.
+const ADMITTED_ROUND_TRIPS: u32 = 15;
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(600);
+const MIN_WINDOW_BYTES: u64 = 2 << 20;
+const MAX_WINDOW_BYTES: u64 = 512 << 20;
 
 /// Which lane a blob belongs in.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,24 +66,58 @@ impl LaneId {
     }
 }
 
+/// Whether other workers may take the copies that a lane does not admit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sharing {
+    Alone,
+    WithHelpers,
+}
+
 /// See the module.
-#[derive(Debug)]
 pub(super) struct Lane {
     id: LaneId,
-    /// By turn.
-    admitted: [AtomicU64; Turn::ALL.len()],
-    admitted_bytes: AtomicU64,
+    load: Mutex<Load>,
     transferring: Semaphore,
+    small_reads: SmallReads,
+}
+
+#[derive(Default)]
+struct Load {
+    /// By turn.
+    admitted: [u64; Turn::ALL.len()],
+    /// Of the admitted copies, each up to [`MAX_COUNTED_BYTES`].
+    counted_bytes: u64,
+    /// Of the admitted copies.
+    unread_bytes: u64,
+    rate: DeliveryRate,
+    round_trip: Duration,
+}
+
+impl Load {
+    fn count(&self) -> u64 {
+        self.admitted.iter().sum()
+    }
+
+    fn window(&self) -> u64 {
+        let time = Duration::from_secs(ADMITTED_SECONDS) + self.round_trip * ADMITTED_ROUND_TRIPS;
+        self.rate
+            .bytes_in(time)
+            .clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES)
+    }
 }
 
 impl Lane {
     pub(super) fn new(id: LaneId) -> Arc<Self> {
         Arc::new(Self {
             id,
-            admitted: Default::default(),
-            admitted_bytes: AtomicU64::new(0),
+            load: Mutex::default(),
             transferring: Semaphore::new(PERMITS),
+            small_reads: SmallReads::new(),
         })
+    }
+
+    pub(super) const fn id(&self) -> &LaneId {
+        &self.id
     }
 
     pub(super) const fn source(&self) -> Option<&Region> {
@@ -81,38 +127,57 @@ impl Lane {
         }
     }
 
-    /// Whether another copy may be admitted, under a limit of `rate` bytes per second.
-    pub(super) fn has_room(&self, turn: Turn, rate: Option<u64>) -> bool {
-        let allowed = rate.unwrap_or(u64::MAX).saturating_mul(ADMITTED_SECONDS);
-        let counts = self
-            .admitted
-            .each_ref()
-            .map(|it| it.load(Ordering::Relaxed));
-        let count: u64 = counts.iter().sum();
-        let bytes = self.admitted_bytes.load(Ordering::Relaxed);
-        counts[turn as usize] == 0
-            || count < MIN_ADMITTED
-            || count < MAX_ADMITTED && bytes < allowed.min(MAX_ADMITTED_BYTES)
+    /// How many bytes it admits without a bandwidth limit.
+    pub(super) fn window_bytes(&self) -> u64 {
+        self.load.lock().window()
     }
 
-    pub(super) fn admit(self: &Arc<Self>, turn: Turn, len: u64) -> Slot {
-        let bytes = len.min(MAX_COUNTED_BYTES);
-        let is_first = self.admitted[turn as usize].fetch_add(1, Ordering::Relaxed) == 0;
-        self.admitted_bytes.fetch_add(bytes, Ordering::Relaxed);
+    /// Whether the link would be idle within seconds without further copies.
+    pub(super) fn needs_work(&self) -> bool {
+        let load = self.load.lock();
+        load.count() < MAX_ADMITTED && load.unread_bytes < load.window()
+    }
+
+    /// Whether another copy may be admitted, under a `limit` in bytes per second.
+    pub(super) fn has_room(&self, turn: Turn, limit: Option<u64>, sharing: Sharing) -> bool {
+        let load = self.load.lock();
+        let window = load.window();
+        let fits = match (limit, sharing) {
+            // These copies read nothing.
+            _ if self.id == LaneId::NoSource => load.count() < MAX_ADMITTED / 8,
+            (Some(limit), _) => {
+                load.counted_bytes < window.min(limit.saturating_mul(ADMITTED_SECONDS))
+            }
+            (None, Sharing::Alone) => load.counted_bytes.min(load.unread_bytes) < window,
+            (None, Sharing::WithHelpers) => load.unread_bytes < window,
+        };
+        load.admitted[turn as usize] == 0
+            || load.count() < MIN_ADMITTED
+            || load.count() < MAX_ADMITTED && fits
+    }
+
+    /// `round_trip` is the latest measurement to its source.
+    pub(super) fn admit(self: &Arc<Self>, turn: Turn, len: u64, round_trip: Duration) -> Slot {
+        let (mut load, len) = (self.load.lock(), len.max(MIN_COUNTED_BYTES));
+        load.round_trip = round_trip.min(MAX_ROUND_TRIP);
+        load.admitted[turn as usize] += 1;
+        load.counted_bytes += len.min(MAX_COUNTED_BYTES);
+        load.unread_bytes += len;
         Slot {
             lane: Arc::clone(self),
-            bytes,
+            len,
+            unread_bytes: AtomicU64::new(len),
             turn,
-            is_first,
+            is_first: load.admitted[turn as usize] == 1,
         }
     }
 }
 
 /// A copy's place in its lane, until it is dropped.
-#[derive(Debug)]
 pub(super) struct Slot {
     lane: Arc<Lane>,
-    bytes: u64,
+    len: u64,
+    unread_bytes: AtomicU64,
     turn: Turn,
     /// Whether no other copy of its turn was admitted when it was.
     is_first: bool,
@@ -123,9 +188,28 @@ impl Slot {
         &self.lane.id
     }
 
+    pub(super) fn small_reads(&self) -> &SmallReads {
+        &self.lane.small_reads
+    }
+
+    pub(super) fn start_reading(&self) -> SampleStart {
+        self.lane.load.lock().rate.start()
+    }
+
+    /// Counts a block that has arrived.
+    pub(super) fn record(&self, start: &mut SampleStart, bytes: u64) {
+        let mut load = self.lane.load.lock();
+        let bytes = bytes
+            .max(MIN_COUNTED_BYTES)
+            .min(self.unread_bytes.load(Ordering::Relaxed));
+        self.unread_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        load.unread_bytes -= bytes;
+        load.rate.record(start, bytes);
+    }
+
     /// Waits until the copy may transfer.
     pub(super) async fn permit(&self) -> Option<SemaphorePermit<'_>> {
-        let permits = self.bytes.min(SMALL_BYTES).div_ceil(PERMIT_BYTES) as u32;
+        let permits = self.len.min(SMALL_BYTES).div_ceil(PERMIT_BYTES) as u32;
         if self.is_first {
             return self.lane.transferring.try_acquire_many(permits).ok();
         }
@@ -136,33 +220,77 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.lane.admitted[self.turn as usize].fetch_sub(1, Ordering::Relaxed);
-        self.lane
-            .admitted_bytes
-            .fetch_sub(self.bytes, Ordering::Relaxed);
+        let mut load = self.lane.load.lock();
+        load.admitted[self.turn as usize] -= 1;
+        load.counted_bytes -= self.len.min(MAX_COUNTED_BYTES);
+        load.unread_bytes -= *self.unread_bytes.get_mut();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
+    use futures::stream::FuturesUnordered;
+    use futures::{FutureExt as _, StreamExt as _};
+    use tokio::time::{Instant, sleep, sleep_until};
 
     use super::*;
 
-    #[test]
-    fn a_backfill_that_fills_a_lane_leaves_room_for_one_of_each_other_turn() {
-        let (lane, huge) = (Lane::new(LaneId::NoSource), 5 << 30);
-        let admit = |turn| lane.has_room(turn, None).then(|| lane.admit(turn, huge));
-        let backfill: Vec<Slot> = std::iter::from_fn(|| admit(Turn::Older)).collect();
+    const ROUND_TRIP: Duration = Duration::from_millis(100);
+
+    fn lane() -> Arc<Lane> {
+        Lane::new(LaneId::Large(Region::parse("east").unwrap()))
+    }
+
+    fn admit(lane: &Arc<Lane>, turn: Turn, len: u64) -> Option<Slot> {
+        lane.has_room(turn, None, Sharing::Alone)
+            .then(|| lane.admit(turn, len, ROUND_TRIP))
+    }
+
+    /// Copies blobs over a simulated link. Returns how many were admitted at once, at most.
+    async fn peak(lane: &Arc<Lane>, bytes_per_second: u32, blobs: usize, len: u64) -> usize {
+        let busy_until = &Mutex::new(Instant::now());
+        let copy = |slot: Slot| async move {
+            sleep(5 * ROUND_TRIP).await;
+            let mut start = slot.start_reading();
+            let sent = Instant::now().max(*busy_until.lock())
+                + Duration::from_secs(len) / bytes_per_second;
+            *busy_until.lock() = sent;
+            sleep_until(sent + ROUND_TRIP).await;
+            slot.record(&mut start, len);
+        };
+        let (mut running, mut peak) = (FuturesUnordered::new(), 0);
+        for _ in 0..blobs {
+            running.extend(std::iter::from_fn(|| admit(lane, Turn::Written, len)).map(copy));
+            peak = running.len().max(peak);
+            running.next().await;
+        }
+        peak
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_copies_in_flight_follow_the_rate_of_the_link() {
+        let (slow, fast, parts) = (625_000, 1_000_000_000, lane());
+        assert_eq!(peak(&lane(), fast, 2000, 4096).await, 4096);
+        assert!(peak(&lane(), slow, 2000, 4096).await < 600);
+        assert_eq!(peak(&parts, fast, 200, 8 << 20).await, 64);
+        peak(&parts, slow, 20, 8 << 20).await;
+        assert_eq!(peak(&parts, slow, 20, 8 << 20).await, 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backfill_that_fills_a_lane_leaves_room_for_one_of_each_other_turn() {
+        let (lane, huge) = (lane(), 5 << 30);
+        peak(&lane, 1_000_000_000, 200, 8 << 20).await;
+        let backfill = Vec::from_iter(std::iter::from_fn(|| admit(&lane, Turn::Older, huge)));
         let _permits: Vec<_> = backfill
             .iter()
             .map(|it| it.permit().now_or_never())
             .collect();
         assert_eq!(lane.transferring.available_permits(), 0);
         for turn in [Turn::Awaited, Turn::Written] {
-            let slot = admit(turn).unwrap();
+            let slot = admit(&lane, turn, huge).unwrap();
             assert!(slot.permit().now_or_never().is_some());
-            assert!(admit(turn).is_none());
+            assert!(admit(&lane, turn, huge).is_none());
         }
     }
 }

@@ -11,16 +11,17 @@ use holdfast_metadata::model::Policy;
 use holdfast_metadata::reencode::{Begun, BlobOwners, Switched};
 use holdfast_metadata::regions::copying::OwedCopy;
 use holdfast_metadata::regions::demand::DEMAND_QUEUE;
-use holdfast_metadata::regions::{BeginCopy, SettleCopy};
+use holdfast_metadata::regions::{BeginCopy, SettleCopy, Turn};
 use holdfast_types::{BlobId, DriveId, Generation, Placement, Scheme};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::batch::Batches;
-use super::lane::{LaneId, Slot};
+use super::lane::{Lane, LaneId, Slot};
 use super::source::{Source, out_of_reach};
 use super::throttle::Throttles;
-use crate::moves::Targets;
+use crate::moves::{Role, Targets};
 use crate::reencode::target::{Policies, scheme_of};
 use crate::rewrite::{Debts, Drives, End, Result, Rewrite};
 
@@ -29,7 +30,7 @@ const RENEW_EVERY_MS: u64 = 10 * 60 * 1000;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// What came of one blob.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Copied {
     /// It is here now.
     Whole {
@@ -44,6 +45,61 @@ pub(super) enum Copied {
     Discarded(String),
 }
 
+impl Copied {
+    pub(super) const fn has_failed(&self) -> bool {
+        matches!(self, Self::Not(_) | Self::Discarded(_))
+    }
+}
+
+/// The state that all copies of one worker share.
+#[derive(Default)]
+pub(super) struct Shared {
+    /// The handle under the lease's current term, if there is one.
+    pub(super) leased: watch::Sender<Option<Metadata>>,
+    pub(super) batches: Arc<Batches>,
+    pub(super) throttles: Arc<Throttles>,
+    policies: Arc<Policies>,
+}
+
+impl Shared {
+    /// Reads the policies and bandwidth limits.
+    pub(super) async fn refresh(&mut self, metadata: &Metadata) -> Result<()> {
+        let (policies, limits) =
+            tokio::try_join!(metadata.policies(), metadata.bandwidth_limits())?;
+        self.policies = Arc::new(Policies::new(policies));
+        self.throttles.set_limits(metadata.region(), limits);
+        Ok(())
+    }
+
+    /// The bandwidth limit of a lane's source, in bytes per second.
+    pub(super) fn limit(&self, lane: &Lane, metadata: &Metadata) -> Option<u64> {
+        self.throttles.rate(lane.source()?, metadata.now_ms())
+    }
+
+    /// Admits the lease holder's first attempt at a blob of `len` bytes.
+    pub(super) fn admit(
+        &self,
+        metadata: &Metadata,
+        blobs: &Blobs,
+        lane: &Arc<Lane>,
+        turn: Turn,
+        len: u64,
+    ) -> Copying {
+        let round_trip = lane.source().map(|from| blobs.round_trip(from));
+        Copying {
+            metadata: metadata.clone(),
+            leased: self.leased.subscribe(),
+            blobs: blobs.clone(),
+            policies: Arc::clone(&self.policies),
+            batches: Arc::clone(&self.batches),
+            throttles: Arc::clone(&self.throttles),
+            slot: lane.admit(turn, len, round_trip.unwrap_or_default()),
+            role: Role::Holder,
+            failures: 0,
+        }
+    }
+}
+
 pub(super) struct Copying {
     pub(super) metadata: Metadata,
     /// The same under the present term of the lease, which may be a later one.
@@ -53,6 +109,7 @@ pub(super) struct Copying {
     pub(super) batches: Arc<Batches>,
     pub(super) throttles: Arc<Throttles>,
     pub(super) slot: Slot,
+    pub(super) role: Role,
     /// How many earlier attempts were discarded.
     pub(super) failures: u32,
 }
@@ -134,13 +191,15 @@ impl Copying {
         spec: PutSpec,
         drives: &Drives,
     ) -> Result<Receipt, Copied> {
+        let mut source = Source::new(self, owed);
+        source.prefetch().await;
         let _permit = tokio::select! {
             biased;
             permit = self.slot.permit() => permit,
             () = self.lane_changes(owed) => return Err(Copied::Not("its nearest source has changed".to_owned())),
         };
-        let mut source = Source::new(self, owed);
-        let why = match self.blobs.put_on(spec, drives, source.stream()).await {
+        // Boxed, so that the thousands of waiting copies stay small.
+        let why = match Box::pin(self.blobs.put_on(spec, drives, source.stream())).await {
             Ok(receipt) => return Ok(receipt),
             Err(PutError::Body(read)) => read.to_string(),
             Err(error) => error.to_string(),

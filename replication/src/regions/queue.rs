@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::lane::{Lane, LaneId};
 
-/// Blobs that a lane reads ahead, shared out among the lists in pages of 2 to 256.
+/// Blobs that a lane reads ahead, shared out among the lists in pages of 2 to 256, or more while more are in progress.
 const READ_AHEAD: usize = 1024;
 const MIN_PAGE: usize = 2;
 const MAX_PAGE: usize = 256;
@@ -34,7 +34,7 @@ const MIN_RETRY_PAUSE: Duration = Duration::from_secs(5);
 const MIN_RETRY_PAUSE_AWAITED: Duration = Duration::from_secs(1);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(600);
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Queue {
     lists: BTreeSet<OwedList>,
     lanes: BTreeMap<LaneId, (Arc<Lane>, Backlog)>,
@@ -66,14 +66,20 @@ impl Queue {
         self.lanes.values_mut()
     }
 
+    pub(super) fn backlog(&mut self, lane: &LaneId) -> Option<&mut Backlog> {
+        self.lanes.get_mut(lane).map(|it| &mut it.1)
+    }
+
     /// Reads the pages that lanes have room for, and queues the blobs that are due; whether there was any to read.
     pub(super) async fn read(
         &mut self,
         metadata: &Metadata,
         blobs: &Blobs,
+        in_progress: usize,
         is_due: impl Fn(BlobId) -> bool,
     ) -> Result<bool, MetadataError> {
-        let page_len = (READ_AHEAD / self.lists.len().max(1)).clamp(MIN_PAGE, MAX_PAGE);
+        let max_page = MAX_PAGE.max(in_progress / 2);
+        let page_len = (READ_AHEAD / self.lists.len().max(1)).clamp(MIN_PAGE, max_page);
         let pages = self.wanted_pages(page_len);
         if pages.is_empty() {
             return Ok(false);
@@ -135,6 +141,8 @@ pub(super) struct Backlog {
     readers: BTreeMap<OwedList, ListReader>,
     /// The bucket that had its turn last.
     last: Option<BucketId>,
+    /// Copies that have failed before, which are not offered to other workers.
+    pub(super) unshared: VecDeque<(Turn, OwedCopy)>,
 }
 
 impl Backlog {
@@ -151,6 +159,13 @@ impl Backlog {
         })?;
         self.last = Some(owed.bucket);
         Some((turn, owed))
+    }
+
+    /// Undoes [`Backlog::take`].
+    pub(super) fn put_back(&mut self, turn: Turn, owed: OwedCopy) {
+        if let Some(reader) = self.readers.get_mut(&(owed.bucket, turn)) {
+            reader.queued.push_front(owed);
+        }
     }
 
     fn set_lists(&mut self, lists: &BTreeSet<OwedList>) {

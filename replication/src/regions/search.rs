@@ -22,7 +22,7 @@ impl Default for Search {
         Self {
             looked: None,
             bucket: None,
-            at_once: MOST,
+            at_once: FIRST,
         }
     }
 }
@@ -46,6 +46,7 @@ impl Search {
         let began = Instant::now();
         loop {
             self.bucket = None;
+            let sent = Instant::now();
             match metadata.search_on(self.at_once).await {
                 Ok(bucket) => self.bucket = bucket,
                 Err(error) => {
@@ -54,7 +55,10 @@ impl Search {
                     return Err(error.into());
                 }
             }
-            self.at_once = (self.at_once * 2).min(MOST);
+            self.at_once = match self.bucket.is_some() && sent.elapsed() < SLOW {
+                true => (self.at_once * 2).min(MOST),
+                false => (self.at_once / 2).max(FIRST).min(self.at_once * 2),
+            };
             if self.bucket.is_none() || began.elapsed() >= STEP {
                 return Ok(());
             }
@@ -64,6 +68,9 @@ impl Search {
 
 /// How soon a change of the policies is noticed.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-const MOST: usize = 100;
+/// A transaction takes a second if the database is 100 ms away, so it grows until it is [`SLOW`].
+const FIRST: usize = 100;
+const MOST: usize = 3200;
+const SLOW: Duration = Duration::from_secs(3);
 /// Of a step. Copies go on beside it.
 const STEP: Duration = Duration::from_millis(200);

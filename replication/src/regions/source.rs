@@ -9,19 +9,25 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use holdfast_digest::Hasher;
-use holdfast_erasure::BlobStream;
+use holdfast_erasure::{BlobStream, Blobs};
 use holdfast_metadata::regions::copying::OwedCopy;
 use holdfast_types::{BlobLocation, Region};
 use tokio::time::{Instant, sleep};
 
 use super::lane::SMALL_BYTES;
 use super::one::Copying;
+use super::rate::SampleStart;
+use crate::moves::Role;
 use crate::verify::content::base64;
 
 /// How long a copy that is partly done waits for a source. Storage nodes keep its fragments open for an hour.
 const PATIENCE: Duration = Duration::from_secs(30 * 60);
+/// The same for a helper, which may be the only worker that is cut off.
+const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Failures in a row at a region that is in reach, after which its fragments are taken for damaged.
 const MAX_FAILURES: usize = 4;
+/// These blobs wait outside the memory budget: 64 MiB in a full lane.
+const MAX_PREFETCH_BYTES: u64 = 16 << 10;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Why the bytes can't be had, in words for an operator.
@@ -35,6 +41,8 @@ pub(super) struct Source<'c> {
     owed: &'c OwedCopy,
     places: Vec<BlobLocation>,
     reading: Option<(Region, BlobStream)>,
+    start: SampleStart,
+    prefetched: Option<(Region, Bytes)>,
     has_begun: bool,
     offset: u64,
     sum: Option<Hasher>,
@@ -47,12 +55,30 @@ impl<'c> Source<'c> {
             owed,
             places: owed.places.clone(),
             reading: None,
+            start: copying.slot.start_reading(),
+            prefetched: None,
             has_begun: false,
             offset: 0,
             sum: owed
                 .checksum
                 .as_ref()
                 .and_then(|it| Hasher::by_name(&it.algorithm)),
+        }
+    }
+
+    /// Reads a blob of one short block together with others, if this is its first attempt.
+    pub(super) async fn prefetch(&mut self) {
+        let Copying { blobs, slot, .. } = self.copying;
+        blobs.sort_nearest_first(&mut self.places);
+        if let Some(place) = self.places.first()
+            && place.len <= MAX_PREFETCH_BYTES
+            && Blobs::is_small(place)
+            && self.copying.failures == 0
+            && self.copying.leased.borrow().is_some()
+        {
+            self.has_begun = true;
+            let bytes = slot.small_reads().read(blobs, place.clone()).await;
+            self.prefetched = bytes.map(|it| (place.placement.region.clone(), it));
         }
     }
 
@@ -72,8 +98,14 @@ impl<'c> Source<'c> {
             self.reading = None;
             return self.verify().map(|()| None);
         }
-        let (region, bytes) = self.read().await?;
+        let (region, bytes) = match self.prefetched.take() {
+            Some(block) => block,
+            None => self.read().await?,
+        };
         self.offset += bytes.len() as u64;
+        self.copying
+            .slot
+            .record(&mut self.start, bytes.len() as u64);
         if let Some(sum) = &mut self.sum {
             sum.update(&bytes);
         }
@@ -82,6 +114,12 @@ impl<'c> Source<'c> {
             metadata,
             ..
         } = self.copying;
+        if self.copying.role == Role::Helper && throttles.rate(&region, metadata.now_ms()).is_some()
+        {
+            return Err(SourceError(format!(
+                "copies from {region} have a bandwidth limit, so one worker makes them"
+            )));
+        }
         throttles
             .pay(&region, bytes.len() as u64, || metadata.now_ms())
             .await;
@@ -92,6 +130,10 @@ impl<'c> Source<'c> {
     async fn read(&mut self) -> Result<(Region, Bytes), SourceError> {
         // Starting over costs little until then, and frees the slot.
         let may_wait = self.offset >= SMALL_BYTES;
+        let timeout = match self.copying.role {
+            Role::Holder => PATIENCE,
+            Role::Helper => HELPER_TIMEOUT,
+        };
         let max_failures = if may_wait { MAX_FAILURES } else { 1 };
         let (began, mut failed, mut reason) = (Instant::now(), Vec::new(), None);
         loop {
@@ -119,7 +161,7 @@ impl<'c> Source<'c> {
                 .places
                 .iter()
                 .any(|it| failures(&failed, it) < max_failures);
-            if !may_wait || !may_return || began.elapsed() >= PATIENCE {
+            if !may_wait || !may_return || began.elapsed() >= timeout {
                 return Err(SourceError(
                     reason.unwrap_or_else(|| out_of_reach(self.owed)),
                 ));

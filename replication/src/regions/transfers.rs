@@ -5,42 +5,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_erasure::Blobs;
+use holdfast_metadata::regions::Turn;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::{Backoff, Cooldowns};
 use holdfast_types::BlobId;
-use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use super::Done;
-use super::batch::Batches;
-use super::one::{Copied, Copying};
+use super::offers::{Offer, Offers, POLL};
+use super::one::{Copied, Copying, Shared};
 use super::queue::Queue;
-use super::throttle::Throttles;
-use crate::reencode::target::Policies;
 use crate::worker::{Progress, WorkError};
 
 /// How long a step lasts while there is work, and so how often new debts, policies and limits are read.
 const STEP: Duration = Duration::from_millis(500);
 /// For copies that fail after their bytes have crossed the link. A blob that always fails must not keep the link full.
 const RETRY: Backoff = Backoff::from_millis(2000, 3_600_000);
+/// A task for another worker has at most so many copies, and about a third of a lane's window.
+const MAX_TASK_LEN: usize = 512;
+const TASKS_PER_WINDOW: u64 = 3;
 
 type Ended = (BlobId, Result<Copied, MetadataError>);
 
 /// See the module. Dropping it aborts all copies.
 #[derive(Default)]
 pub(super) struct Transfers {
-    /// The handle under the worker's lease, while it has that.
-    leased: watch::Sender<Option<Metadata>>,
+    shared: Shared,
+    offers: Offers,
     queue: Queue,
     tasks: JoinSet<Ended>,
+    /// The blobs of `tasks` and `offers`.
     under_way: HashSet<BlobId>,
     backoff: Cooldowns<BlobId>,
     /// As of the last step.
     drives_in_reach: usize,
-    policies: Arc<Policies>,
-    batches: Arc<Batches>,
-    throttles: Arc<Throttles>,
 }
 
 impl Transfers {
@@ -48,15 +47,20 @@ impl Transfers {
         self.under_way.len()
     }
 
+    /// How many of them are offered to other workers.
+    pub(super) fn offered(&self) -> usize {
+        self.under_way.len() - self.tasks.len()
+    }
+
     #[cfg(test)]
-    pub(super) fn batches(&self) -> Arc<Batches> {
-        Arc::clone(&self.batches)
+    pub(super) fn batches(&self) -> Arc<super::batch::Batches> {
+        Arc::clone(&self.shared.batches)
     }
 
     /// The lease is lost: nothing more is read until the next step. Large copies are kept, because a broken link may cut
     /// off the database too. That is safe whatever another worker does meanwhile: no two attempts share a generation.
     pub(super) fn suspend(&self) {
-        self.leased.send_replace(None);
+        self.shared.leased.send_replace(None);
     }
 
     /// Starts and collects copies for a while. They go on between steps.
@@ -66,7 +70,7 @@ impl Transfers {
         blobs: &Blobs,
         done: &mut Done,
     ) -> Result<Progress, WorkError> {
-        self.leased.send_replace(Some(metadata.clone()));
+        self.shared.leased.send_replace(Some(metadata.clone()));
         let before = std::mem::replace(&mut self.drives_in_reach, blobs.drives_in_reach());
         if self.drives_in_reach > before {
             self.queue.retry_now();
@@ -77,17 +81,25 @@ impl Transfers {
         loop {
             let is_due =
                 |blob| !self.under_way.contains(&blob) && !self.backoff.is_blocked(blob, now());
-            let has_read = self.queue.read(metadata, blobs, is_due).await?;
+            let has_read = self
+                .queue
+                .read(metadata, blobs, self.under_way.len(), is_due)
+                .await?;
+            self.conclude_offers(done);
             self.start(metadata, blobs);
-            if !self.tasks.is_empty() {
+            self.offer(metadata);
+            if !self.under_way.is_empty() {
                 progress = Progress::Busy;
+            } else if !has_read {
+                return Ok(progress);
             }
             let mut ended = self.tasks.try_join_next();
             if ended.is_none() && !has_read {
-                match timeout_at(deadline, self.tasks.join_next()).await {
-                    Ok(None) | Err(_) => return Ok(progress),
-                    Ok(next) => ended = next,
-                }
+                // Lanes also gain room while their copies read.
+                ended = tokio::select! {
+                    Some(next) = self.tasks.join_next() => Some(next),
+                    () = sleep(POLL / 2) => None,
+                };
             }
             // All at once: a failed batch is one failure of the worker, not one for each of its copies.
             let mut outcome = Ok(());
@@ -104,44 +116,96 @@ impl Transfers {
 
     async fn refresh(&mut self, metadata: &Metadata) -> Result<(), MetadataError> {
         self.backoff.expire(RETRY, now());
-        let settings = async { tokio::try_join!(metadata.policies(), metadata.bandwidth_limits()) };
         // One query while there is nothing to copy, and one round trip while there is.
-        let (lists, (policies, limits)) = if self.tasks.is_empty() {
+        let lists = if self.under_way.is_empty() {
             let lists = metadata.owed_lists().await?;
-            match lists.is_empty() {
-                true => (lists, Default::default()),
-                false => (lists, settings.await?),
+            if !lists.is_empty() {
+                self.shared.refresh(metadata).await?;
             }
+            lists
         } else {
-            tokio::try_join!(metadata.owed_lists(), settings)?
+            tokio::try_join!(metadata.owed_lists(), self.shared.refresh(metadata))?.0
         };
         self.queue.set_lists(lists);
-        self.policies = Arc::new(Policies::new(policies));
-        self.throttles.set_limits(metadata.region(), limits);
         Ok(())
     }
 
     fn start(&mut self, metadata: &Metadata, blobs: &Blobs) {
+        let sharing = self.offers.sharing(metadata);
         for (lane, backlog) in self.queue.lanes() {
-            let rate = lane
-                .source()
-                .and_then(|from| self.throttles.rate(from, metadata.now_ms()));
-            while let Some((turn, owed)) = backlog.take(|turn| lane.has_room(turn, rate)) {
+            let limit = self.shared.limit(lane, metadata);
+            let has_room = |turn| lane.has_room(turn, limit, sharing);
+            while let Some((turn, owed)) = backlog
+                .unshared
+                .pop_front_if(|it| has_room(it.0))
+                .or_else(|| backlog.take(has_room))
+            {
                 if self.backoff.is_blocked(owed.blob, now()) || !self.under_way.insert(owed.blob) {
                     continue;
                 }
                 let copying = Copying {
-                    metadata: metadata.clone(),
-                    leased: self.leased.subscribe(),
-                    blobs: blobs.clone(),
-                    policies: Arc::clone(&self.policies),
-                    batches: Arc::clone(&self.batches),
-                    throttles: Arc::clone(&self.throttles),
-                    slot: lane.admit(turn, owed.len),
                     failures: self.backoff.failures(owed.blob),
+                    ..self.shared.admit(metadata, blobs, lane, turn, owed.len)
                 };
                 self.tasks
                     .spawn(async move { (owed.blob, copying.run(&owed).await) });
+            }
+        }
+    }
+
+    /// Offers the next copies of full lanes. Only this worker copies under a bandwidth limit, so that it holds for the
+    /// region, and for a waiting request, which a claim would delay.
+    fn offer(&mut self, metadata: &Metadata) {
+        let Some(wanted) = self.offers.wanted(metadata) else {
+            return;
+        };
+        let mut offers = Vec::new();
+        for _ in 0..wanted {
+            for (lane, backlog) in self.queue.lanes() {
+                if lane.source().is_none() || self.shared.limit(lane, metadata).is_some() {
+                    continue;
+                }
+                let (mut jobs, mut bytes) = (Vec::new(), 0);
+                while jobs.len() < MAX_TASK_LEN
+                    && bytes < lane.window_bytes() / TASKS_PER_WINDOW
+                    && backlog.unshared.is_empty()
+                    && let Some((turn, owed)) = backlog.take(|turn| turn != Turn::Awaited)
+                {
+                    if self.backoff.failures(owed.blob) > 0 {
+                        backlog.unshared.push_back((turn, owed));
+                    } else if self.under_way.insert(owed.blob) {
+                        bytes += owed.len;
+                        jobs.push((turn, owed));
+                    }
+                }
+                if !jobs.is_empty() {
+                    offers.push(Offer {
+                        lane: Arc::clone(lane),
+                        jobs,
+                    });
+                }
+            }
+            if offers.len() >= wanted {
+                break;
+            }
+        }
+        self.offers.exchange(metadata, offers);
+    }
+
+    /// Counts the copies that helpers have made, and queues the others again, the oldest in front.
+    fn conclude_offers(&mut self, done: &mut Done) {
+        for (Offer { lane, jobs }, outcomes) in self.offers.take_ended().into_iter().rev() {
+            let backlog = self
+                .queue
+                .backlog(lane.id())
+                .expect("lanes are never closed");
+            for (at, (turn, owed)) in jobs.into_iter().enumerate().rev() {
+                self.under_way.remove(&owed.blob);
+                match outcomes.as_ref().map(|all| all.get(at)) {
+                    None => backlog.put_back(turn, owed),
+                    Some(Some(copied)) if !copied.has_failed() => done.count(copied.clone()),
+                    Some(_) => backlog.unshared.push_front((turn, owed)),
+                }
             }
         }
     }
@@ -165,18 +229,10 @@ impl Transfers {
             Err(error @ MetadataError::LeaseLost(_)) => Copied::Not(error.to_string()),
             copied => copied?,
         };
-        match copied {
-            Copied::Whole { bytes } => {
-                done.blobs += 1;
-                done.bytes += bytes;
-            }
-            Copied::Needless => {}
-            Copied::Not(why) | Copied::Discarded(why) => {
-                tracing::debug!(%blob, "can't copy a blob to this region yet: {why}");
-                done.failed += 1;
-                done.last_failure = Some(why);
-            }
+        if let Copied::Not(why) | Copied::Discarded(why) = &copied {
+            tracing::debug!(%blob, "can't copy a blob to this region yet: {why}");
         }
+        done.count(copied);
         Ok(())
     }
 }

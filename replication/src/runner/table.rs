@@ -184,6 +184,15 @@ impl WorkerTable {
         self.0.lock().orders.get(name).copied().unwrap_or_default()
     }
 
+    /// Whether this process holds the lease of one of these workers.
+    pub(crate) fn holds_lease(&self, names: &[&str]) -> bool {
+        let mut named = self
+            .list()
+            .into_iter()
+            .filter(|it| names.contains(&it.name));
+        named.any(|it| it.lease.is_some_and(|lease| lease.is_ours))
+    }
+
     pub(super) fn add(&self, worker: &dyn Worker) -> (u64, Arc<Notify>) {
         let nudge = Arc::new(Notify::new());
         let status = WorkerStatus {

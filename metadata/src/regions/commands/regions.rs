@@ -8,11 +8,11 @@ use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 use crate::queries::{access, buckets, cluster, duty as duty_queries};
 use crate::regions::tables::copies::{self, Owed};
-use crate::regions::tables::{demand, searches};
+use crate::regions::tables::{attempts, demand, searches};
 use crate::regions::{BytesOf, Turn};
 use crate::schema::{OLDEST_WITH_REGIONS, at_least};
 use crate::sql::{Tx, values};
-use crate::tables::blobs;
+use crate::tables::{blob_list, blobs};
 
 /// Adds a region. Binaries that know nothing of regions can't open the metadata from now on.
 pub(crate) async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
@@ -65,8 +65,9 @@ impl Apply for OweEarly {
 /// bucket needs it, and a pending one is cancelled.
 pub(crate) async fn forget_owed(tx: &mut Tx<'_>, blob: BlobId, region: Region) -> Result<()> {
     let (blob, region) = (&blob, &region);
+    let listed = blob_list(&[*blob])?;
     let mut statements = vec![locks::blob_alone(blob), blobs::locked_state(blob)];
-    statements.push(demand::promote(blob, region));
+    statements.push(attempts::promote(tx, &listed, region));
     statements.extend(demand::cancel(blob, region));
     tx.fetch_in_turn(&statements).await?;
     copies::forget_needless(tx, blob, region).await

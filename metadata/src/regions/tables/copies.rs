@@ -18,7 +18,7 @@ use crate::command::NewBlob;
 use crate::error::{MetadataError, Result};
 use crate::model::{Attributes, Bucket, BucketId, Policy};
 use crate::regions::destinations::{BucketReplication, Candidate, Destination, destinations};
-use crate::regions::tables::demand::{self, has_full_copy, is_on_demand};
+use crate::regions::tables::demand::{self, has_full_copy};
 use crate::regions::tables::fallbacks::{is_in_use, is_of_fallback, is_pending};
 use crate::regions::tables::intact::is_intact;
 use crate::regions::tables::{objectives, searches};
@@ -268,42 +268,6 @@ pub(crate) fn can_not_share<'v>(version: &'v Uuid, to: &'v str) -> Statement<'v>
          AND (source.regions IS NOT NULL OR target.regions IS NOT NULL)",
         values![version, to],
     )
-}
-
-/// Gives the highest generation that an attempt to copy a blob to a region was given, and when the copy is due; no row
-/// if it is not owed.
-pub(crate) fn last_generation<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
-    Statement::new(
-        "SELECT MAX(last_generation), MIN(due_ms) FROM owed_copies \
-         WHERE blob_id = $1 AND region = $2 GROUP BY blob_id",
-        values![blob, region.as_str()],
-    )
-}
-
-/// Notes that a generation was given out. The caller has locked the blob's row.
-pub(crate) fn set_last_generation<'v>(
-    blob: &'v BlobId,
-    region: &'v Region,
-    last: u32,
-) -> Statement<'v> {
-    Statement::new(
-        "UPDATE owed_copies SET last_generation = $3 WHERE blob_id = $1 AND region = $2",
-        values![blob, region.as_str(), last],
-    )
-}
-
-/// A region has a blob, or is not to get it: it is owed to none of its buckets any more. The statements must run in
-/// turn. A bucket's row that is committed between them stays, so that a copy on demand is promoted later.
-pub(crate) fn settle<'v>(blob: &'v BlobId, region: &'v Region) -> [Statement<'v>; 2] {
-    let delete = Statement::new(
-        concat!(
-            "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND (bucket_id = 0 OR NOT ",
-            is_on_demand!("$1", "$2"),
-            ")"
-        ),
-        values![blob, region.as_str()],
-    );
-    [demand::promote(blob, region), delete]
 }
 
 /// Forgets the pending copies of a list of dead blobs. The caller has recorded the objectives that they missed.

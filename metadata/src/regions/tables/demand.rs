@@ -68,17 +68,6 @@ pub(crate) fn queue<'v>(
     .map(|sql| Statement::new(sql, values![blob, region.as_str(), policy, len, now_ms]))
 }
 
-/// Makes a stored copy on demand a full copy, if a bucket needs one. The caller has locked the blob's row.
-pub(crate) fn promote<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
-    Statement::new(
-        "UPDATE demand_copies SET is_ended = 1 WHERE blob_id = $1 AND region = $2 AND is_ended = 0 \
-         AND EXISTS (SELECT 1 FROM placements WHERE placements.blob_id = $1 AND placements.region = $2) \
-         AND EXISTS (SELECT 1 FROM owed_copies WHERE owed_copies.blob_id = $1 \
-         AND owed_copies.region = $2 AND owed_copies.bucket_id <> 0)",
-        values![blob, region.as_str()],
-    )
-}
-
 /// Cancels a pending copy on demand; a stored one stays. The caller has locked the blob's row.
 pub(crate) fn cancel<'v>(blob: &'v BlobId, region: &'v Region) -> [Statement<'v>; 2] {
     [
@@ -158,14 +147,6 @@ impl TotalsChange {
             ],
         )
     }
-}
-
-/// Gives each region that has dropped copies, with the highest generation among them.
-pub(crate) fn dropped_generations() -> Statement<'static> {
-    Statement::new(
-        "SELECT region, MAX(last_generation) FROM demand_totals GROUP BY region",
-        values![],
-    )
 }
 
 /// The statements that remove all rows of the region `$1`.

@@ -1,5 +1,7 @@
 //! Copies from two regions while links break, hang or are limited, and while the worker dies.
 
+mod sharing;
+
 use std::convert::Infallible;
 
 use bytes::Bytes;

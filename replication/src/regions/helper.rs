@@ -1,0 +1,181 @@
+//! The worker that makes the copies that another process of its region [offers](super::offers).
+//!
+//! It claims tasks while its own lanes need work, so each worker takes as much as its link carries. Its transactions
+//! run under the lease holder's term. They don't lock the task's row, so that the copies of all tasks share them. If a
+//! task is taken back, two workers may attempt one blob; each has its own generation, and only one can settle.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use holdfast_erasure::Blobs;
+use holdfast_metadata::move_tasks::{COPY_WORKER, ClaimedTask};
+use holdfast_metadata::queues::Queue;
+use holdfast_metadata::{Metadata, MetadataError};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::lane::{Lane, LaneId};
+use super::offers::{Jobs, POLL};
+use super::one::{Copied, Copying, Shared};
+use super::{Done, PAUSE};
+use crate::crew::keep_claim;
+use crate::moves::Role;
+use crate::runner::{WorkerTable, Workers};
+use crate::worker::{Progress, WorkError, Worker};
+
+/// After a task of which no copy succeeded. A process that is cut off from the nodes would otherwise delay task after task.
+const REST_AFTER_FAILURE: Duration = Duration::from_secs(15);
+
+/// Runs in every worker process of a cluster, without a lease.
+pub struct CopyHelper {
+    metadata: Metadata,
+    blobs: Blobs,
+    workers: WorkerTable,
+    shared: Shared,
+    lanes: BTreeMap<LaneId, Arc<Lane>>,
+    tasks: JoinSet<Vec<Copied>>,
+    rests_until: Instant,
+    done: Done,
+}
+
+impl CopyHelper {
+    /// Takes tasks of `metadata`'s region, unless one of `workers` holds the lease that offers them.
+    #[must_use]
+    pub fn new(metadata: Metadata, blobs: &Blobs, workers: &Workers) -> Self {
+        Self {
+            metadata,
+            blobs: blobs.for_region_copies(),
+            workers: workers.table(),
+            shared: Shared::default(),
+            lanes: BTreeMap::new(),
+            tasks: JoinSet::new(),
+            rests_until: Instant::now(),
+            done: Done::default(),
+        }
+    }
+
+    fn wants_task(&self) -> bool {
+        Instant::now() >= self.rests_until
+            && self.lanes.values().all(|lane| lane.needs_work())
+            && !self.workers.holds_lease(&[COPY_WORKER])
+    }
+
+    fn start(&mut self, task: &ClaimedTask) {
+        let (claim, term) = (
+            self.metadata.under(&task.fence),
+            self.metadata.under(&task.term),
+        );
+        self.shared.leased.send_replace(Some(term.clone()));
+        // A task of a newer release that can't be read gets no outcomes, so the holder runs it.
+        let jobs: Jobs = serde_json::from_str(&task.jobs).unwrap_or_default();
+        let mut copies = Vec::new();
+        for (turn, owed) in jobs {
+            let lane = self.lanes.entry(LaneId::of(&owed, &self.blobs));
+            let lane = lane.or_insert_with_key(|id| Lane::new(id.clone()));
+            let copying = Copying {
+                role: Role::Helper,
+                ..self.shared.admit(&term, &self.blobs, lane, turn, owed.len)
+            };
+            copies.push(AbortOnDropHandle::new(tokio::spawn(async move {
+                copying.run(&owed).await
+            })));
+        }
+        self.tasks.spawn(finish(claim, copies));
+    }
+
+    fn collect(&mut self) {
+        while let Some(outcomes) = self.tasks.try_join_next() {
+            let outcomes = outcomes.unwrap_or_default();
+            if outcomes.iter().all(Copied::has_failed) {
+                self.rests_until = Instant::now() + REST_AFTER_FAILURE;
+            }
+            outcomes.into_iter().for_each(|it| self.done.count(it));
+        }
+    }
+}
+
+/// Waits for a task's copies and reports their outcomes. The loss of the claim aborts them.
+async fn finish(
+    claim: Metadata,
+    copies: Vec<AbortOnDropHandle<Result<Copied, MetadataError>>>,
+) -> Vec<Copied> {
+    let ended = tokio::select! {
+        ended = join_all(copies) => ended,
+        lost = keep_claim(&claim) => return vec![Copied::Not(lost.to_string())],
+    };
+    let outcomes = Vec::from_iter(ended.into_iter().map(|ended| match ended {
+        Ok(Ok(copied)) => copied,
+        Ok(Err(error)) => Copied::Not(error.to_string()),
+        Err(panic) => Copied::Not(panic.to_string()),
+    }));
+    if let Err(error) = claim
+        .report_task(serde_json::to_string(&outcomes).ok())
+        .await
+    {
+        tracing::debug!("can't report a task of copies, so its claim will expire: {error}");
+    }
+    outcomes
+}
+
+#[async_trait]
+impl Worker for CopyHelper {
+    fn name(&self) -> &'static str {
+        "copy-tasks"
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        None
+    }
+
+    fn usual_pace(&self) -> u8 {
+        100
+    }
+
+    /// Without steps, its copies would not notice a new bandwidth limit. Their claims expire.
+    fn set_paused(&mut self, _paused: bool) {
+        self.tasks = JoinSet::new();
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        self.collect();
+        let task = match self.wants_task() {
+            true => self.metadata.claim_copy_task().await?,
+            false => None,
+        };
+        if task.is_none() && self.tasks.is_empty() {
+            return Ok(Progress::Idle);
+        }
+        self.shared.refresh(&self.metadata).await?;
+        match task {
+            Some(task) => self.start(&task),
+            None => sleep(POLL).await,
+        }
+        Ok(Progress::Busy)
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        Some(Queue::MoveTasks)
+    }
+
+    async fn wait(&mut self) {
+        sleep(PAUSE).await;
+    }
+
+    fn doing(&self) -> String {
+        self.done.describe(&format!(
+            "for another process, {} tasks in progress",
+            self.tasks.len()
+        ))
+    }
+}
+
+impl fmt::Debug for CopyHelper {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CopyHelper").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,174 @@
+//! The copies that the lease holder has offered to the other workers of its region (ADR 18).
+//!
+//! It offers only what its own lanes can't admit, and takes back a task that is not claimed soon. The tasks are posted
+//! and collected in the background, because each transaction with a far database takes half a second.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_metadata::move_tasks::{COPY_WORKER, CollectedTasks};
+use holdfast_metadata::regions::Turn;
+use holdfast_metadata::regions::copying::OwedCopy;
+use holdfast_metadata::{Metadata, MetadataError};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::lane::{Lane, Sharing};
+use super::one::Copied;
+
+/// An idle helper finds a task within two seconds.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+/// Nothing is offered for this long after a task has expired and no helper was at work.
+const ALONE_FOR: Duration = Duration::from_secs(15);
+const MAX_WAITING: usize = 64;
+/// Between two exchanges with the database.
+pub(super) const POLL: Duration = Duration::from_millis(200);
+
+/// A task's jobs. Its outcome has a [`Copied`] for each.
+pub(super) type Jobs = Vec<(Turn, OwedCopy)>;
+
+pub(super) struct Offer {
+    pub(super) lane: Arc<Lane>,
+    pub(super) jobs: Jobs,
+}
+
+/// An offer that has ended, and the helper's outcomes. `None` if it was taken back.
+pub(super) type Ended = (Offer, Option<Vec<Copied>>);
+
+/// The results of collecting and of posting.
+type Exchange = (
+    Result<CollectedTasks, MetadataError>,
+    Result<Vec<u64>, MetadataError>,
+);
+
+#[derive(Default)]
+pub(super) struct Offers {
+    /// At most one.
+    exchange: JoinSet<Exchange>,
+    posting: Vec<Offer>,
+    posted: BTreeMap<u64, (Offer, Instant)>,
+    /// The numbers of the unclaimed tasks, in order.
+    waiting: Vec<u64>,
+    /// Tasks that helpers had at the last exchange.
+    claimed: usize,
+    /// The term in which the table was last seen without tasks. Earlier terms and lost replies leave some behind.
+    clean_in: Option<u64>,
+    alone_until: Option<Instant>,
+}
+
+impl Offers {
+    pub(super) fn sharing(&self, metadata: &Metadata) -> Sharing {
+        let is_alone = self.alone_until.is_some_and(|it| Instant::now() < it);
+        match metadata.term() {
+            Ok(Some(_)) if !is_alone => Sharing::WithHelpers,
+            _ => Sharing::Alone,
+        }
+    }
+
+    /// How many tasks the next [`Offers::exchange`] should post; `None` while the last one is running.
+    pub(super) fn wanted(&self, metadata: &Metadata) -> Option<usize> {
+        self.exchange
+            .is_empty()
+            .then(|| match self.sharing(metadata) {
+                Sharing::Alone => 0,
+                Sharing::WithHelpers => (2 + self.claimed / 2)
+                    .min(MAX_WAITING)
+                    .saturating_sub(self.waiting.len()),
+            })
+    }
+
+    /// Starts to post `offers`, and to collect earlier ones.
+    pub(super) fn exchange(&mut self, metadata: &Metadata, offers: Vec<Offer>) {
+        let term = metadata.term().ok().flatten();
+        if offers.is_empty() && self.posted.is_empty() && self.clean_in == term {
+            return;
+        }
+        let texts = offers
+            .iter()
+            .map(|it| serde_json::to_string(&it.jobs).unwrap_or_default());
+        let (texts, metadata) = (Vec::from_iter(texts), metadata.clone());
+        let take_back = self.last_to_take_back();
+        (self.posting, self.clean_in) = (offers, term);
+        self.exchange.spawn(async move {
+            let post = async {
+                match texts.is_empty() {
+                    true => Ok(Vec::new()),
+                    false => metadata.post_tasks(COPY_WORKER, texts).await,
+                }
+            };
+            let (collected, posted, ()) =
+                tokio::join!(metadata.collect_copy_tasks(take_back), post, sleep(POLL));
+            (collected, posted)
+        });
+    }
+
+    /// The highest number among the tasks that have expired and the first one that its own lane could run now.
+    fn last_to_take_back(&mut self) -> u64 {
+        let mut waiting = self
+            .waiting
+            .iter()
+            .map(|number| (*number, self.posted.get(number)));
+        let expired = waiting
+            .clone()
+            .rfind(|(_, task)| task.is_none_or(|it| it.1.elapsed() >= MAX_WAIT));
+        if expired.is_some() && self.claimed == 0 {
+            self.alone_until = Some(Instant::now() + ALONE_FOR);
+        }
+        let needed = waiting.find(|(_, task)| task.is_some_and(|it| it.0.lane.needs_work()));
+        expired
+            .into_iter()
+            .chain(needed)
+            .map(|it| it.0)
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// The offers that have ended, if an exchange has finished.
+    pub(super) fn take_ended(&mut self) -> Vec<Ended> {
+        let Some(exchange) = self.exchange.try_join_next() else {
+            return Vec::new();
+        };
+        let (collected, posted) = exchange.unwrap_or_else(|panic| {
+            let error = MetadataError::Unavailable(panic.to_string());
+            (Err(error.clone()), Err(error))
+        });
+        if let Some(error) = collected.as_ref().err().or(posted.as_ref().err()) {
+            tracing::debug!("can't share copies with other workers: {error}");
+            self.clean_in = None;
+        }
+        let mut ended = collected.map_or_else(|_| Vec::new(), |tasks| self.remove_ended(tasks));
+        let mut numbers = posted.unwrap_or_default().into_iter();
+        for offer in self.posting.drain(..) {
+            match numbers.next() {
+                Some(number) => {
+                    self.posted.insert(number, (offer, Instant::now()));
+                    self.waiting.push(number);
+                }
+                None => ended.push((offer, None)),
+            }
+        }
+        self.waiting.sort_unstable();
+        self.waiting.dedup();
+        ended
+    }
+
+    fn remove_ended(&mut self, tasks: CollectedTasks) -> Vec<Ended> {
+        let CollectedTasks {
+            finished,
+            running,
+            waiting,
+        } = tasks;
+        self.claimed = running.len() + finished.len();
+        self.clean_in.take_if(|_| running.len() + waiting.len() > 0);
+        self.waiting = waiting;
+        let outcomes = BTreeMap::from_iter(finished);
+        let parse = |text: &String| serde_json::from_str(text).unwrap_or_default();
+        self.posted
+            .extract_if(.., |number, _| {
+                !running.contains(number) && !self.waiting.contains(number)
+            })
+            .map(|(number, (offer, _))| (offer, outcomes.get(&number).map(parse)))
+            .collect()
+    }
+}

@@ -1,0 +1,48 @@
+//! Measures the rate at which a lane's bytes arrive, as TCP BBR does.
+//!
+//! A sample is the bytes that all copies received since one of them began to read, divided by that time. So blocks
+//! that arrive in a burst don't raise the estimate, and the time between two copies does not lower it.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The estimate is the highest sample of this period and the one before it.
+const PERIOD: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(super) struct DeliveryRate {
+    total_bytes: u64,
+    period_began: Option<Instant>,
+    /// In bytes per second, the current period first.
+    highest: [f64; 2],
+}
+
+/// Where one copy's samples begin, and where they will begin after a period.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SampleStart([(Instant, u64); 2]);
+
+impl DeliveryRate {
+    pub(super) fn start(&self) -> SampleStart {
+        SampleStart([(Instant::now(), self.total_bytes); 2])
+    }
+
+    pub(super) fn record(&mut self, start: &mut SampleStart, bytes: u64) {
+        let now = Instant::now();
+        self.total_bytes += bytes;
+        if self.period_began.is_none_or(|began| now - began >= PERIOD) {
+            (self.period_began, self.highest) = (Some(now), [0.0, self.highest[0]]);
+        }
+        let [(began, bytes_before), next] = start.0;
+        let seconds = (now - began).as_secs_f64().max(0.001);
+        self.highest[0] = self.highest[0].max((self.total_bytes - bytes_before) as f64 / seconds);
+        if now - next.0 >= PERIOD {
+            start.0 = [next, (now, self.total_bytes)];
+        }
+    }
+
+    /// The bytes that are expected to arrive in `time`.
+    pub(super) fn bytes_in(&self, time: Duration) -> u64 {
+        (self.highest[0].max(self.highest[1]) * time.as_secs_f64()) as u64
+    }
+}
