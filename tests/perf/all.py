@@ -1,0 +1,51 @@
+#!/usr/bin/env python3
+"""Prints the figures of distance, large transfers, slow clients and metadata, each beside its baseline. Needs root.
+
+    cargo build --release && tests/run install venv minio && target/venv/bin/python tests/perf/all.py [--quick]
+
+It runs the other scripts of this folder, which describe their methods, and continues after one fails.
+"""
+
+import argparse
+import os
+import subprocess
+import sys
+
+from servers import ROOT
+
+
+def benchmarks(minio: str) -> list[tuple[str, list[str]]]:
+    against = ["against_minio.py", "--minio", minio]
+    return [
+        ("Between regions", ["distance.py"]),
+        ("One machine beside MinIO", against),
+        ("Six nodes beside MinIO", [*against, "--cluster"]),
+        ("Six nodes beside MinIO, with TLS", [*against, "--cluster", "--tls"]),
+        ("Three machines beside MinIO", [*against, "--machines"]),
+        ("Slow clients of one machine", ["streams.py"]),
+        ("Slow clients of a cluster", ["streams.py", "--cluster"]),
+        ("Slow clients of MinIO", ["streams.py", "--minio", minio]),
+        ("Metadata beside plain inserts", ["metadata.py"]),
+    ]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--binary", default=str(ROOT / "target/release/holdfast"))
+    parser.add_argument("--minio", default=str(ROOT / "target/minio/bin/minio"))
+    parser.add_argument("--quick", action="store_true", help="smaller loads")
+    options = parser.parse_args()
+    for program, remedy in [(options.binary, "cargo build --release"), (options.minio, "tests/run install minio")]:
+        if not os.access(program, os.X_OK):
+            parser.error(f"{program} is not an executable: run `{remedy}`")
+    common, failed = ["--binary", options.binary, *["--quick"] * options.quick], []
+    for title, (script, *arguments) in benchmarks(options.minio):
+        print(f"\n## {title}\n", flush=True)
+        if subprocess.call([sys.executable, ROOT / "tests/perf" / script, *arguments, *common]):
+            failed.append(title)
+    if failed:
+        sys.exit(f"failed: {'; '.join(failed)}")
+
+
+if __name__ == "__main__":
+    main()
