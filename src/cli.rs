@@ -20,6 +20,7 @@ use crate::check_config::CheckConfigArgs;
 use crate::cluster::ClusterCommand;
 use crate::config::{listener, with_home};
 use crate::generate::{CompletionsArgs, ManArgs};
+use crate::minio_server::ServerArgs;
 use crate::verify::VerifyArgs;
 
 /// An S3-compatible object store over erasure-coded drives.
@@ -46,6 +47,14 @@ impl Cli {
     /// The definition of all commands, with the examples for their help.
     pub(crate) fn with_examples() -> Line {
         examples::add(Self::command(), "holdfast")
+    }
+}
+
+impl ServeArgs {
+    /// The options that the environment alone gives.
+    pub(crate) fn from_environment() -> Result<Self, clap::Error> {
+        let line = without_empty_variables(Self::augment_args(Line::new("serve")));
+        Self::from_arg_matches(&line.try_get_matches_from(["serve"])?)
     }
 }
 
@@ -79,6 +88,8 @@ fn drive_count(text: &str) -> Result<u16, &'static str> {
 pub(crate) enum Command {
     /// Run a complete store in one process: S3, metadata, drives and background work.
     Serve(ServeArgs),
+    /// Run `serve --minio-compat` with the arguments and variables of `minio server`.
+    Server(ServerArgs),
     /// Set up a cluster of several machines, or run one machine's part of it.
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -190,6 +201,19 @@ pub(crate) struct S3Args {
     /// Where users reach S3, such as https://s3.example.com. The console's share links use it.
     #[arg(long, value_name = "URL", env = "HOLDFAST_PUBLIC_URL")]
     pub(crate) public_url: Option<String>,
+    /// Accept the requests of applications that were written for MinIO. Implies --signature-v2, --any-region and
+    /// --drop-leading-slashes, allows every origin, and creates buckets without a public access block.
+    #[arg(
+        long,
+        value_name = "BOOL",
+        env = "HOLDFAST_MINIO_COMPAT",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        hide_possible_values = true,
+        value_parser = BoolishValueParser::new()
+    )]
+    pub(crate) minio_compat: Option<bool>,
     /// Also accept Signature Version 2, which signs less of a request than Version 4.
     #[arg(
         long,

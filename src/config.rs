@@ -123,12 +123,14 @@ pub(crate) struct GatewayConfig {
     pub(crate) website_domains: Vec<String>,
     /// Where users reach S3, for the console's share links.
     pub(crate) public_url: String,
+    /// Accept the requests of applications that were written for MinIO. It is the default of the next three.
+    pub(crate) minio_compat: bool,
     /// Whether Signature Version 2 is accepted.
-    pub(crate) signature_v2: bool,
+    pub(crate) signature_v2: Option<bool>,
     /// Accept S3 requests that are signed for any region.
-    pub(crate) any_region: bool,
+    pub(crate) any_region: Option<bool>,
     /// Read the key `/a` as `a`.
-    pub(crate) drop_leading_slashes: bool,
+    pub(crate) drop_leading_slashes: Option<bool>,
     /// Whether new buckets are `ObjectWriter` and have no public access block.
     pub(crate) new_bucket_acls: bool,
     /// The folder with the secret files that OpenID Connect providers name.
@@ -153,9 +155,10 @@ impl Default for GatewayConfig {
             domains: Vec::new(),
             website_domains: Vec::new(),
             public_url: String::new(),
-            signature_v2: false,
-            any_region: false,
-            drop_leading_slashes: false,
+            minio_compat: false,
+            signature_v2: None,
+            any_region: None,
+            drop_leading_slashes: None,
             new_bucket_acls: false,
             oidc_secrets: PathBuf::new(),
             client_address: ClientAddress::Peer,

@@ -13,6 +13,7 @@ mod config;
 mod generate;
 mod host;
 mod logging;
+mod minio_server;
 mod roles;
 mod serve;
 mod start;
@@ -29,6 +30,7 @@ fn main() -> ExitCode {
     let cli = Cli::read();
     let done = match cli.command {
         Command::Serve(args) => serve::run(args),
+        Command::Server(args) => minio_server::run(args),
         Command::Cluster(command) => cluster::command(command),
         Command::Gateway(args) => cluster::gateway(args),
         Command::Worker(args) => cluster::worker(args),

@@ -13,18 +13,25 @@ use holdfast_gateway::listeners;
 use holdfast_net::server::{Limits, Proxies, Transport};
 use tokio::net::TcpListener;
 
-use crate::block_on;
 use crate::cli::ServeArgs;
 use crate::roles::Roles;
 use crate::roles::console::Addresses;
 use crate::start::{
     Banner, Settings, buckets, check_plan, has_store, prepare, process, root_key, stop,
 };
+use crate::{block_on, minio_server};
 
 /// Serves until it is told to stop.
 pub(crate) fn run(args: ServeArgs) -> anyhow::Result<()> {
     crate::logging::start()?;
+    minio_server::variables::warn_of_all();
     let settings = Settings::new(args)?;
+    minio_server::check_data_folder(&settings.data, &settings.asked.folders)?;
+    run_with(settings)
+}
+
+/// [`run`] with settings that are complete.
+pub(crate) fn run_with(settings: Settings) -> anyhow::Result<()> {
     process::raise_file_limit();
     process::raise_trim_threshold();
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -43,7 +50,7 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
     // What can't work is refused before the first folder is made.
     check_plan(&settings.data, &settings.asked)?;
     let quiet = (!has_store(&settings.data)).then(crate::logging::Quiet::begin);
-    let environment_key = root_key::from_environment()?;
+    let environment_key = root_key::from_environment()?.or_else(|| settings.minio_key.clone());
     let https = Https::load(settings.tls.clone(), &settings.data).context("can't serve HTTPS")?;
     let tls = https.tls();
     // Addresses first: a port that is taken must not leave a half-made store behind.
@@ -67,8 +74,7 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
     let metadata = prepared.metadata.clone();
     let roles = Roles::start(prepared, &settings, https).await?;
     roles.stop_when_refused(&stop);
-    let ownership = settings.s3.new_bucket_ownership;
-    banner.print(&buckets::create_missing(&metadata, &settings.buckets, ownership).await);
+    banner.print(&buckets::create_missing(&metadata, &settings).await);
     drop((quiet, metadata));
 
     let renewing = tls.clone().map(|tls| tokio::spawn(tls.watch()));

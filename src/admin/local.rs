@@ -19,6 +19,7 @@ use crate::cli::ConnectionArgs;
 use crate::config::{
     ADMIN_LISTEN, Config, DEFAULT_DATA, TLS_CERT, TLS_KEY, TlsConfig, listener, reachable,
 };
+use crate::minio_server;
 use crate::start::{ACCESS_KEY, SECRET_KEY, read_root_key, root_key_file};
 
 type Variables = BTreeMap<String, String>;
@@ -159,11 +160,24 @@ impl<'a> Local<'a> {
                 }
             }
         }
-        // Last, because they are often the key of another service.
+        // Late, because they are often the key of another service.
         if let Some(key) = pair(&self.variables, AWS)? {
             let source = format!("{} ({})", AWS.join(" and "), problems.join("; "));
             let token = self.variables.get("AWS_SESSION_TOKEN").cloned();
             return Ok(Credentials { key, token, source });
+        }
+        if let Some(pair) =
+            minio_server::variables::root_key(|name| self.variables.get(name).cloned())?
+        {
+            let key = Key {
+                access_key: pair.access_key,
+                secret_key: pair.secret_key,
+            };
+            return Ok(Credentials {
+                key,
+                token: None,
+                source: minio_server::variables::ROOT_KEY.join(" and "),
+            });
         }
         bail!(
             "no key to sign with: {}. Set {ACCESS_KEY} and {SECRET_KEY}, or name the server's data \

@@ -61,6 +61,12 @@ impl Served<'_> {
             joined.cluster.region,
             listeners.admin_url()
         ));
+        if settings.s3.minio_compat {
+            tracing::info!(
+                "MinIO compatibility is on: {}",
+                settings.s3.relaxed_for_minio().join(" ")
+            );
+        }
         let blobs = gateway.blobs.clone();
         let limits = Limits {
             pressure: Pressure::new(move || blobs.write_memory_is_exhausted()),

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use holdfast_admin::AdminService;
 use holdfast_console::{Console, ConsoleParts};
-use holdfast_gateway::s3::pipeline::Pipeline;
+use holdfast_gateway::s3::pipeline::{HealthProbe, Pipeline};
 use holdfast_net::server::Scheme;
+use http::{Request, Uri};
 use tokio_util::sync::CancellationToken;
 
 use super::gateway::Gateway;
@@ -34,7 +35,11 @@ impl Gateway {
             Scheme::Http
         };
         let console_address = settings.has_console.then_some((scheme, addresses.admin));
-        let s3 = Arc::new(self.pipeline(&settings.s3).with_console(console_address));
+        let mut s3 = self.pipeline(&settings.s3).with_console(console_address);
+        if settings.s3.minio_compat {
+            s3 = s3.with_minio_compat(health_probe(Arc::clone(&admin)));
+        }
+        let s3 = Arc::new(s3);
         if !settings.has_console {
             return (s3, admin);
         }
@@ -53,4 +58,12 @@ impl Gateway {
         });
         (s3, Arc::new(console))
     }
+}
+
+fn health_probe(admin: Arc<dyn AdminService>) -> HealthProbe {
+    Arc::new(move |path| {
+        let (admin, mut request) = (Arc::clone(&admin), Request::default());
+        *request.uri_mut() = Uri::from_static(path);
+        Box::pin(async move { admin.respond(request).await.status() })
+    })
 }

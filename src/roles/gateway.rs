@@ -12,7 +12,7 @@ use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::credentials::MetadataCredentials;
 use holdfast_gateway::iam_api::IamApi;
 use holdfast_gateway::metrics::Metrics;
-use holdfast_gateway::ops::{self, DebtReporter, DebtWriter, GatewayParts};
+use holdfast_gateway::ops::{self, Compatibility, DebtReporter, DebtWriter, GatewayParts};
 use holdfast_gateway::rate::RateLimitKeeper;
 use holdfast_gateway::s3::pipeline::{Pipeline, PipelineParts};
 use holdfast_iam::Iam;
@@ -77,6 +77,10 @@ impl Gateway {
             keyring,
             new_bucket_ownership: settings.s3.new_bucket_ownership,
         })
+        .with_compatibility(Compatibility {
+            any_region: settings.s3.any_region,
+            minio: settings.s3.minio_compat,
+        })
         .with_kms(settings.kms.open(&metrics)?);
         let links = holdfast_links::Engine::new(operations);
         let operations = links.gateway().clone();
@@ -119,6 +123,9 @@ impl Gateway {
         if settings.any_region {
             verifier = verifier.with_any_region();
         }
+        if settings.minio_compat {
+            verifier = verifier.with_optional_payload_hash();
+        }
         let iam = IamApi::new(
             self.iam.clone(),
             Arc::new(MetadataCredentials::new(
@@ -137,7 +144,7 @@ impl Gateway {
             metrics: self.metrics.clone(),
             limits: self.rate_limits.limits().clone(),
         })
-        .with_iam(iam)
+        .with_iam(iam.with_optional_role(settings.minio_compat))
         .with_audit(self.audit.clone())
         .with_websites(&settings.website_domains);
         pipeline.with_read_modes(Arc::new(self.operations.for_clients()))

@@ -13,9 +13,10 @@ use holdfast_types::Layout;
 
 use super::buckets::ListedBucket;
 use super::database::Database;
-use super::root_key::Source;
+use super::root_key::{ACCESS_KEY, SECRET_KEY, Source};
 use super::{Prepared, Settings};
 use crate::config::reachable;
+use crate::minio_server::variables::ROOT_KEY;
 use crate::roles::console::Addresses;
 
 pub(crate) struct Banner {
@@ -31,6 +32,9 @@ pub(crate) struct Banner {
     /// The largest number of disks that the drives can be on, if some share one.
     shared_disks: Option<usize>,
     key: Source,
+    /// The variables of a root key from the environment.
+    key_variables: [&'static str; 2],
+    relaxed_for_minio: Vec<String>,
 }
 
 impl Banner {
@@ -85,6 +89,12 @@ impl Banner {
             offline,
             shared_disks,
             key: prepared.root.source.clone(),
+            key_variables: if settings.minio_key.is_some() {
+                ROOT_KEY
+            } else {
+                [ACCESS_KEY, SECRET_KEY]
+            },
+            relaxed_for_minio: settings.s3.relaxed_for_minio(),
         }
     }
 
@@ -112,6 +122,7 @@ impl Banner {
             ("admin", vec![self.admin_url.clone()]),
             ("root key", vec![self.key_place()]),
             ("console", self.console.clone()),
+            ("as MinIO", self.relaxed_for_minio.clone()),
         ] {
             for (index, line) in lines.iter().enumerate() {
                 let label = if index == 0 { label } else { "" };
@@ -162,7 +173,7 @@ impl Banner {
 
     fn key_place(&self) -> String {
         match &self.key {
-            Source::Environment => "from HOLDFAST_ACCESS_KEY and HOLDFAST_SECRET_KEY".to_owned(),
+            Source::Environment => format!("from {}", self.key_variables.join(" and ")),
             Source::Kept(file) => file.display().to_string(),
             Source::Made(file) => format!("{} (created)", file.display()),
         }
@@ -170,10 +181,11 @@ impl Banner {
 
     fn commands(&self, buckets: &[ListedBucket]) -> Vec<String> {
         let (s3, admin, region) = (&self.s3_url, &self.admin_url, self.region.as_str());
+        let [access_key, secret_key] = self.key_variables;
         let load_key = match &self.key {
-            Source::Environment => "export AWS_ACCESS_KEY_ID=\"$HOLDFAST_ACCESS_KEY\" \
-                                    AWS_SECRET_ACCESS_KEY=\"$HOLDFAST_SECRET_KEY\""
-                .to_owned(),
+            Source::Environment => format!(
+                "export AWS_ACCESS_KEY_ID=\"${access_key}\" AWS_SECRET_ACCESS_KEY=\"${secret_key}\""
+            ),
             Source::Kept(file) | Source::Made(file) => format!(". {}", shell(file)),
         };
         let aws = format!("aws --endpoint-url {s3} --region {region} s3");
@@ -239,6 +251,8 @@ mod tests {
                 .map(|number| format!("/mnt/{number}"))
                 .collect(),
             offline: 0,
+            key_variables: [ACCESS_KEY, SECRET_KEY],
+            relaxed_for_minio: Vec::new(),
             shared_disks,
             key: Source::Made("/it's/root-key.env".into()),
         }

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 
 use anyhow::bail;
 use holdfast_admin_api::DEFAULT_POLICY;
-use holdfast_identity::ObjectOwnership;
 use holdfast_metadata::command::CreateBucket;
-use holdfast_metadata::identity::NewBucketAccess;
+use holdfast_metadata::identity::{BucketAccessChange, NewBucketAccess};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_s3::name::BucketName;
+
+use super::Settings;
 
 /// A listed bucket that exists now.
 pub(crate) struct ListedBucket {
@@ -41,14 +42,10 @@ pub(crate) fn names(flags: &[String], file: &[String]) -> anyhow::Result<Vec<Str
 
 /// Creates the missing buckets as S3's `CreateBucket` would for the root key. A failure is only logged: a store
 /// that is full or short of drives must still start and serve reads.
-pub(crate) async fn create_missing(
-    metadata: &Metadata,
-    names: &[String],
-    ownership: ObjectOwnership,
-) -> Vec<ListedBucket> {
+pub(crate) async fn create_missing(metadata: &Metadata, settings: &Settings) -> Vec<ListedBucket> {
     let mut buckets = Vec::new();
-    for name in names {
-        match create_if_missing(metadata, name, ownership).await {
+    for name in &settings.buckets {
+        match create_if_missing(metadata, name, settings).await {
             Ok(is_new) => buckets.push(ListedBucket {
                 name: name.clone(),
                 is_new,
@@ -64,16 +61,19 @@ pub(crate) async fn create_missing(
 async fn create_if_missing(
     metadata: &Metadata,
     name: &str,
-    ownership: ObjectOwnership,
+    settings: &Settings,
 ) -> Result<bool, MetadataError> {
     match metadata.bucket(name).await {
         Err(MetadataError::NoSuchBucket) => {}
         found => return found.map(|_| false),
     }
+    let ownership = settings.s3.new_bucket_ownership;
     let private = NewBucketAccess::default();
     let access = NewBucketAccess {
         ownership,
-        block: private.block.filter(|_| ownership == private.ownership),
+        block: private
+            .block
+            .filter(|_| ownership == private.ownership && !settings.s3.minio_compat),
         ..private
     };
     let create = CreateBucket {
@@ -84,5 +84,14 @@ async fn create_if_missing(
         settings: BTreeMap::new(),
         access,
     };
-    metadata.make_bucket(create).await.map(|_| true)
+    let bucket = metadata.make_bucket(create).await?;
+    if let Some(policy) = settings.bucket_policies.get(name) {
+        let change = BucketAccessChange::Policy(Some(policy.clone()));
+        if let Err(error) = metadata.change_bucket_access(bucket.id, change).await {
+            tracing::error!(
+                "bucket {name} stays private; publish it with `mc anonymous set`: {error}"
+            );
+        }
+    }
+    Ok(true)
 }

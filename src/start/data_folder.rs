@@ -104,7 +104,7 @@ pub(crate) fn has_store(root: &Path) -> bool {
     let entries = fs::read_dir(root.join(DRIVES)).into_iter().flatten();
     let mut drives = entries.flatten().map(|entry| entry.path());
     database_file(root).exists()
-        || Marker::of(root).path().exists()
+        || Marker::of(root).path().is_file()
         || drives.any(|path| read_identity(&path).is_ok())
 }
 

@@ -18,6 +18,7 @@ pub(crate) struct S3Settings {
     pub(crate) website_domains: Vec<String>,
     /// Where users reach S3.
     pub(crate) public_url: Option<HttpUrl>,
+    pub(crate) minio_compat: bool,
     pub(crate) signature_v2: bool,
     pub(crate) any_region: bool,
     pub(crate) drop_leading_slashes: bool,
@@ -34,15 +35,21 @@ impl S3Settings {
             .as_ref()
             .filter(|it| !it.is_empty())
             .unwrap_or(&file.public_url);
+        let minio_compat = args.minio_compat.unwrap_or(file.minio_compat);
         let settings = Self {
+            minio_compat,
             public_url: public_url(url).map_err(|reason| anyhow!("the public URL {reason}"))?,
             domains: domains(&args.domain, &file.domains)?,
             website_domains: domains(&args.website_domain, &file.website_domains)?,
-            signature_v2: args.signature_v2.unwrap_or(file.signature_v2),
-            any_region: args.any_region.unwrap_or(file.any_region),
+            signature_v2: args
+                .signature_v2
+                .or(file.signature_v2)
+                .unwrap_or(minio_compat),
+            any_region: args.any_region.or(file.any_region).unwrap_or(minio_compat),
             drop_leading_slashes: args
                 .drop_leading_slashes
-                .unwrap_or(file.drop_leading_slashes),
+                .or(file.drop_leading_slashes)
+                .unwrap_or(minio_compat),
             oidc_secrets: given(&file.oidc_secrets),
             new_bucket_ownership: if args.new_bucket_acls.unwrap_or(file.new_bucket_acls) {
                 ObjectOwnership::ObjectWriter
@@ -54,6 +61,24 @@ impl S3Settings {
             bail!(reason);
         }
         Ok(settings)
+    }
+
+    /// The checks that `minio_compat` relaxes, for the banner and the log. Empty if it is off.
+    pub(crate) fn relaxed_for_minio(&self) -> Vec<String> {
+        let lines = [
+            (self.signature_v2, "Signature Version 2 is accepted."),
+            (self.any_region, "Requests may name any region."),
+            (self.drop_leading_slashes, "The key /a is read as a."),
+            (true, "Buckets without CORS rules allow every origin."),
+            (true, "New buckets have no public access block."),
+            (true, "Where ACLs are off, an upload's ACL is ignored."),
+            (true, "Uploads need no digest, even with object lock."),
+            (true, "AssumeRole needs no role."),
+        ];
+        let applied = lines
+            .into_iter()
+            .filter(|(is_on, _)| *is_on && self.minio_compat);
+        applied.map(|(_, line)| line.to_owned()).collect()
     }
 }
 
@@ -113,6 +138,16 @@ mod tests {
             off.new_bucket_ownership,
             ObjectOwnership::BucketOwnerEnforced
         );
+    }
+
+    #[test]
+    fn single_settings_override_minio_compat() {
+        let found = settings(
+            "--minio-compat --any-region=false",
+            "gateway.signature_v2 = false",
+        )
+        .unwrap();
+        assert!(found.drop_leading_slashes && !found.any_region && !found.signature_v2);
     }
 
     #[test]

@@ -4,13 +4,14 @@
 //! it, so that a later start without flags takes what is recorded, and one with other flags is
 //! refused rather than ignored.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use holdfast_admin::MetricsReaders;
+use holdfast_admin::{KeyPair, MetricsReaders};
 use holdfast_metadata::journal::Permission;
 use holdfast_metadata::{DatabaseServer, Failover, PostgresUrl};
 use holdfast_net::server::{Proxies, TlsFiles};
@@ -63,6 +64,10 @@ pub(crate) struct Settings {
     pub(crate) asked: Asked,
     /// Buckets that `serve` creates if they do not exist.
     pub(crate) buckets: Vec<String>,
+    /// The bucket policies that some of them are created with.
+    pub(crate) bucket_policies: BTreeMap<String, String>,
+    /// The root key, if it comes from MinIO's variables.
+    pub(crate) minio_key: Option<KeyPair>,
     /// What may be done about a database that is lost, damaged or old.
     pub(crate) restore: Permission,
 }
@@ -194,6 +199,8 @@ impl Settings {
                 Permission::Careful
             },
             buckets: super::buckets::names(&args.bucket, &config.cluster.buckets)?,
+            bucket_policies: BTreeMap::new(),
+            minio_key: None,
             asked: Asked {
                 layout: args.layout.or(config.cluster.layout),
                 drives: args.drives.or(config.cluster.drives),

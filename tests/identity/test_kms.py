@@ -48,6 +48,17 @@ def test_objects_are_encrypted_by_request_and_by_default(store, bucket):
     assert error_of(s3.put_object, Bucket=bucket, Key="x", **KMS, SSEKMSKeyId="missing") == "InvalidArgument"
 
 
+def test_the_alias_of_aws_selects_the_default_key_of_the_server(store, bucket):
+    set_default(store, bucket, "other")
+    upload = {"Bucket": bucket, "Key": "k", **KMS, "SSEKMSKeyId": "alias/aws/s3"}
+    assert client(store, "s3").put_object(**upload, Body=b"x")["SSEKMSKeyId"] == "main"
+    assert store.read(bucket, "k") == b"x"
+    set_default(store, bucket, f"arn:aws:kms:us-east-1:{ACCOUNT}:alias/aws/s3")
+    assert client(store, "s3").put_object(Bucket=bucket, Key="k")["SSEKMSKeyId"] == "main"
+    other_only = client(store, "s3", store.new_user(bucket, ("s3:*", "*"), ("kms:*", f"arn:aws:kms:us-east-1:{ACCOUNT}:key/other")))
+    assert error_of(other_only.put_object, **upload) == "AccessDenied"
+
+
 def test_using_a_key_is_a_right_of_its_own(store, bucket):
     arn, on_team = f"arn:aws:kms:us-east-1:{ACCOUNT}:key/main", {"StringEquals": {"kms:EncryptionContext:team": "a"}}
     writer = client(store, "s3", store.new_user(f"{bucket}-w", ("s3:*", "*"), ("kms:GenerateDataKey", arn)))

@@ -70,15 +70,72 @@ impl Preflight {
         let (rule, matched) = configuration
             .find(origin, self.method, &self.headers)
             .ok_or_else(|| not_allowed(self.method, target))?;
+        let mut response = self.allow_headers();
+        allow(response.headers_mut(), rule, matched, &self.origin);
+        Ok(response)
+    }
+
+    /// Whether it precedes a call of STS, which is a POST that names no bucket.
+    #[must_use]
+    pub fn is_for_sts(&self, target: &Target) -> bool {
+        self.method == CorsMethod::Post && *target == Target::Service
+    }
+
+    /// The response that allows the request whatever its origin is.
+    #[must_use]
+    pub fn allow_any_origin(&self, cookies: Cookies) -> Response<ResponseBody> {
+        let mut response = self.allow_headers();
+        let headers = response.headers_mut();
+        headers.insert(
+            ACCESS_CONTROL_ALLOW_METHODS,
+            HeaderValue::from_static(self.method.as_str()),
+        );
+        allow_origin(headers, &self.origin, cookies);
+        response
+    }
+
+    fn allow_headers(&self) -> Response<ResponseBody> {
         let mut response = response::bare(StatusCode::OK);
         let headers = response.headers_mut();
-        allow(headers, rule, matched, &self.origin);
         if !self.headers.is_empty() {
             let names = self.headers.iter().map(HeaderName::as_str);
             put(headers, ACCESS_CONTROL_ALLOW_HEADERS, names);
         }
-        Ok(response)
+        response
     }
+}
+
+/// Whether a page may send its request with the browser's credentials.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cookies {
+    /// As at MinIO. They grant no right here.
+    Allowed,
+    /// As at AWS.
+    Refused,
+}
+
+/// Lets a page of any origin read a response and all its `headers`.
+pub fn let_any_origin_read(headers: &mut HeaderMap, origin: &HeaderValue, cookies: Cookies) {
+    let names: Vec<HeaderName> = headers.keys().cloned().collect();
+    put(
+        headers,
+        ACCESS_CONTROL_EXPOSE_HEADERS,
+        names.iter().map(HeaderName::as_str),
+    );
+    allow_origin(headers, origin, cookies);
+}
+
+fn allow_origin(headers: &mut HeaderMap, origin: &HeaderValue, cookies: Cookies) {
+    if cookies == Cookies::Allowed {
+        headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+        headers.insert(
+            ACCESS_CONTROL_ALLOW_CREDENTIALS,
+            HeaderValue::from_static("true"),
+        );
+    } else {
+        headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+    }
+    vary(headers);
 }
 
 /// Which method and origin a request has, if a page's script may have sent it.

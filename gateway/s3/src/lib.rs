@@ -12,6 +12,7 @@ pub mod encode;
 pub mod error;
 pub mod head;
 pub mod header;
+pub mod minio;
 pub mod name;
 pub mod op;
 mod operations;

@@ -32,6 +32,8 @@ impl Conditions for Check<'_> {
                         id,
                         arn: name.arn(region),
                     },
+                    // The default key is not known here, and the alias must not evade a Deny that names it.
+                    None if KmsKeyName::is_default_alias(&id) => Lookup::Unknown,
                     None => Lookup::One(id),
                 }
             }

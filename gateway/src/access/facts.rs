@@ -178,7 +178,7 @@ impl Facts {
         value.filter(|value| !value.is_empty())
     }
 
-    pub(super) fn parameter(&self, name: &str) -> Option<&str> {
+    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
         self.query.get(name).unwrap_or(Some(UNREADABLE))
     }
 

@@ -1,11 +1,10 @@
 //! Calls for features that Holdfast does not have.
 //!
-//! Terraform lists a user's other credentials and a role's instance profiles before it destroys them, so those lists are empty
+//! Terraform lists a user's other credentials before it destroys the user, so those lists are empty
 //! instead of refused.
 
 use holdfast_iam::IamError;
 use holdfast_iam::{Session, names};
-use holdfast_metadata::identity::IamRole;
 
 use super::fault::Fault;
 use super::form::Form;
@@ -22,12 +21,6 @@ pub(super) async fn call(session: &Session, action: &str, form: &Form) -> Result
         "ListVirtualMFADevices" => {
             session.authorize(&right, &names::arn(session.account(), "mfa", "/", ""))?;
             return Ok(xml::empty_list("VirtualMFADevices"));
-        }
-        "ListInstanceProfilesForRole" => {
-            session
-                .find::<IamRole>(&right, form.required("RoleName")?)
-                .await?;
-            return Ok(xml::empty_list("InstanceProfiles"));
         }
         "ListAccountAliases" => {
             session.authorize(&right, "*")?;

@@ -33,6 +33,7 @@ use tracing::Span;
 pub use self::connection::connection_of;
 use self::fault::Fault;
 pub use self::form::Form;
+use holdfast_s3::cors::{self, Cookies};
 use holdfast_s3::response::{ResponseBody, add_warning_headers, full};
 use holdfast_s3::sigv4::{
     CredentialStore, Verifier, claimed_access_key, claimed_service, is_signed,
@@ -58,7 +59,7 @@ enum Service {
 
 impl Service {
     fn of(head: &Parts) -> Option<Self> {
-        if head.uri.path() != "/" {
+        if head.uri.path() != "/" || head.method == Method::OPTIONS {
             return None;
         }
         if !is_signed(head) {
@@ -114,6 +115,7 @@ pub struct IamApi {
     iam: Iam,
     credentials: Arc<dyn CredentialStore>,
     limits: RateLimits,
+    is_role_optional: bool,
 }
 
 impl IamApi {
@@ -124,7 +126,15 @@ impl IamApi {
             iam,
             credentials,
             limits,
+            is_role_optional: false,
         }
+    }
+
+    /// Sets whether AssumeRole without a role returns the caller's own rights, as at MinIO.
+    #[must_use]
+    pub const fn with_optional_role(mut self, is_optional: bool) -> Self {
+        self.is_role_optional = is_optional;
+        self
     }
 
     /// Responds to a request for which [`is_iam_request`] is true.
@@ -155,6 +165,11 @@ impl IamApi {
                 refuse(service, &fault, request_id)
             }
         };
+        if let (Service::Sts, Some((_, origin))) =
+            (service, cors::asked_by(&head.method, &head.headers))
+        {
+            cors::let_any_origin_read(response.headers_mut(), &origin, Cookies::Refused);
+        }
         if is_unread && head.version < Version::HTTP_2 {
             response
                 .headers_mut()
@@ -232,6 +247,9 @@ impl IamApi {
         let session = self.iam.session(caller.identity, connection);
         let result = match service {
             Service::Iam => calls::iam(&session, action, form).await?,
+            Service::Sts if self.is_role_optional && sts::names_no_role(action, form) => {
+                sts::assume_own_rights(&session, form).await?
+            }
             Service::Sts => sts::call(&session, action, form).await?,
         };
         let document = xml::response(service, action, result, request_id);

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use futures::FutureExt;
-use holdfast_iam::names::TagCase;
-use holdfast_iam::{Entity, NewRole, PageRequest, RoleUpdate};
+use holdfast_iam::names::{self, TagCase};
+use holdfast_iam::{Entity, NewRole, Page, PageRequest, RoleUpdate};
 use holdfast_iam::{IamError, Result};
+use holdfast_metadata::identity::InstanceProfile::{self, Empty, WithRole};
 use holdfast_metadata::identity::{IamRole, OidcProvider, OidcSettings};
 use holdfast_s3::xml::XmlWriter;
 
@@ -13,6 +14,7 @@ use super::absent::NO_BOUNDARIES;
 use super::calls::{Call, IntoOutput, Request, calls};
 use super::xml::{self, Output};
 
+const PROFILE_NAME: &str = "InstanceProfileName";
 const PROVIDER_ARN: &str = "OpenIDConnectProviderArn";
 
 impl<'a> Request<'a> {
@@ -33,7 +35,39 @@ impl<'a> Request<'a> {
             "TagRole" => session.edit_role_tags("iam:TagRole", name()?, &form.tags()?, &[]).await?,
             "UntagRole" => session.edit_role_tags("iam:UntagRole", name()?, &[], &form.list("TagKeys")?).await?,
             "ListRoleTags" => xml::list("Tags", session.list_role_tags(name()?, &self.page()?).await?, xml::tag),
+            "CreateInstanceProfile" => xml::one("InstanceProfile", self.change_profile(None, Some(Empty)).await?, profile),
+            "AddRoleToInstanceProfile" => self.change_profile(Some(Empty), Some(WithRole)).await.map(drop)?,
+            "RemoveRoleFromInstanceProfile" => self.change_profile(Some(WithRole), Some(Empty)).await.map(drop)?,
+            "DeleteInstanceProfile" => self.change_profile(Some(Empty), None).await.map(drop)?,
+            "GetInstanceProfile" => xml::one("InstanceProfile", session.get_instance_profile(form.required(PROFILE_NAME)?).await?, profile),
+            "ListInstanceProfilesForRole" => {
+                let found: IamRole = session.find("iam:ListInstanceProfilesForRole", name()?).await?;
+                let items = Vec::from_iter((found.instance_profile == Some(WithRole)).then_some(found));
+                xml::list("InstanceProfiles", Page { items, marker: None }, profile)
+            },
         })
+    }
+
+    async fn change_profile(
+        self,
+        from: Option<InstanceProfile>,
+        to: Option<InstanceProfile>,
+    ) -> Result<IamRole> {
+        let (form, name) = (self.form, self.form.required(PROFILE_NAME)?);
+        if form
+            .get("RoleName")
+            .is_some_and(|it| !it.eq_ignore_ascii_case(name))
+            || !form.tags()?.is_empty()
+        {
+            return Err(IamError::InvalidInput(
+                "An instance profile has no tags, and holds only the role of the same name."
+                    .to_owned(),
+            ));
+        }
+        let action = format!("iam:{}", self.action);
+        self.session
+            .change_instance_profile(&action, name, from, to)
+            .await
     }
 
     pub(super) fn on_providers(self) -> Call<'a> {
@@ -136,6 +170,24 @@ fn role(xml: &mut XmlWriter, role: &IamRole) {
         Some(role.description.as_str()).filter(|it| !it.is_empty()),
     );
     xml.number("MaxSessionDuration", u64::from(role.max_session_seconds));
+}
+
+fn profile(xml: &mut XmlWriter, record: &IamRole) {
+    xml.leaf("Path", &record.path);
+    xml.leaf("InstanceProfileName", &record.name);
+    xml.leaf("InstanceProfileId", &record.id.replacen("AROA", "AIPA", 1));
+    xml.leaf(
+        "Arn",
+        &names::arn(
+            record.account,
+            "instance-profile",
+            &record.path,
+            &record.name,
+        ),
+    );
+    xml::date(xml, "CreateDate", record.created_ms);
+    let held = (record.instance_profile == Some(WithRole)).then_some(record);
+    xml::members(xml, "Roles", held, role);
 }
 
 fn tagged_role(xml: &mut XmlWriter, record: &IamRole) {

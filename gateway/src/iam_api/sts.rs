@@ -47,6 +47,27 @@ pub(super) async fn call(session: &Session, action: &str, form: &Form) -> Result
     Ok(xml::output(move |xml| credentials(xml, &issued)))
 }
 
+/// Whether the call is MinIO's AssumeRole. SDKs that require a role send a placeholder such as `arn:xxx:xxx:xxx:xxxx`.
+pub(super) fn names_no_role(action: &str, form: &Form) -> bool {
+    action == "AssumeRole"
+        && form
+            .get("RoleArn")
+            .is_none_or(|it| !it.starts_with("arn:aws:iam:") && !it.contains("role/"))
+}
+
+pub(super) async fn assume_own_rights(session: &Session, form: &Form) -> Result<Output> {
+    refuse_unsupported("AssumeRole", form)?;
+    if !form.policy_arns()?.is_empty() || !form.tags()?.is_empty() {
+        return Err(IamError::Validation(
+            "PolicyArns and Tags need a role. Name one in RoleArn.".to_owned(),
+        ));
+    }
+    let issued = session
+        .assume_own_rights(form.number("DurationSeconds")?, form.get("Policy"))
+        .await?;
+    Ok(xml::output(move |xml| credentials(xml, &issued)))
+}
+
 pub(super) async fn web_identity(
     iam: &Iam,
     form: &Form,

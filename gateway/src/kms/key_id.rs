@@ -40,6 +40,11 @@ impl KmsKeyName {
         Self::parse(name.unwrap_or(resource))
     }
 
+    /// Whether `key_id` is AWS's alias of its own key for S3, which selects the server's default key.
+    pub(crate) fn is_default_alias(key_id: &str) -> bool {
+        key_id.rsplit(':').next() == Some("alias/aws/s3")
+    }
+
     /// The text of the name.
     #[must_use]
     pub fn as_str(&self) -> &str {

@@ -5,7 +5,9 @@
 
 mod rules;
 
-use holdfast_identity::{Account, Acl, BucketAccess, Grant, Grantee, ObjectAccess};
+use holdfast_identity::{
+    Account, Acl, BucketAccess, Grant, Grantee, ObjectAccess, ObjectOwnership,
+};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{
     BucketAccessChange, BucketContext, NewBucketAccess, SetObjectAcl,
@@ -32,6 +34,7 @@ impl Handler {
         requested: Option<&AclRequest>,
     ) -> Result<Option<ObjectAccess>, S3Error> {
         let access = &bucket.access;
+        let requested = requested.filter(|_| !self.compatibility.minio || uses_acls(bucket));
         let writer = self.request.identity().map(|identity| &identity.account);
         let Some(owner) = rules::new_object_owner(access, writer, requested)? else {
             return Ok(None);
@@ -68,11 +71,17 @@ impl Handler {
         let owner = &identity
             .ok_or(S3Error::new(ErrorCode::AccessDenied))?
             .account;
-        let acl = match &input.acl {
+        let is_like_minio = self.compatibility.minio;
+        let has_acls = input.ownership.unwrap_or(self.new_bucket_ownership)
+            != ObjectOwnership::BucketOwnerEnforced;
+        let acl = match input.acl.as_ref().filter(|_| !is_like_minio || has_acls) {
             Some(acl) => self.resolve_acl(&input.bucket, acl, owner, owner).await?,
             None => Acl::private(owner),
         };
-        rules::new_bucket(owner.id, acl, input.ownership, self.new_bucket_ownership)
+        let mut access =
+            rules::new_bucket(owner.id, acl, input.ownership, self.new_bucket_ownership)?;
+        access.block = access.block.filter(|_| !is_like_minio);
+        Ok(access)
     }
 
     pub(super) async fn get_bucket_acl(

@@ -100,6 +100,9 @@ impl Handler {
         let policy = self.metadata.policy(policy).await;
         match policy.map_err(|e| Target::bucket(&input.bucket).error(e))? {
             Some(policy) => Ok(policy.name),
+            None if self.compatibility.any_region && !location.starts_with("policy:") => {
+                Ok(self.default_policy.to_string())
+            }
             None => Err(S3Error::new(ErrorCode::InvalidLocationConstraint)
                 .with("LocationConstraint", location)),
         }

@@ -38,8 +38,13 @@ impl Handler {
                 "aws:kms needs a key service, and this server has none in [kms]",
             )
         })?;
-        let key_id = key_id.or(kms.default_key()).ok_or_else(|| {
-            let message = "aws:kms needs a key id, because neither the bucket nor the server has a default key.";
+        let is_alias = key_id.is_some_and(KmsKeyName::is_default_alias);
+        let key_id = key_id.filter(|_| !is_alias).or(kms.default_key()).ok_or_else(|| {
+            let message = if is_alias {
+                "alias/aws/s3 selects the server's default key, and it has none. Set kms.default_key, or name a key."
+            } else {
+                "aws:kms needs a key id, because neither the bucket nor the server has a default key."
+            };
             S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), "")
         })?;
         Ok((kms, key_id.to_owned(), key_name(key_id)?))
@@ -168,7 +173,10 @@ impl Handler {
         }
         let named = headers
             .get(&header::KMS_KEY_ID)?
-            .map(key_name)
+            .map(|id| match KmsKeyName::is_default_alias(id) {
+                true => self.kms_key(Some(id)).map(|(_, _, name)| name),
+                false => key_name(id),
+            })
             .transpose()?;
         match upload {
             Some(upload) if named.is_none_or(|it| it.as_str() == upload.key_name) => Ok(()),

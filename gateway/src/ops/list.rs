@@ -55,7 +55,11 @@ impl Handler {
         let found = self
             .list_visible(&input.bucket, &context.bucket, &query)
             .await?;
-        let page = object_page(&context.access, found)?;
+        let metadata = self.listed_metadata(&input.bucket, &context, &found)?;
+        let mut page = object_page(&context.access, found)?;
+        for (object, metadata) in page.objects.iter_mut().zip(metadata) {
+            object.metadata = Some(Box::new(metadata));
+        }
         Ok(ListObjectsV2Output {
             bucket_owner: Owner::from(&context.access.owner),
             objects: page.objects,
@@ -135,6 +139,7 @@ fn object_entry(bucket: &BucketAccess, version: Version) -> Result<ObjectEntry, 
         return Err(corrupt(MarkerListed(version.sequence)));
     }
     Ok(ObjectEntry {
+        metadata: None,
         is_restored: super::restore::is_restored(&version),
         owner: owners::of_object(bucket, &version.attributes),
         last_modified: Timestamp::from_ms(version.last_modified_ms),

@@ -47,6 +47,7 @@ impl Handler {
             bucket_owner: Owner::from(&context.access.owner),
             ..ListObjectVersionsOutput::default()
         };
+        let metadata = self.listed_metadata(&input.bucket, &context, &page)?;
         for entry in page.entries {
             match entry {
                 ListEntry::Version(version) => output
@@ -56,6 +57,9 @@ impl Handler {
                     output.common_prefixes.push(convert::text(prefix)?);
                 }
             }
+        }
+        for (version, metadata) in output.versions.iter_mut().zip(metadata) {
+            version.metadata = Some(Box::new(metadata));
         }
         Ok(output)
     }
@@ -84,6 +88,7 @@ fn version_entry(bucket: &BucketAccess, version: Version) -> Result<VersionEntry
         }
     };
     Ok(VersionEntry {
+        metadata: None,
         owner: owners::of_object(bucket, &version.attributes),
         version_id: convert::version_id(&version.version_id)?,
         is_latest: version.is_current,

@@ -30,6 +30,7 @@ mod import_moves;
 mod kms;
 mod lifecycle;
 mod list;
+mod list_metadata;
 mod list_uploads;
 mod list_versions;
 mod notifications;
@@ -111,6 +112,17 @@ pub struct GatewayState {
     batch_memory: Arc<get_objects::BatchMemory>,
     read_counter: Arc<demand::ReadCounter>,
     new_bucket_ownership: ObjectOwnership,
+    compatibility: Compatibility,
+}
+
+/// Requests that are accepted although AWS refuses them.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Compatibility {
+    /// CreateBucket may name any region.
+    pub any_region: bool,
+    /// As at MinIO, new buckets have no public access block, requested ACLs are ignored where ACLs are disabled, and
+    /// locked objects need no digest.
+    pub minio: bool,
 }
 
 impl std::ops::Deref for Gateway {
@@ -157,6 +169,7 @@ impl Gateway {
             import_source: None,
             batch_memory: Arc::default(),
             new_bucket_ownership: parts.new_bucket_ownership,
+            compatibility: Compatibility::default(),
         };
         Self {
             metadata: parts.metadata,
@@ -174,6 +187,13 @@ impl Gateway {
             .map(|it| it.failure.clone())
             .unwrap_or_default();
         state.kms = kms;
+        self
+    }
+
+    /// Accepts these requests too.
+    #[must_use]
+    pub fn with_compatibility(mut self, compatibility: Compatibility) -> Self {
+        Arc::make_mut(&mut self.state).compatibility = compatibility;
         self
     }
 

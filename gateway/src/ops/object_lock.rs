@@ -191,6 +191,7 @@ impl Handler {
     ) -> Result<(), S3Error> {
         let is_locked = is_asked || matches!(bucket.object_lock, BucketLock::On(Some(_)));
         if !is_locked
+            || self.compatibility.minio
             || has_digest(claims)
             || self.origin.cause == ChangeCause::Form
             || self.is_import()

@@ -5,6 +5,7 @@
 
 mod cached;
 mod console;
+mod minio;
 mod operation;
 mod read_modes;
 mod rewind;
@@ -22,7 +23,7 @@ use holdfast_net::server::{
     AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Scheme,
 };
 use holdfast_s3::address::{Addressing, Target};
-use holdfast_s3::cors::{self, Preflight};
+use holdfast_s3::cors::{self, Cookies, Preflight};
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::header;
 use holdfast_s3::op::GroupId;
@@ -30,7 +31,7 @@ use holdfast_s3::response::{self, ResponseBody};
 use holdfast_s3::route::Route;
 use holdfast_s3::sigv4::{Verifier, claimed_access_key};
 use holdfast_types::Clock;
-use http::header::{CONNECTION, USER_AGENT};
+use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, Version};
 use http_body::Body;
@@ -47,6 +48,7 @@ use crate::metrics::Metrics;
 use crate::rate::{Metered, Meters, RateLimits};
 use crate::s3::service::S3Service;
 
+pub use self::minio::HealthProbe;
 pub use self::read_modes::LocalStore;
 
 /// The one body type inside the pipeline. With a type parameter, each kind of body would compile all of it again.
@@ -79,6 +81,8 @@ pub struct Pipeline {
     local_store: Option<Arc<dyn LocalStore>>,
     copy_budget: CopyBudget,
     iam: Option<IamApi>,
+    /// Set if the listener is compatible with MinIO.
+    minio: Option<HealthProbe>,
     audit: AuditLog,
     websites: Option<website::Websites>,
     console: Option<(Scheme, SocketAddr)>,
@@ -100,6 +104,7 @@ impl Pipeline {
             local_store: None,
             copy_budget: CopyBudget::default(),
             iam: None,
+            minio: None,
             audit: AuditLog::in_memory(String::new(), Arc::clone(&parts.clock)),
             websites: None,
             console: None,
@@ -139,6 +144,9 @@ impl Pipeline {
     #[boxed]
     pub async fn send(&self, request: Request<InternalBody>) -> Response<ResponseBody> {
         let (mut head, body) = request.into_parts();
+        if let Some(check) = self.minio_health(&head) {
+            return check.await;
+        }
         let id = head
             .extensions
             .get::<RequestId>()
@@ -222,7 +230,7 @@ impl Pipeline {
             }
         };
         let mut response = answer.unwrap_or_else(|error| {
-            let error = with_minio_hint(head, error);
+            let error = minio::with_hint(head, error);
             line.record("code", error.code().as_str());
             if let (ErrorCode::AccessDenied, Some(reason)) = (error.code(), error.cause()) {
                 line.record("reason", tracing::field::display(reason));
@@ -241,12 +249,6 @@ impl Pipeline {
             response
         });
         plan.finish(&mut response).await;
-        if !is_preflight {
-            let pipeline = plan.local_pipeline().unwrap_or(self);
-            pipeline
-                .let_page_read(head, &addressing, plan.bucket.as_deref(), &mut response)
-                .await;
-        }
         // Of a bucket below `localhost` too that is not there: strangers learn of none whether it is.
         if (bucket.is_some() || self.addressing.below_localhost(head).is_some())
             && let Ok(region) = HeaderValue::from_str(&self.region)
@@ -259,6 +261,12 @@ impl Pipeline {
             response.headers_mut().remove(CONNECTION);
         }
         self.identify(&mut response, id);
+        if !is_preflight {
+            let pipeline = plan.local_pipeline().unwrap_or(self);
+            pipeline
+                .let_page_read(head, &addressing, plan.bucket.as_deref(), &mut response)
+                .await;
+        }
         timer.finish(response.status().as_u16());
         response
     }
@@ -309,6 +317,12 @@ impl Pipeline {
             Some(bucket) => self.service.cors_rules(bucket).await?,
             None => None,
         };
+        if configuration.is_none() && self.minio.is_some() {
+            return Ok(preflight.allow_any_origin(Cookies::Allowed));
+        }
+        if self.iam.is_some() && preflight.is_for_sts(&target) {
+            return Ok(preflight.allow_any_origin(Cookies::Refused));
+        }
         preflight.answer(configuration.as_ref(), &target)
     }
 
@@ -329,15 +343,16 @@ impl Pipeline {
             return;
         };
         let target = Target::of(head, addressing);
-        let Some(bucket) = target.as_ref().ok().and_then(Target::bucket) else {
-            return;
-        };
-        let rules = match loaded {
-            Some(loaded) => crate::ops::stored_cors_rules(loaded),
-            None => self.service.cors_rules(bucket).await,
+        let rules = match (target.as_ref().ok().and_then(Target::bucket), loaded) {
+            (None, _) => Ok(None),
+            (_, Some(loaded)) => crate::ops::stored_cors_rules(loaded),
+            (Some(bucket), None) => self.service.cors_rules(bucket).await,
         };
         match rules {
             Ok(Some(rules)) => cors::let_read(response, &rules, method, &origin),
+            Ok(None) if self.minio.is_some() => {
+                cors::let_any_origin_read(response.headers_mut(), &origin, Cookies::Allowed);
+            }
             Ok(None) => {}
             // The answer stands; the page's script can't read it.
             Err(error) => tracing::info!(%error, "cross-origin rules could not be read"),
@@ -399,19 +414,6 @@ fn metered(answer: Response<ResponseBody>, meters: Meters) -> Response<ResponseB
         return answer;
     }
     answer.map(|body| Metered::new(body, meters).boxed_unsync())
-}
-
-/// Points clients of MinIO's admin API to ours. S3 clients of a bucket named `minio` keep their errors.
-fn with_minio_hint(head: &Parts, error: S3Error) -> S3Error {
-    let agent = head.headers.get(USER_AGENT).and_then(|it| it.to_str().ok());
-    let is_admin_client =
-        agent.is_some_and(|it| it.contains("madmin-go")) || error.code() == ErrorCode::NoSuchBucket;
-    if !is_admin_client || !head.uri.path().starts_with("/minio/admin/v") {
-        return error;
-    }
-    let message = "This is Holdfast, which does not serve MinIO's admin API. Use `holdfast admin status` for `mc admin info`, and \
-                   `holdfast admin iam` for users, groups, policies and keys. docs/migrate.md lists the other commands.";
-    S3Error::message(ErrorCode::NotImplemented, message)
 }
 
 fn note_target(trail: &Trail, head: &Parts, route: &Route) {

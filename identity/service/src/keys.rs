@@ -6,7 +6,7 @@
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::{AccountId, arn};
-use holdfast_metadata::identity::{IamChange, IamUser, KeyUse};
+use holdfast_metadata::identity::{IamChange, IamUser, KeyUse, SessionRights};
 use holdfast_metadata::model::AccessKey;
 use holdfast_model::timestamp::Timestamp;
 
@@ -279,6 +279,12 @@ impl Session {
             .await?
             .filter(|_| !self.caller.is_assumed())
         {
+            if matches!(own.rights, SessionRights::KeyWithin(_)) {
+                return Err(IamError::AccessDenied(
+                    "A session with a session policy can't manage keys. Use a permanent key."
+                        .to_owned(),
+                ));
+            }
             bounds.expires_ms = Some(own.expires_ms);
         }
         Ok(bounds)

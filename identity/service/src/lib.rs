@@ -14,6 +14,7 @@ mod error;
 mod groups;
 mod holders;
 mod inline;
+mod instance_profiles;
 mod keys;
 pub mod limits;
 pub mod names;

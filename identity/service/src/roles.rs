@@ -87,6 +87,7 @@ impl Session {
             account: self.account,
             name: new.name.to_owned(),
             path: names::checked_path(new.path)?,
+            instance_profile: None,
             description: String::new(),
             trust: account_trust(self.account),
             max_session_seconds: *MAX_SESSION_SECONDS.start(),

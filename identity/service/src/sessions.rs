@@ -27,6 +27,8 @@ use super::{Connection, Iam, Page, PageRequest, Session, limits, rights};
 pub(super) const HOUR_SECONDS: u32 = 3600;
 /// The default and the limit of GetSessionToken, as at AWS.
 const OWN_SESSION_SECONDS: (u32, u32) = (12 * HOUR_SECONDS, 36 * HOUR_SECONDS);
+/// The limit of AssumeRole without a role, which is that of a presigned URL.
+const WEEK_SECONDS: u32 = 7 * 24 * HOUR_SECONDS;
 
 /// The parameters that AssumeRole and AssumeRoleWithWebIdentity share.
 #[derive(Debug, Clone, Default)]
@@ -128,16 +130,7 @@ impl Iam {
             asked.policy_arns.len(),
             limits::ATTACHED_POLICIES,
         )?;
-        let mut policies = Vec::new();
-        if let Some(policy) = asked.policy {
-            limits::check(
-                "SessionPolicySize",
-                limits::policy_chars(policy),
-                limits::KEY_LIMIT_CHARS,
-            )?;
-            rights::check_syntax(policy)?;
-            policies.push(compact(policy));
-        }
+        let mut policies = Vec::from_iter(asked.policy.map(inline_policy).transpose()?);
         for arn in &asked.policy_arns {
             policies.push(compact(&self.session_policy(role.account, arn).await?));
         }
@@ -321,6 +314,36 @@ impl Session {
             .await
     }
 
+    /// MinIO's AssumeRole: a session with the rights of the caller's permanent key, within `policy`. It needs no right.
+    #[boxed]
+    pub async fn assume_own_rights(
+        &self,
+        seconds: Option<u32>,
+        policy: Option<&str>,
+    ) -> Result<TemporaryCredentials> {
+        if self.caller.session.is_some() {
+            return Err(IamError::AccessDenied(
+                "AssumeRole without a role needs a permanent key.".to_owned(),
+            ));
+        }
+        if policy.is_some() && self.caller.key_limit.is_some() {
+            return Err(IamError::Validation("This key has a policy of its own, so a session policy needs a role. Name one in RoleArn.".to_owned()));
+        }
+        let new = NewSession {
+            account: self.caller.account.id,
+            arn: self.caller.arn(),
+            rights: policy
+                .map(inline_policy)
+                .transpose()?
+                .map_or(SessionRights::Key, SessionRights::KeyWithin),
+            attributes: SessionAttributes::default(),
+            seconds: duration(seconds, HOUR_SECONDS, WEEK_SECONDS)?,
+        };
+        self.iam
+            .issue((new, self.as_parent().await?), None, &self.connection)
+            .await
+    }
+
     /// The sessions that have not expired, by access key, and then the console's sign-ins and links.
     #[boxed]
     pub async fn list_sessions<'a>(
@@ -448,6 +471,17 @@ fn duration(asked: Option<u32>, default: u32, max: u32) -> Result<u32> {
     Err(IamError::Validation(format!(
         "DurationSeconds must be from 1 to {max}. For a role, that limit is its MaxSessionDuration."
     )))
+}
+
+/// Validates a session policy, and returns the text to store.
+fn inline_policy(policy: &str) -> Result<String> {
+    limits::check(
+        "SessionPolicySize",
+        limits::policy_chars(policy),
+        limits::KEY_LIMIT_CHARS,
+    )?;
+    rights::check_syntax(policy)?;
+    Ok(compact(policy))
 }
 
 /// A valid document without its white space, of which it may have 128 KiB.

@@ -240,7 +240,12 @@ impl Parts {
         let mut identity = Identity::root(account, access_key);
         identity.session = self.session.as_ref().map(SessionRecord::facts);
         match &self.session {
-            Some(session) if session.rights != SessionRights::Key => {
+            Some(session)
+                if !matches!(
+                    session.rights,
+                    SessionRights::Key | SessionRights::KeyWithin(_)
+                ) =>
+            {
                 self.add_assumed(&mut identity, session, key, parsed)?;
             }
             _ => {
@@ -260,6 +265,13 @@ impl Parts {
                         KeyLimit::of_root_key(text)
                     }
                 });
+            }
+        }
+        if let Some(SessionRights::KeyWithin(policy)) = self.session.as_ref().map(|it| &it.rights) {
+            let limit = KeyLimit::Policy(parsed.get(policy, PolicyKind::Identity, access_key));
+            // An identity has one limit, and the session's must never replace the key's.
+            if identity.key_limit.replace(limit).is_some() {
+                return Ok(None);
             }
         }
         let secret = secrets.open(access_key, secret)?;

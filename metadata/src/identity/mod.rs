@@ -29,8 +29,8 @@ pub use console_credentials::ConsoleCredential;
 pub(crate) use context::GENERATION_SQL;
 pub use context::{BucketContext, Caller, CallerSecret, Context, Generation};
 pub use records::{
-    AccountRecord, IamEntity, IamGroup, IamRole, IamUser, InlinePolicy, KEY_USE_INTERVAL, KeyUse,
-    ManagedPolicy, OidcProvider, OidcSettings, PolicyVersion,
+    AccountRecord, IamEntity, IamGroup, IamRole, IamUser, InlinePolicy, InstanceProfile,
+    KEY_USE_INTERVAL, KeyUse, ManagedPolicy, OidcProvider, OidcSettings, PolicyVersion,
 };
 pub use secrets::{PlainReason, SecretFault, SecretsReport};
 pub use sessions::{

@@ -103,6 +103,19 @@ pub struct IamRole {
     pub created_ms: u64,
     /// Its tags.
     pub tags: BTreeMap<String, String>,
+    /// The instance profile of the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance_profile: Option<InstanceProfile>,
+}
+
+/// An instance profile grants nothing here. It is recorded because Ansible creates one with each role.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum InstanceProfile {
+    /// Its role has not been added.
+    Empty,
+    /// Its role has been added.
+    WithRole,
 }
 
 impl IamRole {

@@ -19,6 +19,9 @@ use crate::error::{MetadataError, Result};
 use crate::schema::{OLDEST_WITH_CLAIMS, OLDEST_WITH_SESSIONS};
 use crate::sql::{Tx, Value, values};
 
+/// Older releases can't read [`SessionRights::KeyWithin`].
+const OLDEST_WITH_KEY_POLICIES: &str = "0.16.0";
+
 /// The start of every session's access key, as at AWS. An imported permanent key may have it too.
 pub const SESSION_KEY_PREFIX: &str = "ASIA";
 
@@ -91,6 +94,8 @@ impl SessionRecord {
 pub enum SessionRights {
     /// Those of its source key.
     Key,
+    /// Those of its source key that this session policy also allows. The key has no limit of its own.
+    KeyWithin(String),
     /// Those of a role.
     Role {
         /// The role.
@@ -206,6 +211,9 @@ impl Apply for CreateSession {
         let (Self(new, salt), now_ms) = (self, tx.now_ms());
         let source = new.source.text();
         oldest_binary::require(tx, OLDEST_WITH_SESSIONS).await?;
+        if matches!(new.rights, SessionRights::KeyWithin(_)) {
+            oldest_binary::require(tx, OLDEST_WITH_KEY_POLICIES).await?;
+        }
         // An older gateway accepts the same token without its tags, so refusing it here would protect nothing.
         let is_from_token = new.attributes.claims.is_some() && new.parent_session.is_none();
         if !new.attributes.tags.is_empty() && !is_from_token {
@@ -220,7 +228,7 @@ impl Apply for CreateSession {
         check_parents(tx, new).await?;
         remove_expired(tx).await?;
         let holder_id = match &new.rights {
-            SessionRights::Key => None,
+            SessionRights::Key | SessionRights::KeyWithin(_) => None,
             SessionRights::Role { role_id, .. } => Some(role_id.as_str()),
             SessionRights::Groups { .. } => new.source.provider_id(),
         };

@@ -1,4 +1,4 @@
-//! How clients reach the cluster: `--https` and `--address`.
+//! How clients reach the cluster: `--https`, `--address` and `--minio-compat`.
 
 mod address;
 mod balancer;
@@ -31,6 +31,9 @@ pub(super) struct EdgeArgs {
     /// if needed. `none` removes the address.
     #[arg(long = "address", value_name = "[NAME=]IP")]
     addresses: Vec<AddressArg>,
+    /// Set gateway.minio_compat on all machines, for applications that were written for MinIO.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    minio_compat: Option<bool>,
 }
 
 /// The part of the plan that these options set.
@@ -38,6 +41,8 @@ pub(super) struct EdgeArgs {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Edge {
     https: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    minio_compat: bool,
     /// By region.
     #[serde(rename = "address", skip_serializing_if = "BTreeMap::is_empty")]
     addresses: BTreeMap<String, Address>,
@@ -58,6 +63,7 @@ impl Edge {
         out: &Path,
     ) -> anyhow::Result<Self> {
         let mut edge = saved.map(|it| it.edge.clone()).unwrap_or_default();
+        edge.minio_compat = args.minio_compat.unwrap_or(edge.minio_compat);
         let (regions, mut named) = (plan.regions(), BTreeSet::new());
         edge.addresses
             .retain(|name, _| regions.iter().any(|it| it.as_str() == name));
@@ -142,6 +148,9 @@ impl Edge {
             .address(region)
             .map(|it| it.settings(self.https))
             .unwrap_or_default();
+        if self.minio_compat {
+            text += "minio_compat = true\n";
+        }
         if self.https {
             text += &format!(
                 "\n# The first certificate. `holdfast admin https set` keeps later ones in the data folder.\n\

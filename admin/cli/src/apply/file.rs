@@ -330,6 +330,12 @@ fn at(text: &str, place: &Spanned<String>, reason: String) -> Invalid {
 
 /// The parser's words for some frequent mistakes help nobody.
 fn in_words(message: &str) -> String {
+    if ["gateway", "minio_compat"]
+        .iter()
+        .any(|it| message.starts_with(&format!("unknown field `{it}`")))
+    {
+        return "a gateway needs settings such as minio_compat before it starts: put them in [gateway] of its configuration file".to_owned();
+    }
     for (said, better) in [
         (
             "invalid type: map, expected a sequence",

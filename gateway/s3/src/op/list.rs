@@ -11,6 +11,7 @@ use holdfast_model::timestamp::Timestamp;
 use super::attributes::{Owner, StorageClass};
 use super::checksum::{ChecksumAlgorithm, ChecksumType};
 use super::condition::ETag;
+use crate::minio::ListedMetadata;
 use crate::name::{BucketName, ObjectKey, UploadId, VersionId};
 
 /// The most entries of one page, and how many there are if the client names no number.
@@ -69,6 +70,8 @@ pub struct ObjectEntry {
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
     /// Its owner, if that is not the bucket's owner.
     pub owner: Option<Owner>,
+    /// Present if the client asked for it.
+    pub metadata: Option<Box<ListedMetadata>>,
 }
 
 /// ListObjects (version 1).
@@ -168,6 +171,8 @@ pub struct VersionEntry {
     pub kind: VersionKind,
     /// Its owner, if that is not the bucket's owner.
     pub owner: Option<Owner>,
+    /// Present if the client asked for it.
+    pub metadata: Option<Box<ListedMetadata>>,
 }
 
 /// What a version is.

@@ -1,5 +1,6 @@
 //! A bucket's policy. The parsers of XML configurations are beside their documents, in `xml`.
 
+use holdfast_identity::limits::BUCKET_POLICY_BYTES;
 use holdfast_identity::{AccessPolicy, PolicyKind};
 
 use super::{BodyUse, FromRequest, Request};
@@ -22,12 +23,27 @@ impl FromRequest for PutBucketPolicyInput {
         let text = std::str::from_utf8(request.document)
             .map_err(|error| malformed(format!("The policy is not encoded in UTF-8: {error}")))?;
         let bucket = request.bucket()?;
-        AccessPolicy::parse(text, PolicyKind::Bucket)
+        let is_too_long = text.len() > BUCKET_POLICY_BYTES;
+        let text = is_too_long
+            .then(|| compact(text))
+            .flatten()
+            .unwrap_or_else(|| text.to_owned());
+        AccessPolicy::parse(&text, PolicyKind::Bucket)
             .and_then(|policy| policy.check_bucket(bucket.as_str()))
             .map_err(|error| malformed(error.to_string()))?;
-        Ok(Self {
-            bucket,
-            text: text.to_owned(),
-        })
+        Ok(Self { bucket, text })
     }
+}
+
+/// Removes the white space outside strings, or returns `None` for invalid JSON. A round trip through a parser would
+/// hide duplicate keys, which a policy must not have.
+fn compact(json: &str) -> Option<String> {
+    serde_json::from_str::<serde::de::IgnoredAny>(json.trim_start_matches('\u{feff}')).ok()?;
+    let (mut is_in_string, mut is_escaped) = (false, false);
+    let kept = json.chars().filter(|&it| {
+        is_in_string ^= it == '"' && !is_escaped;
+        is_escaped = it == '\\' && !is_escaped;
+        is_in_string || !it.is_ascii_whitespace()
+    });
+    Some(kept.collect())
 }

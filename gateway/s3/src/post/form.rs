@@ -54,6 +54,13 @@ impl Form {
                 let message = "A form's field must be given once.";
                 return Err(S3Error::invalid_argument(message, &name, "").closing());
             }
+            if name == "x-minio-fanout-list" {
+                return Err(crate::minio::unsupported(
+                    "fan-out upload",
+                    "Upload the object once and copy it.",
+                )
+                .closing());
+            }
             fields.push((name, value));
         }
         match fields.iter().find(|(name, _)| name == "bucket") {

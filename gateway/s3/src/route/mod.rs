@@ -3,7 +3,7 @@
 //! All sub-resource words of the query must be exactly those of one entry of the table. So
 //! `DELETE /b?acl` is not DeleteBucket with something to ignore, it is DeleteBucketAcl, which S3
 //! does not have: 501. So is a name that is none of S3's, where it could be an operation that AWS
-//! adds next year: on all that writes, and on reads where it has no value.
+//! adds next year: on all that writes, and on reads where it has no value. `names.rs` has the exceptions.
 //!
 //! It looks at method, path, query and whether `x-amz-copy-source` is there, and is cheap: it runs
 //! before the signature is checked.
@@ -49,7 +49,7 @@ impl Route {
         let verb = verb(&head.method).ok_or_else(|| method_not_allowed(&head.method, level))?;
         let copies = names_a_copy(head, &query);
         let kind = find(verb, level, &query, copies, &head.method)?;
-        if let Some(name) = names::not_understood(verb, level, &query) {
+        if let Some(name) = names::not_understood(head, verb, level, &query) {
             return Err(not_implemented(name));
         }
         // The operation that an SDK believes it asks for.

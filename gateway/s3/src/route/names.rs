@@ -1,9 +1,12 @@
 //! Names in a query that choose no operation.
 
+use http::request::Parts;
+
 use super::table::{Level, Verb};
 use super::{Query, is_word};
 use crate::head::is_hoisted;
 use crate::header;
+use crate::sigv4::is_signed;
 
 /// What narrows or shapes an answer, in lower case and in order.
 const PARAMETERS: &[&str] = &[
@@ -38,9 +41,15 @@ const REPEATED_BY_VERSION_2: [&str; 2] = ["content-md5", "content-type"];
 const OF_VERSION_2: [&str; 3] = ["awsaccesskeyid", "expires", "signature"];
 
 /// The first name that may ask for something which is not understood, and so must not be ignored.
-pub(super) fn not_understood(verb: Verb, level: Level, query: &Query) -> Option<&str> {
+pub(super) fn not_understood<'q>(
+    head: &Parts,
+    verb: Verb,
+    level: Level,
+    query: &'q Query,
+) -> Option<&'q str> {
     let is_read = matches!(verb, Verb::Get | Verb::Head);
     let is_presigned = query.is_presigned();
+    let is_upload = level == Level::Object && matches!(verb, Verb::Put | Verb::Post);
     let is_version_2 = query.has("AWSAccessKeyId");
     let understood = |name: &str, value: &str| {
         let lower = name.to_ascii_lowercase();
@@ -56,10 +65,12 @@ pub(super) fn not_understood(verb: Verb, level: Level, query: &Query) -> Option<
             || OF_VERSION_2.contains(&lower.as_str())
             || (is_version_2 && REPEATED_BY_VERSION_2.contains(&lower.as_str()))
             || (is_presigned && is_hoisted(&lower))
-            // Operations are chosen by names without a value; pages add others to get past caches,
-            // and so they do with numbers.
+            // Operations are chosen by names without a value; pages add others to get past caches.
             || (is_read && !value.is_empty())
-            || (is_read && level == Level::Object && name.bytes().all(|b| b.is_ascii_digit()))
+            // `icons.woff2?5f2c9be0` or `font.eot?iefix`: no operation's name has a digit, and SDKs sign their requests.
+            || (is_read && level == Level::Object && (name.is_empty() || name.bytes().any(|b| b.is_ascii_digit()) || !is_signed(head)))
+            // An application's own parameter in an upload link. Version 2 would not sign it.
+            || (is_presigned && is_upload && !value.is_empty() && !lower.starts_with("x-holdfast-"))
     };
     let mut names = query.iter();
     names

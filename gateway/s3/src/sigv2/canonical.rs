@@ -55,6 +55,17 @@ impl<'r> SignedRequest<'r> {
         })
     }
 
+    /// The usual spelling, for the error message.
+    pub(super) fn string_to_sign(&self) -> Vec<u8> {
+        let query = query_text(&self.parameters, "");
+        [
+            self.lines.as_slice(),
+            self.paths[0].as_bytes(),
+            query.as_bytes(),
+        ]
+        .concat()
+    }
+
     /// Whether `is_signed` accepts a string to sign of this request.
     pub(super) fn matches(&self, is_signed: impl Fn(&[u8]) -> bool) -> bool {
         self.matches_with(&self.parameters, &is_signed)

@@ -25,7 +25,7 @@ use self::canonical::SignedRequest;
 use self::claim::Claim;
 use super::address::Addressing;
 use super::query::Query;
-use super::sigv4::{AuthError, Authenticated, Credential, Payload};
+use super::sigv4::{AuthError, Authenticated, Credential, Payload, redact};
 
 /// The access key that a request with Signature Version 2 names.
 pub(super) fn claimed_access_key(head: &Parts) -> Option<String> {
@@ -50,7 +50,10 @@ pub(super) fn verify(
     if !request.matches(is_signed) {
         return Err(match request.unsigned_parameter(is_signed) {
             Some(name) => AuthError::ParameterNotSigned(name.to_owned()),
-            None => mismatch(claim.access_key),
+            None => mismatch(
+                claim.access_key,
+                vec![("StringToSign", redact::version_2(&request.string_to_sign()))],
+            ),
         });
     }
     Ok(Authenticated {
@@ -71,7 +74,7 @@ pub(super) fn verify_policy(
 ) -> Result<Arc<Identity>, AuthError> {
     let credential = known(access_key, credential)?;
     if !is_signature_of(policy.as_bytes(), signature, credential) {
-        return Err(mismatch(access_key));
+        return Err(mismatch(access_key, Vec::new()));
     }
     Ok(Arc::clone(&credential.identity))
 }
@@ -100,8 +103,9 @@ fn known<'c>(
     })
 }
 
-fn mismatch(access_key: &str) -> AuthError {
+fn mismatch(access_key: &str, signed: Vec<(&'static str, String)>) -> AuthError {
     AuthError::SignatureMismatch {
+        signed,
         access_key: access_key.to_owned(),
     }
 }

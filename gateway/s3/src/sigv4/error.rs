@@ -124,6 +124,8 @@ pub enum AuthError {
     SignatureMismatch {
         /// The key it claims.
         access_key: String,
+        /// The texts that the server signed, without secrets, by the name of their element in the error.
+        signed: Vec<(&'static str, String)>,
     },
     /// The token does not belong to the access key, or the session was revoked.
     #[error(
@@ -201,10 +203,11 @@ impl From<AuthError> for S3Error {
                 .with("Expires", Timestamp::from_ms(expires_ms).iso8601())
                 .with("ServerTime", Timestamp::from_ms(server_time_ms).iso8601()),
             AuthError::HeadersNotSigned { headers } => answer.with("HeadersNotSigned", headers),
-            AuthError::UnknownAccessKey { access_key }
-            | AuthError::SignatureMismatch { access_key } => {
-                answer.with("AWSAccessKeyId", access_key)
-            }
+            AuthError::SignatureMismatch { access_key, signed } => signed.into_iter().fold(
+                answer.with("AWSAccessKeyId", access_key),
+                |answer, (element, text)| answer.with(element, text),
+            ),
+            AuthError::UnknownAccessKey { access_key } => answer.with("AWSAccessKeyId", access_key),
             AuthError::Store(cause) => Self::new(ErrorCode::ServiceUnavailable).because(cause),
             _ => answer,
         }

@@ -21,6 +21,7 @@ mod key;
 mod payload;
 mod policy;
 mod query;
+pub(super) mod redact;
 mod scope;
 mod signer;
 #[cfg(test)]

@@ -85,6 +85,7 @@ impl Verifier {
         };
         if !SigningKey::derive(&credential.secret, &claim.scope).verify(policy, &claim.signature) {
             return Err(AuthError::SignatureMismatch {
+                signed: Vec::new(),
                 access_key: claim.access_key,
             });
         }

@@ -17,6 +17,7 @@ use super::header::{self, Claim};
 use super::key::{SigningContext, SigningKey, sha256_hex, string_to_sign};
 use super::payload::{PayloadMode, declared_hash};
 use super::query::{self, Parameters, Presigned};
+use super::redact;
 use super::token::{self, claimed_token};
 use crate::address::Addressing;
 use crate::sigv2;
@@ -59,6 +60,7 @@ pub struct Verifier {
     also_for: Option<String>,
     any_region: bool,
     version_2: bool,
+    needs_payload_hash: bool,
     credentials: Arc<dyn CredentialStore>,
     clock: Arc<dyn Clock>,
 }
@@ -79,6 +81,7 @@ impl Verifier {
             also_for: None,
             any_region: false,
             version_2: false,
+            needs_payload_hash: true,
             credentials,
             clock,
         }
@@ -102,6 +105,14 @@ impl Verifier {
     #[must_use]
     pub const fn with_version_2(mut self) -> Self {
         self.version_2 = true;
+        self
+    }
+
+    /// Accepts requests without `x-amz-content-sha256`, as MinIO does. They must be signed with the hash of an empty
+    /// body, as older releases of `curl --aws-sigv4` do, and their body counts as unsigned.
+    #[must_use]
+    pub const fn with_optional_payload_hash(mut self) -> Self {
+        self.needs_payload_hash = false;
         self
     }
 
@@ -178,8 +189,14 @@ impl Verifier {
     fn parse_header(&self, head: &Parts, regions: &[&str]) -> Result<Unverified, AuthError> {
         let claim = header::parse(&head.headers)?;
         self.check_header_claim(&claim, regions)?;
-        let hash = declared_hash(&head.headers)?.ok_or(AuthError::ContentSha256Missing)?;
-        Unverified::new(&head.headers, claim, AuthMethod::Header, hash)
+        match declared_hash(&head.headers)? {
+            Some(hash) => Unverified::new(&head.headers, claim, AuthMethod::Header, hash),
+            None if self.needs_payload_hash => Err(AuthError::ContentSha256Missing),
+            None => Ok(Unverified {
+                payload: PayloadMode::Unsigned,
+                ..Unverified::new(&head.headers, claim, AuthMethod::Header, &sha256_hex(b""))?
+            }),
+        }
     }
 
     fn check_header_claim(&self, claim: &Claim, regions: &[&str]) -> Result<(), AuthError> {
@@ -379,8 +396,13 @@ impl Unverified {
             &signed_headers,
             &self.payload_hash,
         );
-        if !key.verify(&string_to_sign(date, &scope, &canonical), &signature) {
-            return Err(AuthError::SignatureMismatch { access_key });
+        let text = string_to_sign(date, &scope, &canonical);
+        if !key.verify(&text, &signature) {
+            let signed = vec![
+                ("StringToSign", text),
+                ("CanonicalRequest", redact::canonical_request(&canonical)),
+            ];
+            return Err(AuthError::SignatureMismatch { access_key, signed });
         }
         Ok(Authenticated {
             access_key,

@@ -68,6 +68,9 @@ impl Names {
                 owner_element(xml, "Owner", object.owner.as_ref().unwrap_or(bucket_owner));
             }
             class(xml, &object.storage_class, object.is_restored);
+            if let Some(metadata) = &object.metadata {
+                metadata.write(xml);
+            }
         });
     }
 }
@@ -250,6 +253,9 @@ fn version(xml: &mut XmlWriter, names: Names, entry: &VersionEntry, bucket_owner
         {
             class(xml, storage_class, *is_restored);
         }
+        if let Some(metadata) = &entry.metadata {
+            metadata.write(xml);
+        }
     });
 }
 
@@ -279,6 +285,13 @@ pub fn list_multipart_uploads(
             xml.leaf_if(
                 "NextUploadIdMarker",
                 upload.as_ref().map(|upload| upload.as_str()),
+            );
+        } else {
+            let last = output.uploads.last();
+            names.leaf(xml, "NextKeyMarker", last.map_or("", |it| it.key.as_str()));
+            xml.leaf(
+                "NextUploadIdMarker",
+                last.map_or("", |it| it.upload_id.as_str()),
             );
         }
         names.leaf_if(xml, "Delimiter", filter.delimiter.as_deref());

@@ -146,9 +146,14 @@ pub fn list_parts(input: &ListPartsInput, output: &ListPartsOutput) -> String {
         owner_element(xml, "Owner", &output.owner);
         xml.leaf("StorageClass", output.storage_class.as_str());
         xml.number("PartNumberMarker", input.part_number_marker.into());
-        if let Some(next) = output.next_part_number_marker {
-            xml.number("NextPartNumberMarker", next.into());
-        }
+        let last = output
+            .parts
+            .last()
+            .map_or(0, |it| u64::from(it.part_number.get()));
+        xml.number(
+            "NextPartNumberMarker",
+            output.next_part_number_marker.map_or(last, u64::from),
+        );
         xml.number("MaxParts", input.max_parts.into());
         xml.boolean("IsTruncated", output.next_part_number_marker.is_some());
         if let Some((algorithm, kind)) = output.checksum {

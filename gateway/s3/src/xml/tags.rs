@@ -11,9 +11,9 @@ use crate::op::{TagSet, Tagged};
 /// `MalformedXML`; as [`TagSet::new`].
 pub fn tagging(body: &[u8], of: Tagged) -> Result<TagSet, S3Error> {
     let mut root = Element::parse(body, "Tagging")?;
-    let set = root.require("TagSet")?;
+    let set = root.take("TagSet")?;
     root.finish()?;
-    tag_set(set, of)
+    set.map_or_else(|| Ok(TagSet::default()), |set| tag_set(set, of))
 }
 
 /// The tags in an element.
@@ -64,13 +64,13 @@ mod tests {
         assert!(document.contains("<TagSet><Tag><Key>a</Key><Value/></Tag><Tag><Key>b</Key>"));
         let none = tagging(b"<Tagging><TagSet/></Tagging>", Tagged::Object).unwrap();
         assert!(none.is_empty());
+        assert_eq!(tagging(b"<Tagging/>", Tagged::Object).unwrap(), none);
     }
 
     #[test]
     fn what_is_no_tagging_is_malformed() {
         for document in [
             "",
-            "<Tagging/>",
             "<Tagging><TagSet/><TagSet/></Tagging>",
             "<Tagging><TagSet><Tag><Key>k</Key></Tag></TagSet></Tagging>",
             "<Tagging><TagSet><Tag><Value>v</Value></Tag></TagSet></Tagging>",

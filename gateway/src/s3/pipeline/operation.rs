@@ -69,6 +69,7 @@ impl Pipeline {
             return self.preflight(head, addressing).await;
         }
         if let Ok(route) = &mut route {
+            holdfast_s3::minio::refuse_extensions(route, &head.headers)?;
             route.resolve_past(&head.headers)?;
         }
         if let Ok(route) = &route

@@ -26,6 +26,7 @@ fn bucket() -> BucketName {
 
 fn object(key: &str, size: u64) -> ObjectEntry {
     ObjectEntry {
+        metadata: None,
         key: ObjectKey::parse(key).unwrap(),
         last_modified: Timestamp::from_ms(1_255_369_830_000),
         etag: ETag::from_text("fba9dede5f27731c9771645a39863328"),
@@ -197,6 +198,7 @@ fn versions_and_markers_are_told_apart() {
         version_id_marker: Some(VersionId::parse("v0").unwrap()),
     };
     let version = |id: &str, is_latest, kind| VersionEntry {
+        metadata: None,
         key: ObjectKey::parse("k").unwrap(),
         version_id: VersionId::parse(id).unwrap(),
         is_latest,
@@ -285,6 +287,8 @@ fn open_uploads_are_listed_with_their_owner() {
              <Bucket>bucket</Bucket>
              <KeyMarker/>
              <UploadIdMarker/>
+             <NextKeyMarker>k</NextKeyMarker>
+             <NextUploadIdMarker>u1</NextUploadIdMarker>
              <Delimiter>/</Delimiter>
              <Prefix/>
              <MaxUploads>1000</MaxUploads>

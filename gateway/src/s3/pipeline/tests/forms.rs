@@ -582,7 +582,7 @@ async fn a_form_that_its_policy_does_not_allow_is_refused_whole() {
         ),
         (
             "bad tags",
-            |f| f.covered("tagging", "<Tagging/>"),
+            |f| f.covered("tagging", "<TagSet/>"),
             400,
             "MalformedXML",
         ),

@@ -1,0 +1,117 @@
+//! The paths below `/minio/`: health checks, and advice for clients of MinIO's admin API.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use holdfast_net::server::Routine;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::minio::unsupported;
+use holdfast_s3::response::{ResponseBody, bare};
+use holdfast_s3::sigv4::is_signed;
+use http::header::USER_AGENT;
+use http::request::Parts;
+use http::{Method, Response, StatusCode};
+
+use super::Pipeline;
+
+/// Returns the status of this path on the admin listener.
+pub type HealthProbe = Arc<dyn Fn(&'static str) -> BoxFuture<'static, StatusCode> + Send + Sync>;
+
+impl Pipeline {
+    /// Serves MinIO's health checks, and allows every origin on buckets that have no CORS rules.
+    #[must_use]
+    pub fn with_minio_compat(mut self, probe: HealthProbe) -> Self {
+        self.minio = Some(probe);
+        self
+    }
+
+    /// The response, if the request is a health check. Signed requests reach a bucket named `minio`.
+    pub(super) fn minio_health(
+        &self,
+        head: &Parts,
+    ) -> Option<BoxFuture<'static, Response<ResponseBody>>> {
+        let probe = self.minio.as_ref()?;
+        let check = head.uri.path().strip_prefix("/minio/health/")?;
+        if !matches!(head.method, Method::GET | Method::HEAD) || is_signed(head) {
+            return None;
+        }
+        let status = match check.trim_end_matches('/') {
+            // A 200 would state that this machine can be stopped safely.
+            _ if head
+                .uri
+                .query()
+                .is_some_and(|it| it.contains("maintenance=true")) =>
+            {
+                ready(StatusCode::NOT_IMPLEMENTED).boxed()
+            }
+            "live" => probe("/healthz"),
+            "ready" | "cluster/read" => probe("/readyz"),
+            "cluster" => probe("/readyz?writes"),
+            _ => return None,
+        };
+        Some(Box::pin(async move {
+            let mut response = bare(status.await);
+            response.extensions_mut().insert(Routine);
+            response
+        }))
+    }
+}
+
+/// Names the equivalent of a request for MinIO's own APIs. S3 clients of a bucket named `minio` keep their errors.
+pub(super) fn with_hint(head: &Parts, error: S3Error) -> S3Error {
+    let agent = head.headers.get(USER_AGENT).and_then(|it| it.to_str().ok());
+    let is_admin_client =
+        agent.is_some_and(|it| it.contains("madmin-go")) || error.code() == ErrorCode::NoSuchBucket;
+    let Some(path) = head
+        .uri
+        .path()
+        .strip_prefix("/minio/")
+        .filter(|_| is_admin_client)
+    else {
+        return error;
+    };
+    if path.starts_with("admin/v") {
+        let found = COMMANDS.iter().find(|(word, _)| path.contains(word));
+        let command = found.map_or("--help", |(_, command)| command);
+        unsupported(
+            "admin API",
+            &format!("Use `holdfast admin {command}`. docs/migrate.md lists the other commands."),
+        )
+    } else if path.starts_with("health/") {
+        S3Error::message(
+            error.code(),
+            "For MinIO's health checks, start Holdfast with --minio-compat.",
+        )
+    } else if path.starts_with("v2/metrics/") || path.starts_with("metrics/v3") {
+        unsupported("metrics", "Scrape /metrics on the admin listener.")
+    } else {
+        error
+    }
+}
+
+/// A part of the path in MinIO's admin API, and the equivalent command. The first match counts.
+const COMMANDS: &[(&str, &str)] = &[
+    (
+        "add-user",
+        "iam user create USER` and `holdfast admin iam key create --user USER --access-key USER --secret-key SECRET",
+    ),
+    (
+        "add-service-account",
+        "iam key create --user USER --access-key KEY --secret-key SECRET",
+    ),
+    ("policy/attach", "iam user attach USER POLICY"),
+    ("set-user-or-group-policy", "iam user attach USER POLICY"),
+    ("service-account", "iam key"),
+    ("access-key", "iam key"),
+    ("polic", "iam policy"),
+    ("group", "iam group"),
+    ("user", "iam user"),
+    ("idp", "iam oidc-provider"),
+    ("quota", "bucket quota"),
+    ("remote-target", "link"),
+    ("decommission", "drive drain"),
+    ("heal/", "repair"),
+    ("trace", "trace"),
+    ("info", "status"),
+];

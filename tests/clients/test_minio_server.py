@@ -1,0 +1,208 @@
+"""`holdfast server` and `--minio-compat`, with mc, MinIO's SDK, django-storages and curl."""
+
+import io
+import json
+import shutil
+import subprocess
+
+import pytest
+from conftest import error_of, needs_own_server
+from django.conf import settings
+from django.core.files.base import ContentFile
+from lab import BINARY, ROOT, BareCluster, Store, fetch, free_port, wait
+from minio import Minio
+from minio.commonconfig import SnowballObject
+from minio.credentials import AssumeRoleProvider
+from minio.error import S3Error
+from storages.backends.s3 import S3Storage
+
+pytestmark = needs_own_server
+KEY = ("admin@example.com", "minio-password")
+ORIGIN = {"Origin": "https://app.example"}
+
+
+class Server(Store):
+    def __init__(self, *folders, **variables):
+        super().__init__(key=KEY)
+        self.folders = folders
+        self.environment = {name: it for name, it in self.environment.items() if not name.startswith(("HOLDFAST_", "AWS_"))}
+        self.environment |= {"MINIO_ROOT_USER": KEY[0], "MINIO_ROOT_PASSWORD": KEY[1], **variables}
+        (self.folder / "bin/mc").symlink_to(ROOT / "target/minio/bin/mc")
+
+    def start(self):
+        s3, admin = free_port(), free_port()
+        self.s3_url, self.admin_url = self.url(s3), self.url(admin)
+        self.run("server", self.binary, "server", *self.folders, "--address", f"127.0.0.1:{s3}", "--console-address", f"127.0.0.1:{admin}")
+        self.await_port("server", s3, "/minio/health/cluster")
+
+    def sdk(self, **options):
+        return Minio(self.s3_url.removeprefix("http://"), **{"access_key": KEY[0], "secret_key": KEY[1], "secure": False, **options})
+
+
+@pytest.fixture(scope="module")
+def server():
+    store = Server("data", MINIO_DEFAULT_BUCKETS="media, site:download,drop:public", MINIO_DOMAIN="s3.example", MINIO_UPDATE="off")
+    store.shell("mkdir -p data/store data/metadata data/Invalid data/files && touch data/files/one")
+    with store:
+        yield store
+        assert store.stop() == 0
+
+
+def test_folders_and_variables_become_buckets(server):
+    names = {it.name for it in server.sdk().list_buckets()}
+    assert names >= {"store", "metadata", "media", "site"} and "files" not in names
+    server.s3.put_object(Bucket="site", Key="k", Body=b"x")
+    assert fetch(f"{server.s3_url}/k", headers={"Host": "site.s3.example"})[2] == b"x"
+    assert [fetch(f"{server.s3_url}/{it}/k", "PUT", b"y")[0] for it in ["media", "site", "drop"]] == [403, 403, 200]
+    assert "metadata" in server.admin("bucket list")
+    log = (server.folder / "server.log").read_text()
+    for text in ["ignoring MINIO_UPDATE:", "files does not become a bucket", "Invalid does not", "allow every origin"]:
+        assert text in log
+
+
+def test_a_store_on_four_folders_survives_the_first_and_reports_its_health(tmp_path):
+    (tmp_path / "secret").write_text(f"{KEY[1]}\r\n")
+    older = {"MINIO_ROOT_USER": "", "MINIO_ROOT_PASSWORD": "", "MINIO_ACCESS_KEY": KEY[0], "MINIO_SECRET_KEY_FILE": str(tmp_path / "secret")}
+    with Server("disk{01...04}", **older, MINIO_REGION_NAME="eu-west-1", MINIO_DEFAULT_BUCKETS="films") as store:
+        store.s3.put_object(Bucket="films", Key="k", Body=bytes(1 << 20))
+        assert store.s3.get_bucket_location(Bucket="films")["LocationConstraint"] == "eu-west-1"
+        assert store.stop() == 0
+        shutil.rmtree(store.folder / "disk01")
+        store.start()
+        assert store.read("films", "k") == bytes(1 << 20)
+        store.shell("mv disk02 lost")
+        wait("the failed check", lambda: fetch(f"{store.s3_url}/minio/health/cluster")[0] == 503)
+        assert fetch(f"{store.s3_url}/minio/health/live", "HEAD")[0] == 200
+
+
+@pytest.mark.parametrize(("command", "variables", "message"), [
+    ("server old", {}, "holdfast admin import start"),
+    ("server new old", {}, "holdfast admin import start"),
+    ("serve --data old", {}, "holdfast admin import start"),
+    ("serve --data old", {"MINIO_ROOT_USER": "admin"}, "ignoring MINIO_ROOT_USER"),
+    ("server new", {"MINIO_ROOT_USER": "admin"}, "no default credentials"),
+    ("server new", {"MINIO_DEFAULT_BUCKETS": "site:open"}, "after the colon"),
+    ("server new{1..4}", {}, "three dots"),
+    ("server new{1...999999}", {}, "fewer folders"),
+    ("server http://minio{1...4}/data", {}, "cluster init"),
+])
+def test_a_refused_start_changes_nothing(tmp_path, command, variables, message):
+    (tmp_path / "old/.minio.sys").mkdir(parents=True)
+    done = subprocess.run([BINARY, *command.split()], env=variables, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 1 and message in done.stderr
+    assert sorted(it.name for it in tmp_path.rglob("*")) == [".minio.sys", "old"]
+
+
+def test_serve_does_not_start_empty_on_the_folder_of_server(server):
+    with pytest.raises(AssertionError, match="--data data/.holdfast"):
+        server.shell("timeout 60 holdfast serve --data data")
+
+
+def test_mc(server):
+    server.shell(f"""set -e; mc alias set local {server.s3_url} {KEY[0]} {KEY[1]}; mc ready local; mkdir pages; echo hello >pages/a
+        mc mb --region eu-north-1 local/pages; mc anonymous set download local/pages; mc mirror -a pages local/pages
+        mc cp --tags 'kind=red apple' --attr Colour=red pages/a local/pages/b""")
+    assert fetch(f"{server.s3_url}/pages/a")[2] == b"hello\n"
+    assert "`download`" in server.shell("mc anonymous get local/site")
+    for condition in ["--tags 'kind=red apple'", "--metadata X-Amz-Meta-Colour=red"]:
+        assert server.shell(f"mc find local/pages {condition}").split() == ["local/pages/b"]
+    for command, message in [("watch local/pages", "ListenBucketNotification"), ("ls --zip local/pages/a.zip/", "ZIP extraction"),
+                             ("admin user add local app app-password", "--access-key USER")]:
+        assert message in server.shell(f"timeout 60 mc {command} 2>&1 || true")
+
+
+def test_django_storages(server):
+    settings.configure()
+    storage = S3Storage(endpoint_url=server.s3_url, access_key=KEY[0], secret_key=KEY[1], bucket_name="media", default_acl="public-read")
+    name = storage.save("photos/é 1.txt", ContentFile(b"picture"))
+    url = storage.url(name)
+    assert "AWSAccessKeyId=" in url and fetch(url)[2] == b"picture"
+    assert fetch(url.partition("?")[0])[0] == 403
+    assert b"<StringToSign>GET\n" in fetch(url.replace("photos", "others"))[2]
+    assert storage.listdir("photos") == ([], ["é 1.txt"])
+    storage.delete(name)
+    assert not storage.exists(name)
+
+
+def test_curl_uploads_into_a_bucket_with_default_retention(server):
+    server.s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    lock = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}}
+    server.s3.put_object_lock_configuration(Bucket="locked", ObjectLockConfiguration=lock)
+    curl = f"curl -sS --aws-sigv4 aws:amz:anywhere:s3 {server.s3_url}/locked/k -u {':'.join(KEY)}"
+    assert server.shell(f"echo kept >file; {curl} -T file; {curl}") == "kept\n"
+    assert "SignatureDoesNotMatch" in server.shell(f"{curl}-wrong")
+    assert server.s3.head_object(Bucket="locked", Key="k")["ObjectLockMode"] == "GOVERNANCE"
+
+
+def test_every_origin_is_allowed_until_a_bucket_has_rules(server):
+    url = server.sdk().presigned_put_object("store", "k")
+    preflight = ORIGIN | {"Access-Control-Request-Method": "PUT"}
+    assert fetch(url, "OPTIONS", headers=preflight)[1]["Access-Control-Allow-Origin"] == ORIGIN["Origin"]
+    assert "etag" in fetch(url, "PUT", b"x", ORIGIN)[1]["Access-Control-Expose-Headers"]
+    server.s3.put_bucket_cors(Bucket="store", CORSConfiguration={"CORSRules": [{"AllowedOrigins": ["https://own.example"], "AllowedMethods": ["PUT"]}]})
+    assert fetch(url, "OPTIONS", headers=preflight)[0] == 403
+    assert "Access-Control-Allow-Origin" not in fetch(url, "PUT", b"x", ORIGIN)[1]
+
+
+def assume(sts, *statements):
+    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": action, "Resource": on} for action, on in statements]}
+    issued = sts.assume_role(RoleArn="arn:xxx:xxx:xxx:xxxx", RoleSessionName="any", Policy=json.dumps(policy))["Credentials"]
+    return issued["AccessKeyId"], issued["SecretAccessKey"], issued["SessionToken"]
+
+
+def test_assume_role_without_a_role_never_adds_rights(server):
+    user = server.new_user("app", ("s3:*", "arn:aws:s3:::media/*"), ("iam:CreateAccessKey", "*"))
+    sdk = server.sdk(access_key=None, secret_key=None, region="us-east-1", credentials=AssumeRoleProvider(server.s3_url, *user))
+    sdk.put_object("media", "own", io.BytesIO(b"x"), 1)
+    for key, on_other_bucket in [(user, "AccessDenied"), (KEY, "NoSuchKey")]:
+        session = assume(server.client("sts", key), (["s3:GetObject", "s3:ListBucket", "iam:*"], "*"))
+        s3 = server.client("s3", session)
+        assert s3.get_object(Bucket="media", Key="own")["Body"].read() == b"x"
+        assert error_of(s3.put_object, Bucket="media", Key="own") == "AccessDenied"
+        assert error_of(s3.get_object, Bucket="store", Key="none") == on_other_bucket
+        assert error_of(server.client("iam", session).create_access_key) == "AccessDenied"
+        assert error_of(assume, sts=server.client("sts", session)) == "AccessDenied"
+    missing = {"RoleArn": "arn:aws:iam::100000000001:role/missing", "RoleSessionName": "any"}
+    assert error_of(server.client("sts").assume_role, **missing) == "AccessDenied"
+
+
+@pytest.mark.parametrize("versions", [False, True])
+def test_a_listing_has_only_the_metadata_that_its_caller_may_read(server, versions):
+    for key in ["folder/k", "open", "secret"]:
+        server.s3.put_object(Bucket="metadata", Key=key, Metadata={"of": key, "a*b": "c"}, Tagging=f"of={key}")
+    user = server.new_user(f"lister-{versions}", ("s3:List*", "*"), ("s3:Get*", "arn:aws:s3:::metadata/open"))
+    sdk = server.sdk(access_key=user[0], secret_key=user[1], region="us-east-1")
+    listed = sdk.list_objects("metadata", include_user_meta=True, include_version=versions)
+    assert [(it.metadata.get("X-Amz-Meta-Of"), it.tags) for it in listed if not it.is_dir] == [("open", {"of": "open"}), (None, None)]
+
+
+def test_a_snowball_is_refused_by_name(server):
+    with pytest.raises(S3Error, match="Snowball"):
+        server.sdk().upload_snowball_objects("media", [SnowballObject("one", data=io.BytesIO(b"x"), length=1)])
+    assert not any(it.endswith(".tar") for it in server.keys("media"))
+
+
+def test_serve_keeps_its_defaults(holdfast, s3, bucket):
+    status, _, body = fetch(f"{holdfast.endpoint}/minio/health/live")
+    assert status == 404 and b"--minio-compat" in body
+    assert fetch(f"{holdfast.endpoint}/{bucket}", "OPTIONS", headers=ORIGIN | {"Access-Control-Request-Method": "POST"})[0] == 403
+    assert error_of(assume, sts=holdfast.client("sts")) == "ValidationError"
+    assert error_of(s3.put_object, Bucket=bucket, Key="k", ACL="public-read") == "AccessControlListNotSupported"
+
+
+def test_a_cluster_has_the_same_setting():
+    with BareCluster('[cluster]\nlayout = "copies:1"', environment={"HOLDFAST_MINIO_COMPAT": "true"}) as cluster:
+        cluster.start_role("worker", "w1", port := free_port())
+        cluster.admin_url = cluster.url(port)
+        cluster.add_node("n1", "a")
+        cluster.s3_url = cluster.start_gateway("g1")
+        assert [fetch(f"{cluster.s3_url}/minio/health/{it}")[0] for it in ["live", "ready", "cluster", "cluster/read"]] == [200] * 4
+        cluster.s3.create_bucket(Bucket="films", CreateBucketConfiguration={"LocationConstraint": "eu-north-1"})
+        s3 = cluster.client("s3", assume(cluster.client("sts"), ("s3:PutObject", "*")))
+        assert fetch(s3.generate_presigned_url("put_object", {"Bucket": "films", "Key": "k"}), "PUT")[0] == 200
+        assert error_of(s3.get_object, Bucket="films", Key="k") == "AccessDenied"
+        cluster.shell("holdfast cluster init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 --drive /srv/disk1 --minio-compat")
+        assert "\nminio_compat = true\n" in next(cluster.folder.glob("holdfast-cluster/machines/m3/**/holdfast.toml")).read_text()
+        (cluster.folder / "cluster.toml").write_text("minio_compat = true")
+        with pytest.raises(AssertionError, match="of its configuration file"):
+            cluster.admin("apply cluster.toml")
