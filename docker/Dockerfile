@@ -5,12 +5,18 @@ COPY . .
 RUN cargo build --profile dist --locked --bin holdfast && strip target/dist/holdfast
 
 FROM debian:bookworm-slim
+# curl is for health checks.
+RUN apt-get update && apt-get install --yes --no-install-recommends curl && rm -rf /var/lib/apt/lists/*
 RUN groupadd --gid 10001 holdfast \
     && useradd --uid 10001 --gid holdfast --home-dir /data --no-create-home --shell /usr/sbin/nologin holdfast \
-    && install --directory --owner=holdfast --group=holdfast --mode=0700 /data
+    && install --directory --owner=holdfast --group=holdfast --mode=0700 /data \
+    && install --directory --mode=1777 /run/holdfast \
+    && for name in minio mc docker-entrypoint.sh; do ln -s /usr/local/sbin/holdfast "/usr/bin/$name"; done
+COPY docker/entrypoint /usr/local/sbin/holdfast
 COPY --from=build /holdfast/target/dist/holdfast /usr/local/bin/holdfast
 COPY LICENSE /usr/share/doc/holdfast/LICENSE
-USER holdfast
+# The entry point prepares mounted folders, and then runs Holdfast as the user holdfast.
+USER root:holdfast
 # Loopback is not reachable from outside a container. Admin requests from outside need a signature.
 ENV HOLDFAST_DATA=/data \
     HOLDFAST_LISTEN=0.0.0.0:9000 \
@@ -21,4 +27,5 @@ HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 CMD ["hol
 # Requests in flight get 30 seconds: give `docker stop` a little more than that.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["holdfast"]
-CMD ["serve"]
+# `serve`, unless MinIO's credentials are set.
+CMD ["default"]

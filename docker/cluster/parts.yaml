@@ -48,12 +48,14 @@ services:
     restart: unless-stopped
     # Requests in flight get 30 s, background work 10 s, and commits that are still under way another 30 s.
     stop_grace_period: 90s
+    user: holdfast
     entrypoint: [sh]
     command: [/cluster/run.sh, gateway]
     environment: &environment
       HOLDFAST_ALERTS_WEBHOOK: ${HOLDFAST_ALERTS_WEBHOOK:-}
       HOLDFAST_CONFIG: /cluster/gateway.toml
       HOLDFAST_METRICS_TOKEN_FILE: /data/metrics-token
+      HOLDFAST_MINIO_COMPAT: ${HOLDFAST_MINIO_COMPAT:-}
       HOLDFAST_PUBLIC_URL: http://127.0.0.1:${HOLDFAST_S3_PORT:-9000}
     networks: [cluster, metadata]
     volumes: ["./:/cluster:ro"]
@@ -61,7 +63,7 @@ services:
   worker:
     <<: *holdfast
     command: [/cluster/run.sh, worker]
-    environment: {<<: *environment, HOLDFAST_CONFIG: /cluster/worker.toml, HOLDFAST_LISTEN: "", HOLDFAST_PUBLIC_URL: ""}
+    environment: {<<: *environment, HOLDFAST_CONFIG: /cluster/worker.toml, HOLDFAST_LISTEN: "", HOLDFAST_MINIO_COMPAT: "", HOLDFAST_PUBLIC_URL: ""}
 
   node:
     <<: *holdfast

@@ -1,0 +1,68 @@
+"""The image in place of MinIO's, in the services of compose.yaml."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+from lab import BINARY, ROOT, wait
+
+NAME = f"holdfast-image-test-{os.getpid()}"
+PORTS = {"volume": 9000, "mkdir": 9001, "drives": 9000, "bitnami": 9000}
+
+
+@pytest.fixture(scope="module")
+def image(tmp_path_factory):
+    context = tmp_path_factory.mktemp("image")
+    subprocess.run(["bash", "-ec", f"""tests/support/base-image
+        strip -o {context}/holdfast {BINARY}
+        cp --parents LICENSE docker/entrypoint {context}
+        sed -n '/^FROM debian/,$p' docker/Dockerfile | sed 's,--from=build [^ ]*,holdfast,' >{context}/Dockerfile
+        docker build -q -t {NAME} {context}"""], cwd=ROOT, check=True)
+    shutil.rmtree(context)
+    yield NAME
+    subprocess.run(["docker", "rmi", NAME], check=True)
+
+
+@pytest.fixture
+def compose(image, tmp_path):
+    def run(words, check=True):
+        variables = {"IMAGE": image, "MC": str((ROOT / "target/minio/bin/mc").resolve()), "COMPOSE_PROJECT_NAME": NAME}
+        done = subprocess.run(["docker-compose", *words.split()], cwd=tmp_path, env=os.environ | variables, stdin=subprocess.DEVNULL,
+                              capture_output=True, text=True, check=False)
+        assert done.returncode == 0 or not check, done.stdout + done.stderr
+        return done
+
+    shutil.copy(ROOT / "tests/image/compose.yaml", tmp_path)
+    (tmp_path / "password").touch(0o600)
+    (tmp_path / "password").write_text("minio-password\n")
+    yield run
+    print(run("logs --tail 30").stdout)
+    run("down --volumes")
+    shutil.rmtree(tmp_path)
+
+
+def test_only_the_image_changes(compose, tmp_path):
+    (tmp_path / "host").mkdir(0o700)
+    compose("run -T --rm setup")
+    for service in [*PORTS, "plain"]:
+        assert [it.split()[0] for it in compose(f"top {service}").stdout.splitlines() if "bin/holdfast serve" in it] == ["10001"]
+        assert "uploads" in compose(f"exec -T {service} holdfast admin bucket list").stdout
+    assert (tmp_path / "host").stat().st_uid == 0
+    compose("down")
+    compose(f"up -d {' '.join(PORTS)}")
+    for service, port in PORTS.items():
+        read = f"exec -T {service} curl -s http://localhost:{port}/uploads/hello"
+        wait(service, lambda read=read: compose(read, check=False).stdout == "hello\n")
+
+
+def test_the_data_of_minio_is_refused_and_unchanged(compose, tmp_path):
+    def state():
+        return {it: it.stat().st_ctime_ns for it in [old, *old.rglob("*")]}
+
+    (old := tmp_path / "old").mkdir(0o700)
+    (old / ".minio.sys").mkdir()
+    before = state()
+    done = compose("run -T --rm old", check=False)
+    assert done.returncode == 1 and "holdfast admin import start" in done.stderr
+    assert state() == before
