@@ -2,13 +2,14 @@
 """CPU time of Holdfast beside MinIO's, both storing 4+2, with curl as the client.
 
 By default each is one process on six folders. With --cluster each has six nodes with one drive, and all their processes
-count: for Holdfast also the gateway, the worker, PostgreSQL and its synchronous standby. With --tls both use TLS to the
+count: for Holdfast also the gateway, the worker, PostgreSQL and its synchronous standby. With --machines each has three
+processes with two drives, which for Holdfast are `cluster run`. With --tls both use TLS to the
 client and between the nodes; without it neither does. The servers take turns, and the cheapest run of each row counts.
 
 Needs root, curl 7.87, `unshare` and `ip`, and for --cluster what cluster.py needs. conda-forge has MinIO as
 `minio-server`.
 
-    cargo build --profile dist && tests/perf/against_minio.py --minio PATH [--cluster] [--tls] [--quick] [--only WORDS]
+    cargo build --profile dist && tests/perf/against_minio.py --minio PATH [--cluster | --machines] [--tls] [--quick] [--only WORDS]
 """
 
 import argparse
@@ -27,6 +28,7 @@ from servers import (
     KEYS,
     ROOT,
     Cluster,
+    Machines,
     Server,
     cpu_seconds,
     free_port,
@@ -113,24 +115,25 @@ class Load:
 
 
 @contextlib.contextmanager
-def holdfast(binary: str, folder: pathlib.Path, is_cluster: bool, tls: bool) -> Iterator[Store]:
+def holdfast(binary: str, folder: pathlib.Path, nodes: int, tls: bool) -> Iterator[Store]:
     peers = "certs" if tls else "secret"
-    with Cluster(binary, tls=tls, peers=peers, parent=folder) if is_cluster else Server(binary, folder, tls) as store:
-        pids = store.pids() if is_cluster else {"serve": {store.process.pid}}
+    cluster = Machines if nodes == 3 else Cluster
+    with cluster(binary, tls=tls, peers=peers, parent=folder) if nodes > 1 else Server(binary, folder, tls) as store:
+        pids = store.pids() if nodes > 1 else {"serve": {store.process.pid}}
         yield Store(store.s3_url, store.environment.get("HOLDFAST_TLS_CERT"), pids)
 
 
 @contextlib.contextmanager
-def minio(program: str, folder: pathlib.Path, is_cluster: bool, tls: bool) -> Iterator[Store]:
+def minio(program: str, folder: pathlib.Path, nodes: int, tls: bool) -> Iterator[Store]:
     folder.mkdir()
     certificate = None
     if tls:
         certificate, key = self_signed(folder, ADDRESS)
         os.link(certificate, folder / "public.crt")
         os.link(key, folder / "private.key")
-    hosts = [f"{ADDRESS}:{free_port()}" for _ in range(6 if is_cluster else 1)]
+    hosts = [f"{ADDRESS}:{free_port()}" for _ in range(nodes)]
     urls = [f"{'https' if tls else 'http'}://{host}" for host in hosts]
-    drives = [f"{url}{folder}/drive{at}" for at, url in enumerate(urls)] if is_cluster else [f"{folder}/drive{{1...6}}"]
+    drives = [f"{urls[at % nodes]}{folder}/drive{at}" for at in range(6)] if nodes > 1 else [f"{folder}/drive{{1...6}}"]
     # MINIO_CI_CD allows drives on the root disk.
     settings = {"MINIO_ROOT_USER": KEYS["HOLDFAST_ACCESS_KEY"], "MINIO_ROOT_PASSWORD": KEYS["HOLDFAST_SECRET_KEY"],
                 "MINIO_STORAGE_CLASS_STANDARD": "EC:2", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off",
@@ -187,7 +190,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default=str(ROOT / "target/dist/holdfast"))
     parser.add_argument("--minio", metavar="PATH", required=True, help="the MinIO server")
-    parser.add_argument("--cluster", action="store_true", help="six nodes each")
+    shape = parser.add_mutually_exclusive_group()
+    shape.add_argument("--cluster", dest="nodes", action="store_const", const=6, default=1, help="six nodes each")
+    shape.add_argument("--machines", dest="nodes", action="store_const", const=3, help="three machines each")
     parser.add_argument("--tls", action="store_true", help="TLS to the client and between the nodes")
     parser.add_argument("--repeat", type=int, default=3, help="runs of each row (default: 3)")
     parser.add_argument("--quick", action="store_true", help="half of the operations")
@@ -201,8 +206,8 @@ def main() -> None:
         folder = pathlib.Path(name)
         # PostgreSQL runs as another user.
         folder.chmod(0o755)
-        with (holdfast(os.path.abspath(options.binary), folder, options.cluster, options.tls) as own,
-              minio(os.path.abspath(options.minio), folder / "minio", options.cluster, options.tls) as other):
+        with (holdfast(os.path.abspath(options.binary), folder, options.nodes, options.tls) as own,
+              minio(os.path.abspath(options.minio), folder / "minio", options.nodes, options.tls) as other):
             compare(own, other, folder, options)
 
 

@@ -13,7 +13,8 @@ import lab
 from lab import ThreeServers
 from lab.host import ROOT, cpu_seconds, free_port, listens, self_signed, wait
 
-__all__ = ["KEYS", "ROOT", "Cluster", "Server", "ThreeServers", "cpu_seconds", "free_port", "listens", "self_signed", "wait"]
+__all__ = ["KEYS", "ROOT", "Cluster", "Machines", "Server", "ThreeServers",
+           "cpu_seconds", "free_port", "listens", "self_signed", "wait"]
 
 KEYS = dict(zip(["HOLDFAST_ACCESS_KEY", "HOLDFAST_SECRET_KEY"], lab.ROOT_KEY))
 
@@ -76,3 +77,48 @@ class Cluster(lab.BareCluster):
     def pids(self):
         roles = {"gateway": "gateway", "nodes": "storage-node", "worker": "worker"}
         return {kind: {it.pid for it in self.of_role(role)} for kind, role in roles.items()} | {"PostgreSQL": self.database.pids}
+
+
+class Machines(lab.BareCluster):
+    """Three `cluster run` processes in three zones, with two drives each. Clients use one of them."""
+
+    def __init__(self, binary: str, tls: bool, peers: str, parent: pathlib.Path) -> None:
+        super().__init__(binary=binary, peers=peers, parent=parent, environment=os.environ | {"HOLDFAST_LOG": "warn"})
+        if tls:
+            use_tls(self)
+
+    def start(self) -> None:
+        super().start()
+        for name in "cba":
+            admin = self.add_machine(name)
+        self.admin("policy update default --protect node")
+        self.await_port("a", admin, "/readyz?writes")
+        os.sync()
+        time.sleep(3)
+
+    def add_machine(self, name: str) -> int:
+        """Returns its admin port."""
+        s3, admin, node = free_port(), free_port(), free_port()
+        drives = [self.folder / f"{name}-disk{it}" for it in range(2)]
+        for drive in drives:
+            drive.mkdir()
+        self.shell(f"holdfast admin certs machine {name}")
+        (self.folder / f"{name}.toml").write_text(f"""
+            cluster.data = "{name}"
+            gateway.listen = "127.0.0.1:{s3}"
+            admin.listen = "127.0.0.1:{admin}"
+            peers.{self.peers} = "holdfast-certs/machine-{name}{'/secret' if self.peers == 'secret' else ''}"
+            [storage_node]
+            node = "{name}"
+            zone = "{name}"
+            listen = "127.0.0.1:{node}"
+            drives = {json.dumps([str(it) for it in drives])}
+            shared_disk = true""")
+        self.run(name, self.binary, "cluster", "run", "--config", f"{name}.toml")
+        self.await_port(name, admin, "/healthz?balancer")
+        self.s3_url, self.admin_url = self.url(s3), self.url(admin)
+        self.admin(f"node add {name} --address 127.0.0.1:{node}")
+        return admin
+
+    def pids(self) -> dict[str, set[int]]:
+        return {"machines": {it.pid for it in self.processes}, "PostgreSQL": self.database.pids}
