@@ -15,12 +15,13 @@ use crate::budget::{Budget, Sharer};
 use crate::coder::Coder;
 use crate::counters::{Counters, Counting};
 use crate::failure::DebtObserver;
-use crate::get::{DownloadLimits, Speed};
+use crate::get::{Client, DownloadLimits};
 use crate::health::Health;
 use crate::placement::KeptIndex;
 use crate::put::Others;
 use crate::put::SLOW_STRIPES_AT_ONCE;
 use crate::readers::Readers;
+use crate::route::Routes;
 use crate::slow_drives::SlowDrives;
 
 /// What may be decided about the data path.
@@ -66,7 +67,7 @@ pub struct Blobs {
     /// See [`Blobs::yielding`].
     pub(crate) rest_factor: u32,
     /// See [`Blobs::for_download`].
-    pub(crate) speed: Option<Arc<Speed>>,
+    pub(crate) client: Option<Arc<Client>>,
 }
 
 pub(crate) struct Shared {
@@ -77,6 +78,7 @@ pub(crate) struct Shared {
     pub(crate) downloads: DownloadLimits,
     pub(crate) slow_stripes: Semaphore,
     pub(crate) health: Health,
+    pub(crate) routes: Routes,
     pub(crate) slow_drives: SlowDrives,
     pub(crate) drive_index: KeptIndex,
     pub(crate) counting: Counting,
@@ -126,6 +128,7 @@ impl Blobs {
             downloads: DownloadLimits::new(limit_bytes),
             slow_stripes: Semaphore::new(SLOW_STRIPES_AT_ONCE),
             health: Health::default(),
+            routes: Routes::default(),
             slow_drives: SlowDrives::default(),
             drive_index: KeptIndex::default(),
             counting: Counting::default(),
@@ -140,7 +143,7 @@ impl Blobs {
             generation: None,
             copies_regions: false,
             rest_factor: 0,
-            speed: None,
+            client: None,
         }
     }
 
@@ -158,7 +161,7 @@ impl Blobs {
     #[must_use]
     pub fn for_download(&self) -> Self {
         Self {
-            speed: Some(Arc::default()),
+            client: Some(Arc::default()),
             ..self.clone()
         }
     }

@@ -175,6 +175,11 @@ impl Budget {
         self.take_up_to(self.shared.units / 2, bytes, sharer)
     }
 
+    /// The same for a long read-ahead. It leaves a quarter of the spare memory to the short ones of other requests.
+    pub(crate) fn take_surplus(&self, bytes: u64, sharer: Sharer) -> Option<Share> {
+        self.take_up_to(self.shared.units * 3 / 8, bytes, sharer)
+    }
+
     /// Takes `bytes` at once, if they are free and no request waits.
     pub(crate) fn take_free(&self, bytes: u64, sharer: Sharer) -> Option<Share> {
         self.take_up_to(self.shared.units, bytes, sharer)

@@ -4,17 +4,19 @@
 //! blob, once. It neither retries nor reports damage: the caller reads what is missing with [`Blobs::get`], which does.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::future::join_all;
-use holdfast_types::{BlobLocation, DriveId, FragmentHeader, Layout};
+use holdfast_types::{BlobLocation, DriveId, FragmentHeader, Layout, StoreError};
 use tokio::time::timeout;
 
 use crate::blobs::Blobs;
 use crate::health::Use;
 use crate::location::Located as _;
+use crate::route::{Flow, Permit, is_far};
 
 /// A call may take this long, plus [`TIMEOUT_PER_FRAGMENT`].
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -88,11 +90,33 @@ impl Blobs {
         calls
     }
 
+    /// Waits for the call's turn, if the drive is far away.
+    async fn admit_small(&self, drive: DriveId, call: &Call) -> Result<Option<Permit>, StoreError> {
+        let (store, routes) = (&self.shared.store, &self.shared.routes);
+        let round_trip = store.round_trip_to(drive);
+        let Some(round_trip) = round_trip.filter(|it| is_far(&**store, it.shortest)) else {
+            return Ok(None);
+        };
+        let route = routes.to(&call.headers[0].id.region, round_trip.shortest);
+        route.observe(std::iter::once(round_trip));
+        let bytes = call.headers.iter().map(FragmentHeader::len).sum();
+        let admit = Flow::new(route).admit(Arc::clone(store), drive, bytes);
+        admit.await.map(Some)
+    }
+
     /// Empty if the call failed.
     async fn read_small(&self, drive: DriveId, call: &Call) -> Vec<Option<Bytes>> {
+        let Ok(permit) = self.admit_small(drive, call).await else {
+            return Vec::new();
+        };
         let limit = TIMEOUT + TIMEOUT_PER_FRAGMENT * call.headers.len() as u32;
         match timeout(limit, self.shared.store.read_many(drive, &call.headers)).await {
-            Ok(Ok(blocks)) => blocks,
+            Ok(Ok(blocks)) => {
+                if let Some(permit) = permit {
+                    permit.delivered();
+                }
+                blocks
+            }
             Ok(Err(_)) | Err(_) => {
                 self.shared.health.failed(drive, Use::Read);
                 Vec::new()

@@ -33,8 +33,6 @@ pub(crate) const HEDGE_MIN: Duration = Duration::from_millis(50);
 pub(crate) const HEDGE_MAX: Duration = Duration::from_secs(1);
 /// While too little is known.
 pub(crate) const HEDGE_INITIAL: Duration = Duration::from_millis(250);
-/// The round trip from which on a region is far.
-pub(crate) const FAR: Duration = Duration::from_millis(3);
 /// A read from a far region is always late after this. On a full link all reads take seconds.
 pub(crate) const HEDGE_FAR_MAX: Duration = Duration::from_secs(15);
 /// A read for a copy between regions is never late before this.

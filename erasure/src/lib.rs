@@ -31,6 +31,7 @@ mod readers;
 mod reading;
 mod rebuild;
 pub mod room;
+mod route;
 mod run;
 mod slow_drives;
 mod spread;

@@ -8,9 +8,10 @@ use holdfast_types::{BlobLocation, DriveId};
 
 use crate::blobs::Shared;
 use crate::failure::{Damage, FragmentFailure, FragmentReport};
-use crate::health::{FAR, HEDGE_FAR_MAX, HEDGE_MAX, HEDGE_REGION_COPY};
+use crate::health::{HEDGE_MAX, HEDGE_REGION_COPY};
 use crate::location::fragment_index;
 use crate::quorum::FragmentSet;
+use crate::route::{Flow, is_far};
 
 /// What all runs of one read share: where the blob is, and what was found out about it.
 pub(crate) struct Reading {
@@ -18,13 +19,42 @@ pub(crate) struct Reading {
     pub(crate) location: BlobLocation,
     /// The fragments in the zone of this process.
     pub(crate) near: FragmentSet,
-    /// The round trip to the blob's region, if that is far away.
-    far: Option<Duration>,
+    pub(crate) far: Option<Far>,
     /// See [`crate::Blobs::for_region_copies`].
     pub(crate) is_region_copy: bool,
     /// Whether nobody is expected to read the same blocks again soon.
     pub(crate) is_once: bool,
     found: Mutex<Found>,
+}
+
+/// The fragments of a blob that are far away.
+pub(crate) struct Far {
+    pub(crate) fragments: FragmentSet,
+    pub(crate) flow: Arc<Flow>,
+    /// To the farthest of them.
+    round_trip: Duration,
+}
+
+impl Far {
+    /// Fragments on offline nodes count as far if others are.
+    fn of(shared: &Shared, location: &BlobLocation) -> Option<Self> {
+        let (mut fragments, mut farthest) = (FragmentSet::default(), None);
+        for (index, drive) in location.placement.drives.iter().enumerate() {
+            let measured = drive.and_then(|it| shared.store.round_trip_to(it));
+            let distance = measured.map(|it| it.shortest);
+            if distance.is_none_or(|it| is_far(&*shared.store, it)) {
+                fragments.insert(index);
+                farthest = farthest.max(distance);
+            }
+        }
+        let round_trip = farthest?;
+        let route = shared.routes.to(&location.placement.region, round_trip);
+        Some(Self {
+            fragments,
+            flow: Arc::new(Flow::new(route)),
+            round_trip,
+        })
+    }
 }
 
 #[derive(Default)]
@@ -73,9 +103,8 @@ impl Reading {
         }
         let placed = location.placement.drives.iter().enumerate();
         let near = placed.filter(|(_, drive)| drive.is_some_and(|it| shared.store.is_near(it)));
-        let round_trip = shared.store.round_trip(&location.placement.region);
         Self {
-            far: round_trip.filter(|it| *it >= FAR),
+            far: Far::of(&shared, &location),
             is_region_copy: false,
             is_once: !but.is_empty(),
             near: near.map(|(index, _)| index).collect(),
@@ -85,17 +114,21 @@ impl Reading {
         }
     }
 
-    /// After how long a call to a drive is late.
-    pub(crate) fn hedge_after(&self) -> Duration {
+    /// `None` if this fragment is not far away.
+    pub(crate) fn far_of(&self, fragment: usize) -> Option<&Far> {
+        self.far
+            .as_ref()
+            .filter(|it| it.fragments.contains(fragment))
+    }
+
+    /// After how long a call for a fragment is late.
+    pub(crate) fn hedge_after(&self, fragment: usize) -> Duration {
         let (health, region) = (&self.shared.health, &self.location.placement.region);
-        let usual = match self.far {
-            Some(round_trip) => health.hedge_far_after(region, round_trip),
+        let usual = match self.far_of(fragment) {
+            Some(far) => health.hedge_far_after(region, far.round_trip),
             None => health.hedge_after(),
         };
-        let stripes = self.location.placement.layout.stripes(self.location.len);
         match self.is_region_copy {
-            // A backlog of large blobs fills the link at once, before the median has followed.
-            true if self.far.is_some() && stripes > 2 => HEDGE_FAR_MAX,
             true => usual.max(HEDGE_REGION_COPY),
             // Its runs are long, and come from the disk itself.
             false if self.is_once => usual.max(HEDGE_MAX),
@@ -103,13 +136,16 @@ impl Reading {
         }
     }
 
-    /// A call to a drive took this long.
-    pub(crate) fn call_took(&self, elapsed: Duration) {
-        let (health, region) = (&self.shared.health, &self.location.placement.region);
-        match self.far {
-            Some(_) => health.far_read_took(region, elapsed),
-            None => health.read_took(elapsed),
-        }
+    /// A call for a fragment took this long.
+    pub(crate) fn call_took(&self, fragment: usize, elapsed: Duration) {
+        let (shared, placement) = (&self.shared, &self.location.placement);
+        let Some(far) = self.far_of(fragment) else {
+            return shared.health.read_took(elapsed);
+        };
+        shared.health.far_read_took(&placement.region, elapsed);
+        let drives = far.fragments.iter().filter_map(|it| placement.drives[it]);
+        let nodes = drives.filter_map(|it| shared.store.round_trip_to(it));
+        far.flow.route.observe(nodes);
     }
 
     fn found(&self) -> std::sync::MutexGuard<'_, Found> {

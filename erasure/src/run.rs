@@ -8,6 +8,7 @@
 //! see `run/again.rs`. Memory: at most `k + m` blocks for each stripe of the run.
 
 mod again;
+mod far;
 mod mend;
 mod sources;
 
@@ -17,9 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use holdfast_types::{DriveId, ReadBlocks, StoreError};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -30,7 +31,7 @@ use crate::quorum::FragmentSet;
 use crate::reading::{Reading, Unavailable, Wanted};
 
 pub(crate) use again::Begun;
-use sources::sources;
+pub(crate) use sources::sources;
 
 /// A drive that has not answered by then has failed, even if there is no other to ask.
 pub(crate) const READ_DEADLINE: Duration = Duration::from_secs(30);
@@ -62,13 +63,23 @@ struct Call {
     fragment: usize,
     drive: DriveId,
     stripes: Range<usize>,
-    started: Instant,
-    late_at: Instant,
+    /// `None` for a far drive, until its task reports that it is late.
+    late_at: Option<Instant>,
 }
+
+/// The error is `None` after [`READ_DEADLINE`].
+type CallResult = Result<ReadBlocks, Option<StoreError>>;
 
 struct Answer {
     call: usize,
-    result: Result<ReadBlocks, Option<StoreError>>,
+    took: Duration,
+    result: CallResult,
+}
+
+enum Event {
+    Answer(Answer),
+    /// The call with this number is late, and its answer follows.
+    Late(usize, BoxFuture<'static, Event>),
 }
 
 /// The state of one run.
@@ -80,7 +91,7 @@ pub(crate) struct Run {
     wanted: VecDeque<Wanted>,
     begun: Begun,
     calls: Vec<Option<Call>>,
-    answers: FuturesUnordered<BoxFuture<'static, Answer>>,
+    answers: FuturesUnordered<BoxFuture<'static, Event>>,
 }
 
 impl Run {
@@ -200,31 +211,44 @@ impl Run {
 
     fn call(&mut self, fragment: usize, drive: DriveId, stripes: Range<usize>) {
         self.reading.shared.counting.reads.add(1);
-        let started = Instant::now();
-        let late_at = started + self.reading.hedge_after();
-        let store = Arc::clone(&self.reading.shared.store);
-        let header = self.reading.location.header(fragment);
+        let reading = &self.reading;
+        let (started, hedge_after) = (Instant::now(), reading.hedge_after(fragment));
+        let store = Arc::clone(&reading.shared.store);
+        let header = reading.location.header(fragment);
         let first = self.first + stripes.start as u64;
         let count = stripes.len() as u64;
-        let (call, is_once) = (self.calls.len(), self.reading.is_once);
+        // A call to an offline node would only block the window.
+        let far = reading.far_of(fragment);
+        let admit = far
+            .filter(|_| store.round_trip_to(drive).is_some())
+            .map(|far| {
+                let lens = (first..first + count).map(|it| u64::from(header.block_len(it)));
+                far.flow.admit(Arc::clone(&store), drive, lens.sum())
+            });
+        let (call, is_once) = (self.calls.len(), reading.is_once);
         self.calls.push(Some(Call {
             fragment,
             drive,
             stripes,
-            started,
-            late_at,
+            late_at: admit.is_none().then(|| started + hedge_after),
         }));
-        self.answers.push(Box::pin(async move {
+        let read = async move {
             let read = match is_once {
                 true => store.read_once(drive, &header, first, count),
                 false => store.read(drive, &header, first, count),
             };
-            let result = match timeout(READ_DEADLINE, read).await {
+            match timeout(READ_DEADLINE, read).await {
                 Ok(result) => result.map_err(Some),
                 Err(_) => Err(None),
-            };
-            Answer { call, result }
-        }));
+            }
+        };
+        self.answers.push(match admit {
+            Some(admit) => far::start(call, admit, read, hedge_after),
+            None => Box::pin(read.map(move |result| {
+                let took = started.elapsed();
+                Event::Answer(Answer { call, took, result })
+            })),
+        });
     }
 
     /// Waits for an answer, or for one to be late. Only after [`Run::mend`] has seen to it that one
@@ -236,7 +260,7 @@ impl Run {
             .iter()
             .flatten()
             .filter(|call| late(&self.cells[call.stripes.start][call.fragment]))
-            .map(|call| call.late_at)
+            .filter_map(|call| call.late_at)
             .min();
         tokio::select! {
             biased;
@@ -252,7 +276,7 @@ impl Run {
             .calls
             .iter()
             .flatten()
-            .filter(|call| call.late_at <= now)
+            .filter(|call| call.late_at.is_some_and(|it| it <= now))
         {
             let mut newly = false;
             for row in call.stripes.clone() {
@@ -269,16 +293,27 @@ impl Run {
         }
     }
 
-    /// Takes an answer in.
-    fn take(&mut self, answer: Answer) {
+    fn take(&mut self, event: Event) {
+        match event {
+            Event::Answer(answer) => self.take_answer(answer),
+            Event::Late(call, answer) => {
+                let now = Instant::now();
+                let call = self.calls[call].as_mut();
+                call.expect("its answer follows").late_at = Some(now);
+                self.answers.push(answer);
+                self.mark_late(now);
+            }
+        }
+    }
+
+    fn take_answer(&mut self, answer: Answer) {
         let call = self.calls[answer.call]
             .take()
             .expect("a call is answered once");
-        let elapsed = call.started.elapsed();
         match answer.result {
             Ok(read) => {
-                self.reading.call_took(elapsed);
-                if Instant::now() < call.late_at {
+                self.reading.call_took(call.fragment, answer.took);
+                if call.late_at.is_none_or(|it| Instant::now() < it) {
                     self.reading.shared.health.good(call.drive, Use::Read);
                 }
                 self.take_blocks(&call, read.blocks);

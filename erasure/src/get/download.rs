@@ -4,22 +4,25 @@
 //! Otherwise it reads one block when the client asks for it, and has a share of the budget only during that read.
 //! Between two blocks the runs are parked where their own tasks can drop them, since a paused client polls nothing.
 //!
-//! So a slow client holds no share, and every download that waits for memory gets it.
+//! So a slow client holds no share, and every download that waits for memory gets it. From far drives even a slow client
+//! may need a read-ahead. It gets as much as it consumes in a few round trips.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::thread::available_parallelism;
+use std::time::Duration;
 
 use holdfast_types::{BlobLocation, Layout};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::read_ahead::{ReadAhead, memory_of_run};
+use super::read_ahead::{Ahead, INITIAL_FAR_BYTES, ReadAhead, memory_of_run};
 use super::run_task::{RunMemory, RunTask};
 use super::speed::{MAX_LAG, Pace, Speed};
 use crate::blobs::Shared;
 use crate::budget::{Budget, Share, Sharer};
+use crate::reading::Reading;
 
 /// Bytes that are read at once without read-ahead: one block, or several smaller ones.
 const PIECE_BYTES: u64 = Layout::DEFAULT_BLOCK_LEN as u64;
@@ -37,12 +40,17 @@ const PIECES_IN_FLIGHT_BYTES: u64 = 64 << 20;
 /// On a small machine the processor, not the drives, bounds the pieces, and other requests queue behind all in flight.
 const PIECES_BYTES_PER_CORE: u64 = 12 << 20;
 
+/// How long a run from far drives waits for a slow client. Players read in bursts, and a second read costs the link.
+const FAR_RUNS_KEPT: Duration = Duration::from_secs(5);
+
 /// Limits within the reads' budget, which all downloads of a process share.
 pub(crate) struct DownloadLimits {
     trials: Budget,
     runs_in_flight: Budget,
     /// Acquired before the reads' budget, never after it.
     pub(super) pieces_in_flight: Budget,
+    /// The same for far drives, so that a slow link delays no local download.
+    pub(super) far_pieces_in_flight: Budget,
 }
 
 impl DownloadLimits {
@@ -54,6 +62,7 @@ impl DownloadLimits {
             trials: Budget::new(TRIAL_BYTES),
             runs_in_flight: Budget::new(RUNS_IN_FLIGHT_BYTES.max(reads_bytes / 8)),
             pieces_in_flight: Budget::new(pieces_bytes.min(cores * PIECES_BYTES_PER_CORE)),
+            far_pieces_in_flight: Budget::new(reads_bytes / 4),
         }
     }
 }
@@ -78,6 +87,22 @@ pub(super) struct Spare {
 pub(super) struct Watch {
     speed: Arc<Speed>,
     parked: Weak<Parked>,
+    /// How long the run is kept in any case.
+    kept: Duration,
+}
+
+impl Spare {
+    /// Memory for a run that follows `ahead`.
+    pub(super) fn take(shared: &Shared, bytes: u64, sharer: Sharer, ahead: Ahead) -> Option<Self> {
+        let share = match ahead.bytes > INITIAL_FAR_BYTES {
+            true => shared.reads.take_surplus(bytes, sharer),
+            false => shared.reads.take_spare(bytes, sharer),
+        };
+        Some(Self {
+            _share: share?,
+            _trial: None,
+        })
+    }
 }
 
 impl Download {
@@ -90,7 +115,15 @@ impl Download {
     }
 
     /// How far to read ahead now; `None` for a slow client.
-    pub(super) fn read_ahead(&self, shared: &Shared, location: &BlobLocation) -> Option<ReadAhead> {
+    pub(super) fn read_ahead(&self, reading: &Reading, far_blocks: u64) -> Option<ReadAhead> {
+        if far_blocks > 0 {
+            let least_bytes = match self.speed.pace() {
+                Pace::Slow | Pace::Recovering => 0,
+                Pace::Unknown | Pace::Fast => INITIAL_FAR_BYTES,
+            };
+            return ReadAhead::far(reading, far_blocks, least_bytes);
+        }
+        let (shared, location) = (&reading.shared, &reading.location);
         let layout = location.placement.layout;
         let generous = ReadAhead::generous(layout);
         let wished = memory_of_run(location, generous.run_stripes);
@@ -101,6 +134,9 @@ impl Download {
                 shared.downloads.trials.used_bytes() + wished <= TRIAL_BYTES / 3
                     && shared.reads.has_plenty_for(wished)
             }
+            Pace::Fast if shared.store.is_remote() && shared.reads.has_plenty_for(6 * wished) => {
+                return Some(ReadAhead::longest(layout));
+            }
             Pace::Fast => shared.reads.has_plenty_for(wished),
         };
         Some(match is_generous {
@@ -110,20 +146,33 @@ impl Download {
     }
 
     /// Memory for a run that is read ahead, if there is some to spare.
-    pub(super) fn spare(&self, shared: &Shared, bytes: u64) -> Option<RunMemory> {
+    pub(super) fn spare(
+        &self,
+        shared: &Shared,
+        bytes: u64,
+        ahead: Ahead,
+        far_blocks: u64,
+    ) -> Option<RunMemory> {
         let limits = &shared.downloads;
-        let in_flight = limits.runs_in_flight.take_free(bytes, self.sharer)?;
+        let (in_flight, kept) = match far_blocks {
+            0 => (
+                Some(limits.runs_in_flight.take_free(bytes, self.sharer)?),
+                MAX_LAG / 2,
+            ),
+            _ => (None, FAR_RUNS_KEPT),
+        };
         let trial = match self.speed.pace() {
             Pace::Unknown => Some(limits.trials.take_free(bytes, self.sharer)?),
             Pace::Slow | Pace::Recovering | Pace::Fast => None,
         };
         let spare = Spare {
-            _share: shared.reads.take_spare(bytes, self.sharer)?,
             _trial: trial,
+            ..Spare::take(shared, bytes, self.sharer, ahead)?
         };
         let watch = Watch {
             speed: Arc::clone(&self.speed),
             parked: Arc::downgrade(&self.parked),
+            kept,
         };
         Some(RunMemory::Spare {
             spare,
@@ -162,13 +211,14 @@ impl Download {
 impl Watch {
     /// Does not return: dropping the runs stops the task that calls this.
     pub(super) async fn drop_runs_when_slow(self) {
+        sleep(self.kept).await;
         loop {
-            sleep(MAX_LAG / 2).await;
             if self.speed.pace() == Pace::Slow
                 && let Some(parked) = self.parked.upgrade()
             {
                 drop(take(&parked));
             }
+            sleep(MAX_LAG / 2).await;
         }
     }
 }

@@ -4,6 +4,9 @@ use std::ops::Range;
 
 use holdfast_types::{BlobLocation, Layout};
 
+use crate::reading::Reading;
+use crate::run::sources;
+
 /// Runs that are read at once: the one that is being sent and those that will be next.
 const RUNS_AHEAD: usize = 3;
 
@@ -18,26 +21,88 @@ const LONG_RUNS_AHEAD: usize = 2;
 /// Stripes of a run at most, for the smallest blocks.
 const RUN_STRIPES_MAX: u64 = 128;
 
+/// The read-ahead of a far read until its reader proves to be faster.
+pub(super) const INITIAL_FAR_BYTES: u64 = 4 << 20;
+/// The longest read-ahead: 10 Gbit/s at 200 ms.
+const MAX_FAR_BYTES: u64 = 256 << 20;
+const MAX_FAR_RUNS: usize = 512;
+/// The longest call to a far drive. Each call in flight has its own connection, and at a loss of 0.01 % a TCP connection
+/// carries about 200 KB in a round trip.
+const MAX_FAR_CALL_BYTES: u64 = 512 << 10;
+/// A reader that needs less is served in time by one block after the other.
+const MIN_FAR_BYTES: u64 = 3 * Layout::DEFAULT_BLOCK_LEN as u64 / 2;
+
+/// The runs that a reader has not finished, and their remaining bytes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Ahead {
+    pub(super) runs: usize,
+    pub(super) bytes: u64,
+}
+
 /// How much is read together, and how far ahead.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReadAhead {
     pub(super) run_stripes: u64,
+    /// No run starts while so many runs, or so many bytes, are ahead.
     pub(super) runs: usize,
+    pub(super) data_bytes: u64,
 }
 
 impl ReadAhead {
-    pub(super) fn usual(layout: Layout) -> Self {
+    fn of(runs: usize, run_stripes: u64, layout: Layout) -> Self {
         Self {
-            run_stripes: run_stripes(layout),
-            runs: RUNS_AHEAD,
+            run_stripes,
+            runs,
+            data_bytes: runs as u64 * run_stripes * layout.stripe_data_len(),
         }
     }
 
+    pub(super) fn usual(layout: Layout) -> Self {
+        Self::of(RUNS_AHEAD, run_stripes(layout), layout)
+    }
+
     pub(super) fn generous(layout: Layout) -> Self {
-        Self {
-            run_stripes: stripes_of(LONG_RUN_DATA_BYTES, layout),
-            runs: LONG_RUNS_AHEAD,
+        Self::of(
+            LONG_RUNS_AHEAD,
+            stripes_of(LONG_RUN_DATA_BYTES, layout),
+            layout,
+        )
+    }
+
+    /// For a fast client of storage nodes.
+    pub(super) fn longest(layout: Layout) -> Self {
+        Self::of(
+            LONG_RUNS_AHEAD,
+            stripes_of(2 * LONG_RUN_DATA_BYTES, layout),
+            layout,
+        )
+    }
+
+    /// As far as the reader's speed needs, or `least_bytes`, but at most twice the route's window. `None` if the blocks
+    /// don't come from afar, or the reader needs no read-ahead.
+    pub(super) fn far(reading: &Reading, far_blocks: u64, least_bytes: u64) -> Option<Self> {
+        let (flow, layout) = (
+            &reading.far.as_ref()?.flow,
+            reading.location.placement.layout,
+        );
+        let k = u64::from(layout.k());
+        let window_bytes = (flow.route.window_bytes() * k).checked_div(far_blocks)?;
+        let wanted_bytes = flow.demand_bytes().clamp(least_bytes, MAX_FAR_BYTES);
+        if wanted_bytes < MIN_FAR_BYTES {
+            return None;
         }
+        let bytes = wanted_bytes.min(2 * window_bytes);
+        let run_bytes = (bytes / 4).min(window_bytes / 8);
+        let run_stripes = stripes_of(
+            run_bytes.clamp(MIN_FAR_BYTES, k * MAX_FAR_CALL_BYTES),
+            layout,
+        );
+        Some(Self {
+            run_stripes,
+            runs: MAX_FAR_RUNS,
+            // A run's blocks arrive together, so the next run must be on its way by then.
+            data_bytes: bytes.max(layout.stripe_data_len() + 1),
+        })
     }
 
     /// Bytes that a read of `stripes` holds at most: all blocks of the runs that are read at once.
@@ -47,6 +112,16 @@ impl ReadAhead {
         let block_len = u64::from(layout.block_len_at(stripes.start, blob_len));
         at_once * block_len * u64::from(layout.width())
     }
+}
+
+/// How many blocks of each stripe come from far drives.
+pub(super) fn far_blocks(reading: &Reading) -> u64 {
+    let Some(far) = &reading.far else { return 0 };
+    let placement = &reading.location.placement;
+    let k = usize::from(placement.layout.k());
+    let (data, all) = ((0..k).collect(), (0..placement.drives.len()).collect());
+    let read = sources(data, all, reading.near, k);
+    read.intersection(far.fragments).len() as u64
 }
 
 /// The stripes that hold a range of bytes.
@@ -62,11 +137,11 @@ pub(super) fn stripes_with(range: &Range<u64>, layout: Layout) -> Range<u64> {
 pub(super) fn memory_of_range(location: &BlobLocation, range: &Range<u64>) -> u64 {
     let layout = location.placement.layout;
     let stripes = stripes_with(range, layout);
-    ReadAhead {
-        run_stripes: stripes.end - stripes.start,
-        runs: 1,
-    }
-    .memory_needed(layout, location.len, &stripes)
+    ReadAhead::of(1, stripes.end - stripes.start, layout).memory_needed(
+        layout,
+        location.len,
+        &stripes,
+    )
 }
 
 /// How many stripes are read together.
@@ -77,11 +152,7 @@ pub(crate) fn run_stripes(layout: Layout) -> u64 {
 /// Bytes that one run of so many stripes holds at most.
 pub(crate) fn memory_of_run(location: &BlobLocation, run_stripes: u64) -> u64 {
     let (layout, len) = (location.placement.layout, location.len);
-    ReadAhead {
-        run_stripes,
-        runs: 1,
-    }
-    .memory_needed(layout, len, &(0..layout.stripes(len)))
+    ReadAhead::of(1, run_stripes, layout).memory_needed(layout, len, &(0..layout.stripes(len)))
 }
 
 pub(crate) fn stripes_of(data_bytes: u64, layout: Layout) -> u64 {

@@ -22,10 +22,12 @@ pub(super) enum RunMemory {
     /// It is spare, and held until the run's last block is taken or the client turns out to be slow.
     Spare {
         spare: Spare,
-        /// Held only while the run is read.
-        in_flight: Share,
+        /// Held only while the run is read. Far runs have the window of their route instead.
+        in_flight: Option<Share>,
         watch: Watch,
     },
+    /// It is spare, and held until the run's last block is taken.
+    Extra(Spare),
     /// The task waits for it, and returns it when the blocks are read. They are then the client's own memory.
     Awaited(Sharer),
 }
@@ -57,11 +59,20 @@ impl RunTask {
                 in_flight,
                 watch,
             } => (Some(spare), Some((in_flight, watch)), None),
+            RunMemory::Extra(spare) => (Some(spare), None, None),
             RunMemory::Awaited(sharer) => (None, None, Some(sharer)),
         };
         let end = range.end;
+        // Tasks start in any order, but far calls must queue in the order of their bytes.
+        let is_queued_now = reading.far.is_some() && waiter.is_none();
+        let run = is_queued_now.then(|| start_run(&reading, &range, &parts, begun));
         let work = tokio::spawn(async move {
-            if let Err(error) = read(reading, &range, &parts, begun, waiter, &sender).await {
+            let read = async {
+                let _shares = await_memory(&reading, &range, begun, waiter).await?;
+                let run = run.unwrap_or_else(|| start_run(&reading, &range, &parts, begun));
+                send_blocks(run, &range, &parts, &sender).await
+            };
+            if let Err(error) = read.await {
                 let _reader_left = sender.send(Err(error)).await;
             }
             if let Some((in_flight, watch)) = ahead {
@@ -98,25 +109,43 @@ impl Drop for RunTask {
     }
 }
 
-async fn read(
-    reading: Arc<Reading>,
+async fn await_memory(
+    reading: &Reading,
     range: &Range<u64>,
-    parts: &[Block],
     begun: Begun,
     waiter: Option<Sharer>,
+) -> Result<Option<[Share; 2]>, GetError> {
+    let Some(sharer) = waiter else {
+        return Ok(None);
+    };
+    let (shared, needed) = (&reading.shared, memory_of_range(&reading.location, range));
+    let pieces = match reading.far {
+        Some(_) => &shared.downloads.far_pieces_in_flight,
+        None => &shared.downloads.pieces_in_flight,
+    };
+    let turn = acquire(pieces, needed, sharer, begun).await?;
+    Ok(Some([
+        turn,
+        acquire(&shared.reads, needed, sharer, begun).await?,
+    ]))
+}
+
+fn start_run(reading: &Arc<Reading>, range: &Range<u64>, parts: &[Block], begun: Begun) -> Run {
+    let stripes = stripes_with(range, reading.location.placement.layout);
+    Run::start(
+        Arc::clone(reading),
+        stripes,
+        parts.iter().map(wanted),
+        begun,
+    )
+}
+
+async fn send_blocks(
+    mut run: Run,
+    range: &Range<u64>,
+    parts: &[Block],
     sender: &mpsc::Sender<Result<Bytes, GetError>>,
 ) -> Result<(), GetError> {
-    let needed = memory_of_range(&reading.location, range);
-    let _shares = match waiter {
-        Some(sharer) => {
-            let shared = &reading.shared;
-            let turn = acquire(&shared.downloads.pieces_in_flight, needed, sharer, begun).await?;
-            Some((turn, acquire(&shared.reads, needed, sharer, begun).await?))
-        }
-        None => None,
-    };
-    let stripes = stripes_with(range, reading.location.placement.layout);
-    let mut run = Run::start(reading, stripes, parts.iter().map(wanted), begun);
     for part in parts {
         let block = next_part(&mut run, part, range).await?;
         if sender.send(Ok(block)).await.is_err() {

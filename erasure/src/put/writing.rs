@@ -22,6 +22,7 @@ use crate::slow_drives::CommitTime;
 use crate::writer::{Attempt, FragmentWrite, Message};
 
 mod outcome;
+mod peers;
 mod rebuild;
 mod replace;
 
@@ -297,6 +298,7 @@ impl<'a> Writing<'a> {
             self.fragments[index]
                 .busy()
                 .is_some_and(|busy| busy > STALL + median * SLOW_FACTOR)
+                && !self.keeps_up_with_far_zone(index)
         };
         if fragments.iter().all(too_slow) {
             Duration::ZERO
@@ -401,7 +403,7 @@ impl<'a> Writing<'a> {
                 times.push(CommitTime::since(*drive, started));
             }
         }
-        self.shared.slow_drives.record(&mut times);
+        self.record_commits(times);
         self.leave_stragglers();
     }
 

@@ -8,7 +8,7 @@ use crate::quorum::FragmentSet;
 
 /// The blocks to ask for, where `wanted` are needed. `well`: those whose drives are worth asking; `near`:
 /// those in the own zone.
-pub(super) fn sources(
+pub(crate) fn sources(
     wanted: FragmentSet,
     well: FragmentSet,
     near: FragmentSet,

@@ -7,9 +7,9 @@
 //! is made: what can't be read is an S3 error then, and later it cuts the connection. A read never
 //! ends short and well, and one of a whole object not with other bytes either: see `whole.rs`.
 
-use std::collections::VecDeque;
+mod upcoming;
+
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
@@ -22,8 +22,8 @@ use holdfast_s3::op::{ByteRange, ByteStream, GetObjectInput, GetObjectOutput, Se
 use holdfast_sealing::{CustomerKey, Open, OpenError, Tampered};
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
-use tokio::time::timeout;
 
+use self::upcoming::Upcoming;
 use super::Handler;
 use super::demand::CountedDownload;
 use super::encryption::Unopened;
@@ -34,9 +34,6 @@ use super::whole::whole;
 /// The stretch whose rows are read before the first block, where that one's is not known yet: at parts
 /// of 5 MiB or more some 50 rows.
 const FIRST_STRETCH_BYTES: u64 = 256 << 20;
-
-/// How long a read waits to learn of a nearer region: a failover of the database must not stall a download.
-const NEAREST_WAIT: Duration = Duration::from_secs(1);
 
 impl Handler {
     pub(super) async fn get_object(
@@ -169,7 +166,7 @@ impl Handler {
         if end < range.end {
             return Ok(None);
         }
-        reading.slices.extend(rest);
+        reading.slices.later.extend(rest);
         let Some(first) = first? else {
             return Err(Failure::Hole { at: range.start });
         };
@@ -201,22 +198,6 @@ impl Handler {
             });
         Ok(Some((body.boxed(), region)))
     }
-
-    /// The slice as the nearest region has it. The metadata has named this region if it has the blob, else any other.
-    async fn nearest(&self, slice: LocatedSlice) -> LocatedSlice {
-        if slice.blob.placement.region == *self.metadata.region() || self.blobs.region_count() < 3 {
-            return slice;
-        }
-        // Without an answer, the place that is known will do.
-        let places = self.metadata.everywhere(slice.blob.blob);
-        let places = timeout(NEAREST_WAIT, places).boxed().await;
-        let mut places = places.ok().and_then(Result::ok).unwrap_or_default();
-        self.blobs.sort_nearest_first(&mut places);
-        match places.into_iter().next() {
-            Some(blob) => LocatedSlice { blob, ..slice },
-            None => slice,
-        }
-    }
 }
 
 /// The first byte that a request asks for, where it can say so without knowing the object.
@@ -242,7 +223,7 @@ struct Reading {
     gateway: Handler,
     version: uuid::Uuid,
     customer_key: Option<CustomerKey>,
-    slices: VecDeque<LocatedSlice>,
+    slices: Upcoming,
     current: Option<Current>,
     counted: Option<CountedDownload>,
     /// Where the read began.
@@ -298,7 +279,7 @@ impl Reading {
             gateway,
             version: version.uid,
             customer_key: key.cloned(),
-            slices: slices.into(),
+            slices: Upcoming::new(slices),
             current: None,
             counted: None,
             start: range.start,
@@ -311,15 +292,12 @@ impl Reading {
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         while self.at < self.end {
             let Some(current) = &mut self.current else {
-                let slice = self
-                    .slices
-                    .pop_front()
-                    .ok_or(Failure::Hole { at: self.at })?;
+                let slice = self.slices.next(&self.gateway).await;
+                let slice = slice.ok_or(Failure::Hole { at: self.at })?;
                 if let Some(counted) = &self.counted {
                     let end = self.end.min(slice.start + slice.len);
                     counted.count(&slice, end.saturating_sub(self.at));
                 }
-                let slice = self.gateway.nearest(slice).await;
                 match self.begin(slice, LookedAgain::No) {
                     Err(Failure::Key(Unopened::MasterKey(_))) => {
                         self.begin_rewrapped().boxed().await?
@@ -328,6 +306,10 @@ impl Reading {
                 }
                 continue;
             };
+            if self.slices.is_reached(&self.gateway, self.at) {
+                let announce = self.slices.announce(&self.gateway, self.at, self.end);
+                announce.boxed().await;
+            }
             match current.bytes.next().await {
                 Some(Ok(bytes)) => {
                     self.at += bytes.len() as u64;

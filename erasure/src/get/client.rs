@@ -1,0 +1,76 @@
+//! What the gets of one download share, so that its read-ahead continues from one part into the next.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use holdfast_types::BlobLocation;
+use parking_lot::Mutex;
+
+use super::open::Open;
+use super::read_ahead::Ahead;
+use super::speed::Speed;
+use crate::blobs::Blobs;
+use crate::route::Flow;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Client {
+    pub(super) speed: Arc<Speed>,
+    flow: Mutex<Option<Arc<Flow>>>,
+    /// The gets that follow the current one.
+    announced: Mutex<VecDeque<Open>>,
+    pub(super) read_ahead_bytes: AtomicU64,
+}
+
+impl Blobs {
+    /// Announces a later [`Blobs::get_on`] of this download. Once the gets before it are read ahead to their ends, it is
+    /// read ahead too. Errors are left to that get. Has no effect without [`Blobs::for_download`].
+    pub fn announce(&self, location: BlobLocation, range: Range<u64>) {
+        if let Some(client) = &self.client
+            && let Ok(open) = Open::announced(self, client, location, range)
+        {
+            client.announced.lock().push_back(open);
+        }
+    }
+
+    /// How far this download reads ahead now. Gets that begin later need not be announced yet.
+    #[must_use]
+    pub fn read_ahead_bytes(&self) -> u64 {
+        let client = self.client.as_ref();
+        client.map_or(0, |it| it.read_ahead_bytes.load(Ordering::Relaxed))
+    }
+}
+
+impl Client {
+    /// Replaces a new flow with that of the earlier gets, if they had the same route.
+    pub(super) fn continue_flow(&self, flow: &mut Arc<Flow>) {
+        let mut kept = self.flow.lock();
+        match &*kept {
+            Some(kept) if Arc::ptr_eq(&kept.route, &flow.route) => *flow = Arc::clone(kept),
+            _ => *kept = Some(Arc::clone(flow)),
+        }
+    }
+
+    /// Takes the announced get of these bytes, and drops those before it. `None` also if the blob has moved since.
+    pub(super) fn take_announced(
+        &self,
+        location: &BlobLocation,
+        range: &Range<u64>,
+    ) -> Option<Open> {
+        let mut announced = self.announced.lock();
+        let is_same = |it: &Open| it.location().blob == location.blob && it.rest == *range;
+        let index = announced.iter().position(is_same)?;
+        let open = announced.drain(..=index).next_back();
+        open.filter(|it| it.location() == location)
+    }
+
+    /// Starts runs of the announced gets, behind `ahead` of the current one.
+    pub(super) fn read_ahead(&self, ahead: Ahead) {
+        let mut announced = self.announced.lock();
+        let _beyond_the_last = announced
+            .iter_mut()
+            .try_fold(ahead, |ahead, it| it.prefetch(ahead));
+    }
+}

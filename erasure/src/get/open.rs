@@ -1,0 +1,288 @@
+//! A get in progress: its runs, and when the next one starts.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use holdfast_types::{BlobLocation, Block};
+
+use super::client::Client;
+use super::download::{Download, Spare};
+use super::read_ahead::{
+    Ahead, INITIAL_FAR_BYTES, ReadAhead, far_blocks, memory_of_range, stripes_with,
+};
+use super::run_task::{RunMemory, RunTask, read_in_place};
+use super::{GetError, acquire};
+use crate::blobs::Blobs;
+use crate::budget::{Busy, Share, Sharer};
+use crate::location::Located as _;
+use crate::reading::Reading;
+use crate::run::Begun;
+
+/// See the module.
+pub(super) struct Open {
+    reading: Arc<Reading>,
+    /// How many blocks of each stripe come from far drives.
+    far_blocks: u64,
+    /// Where the read began.
+    start: u64,
+    /// The bytes that were not handed out yet.
+    pub(super) rest: Range<u64>,
+    /// What holds for the first run; whatever comes later follows other bytes.
+    begun: Begun,
+    /// Consecutive, from the start of `rest`.
+    runs: VecDeque<RunTask>,
+    memory: Memory,
+}
+
+enum Memory {
+    Reserved {
+        read_ahead: ReadAhead,
+        sharer: Sharer,
+        _share: Share,
+    },
+    Download(Download),
+}
+
+impl Open {
+    pub(super) async fn start(
+        blobs: &Blobs,
+        location: BlobLocation,
+        range: Range<u64>,
+        begun: Begun,
+    ) -> Result<Self, GetError> {
+        let client = blobs.client.as_deref();
+        if let Some(open) = client.and_then(|it| it.take_announced(&location, &range)) {
+            return Ok(open);
+        }
+        let reading = checked_reading(blobs, location, &range)?;
+        let memory = match client {
+            Some(client) if only_block(&reading.location, &range).is_none() => {
+                download(blobs, client)
+            }
+            _ => reserve(blobs, &reading, &range, begun).await?,
+        };
+        Ok(Self::new(reading, range, begun, memory))
+    }
+
+    /// A get that follows others of a download. It holds no memory yet.
+    pub(super) fn announced(
+        blobs: &Blobs,
+        client: &Client,
+        location: BlobLocation,
+        range: Range<u64>,
+    ) -> Result<Self, GetError> {
+        let reading = checked_reading(blobs, location, &range)?;
+        Ok(Self::new(
+            reading,
+            range,
+            Begun::Yes,
+            download(blobs, client),
+        ))
+    }
+
+    fn new(reading: Arc<Reading>, range: Range<u64>, begun: Begun, memory: Memory) -> Self {
+        Self {
+            far_blocks: far_blocks(&reading),
+            reading,
+            start: range.start,
+            rest: range,
+            begun,
+            runs: VecDeque::new(),
+            memory,
+        }
+    }
+
+    pub(super) fn location(&self) -> &BlobLocation {
+        &self.reading.location
+    }
+
+    /// The next block of `rest`, which is not empty.
+    pub(super) async fn next(&mut self, client: Option<&Client>) -> Result<Bytes, GetError> {
+        let may_be_in_place =
+            self.rest.start == self.start && matches!(self.memory, Memory::Reserved { .. });
+        let only = may_be_in_place.then(|| only_block(self.location(), &self.rest));
+        let block = match only.flatten() {
+            Some(part) => {
+                read_in_place(Arc::clone(&self.reading), &part, &self.rest, self.begun).await?
+            }
+            None => self.next_of_runs(client).await?,
+        };
+        self.rest.start += block.len() as u64;
+        self.reading.shared.counting.bytes_got.add(block.len());
+        if let Some(far) = &self.reading.far {
+            far.flow.consume(block.len());
+        }
+        Ok(block)
+    }
+
+    async fn next_of_runs(&mut self, client: Option<&Client>) -> Result<Bytes, GetError> {
+        self.unpark();
+        let ahead = self.start_runs(Ahead::default());
+        if let (Memory::Download(download), Some(client)) = (&self.memory, client) {
+            let read_ahead = download.read_ahead(&self.reading, self.far_blocks);
+            let bytes = read_ahead.map_or(0, |it| it.data_bytes);
+            client.read_ahead_bytes.store(bytes, Ordering::Relaxed);
+            if self.runs.is_empty() {
+                let (range, memory) = download.piece(self.location(), &self.rest);
+                self.start_run(range, memory);
+            } else if let Some(ahead) = ahead {
+                client.read_ahead(ahead);
+            }
+        }
+        let run = self.runs.front_mut().expect("the rest has a run");
+        let block = run.next().await?;
+        if self.rest.start + block.len() as u64 == run.end {
+            self.runs.pop_front();
+        }
+        self.park();
+        Ok(block)
+    }
+
+    /// [`Open::start_runs`] for a get that is only announced.
+    pub(super) fn prefetch(&mut self, before: Ahead) -> Option<Ahead> {
+        self.unpark();
+        let ahead = self.start_runs(before);
+        self.park();
+        ahead
+    }
+
+    fn unpark(&mut self) {
+        if let Memory::Download(download) = &self.memory {
+            self.runs = download.unpark();
+        }
+    }
+
+    fn park(&mut self) {
+        if let Memory::Download(download) = &self.memory {
+            download.park(std::mem::take(&mut self.runs));
+        }
+    }
+
+    /// Starts the runs that the read-ahead allows behind those of earlier gets. If they reach the end of this get,
+    /// returns all that is ahead of the reader.
+    fn start_runs(&mut self, before: Ahead) -> Option<Ahead> {
+        loop {
+            let from = self.runs.back().map_or(self.rest.start, |run| run.end);
+            let ahead = Ahead {
+                runs: before.runs + self.runs.len(),
+                bytes: before.bytes + (from - self.rest.start),
+            };
+            if from == self.rest.end {
+                return Some(ahead);
+            }
+            let (range, memory) = self.next_run(from, ahead)?;
+            self.start_run(range, memory);
+        }
+    }
+
+    fn start_run(&mut self, range: Range<u64>, memory: RunMemory) {
+        let begun = match range.start == self.start {
+            true => self.begun,
+            false => Begun::Yes,
+        };
+        let run = RunTask::start(Arc::clone(&self.reading), range, begun, memory);
+        self.runs.push_back(run);
+    }
+
+    /// A run to start at `from`. With reserved memory there always is one while nothing is ahead.
+    fn next_run(&self, from: u64, ahead: Ahead) -> Option<(Range<u64>, RunMemory)> {
+        let (shared, location) = (&self.reading.shared, self.location());
+        match &self.memory {
+            Memory::Reserved {
+                read_ahead, sharer, ..
+            } => {
+                if let Some(range) = self.range_ahead(from, ahead, *read_ahead) {
+                    return Some((range, RunMemory::Reserved));
+                }
+                let far = ReadAhead::far(&self.reading, self.far_blocks, INITIAL_FAR_BYTES)?;
+                let range = self.range_ahead(from, ahead, far)?;
+                let spare = Spare::take(shared, memory_of_range(location, &range), *sharer, ahead)?;
+                Some((range, RunMemory::Extra(spare)))
+            }
+            Memory::Download(download) => {
+                let read_ahead = download.read_ahead(&self.reading, self.far_blocks)?;
+                let range = self.range_ahead(from, ahead, read_ahead)?;
+                let bytes = memory_of_range(location, &range);
+                Some((
+                    range,
+                    download.spare(shared, bytes, ahead, self.far_blocks)?,
+                ))
+            }
+        }
+    }
+
+    /// The bytes of a run at `from`, if `read_ahead` allows one more.
+    fn range_ahead(&self, from: u64, ahead: Ahead, read_ahead: ReadAhead) -> Option<Range<u64>> {
+        let layout = self.location().placement.layout;
+        // Earlier runs may be longer or shorter than those of `read_ahead`.
+        if ahead.runs >= read_ahead.runs || ahead.bytes >= read_ahead.data_bytes {
+            return None;
+        }
+        let stripes = stripes_with(&(from..self.rest.end), layout);
+        // A short first run sends the first byte sooner. For a short local read it would only double the calls.
+        let is_short = !self.reading.shared.store.is_remote()
+            && stripes.end - stripes.start <= read_ahead.run_stripes;
+        let count = match from == self.start && ahead.runs == 0 && !is_short {
+            true => 1,
+            false => read_ahead.run_stripes,
+        };
+        let end = (stripes.start + count).saturating_mul(layout.stripe_data_len());
+        Some(from..end.min(self.rest.end))
+    }
+}
+
+fn checked_reading(
+    blobs: &Blobs,
+    location: BlobLocation,
+    range: &Range<u64>,
+) -> Result<Arc<Reading>, GetError> {
+    location.check()?;
+    if range.start > range.end || range.end > location.len {
+        let (range, len) = (range.clone(), location.len);
+        return Err(GetError::Range { range, len });
+    }
+    let mut reading = Reading::new(Arc::clone(&blobs.shared), location, &[]);
+    reading.is_region_copy = blobs.copies_regions;
+    if let (Some(client), Some(far)) = (&blobs.client, &mut reading.far) {
+        client.continue_flow(&mut far.flow);
+    }
+    Ok(Arc::new(reading))
+}
+
+fn download(blobs: &Blobs, client: &Client) -> Memory {
+    Memory::Download(Download::new(Arc::clone(&client.speed), blobs.sharer))
+}
+
+/// Waits for the memory of a read. A far one takes spare memory beyond that.
+async fn reserve(
+    blobs: &Blobs,
+    reading: &Reading,
+    range: &Range<u64>,
+    begun: Begun,
+) -> Result<Memory, Busy> {
+    let (layout, len) = (reading.location.placement.layout, reading.location.len);
+    let stripes = stripes_with(range, layout);
+    let generous = ReadAhead::generous(layout);
+    let wished = generous.memory_needed(layout, len, &stripes);
+    // Long runs could fill a slow link for seconds.
+    let read_ahead = match reading.far.is_none() && blobs.shared.reads.has_plenty_for(wished) {
+        true => generous,
+        false => ReadAhead::usual(layout),
+    };
+    let needed = read_ahead.memory_needed(layout, len, &stripes);
+    Ok(Memory::Reserved {
+        read_ahead,
+        sharer: blobs.sharer,
+        _share: acquire(&blobs.shared.reads, needed, blobs.sharer, begun).await?,
+    })
+}
+
+/// The block that has the whole range, if there is one.
+fn only_block(location: &BlobLocation, range: &Range<u64>) -> Option<Block> {
+    let layout = location.placement.layout;
+    let mut parts = layout.blocks(range.clone(), location.len);
+    parts.next().filter(|_| parts.next().is_none())
+}

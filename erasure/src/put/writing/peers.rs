@@ -1,0 +1,64 @@
+//! The drives that a drive's speed is compared with. Behind a long or narrow link all drives of a zone lag, and none is slow.
+
+use std::collections::BTreeMap;
+
+use holdfast_types::{DriveId, FragmentStore};
+
+use super::{SLOW_FACTOR, STALL, Writing};
+use crate::route::is_far;
+use crate::slow_drives::CommitTime;
+
+impl Writing<'_> {
+    /// Compares the commits of near drives with each other, and those of each far zone.
+    pub(super) fn record_commits(&self, mut commits: Vec<CommitTime>) {
+        let mut by_zone = BTreeMap::<String, Vec<CommitTime>>::new();
+        // All drives of another region are behind the same link.
+        if !commits
+            .iter()
+            .all(|it| is_far_drive(&*self.store, it.drive))
+        {
+            commits.retain(|commit| {
+                let Some(zone) = far_zone(&*self.store, commit.drive) else {
+                    return true;
+                };
+                by_zone.entry(zone).or_default().push(*commit);
+                false
+            });
+        }
+        for peers in by_zone.values_mut().chain([&mut commits]) {
+            self.shared.slow_drives.record(peers);
+        }
+    }
+
+    /// Whether a fragment is in a far zone, and about as fast as another one there.
+    pub(super) fn keeps_up_with_far_zone(&self, index: usize) -> bool {
+        let measure = |index: usize| {
+            let fragment = &self.fragments[index];
+            Some((far_zone(&*self.store, fragment.drive()?)?, fragment.busy()?))
+        };
+        measure(index).is_some_and(|(zone, busy)| {
+            let others = (0..self.fragments.len()).filter(|other| *other != index);
+            let mut peers = others.filter_map(measure).filter(|it| it.0 == zone);
+            peers.any(|(_, peer)| busy <= STALL + peer * SLOW_FACTOR)
+        })
+    }
+}
+
+fn is_far_drive(store: &dyn FragmentStore, drive: DriveId) -> bool {
+    let round_trip = store.round_trip_to(drive);
+    round_trip.is_some_and(|it| is_far(store, it.shortest))
+}
+
+/// The zone of a far drive. `None` also if another node of the zone is near: then the drive's own node is slow.
+fn far_zone(store: &dyn FragmentStore, drive: DriveId) -> Option<String> {
+    let drives = is_far_drive(store, drive).then(|| store.known_drives())?;
+    let drive = drives.iter().find(|it| it.id == drive)?;
+    let neighbour = drives.iter().find(|it| {
+        it.zone == drive.zone
+            && it.region == drive.region
+            && it.node != drive.node
+            && it.state.readable()
+    });
+    let is_zone_far = neighbour.is_none_or(|it| is_far_drive(store, it.id));
+    is_zone_far.then(|| drive.zone.clone())
+}

@@ -1,0 +1,127 @@
+//! How many bytes may be in flight on a route: its measured rate times a *horizon*.
+//!
+//! The rate is the highest recent delivery rate, sampled as in BBR. On a full link a call takes one horizon, so the
+//! horizon should be as long as a call takes on an idle link, and little more. A call's own duration can't show that: it
+//! includes handshakes, TCP's slow start, lost packets and the disk. The status requests to the nodes include none of
+//! these. So the horizon grows until they wait in a queue, and is then cut by their wait, which drains the queue.
+
+use std::time::Duration;
+
+use holdfast_types::{Layout, RoundTrip};
+use tokio::time::Instant;
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Window {
+    /// The highest samples of this period and the one before, in bytes a second.
+    rates: [f64; 2],
+    period_began: Instant,
+    /// The moving average of the duration of calls.
+    latency: Duration,
+    horizon: Duration,
+    /// Whether a call has waited since the last status request.
+    was_full: bool,
+    /// Status requests that were sent before this don't show the effect of the horizon.
+    settled_at: Instant,
+    cuts_in_a_row: u32,
+    /// Queueing that cuts did not remove. Yielding to it would starve the route.
+    foreign_queueing: Duration,
+}
+
+/// The measurement of one call.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sample {
+    pub(super) took: Duration,
+    /// By all calls during that time.
+    pub(super) delivered_bytes: u64,
+    /// Whether it had to wait for the window.
+    pub(super) waited: bool,
+}
+
+impl Window {
+    pub(super) fn new(round_trip: Duration) -> Self {
+        Self {
+            rates: [INITIAL_RATE; 2],
+            period_began: Instant::now(),
+            latency: round_trip,
+            horizon: INITIAL_HORIZON,
+            was_full: false,
+            settled_at: Instant::now(),
+            cuts_in_a_row: 0,
+            foreign_queueing: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        ((self.rate() * self.horizon.as_secs_f64()) as u64).max(BLOCK_BYTES)
+    }
+
+    /// In bytes a second.
+    pub(super) fn rate(&self) -> f64 {
+        self.rates[0].max(self.rates[1]).max(MIN_RATE)
+    }
+
+    pub(super) const fn latency(&self) -> Duration {
+        self.latency
+    }
+
+    pub(super) fn record(&mut self, sample: Sample) {
+        let took = sample.took.max(Duration::from_millis(1));
+        self.latency = (self.latency * 7 + took) / 8;
+        self.was_full |= sample.waited;
+        // A low rate says nothing about a link that had little to carry.
+        let was_busy = sample.waited || took > self.horizon;
+        if was_busy && self.period_began.elapsed() >= RATE_PERIOD {
+            (self.rates, self.period_began) = ([0.0, self.rates[0]], Instant::now());
+        }
+        self.rates[0] = self.rates[0].max(sample.delivered_bytes as f64 / took.as_secs_f64());
+    }
+
+    /// Starts over: the link may have become much slower.
+    pub(super) fn forget_rate(&mut self) {
+        self.rates = self.rates.map(|rate| rate.min(INITIAL_RATE));
+    }
+
+    /// Adjusts the horizon, once for each status request.
+    pub(super) fn observe(&mut self, status: RoundTrip) {
+        if self.settled_at.elapsed() <= status.age {
+            return;
+        }
+        self.settled_at = Instant::now();
+        let was_full = std::mem::take(&mut self.was_full);
+        self.foreign_queueing = status.queueing.min(self.foreign_queueing * 7 / 8);
+        let tolerated = MIN_TOLERATED.max(status.shortest / 2);
+        // A call is at least one block.
+        let unavoidable = Duration::from_secs_f64(BLOCK_BYTES as f64 / self.rate());
+        if status.queueing <= self.foreign_queueing + tolerated + unavoidable {
+            self.cuts_in_a_row = 0;
+            if was_full {
+                self.horizon += (self.horizon / 8).max(tolerated / 2);
+            }
+        } else if self.cuts_in_a_row < MAX_CUTS_IN_A_ROW {
+            self.cuts_in_a_row += 1;
+            let unqueued = self.latency.saturating_sub(status.queueing);
+            self.horizon = unqueued.min(self.horizon).max(status.shortest) * 9 / 10;
+            self.settled_at += status.queueing;
+        } else {
+            self.cuts_in_a_row = 0;
+            self.foreign_queueing = status.queueing;
+            self.horizon = self.horizon.max(self.latency + tolerated);
+        }
+        self.horizon = self.horizon.min(MAX_HORIZON);
+    }
+}
+
+const BLOCK_BYTES: u64 = Layout::DEFAULT_BLOCK_LEN as u64;
+/// 5 Mbit/s, which makes the first window one stripe of 4+2.
+const INITIAL_RATE: f64 = 625_000.0;
+const MIN_RATE: f64 = 8192.0;
+/// On an idle link of 100 ms, the window grows eightfold with each round trip.
+const INITIAL_HORIZON: Duration = Duration::from_millis(800);
+/// Well below the two seconds after which a status request counts as lost.
+const MAX_HORIZON: Duration = Duration::from_millis(1200);
+const RATE_PERIOD: Duration = Duration::from_secs(2);
+/// Busy processors delay a status request by less.
+const MIN_TOLERATED: Duration = Duration::from_millis(50);
+/// The first cut may rest on a queue that was still growing.
+const MAX_CUTS_IN_A_ROW: u32 = 2;
