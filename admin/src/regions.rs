@@ -201,16 +201,10 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
         return Err(AdminError::not_found(format!("there is no region {name}")));
     }
     check_unnamed(admin, &region).await?;
-    let processes = admin.metadata.processes().await?;
-    let lives = processes.iter().find(|seen| {
-        let of = seen
-            .process
-            .region
-            .as_ref()
-            .unwrap_or(&admin.facts.first_region);
-        *of == region && seen.may_serve()
-    });
-    if let Some(seen) = lives {
+    let mut processes = admin.metadata.processes().await?;
+    let first_region = &admin.facts.first_region;
+    processes.retain(|seen| *seen.process.region.as_ref().unwrap_or(first_region) == region);
+    if let Some(seen) = processes.iter().find(|seen| seen.may_serve()) {
         return Err(AdminError::exists(format!(
             "{} of region {name} was alive {} s ago: a region can be forgotten only after all its processes \
              have been silent for a minute",
@@ -239,6 +233,10 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
         tracing::warn!(region = name, "forgetting a region");
         admin.metadata.mark_forgotten(&region).await?;
         remove_drives(admin, &region).await?;
+        // Otherwise the status reports them as offline for a day.
+        for seen in &processes {
+            admin.metadata.leave(seen.process.id).await?;
+        }
         // A new region of this name must not inherit the outage.
         admin.metadata.region_up(&region).await?;
     }

@@ -418,6 +418,7 @@ def test_a_region_is_declared_down_returns_and_is_lost(regions):
         cluster.admin(f"policy update {policy} --region-copy us-east-1 --commit async")
     wait("the removal", lambda: "done" in cluster.admin("region forget west --yes >/dev/null && echo done || true"))
     advice = Advice(cluster, "versions-lost")
+    assert "process-offline" not in cluster.admin("status --json || true")
     assert "film" in advice.run_advised("replication lost")
     advice.run_advised("replication restore")
     advice.await_end()
