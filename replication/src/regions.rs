@@ -21,7 +21,6 @@ mod throttle;
 mod transfers;
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -29,6 +28,7 @@ use holdfast_erasure::Blobs;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::move_tasks::COPY_WORKER;
 use holdfast_metadata::queues::Queue;
+use tokio_util::sync::CancellationToken;
 
 use self::demand::Demand;
 pub use self::helper::CopyHelper;
@@ -119,29 +119,31 @@ impl Worker for Copier {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let was_idle = self.transfers.under_way() == 0;
-        let is_queued = AtomicBool::new(false);
+        let queued = CancellationToken::new();
         let queue = async {
             let searched = self.search.step(&self.metadata).await;
             let demanded = self.demand.step(&self.metadata, &self.blobs).await;
-            is_queued.store(true, Ordering::Relaxed);
+            queued.cancel();
             (searched, demanded)
         };
         // Queueing takes seconds if the database is far. The lanes are refilled meanwhile.
         let copy = async {
+            if was_idle {
+                let _late = tokio::time::timeout(QUEUEING_HEAD_START, queued.cancelled()).await;
+            }
             loop {
+                let was_queued = queued.is_cancelled();
                 let step = self
                     .transfers
                     .step(&self.metadata, &self.blobs, &mut self.done);
                 match step.await {
-                    Ok(Progress::Busy) if !is_queued.load(Ordering::Relaxed) => {}
+                    Ok(Progress::Busy) if !queued.is_cancelled() => {}
+                    Ok(Progress::Idle) if !was_queued => queued.cancelled().await,
                     copied => break copied,
                 }
             }
         };
-        let ((searched, demanded), copied) = match was_idle {
-            true => (queue.await, copy.await),
-            false => tokio::join!(queue, copy),
-        };
+        let ((searched, demanded), copied) = tokio::join!(queue, copy);
         if let Err(error) = searched {
             // What is owed already need not wait for that.
             self.done.last_failure = Some(format!("backfill of older objects failed: {error}"));
@@ -192,6 +194,8 @@ impl fmt::Debug for Copier {
     }
 }
 
+/// Saves an idle worker a second query, if the database is near.
+const QUEUEING_HEAD_START: Duration = Duration::from_millis(50);
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

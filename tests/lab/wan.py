@@ -83,6 +83,10 @@ class Network:
         return entered(self.namespaces[host])
 
     def set(self, link: Link) -> None:
+        for host in range(HOSTS):
+            # By default TCP sends small bundles over long links, and the router then needs more CPU time than the store.
+            with self.on(host), contextlib.suppress(FileNotFoundError):
+                pathlib.Path("/proc/sys/net/ipv4/tcp_tso_rtt_log").write_text("20" if link.mbit > 50 else "9")
         print(link.round_trip_ms / 1000, link.mbit * 125_000, link.loss, file=self.router.stdin, flush=True)
 
 

@@ -37,6 +37,8 @@ class Backlog(TwoRegions):
     def start(self) -> None:
         super().start()
         self.admin("policy update default --region-copy us-east-1 --region-copy west")
+        self.admin("bucket create holdfast-bench")
+        wait("the empty bucket's backfill", lambda: not json.loads(self.admin("replication status --json"))["unsearched"])
         self.admin("worker pause copy", WEST)
         wait("the pause", lambda: self.copier()["state"] == "paused")
 

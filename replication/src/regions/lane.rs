@@ -36,7 +36,7 @@ const MIN_ADMITTED: u64 = 2;
 const PERMITS: usize = 64;
 const PERMIT_BYTES: u64 = 256 << 10;
 /// The window is the bytes that arrive in [`ADMITTED_SECONDS`] and so many round trips, which cover a copy's transactions.
-const ADMITTED_ROUND_TRIPS: u32 = 15;
+const ADMITTED_ROUND_TRIPS: u32 = 25;
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(600);
 const MIN_WINDOW_BYTES: u64 = 2 << 20;
 const MAX_WINDOW_BYTES: u64 = 512 << 20;
@@ -271,7 +271,7 @@ mod tests {
     async fn the_copies_in_flight_follow_the_rate_of_the_link() {
         let (slow, fast, parts) = (625_000, 1_000_000_000, lane());
         assert_eq!(peak(&lane(), fast, 2000, 4096).await, 4096);
-        assert!(peak(&lane(), slow, 2000, 4096).await < 600);
+        assert!(peak(&lane(), slow, 2000, 4096).await < 750);
         assert_eq!(peak(&parts, fast, 200, 8 << 20).await, 64);
         peak(&parts, slow, 20, 8 << 20).await;
         assert_eq!(peak(&parts, slow, 20, 8 << 20).await, 2);

@@ -9,6 +9,8 @@ use tokio::time::Instant;
 
 /// The estimate is the highest sample of this period and the one before it.
 const PERIOD: Duration = Duration::from_secs(5);
+/// A shorter sample may consist of blocks that were read ahead before it began.
+const MIN_SAMPLE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct DeliveryRate {
@@ -34,7 +36,7 @@ impl DeliveryRate {
             (self.period_began, self.highest) = (Some(now), [0.0, self.highest[0]]);
         }
         let [(began, bytes_before), next] = start.0;
-        let seconds = (now - began).as_secs_f64().max(0.001);
+        let seconds = (now - began).max(MIN_SAMPLE).as_secs_f64();
         self.highest[0] = self.highest[0].max((self.total_bytes - bytes_before) as f64 / seconds);
         if now - next.0 >= PERIOD {
             start.0 = [next, (now, self.total_bytes)];

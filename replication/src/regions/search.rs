@@ -70,7 +70,7 @@ impl Search {
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// A transaction takes a second if the database is 100 ms away, so it grows until it is [`SLOW`].
 const FIRST: usize = 100;
-const MOST: usize = 3200;
+const MOST: usize = 1600;
 const SLOW: Duration = Duration::from_secs(3);
 /// Of a step. Copies go on beside it.
 const STEP: Duration = Duration::from_millis(200);

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use holdfast_types::{BlobId, FragmentIndex, Generation, Region};
 
 use crate::error::{MetadataError, Result};
-use crate::regions::tables::demand::is_on_demand;
 use crate::regions::tables::objectives;
 use crate::sql::Column::{Bytes, Number, Text};
-use crate::sql::{ListSql, Reads, Row, Statement, Tx, values};
+use crate::sql::{Dialect, ListSql, Reads, Row, Statement, Tx, values};
 use crate::tables::{BLOB, blob_list, strays};
 
 /// The blobs of a batch, as read under their locks.
@@ -51,7 +50,11 @@ impl<'r> Batch<'r> {
         let listed = blob_list(&Vec::from_iter(indexes.keys().copied()))?;
         let mut reads = Reads::new();
         let states = reads.add(LOCK.with(tx, values![&listed]));
-        let [placed, pending, strays] = [&PLACED, &PENDING, &STRAYS]
+        let strays = match tx.dialect() {
+            Dialect::Postgres => &STRAYS,
+            Dialect::Sqlite => &STRAYS_ON_SQLITE,
+        };
+        let [placed, pending, strays] = [&PLACED, &PENDING, strays]
             .map(|sql| reads.add(sql.with(tx, values![&listed, region.as_str()])));
         let dropped = reads.add(Statement::new(
             "SELECT MAX(last_generation) FROM demand_totals WHERE region = $1 GROUP BY region",
@@ -149,7 +152,7 @@ impl<'r> Batch<'r> {
 pub(crate) fn promote<'v>(tx: &Tx<'_>, blobs: &'v str, region: &'v Region) -> Statement<'v> {
     static PROMOTE: ListSql = ListSql::new(
         BLOB,
-        "UPDATE demand_copies SET is_ended = 1 WHERE blob_id {IN_LIST} AND region || '' = $2 AND is_ended = 0 \
+        "UPDATE demand_copies SET is_ended = 1 WHERE blob_id {IN_LIST} AND region || '' = $2 AND is_ended + 0 = 0 \
          AND (SELECT 1 FROM placements WHERE placements.blob_id = demand_copies.blob_id \
          AND placements.region = $2 LIMIT 1) = 1 \
          AND (SELECT 1 FROM owed_copies WHERE owed_copies.blob_id = demand_copies.blob_id \
@@ -163,19 +166,26 @@ static LOCK: ListSql = ListSql::new(
     "SELECT blob_id, state FROM blobs WHERE blob_id {IN_LIST} ORDER BY blob_id FOR UPDATE",
 );
 
+// In this file, `|| ''` keeps the planner from using the region as an index condition: it would read all of its rows.
 static PLACED: ListSql = ListSql::new(
     BLOB,
-    "SELECT blob_id FROM placements WHERE blob_id {IN_LIST} AND region = $2",
+    "SELECT blob_id FROM placements WHERE blob_id {IN_LIST} AND region || '' = $2",
 );
 
-// Here and below, `|| ''` keeps the planner from the index that begins with the region: it would read the whole backlog.
 static PENDING: ListSql = ListSql::new(
     BLOB,
     "SELECT blob_id, last_generation, bucket_id, due_ms FROM owed_copies \
      WHERE blob_id {IN_LIST} AND region || '' = $2",
 );
 
+/// `OFFSET 0` forces one probe for each blob and drive. The statistics usually say that the table is empty.
 static STRAYS: ListSql = ListSql::new(
+    BLOB,
+    "SELECT found.* FROM drives, listed, LATERAL (SELECT blob_id, generation, fragment_index, drive_number, doomed \
+     FROM strays WHERE drive_number = drives.drive_number AND blob_id = listed.blob_id AND region = $2 OFFSET 0) AS found",
+);
+
+static STRAYS_ON_SQLITE: ListSql = ListSql::new(
     BLOB,
     "SELECT blob_id, generation, fragment_index, drive_number, doomed FROM strays \
      WHERE drive_number IN (SELECT drive_number FROM drives) AND blob_id {IN_LIST} AND region = $2",
@@ -183,11 +193,9 @@ static STRAYS: ListSql = ListSql::new(
 
 static END_PENDING: ListSql = ListSql::new(
     BLOB,
-    concat!(
-        "DELETE FROM owed_copies WHERE blob_id {IN_LIST} AND region || '' = $2 AND (bucket_id = 0 OR NOT ",
-        is_on_demand!("owed_copies.blob_id", "owed_copies.region"),
-        ")"
-    ),
+    "DELETE FROM owed_copies WHERE blob_id {IN_LIST} AND region || '' = $2 AND (bucket_id = 0 \
+     OR COALESCE((SELECT is_ended FROM demand_copies WHERE demand_copies.blob_id = owed_copies.blob_id \
+     AND demand_copies.region || '' = $2), 1) = 1)",
 );
 
 /// Records that attempts were given the generation `$3`.
