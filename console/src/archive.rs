@@ -1,9 +1,9 @@
-//! Streams a folder as a ZIP file, without compression.
+//! Streams a folder, or some of its entries, as a ZIP file, without compression.
 //!
 //! Objects are read one after another with the user's key, as fast as the browser takes them. Those that S3 refuses are
 //! named in a last entry. Any other failure cuts the connection, so that an incomplete file never looks complete.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ impl Console {
                 );
                 ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, "SlowDown", message)
             })?;
-        let objects = self.all_objects(user, &folder).await?;
+        let objects = self.selected_objects(user, &folder, request).await?;
         if request.parameter("check").is_some() {
             return Ok(json(&objects.len()));
         }
@@ -75,9 +75,48 @@ impl Console {
         Ok(response)
     }
 
-    async fn all_objects(&self, user: &User, folder: &Folder) -> Reply<Vec<Listed>> {
+    /// The objects of the entries that the parameters `only` name, or else all. They are sorted by key.
+    async fn selected_objects(
+        &self,
+        user: &User,
+        folder: &Folder,
+        request: &ApiRequest,
+    ) -> Reply<Vec<Listed>> {
+        let names: BTreeSet<String> = request
+            .parameters()
+            .filter(|it| it.0 == "only")
+            .map(|it| it.1.into_owned())
+            .collect();
+        if names.is_empty() {
+            return self.all_objects(user, folder, MAX_OBJECTS).await;
+        }
+        let mut objects = Vec::new();
+        for name in names {
+            let entry = Folder {
+                bucket: folder.bucket.clone(),
+                prefix: format!("{}{name}", folder.prefix),
+            };
+            let found = if name.ends_with('/') {
+                let limit = MAX_OBJECTS.saturating_sub(objects.len());
+                self.all_objects(user, &entry, limit).await?
+            } else {
+                let mut page = retried(ATTEMPTS, || self.list(user, &entry, "", 1)).await?;
+                page.objects.retain(|it| it.key == entry.prefix);
+                page.objects
+            };
+            if found.is_empty() {
+                return Err(ConsoleError::invalid(format!(
+                    "“{name}” no longer exists. Reload the page, and select again."
+                )));
+            }
+            objects.extend(found);
+        }
+        Ok(objects)
+    }
+
+    async fn all_objects(&self, user: &User, folder: &Folder, limit: usize) -> Reply<Vec<Listed>> {
         let mut objects: Vec<Listed> = Vec::new();
-        while objects.len() < MAX_OBJECTS {
+        while objects.len() < limit {
             let after = objects.last().map_or("", |it| &it.key);
             let page = retried(ATTEMPTS, || self.list(user, folder, after, PAGE)).await?;
             objects.extend(page.objects);
@@ -86,7 +125,7 @@ impl Console {
             }
         }
         Err(ConsoleError::invalid(format!(
-            "This folder has more than {MAX_OBJECTS} objects. Download its subfolders, or use `aws s3 sync`."
+            "The ZIP file would have more than {MAX_OBJECTS} objects. Download smaller folders, or use `aws s3 sync`."
         )))
     }
 

@@ -20,7 +20,9 @@ macro_rules! files {
 }
 
 const FILES: &[(&str, &str)] = files![
+    "access/clients.js",
     "access/explain.js",
+    "access/grants.js",
     "access/keys.js",
     "access/policy_editor.js",
     "access/providers.js",
@@ -50,6 +52,7 @@ const FILES: &[(&str, &str)] = files![
     "objects/browse.js",
     "objects/buckets.js",
     "objects/crc32.js",
+    "objects/entries.js",
     "objects/files.js",
     "objects/listing.js",
     "objects/object.js",
@@ -59,10 +62,12 @@ const FILES: &[(&str, &str)] = files![
     "objects/tray.js",
     "objects/uploads.js",
     "operations/drives.js",
+    "operations/imports.js",
+    "operations/links.js",
     "operations/loss.js",
     "operations/overview.js",
-    "operations/links.js",
     "operations/replication.js",
+    "operations/services.js",
     "operations/topology.js",
     "operations/work.js",
     "settings/access.js",
@@ -71,6 +76,10 @@ const FILES: &[(&str, &str)] = files![
     "settings/rules.js",
     "settings/setting.js",
     "sign_in.js",
+    "storage/editor.js",
+    "storage/layouts.js",
+    "storage/page.js",
+    "storage/preview.js",
     "style.css",
 ];
 

@@ -23,6 +23,7 @@ import { topologyPage } from "./operations/topology.js";
 import { workPage } from "./operations/work.js";
 import { settingsPage } from "./settings/page.js";
 import { signIn } from "./sign_in.js";
+import { storagePage } from "./storage/page.js";
 
 /** An address with `at`, or with an alias as its bucket, gets the read-only page. */
 function byTime(present, past) {
@@ -45,9 +46,10 @@ const SECTIONS = [
     },
   },
   { title: "Share links", symbol: "link", pages: { shares: sharesPage } },
+  { title: "Storage policies", symbol: "layers", needs: ["ListStoragePolicies"], pages: { storage: storagePage } },
   { title: "Topology", symbol: "topology", needs: ["GetTopology"], pages: { topology: topologyPage } },
   { title: "Replication", symbol: "replication", needs: ["GetReplication"], pages: { replication: replicationPage } },
-  { title: "Imports and links", symbol: "replication", needs: ["GetLinkStatus"], pages: { links: linksPage } },
+  { title: "Imports and links", symbol: "download", needs: ["GetLinkStatus"], pages: { links: linksPage } },
   { title: "Background work", symbol: "work", needs: ["ListWorkers"], pages: { work: workPage } },
   {
     title: "Users and rights",
@@ -105,10 +107,10 @@ function frame() {
       "aside.sidebar",
       h("a.brand", { href: "#/" }, h("img", { src: "icon.svg", alt: "" }), "Holdfast"),
       links,
+      tray(),
       h("div.account", who, button("Sign out", reporting(signOut), { look: "quiet" })),
     ),
     main,
-    tray(),
     h("div.toasts", { role: "status" }),
   ];
 }

@@ -23,7 +23,8 @@ OUTPUT = ROOT / "target/screenshots"
 FOR_README = {"degraded-topology-light": "console-topology"}
 DESKTOP = {"width": 1280, "height": 900}
 LOOKS = {"light": ("light", DESKTOP), "dark": ("dark", DESKTOP), "narrow": ("light", {"width": 390, "height": 800})}
-PAGES = {name: {} for name in ["overview", "buckets", "shares", "topology", "replication", "work", "access", "explain"]}
+PAGES = {name: {} for name in ["overview", "buckets", "shares", "storage", "topology", "replication", "links", "work",
+                              "access", "explain"]}
 
 
 def shoot(tab, name):
@@ -86,6 +87,23 @@ def shoot_history(store, tab):
     shoot(tab, "used-history")
 
 
+def shoot_dialogs(tab):
+    for page, query, button, fields in [
+        ("storage", {}, "Edit replicated", {"Acknowledge": "sync"}),
+        ("links", {}, "Start import", {}),
+        ("holder", {"kind": "user", "name": "ann"}, "Grant access", {"Bucket": "datasets", "Folder": "ann"}),
+    ]:
+        tab.open(page, **query)
+        tab.click(button)
+        tab.fill(fields)
+        shoot(tab, f"dialog-{page}")
+        tab.click("Cancel")
+    tab.click("Create key")
+    tab.confirm()
+    shoot(tab, "dialog-key")
+    tab.click("Done")
+
+
 def main():
     with Cluster() as store, sync_playwright() as playwright:
         tab = Tab(launch(playwright), store)
@@ -104,12 +122,16 @@ def main():
             "browse": {"bucket": "films"}})
         tab.choose("Upload files", [{"name": name, "mimeType": "", "buffer": b"x"} for name in ["new.txt", "trailer.webm"]])
         expect(tab.tray).to_contain_text("Uploaded 1 file")
-        tab.click("Delete raw/")
+        for entry in ["raw/", "new.txt"]:
+            tab.page.get_by_label(f"Select {entry}").check()
+        shoot(tab, "used-selection")
+        tab.click("Delete the selection")
         tab.dialog.wait_for()
         shoot(tab, "used-dialog")
         tab.click("Cancel")
         tab.click("Skip")
-        tab.click("Dismiss uploads")
+        expect(tab.tray).to_be_hidden()
+        shoot_dialogs(tab)
         shoot_history(store, tab)
 
         doomed, _ = store.doomed_drive()

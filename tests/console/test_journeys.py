@@ -151,9 +151,11 @@ def test_a_drive_dies_is_seen_and_replaced_until_redundancy_is_back(store, tab, 
     tab.click("Done")
 
     expect(tab.main).to_contain_text("Full redundancy")
+    expect(tab.main.locator(".unit-title .badge")).to_have_count(0)
+    expect(tab.main.locator(".drive.neutral")).to_contain_text("empty")
     status = json.loads(store.admin("status --json"))
     assert (status["at_risk"]["at_risk"], status["debts"]) == (0, 0)
     tab.click("Remove")
     tab.confirm()
-    expect(tab.main.locator(".drive.critical")).to_have_count(0)
+    expect(tab.main.locator(".drive:not(.good)")).to_have_count(0)
     assert store.read(bucket, "film") == content

@@ -5,6 +5,7 @@ import pathlib
 import time
 import zipfile
 
+import pytest
 from lab import fetch
 from playwright.sync_api import expect
 
@@ -184,3 +185,49 @@ def test_a_large_folder_is_paged_searched_and_deleted_by_a_job_that_outlives_its
     assert store.keys(bucket) == ["logs-keep", "logs/newer"]
     tab.click("Dismiss deletion")
     expect(tab.tray).to_be_hidden()
+
+
+@pytest.mark.parametrize("store", ["serve", "cluster"], indirect=True)
+def test_entries_are_sorted_selected_downloaded_and_deleted(store, tab, bucket):
+    odd = NAMES[1]
+    sizes = {"a.png": 2000, "a.png.zip": 1, "dir/x": 5, "dir2/y": 5, odd: 30, "z.mp4": 400}
+    for key, size in sizes.items():
+        store.s3.put_object(Bucket=bucket, Key=f"in/{key}", Body=b"x" * size)
+    tab.open("browse", bucket=bucket, prefix="in/")
+    types = [it.get_attribute("data-type") for it in tab.main.locator(".entry").all()]
+    assert types == ["folder", "folder", "image", "archive", "text", "video"]
+    tab.page.get_by_label("Select dir/").check()
+    tab.click("Size")
+    expect(names(tab)).to_have_text(["dir/", "dir2/", "a.png", "z.mp4", odd, "a.png.zip"])
+    tab.page.get_by_label("Select a.png", exact=True).check()
+    tab.page.get_by_label("Select it's").click(modifiers=["Shift"])
+    with zipfile.ZipFile(tab.download(tab.page.get_by_label("Download the selection")).path()) as zipped:
+        assert {it: len(zipped.read(it)) for it in zipped.namelist()} == {it: sizes[it] for it in ["a.png", "dir/x", odd, "z.mp4"]}
+
+    store.s3.delete_object(Bucket=bucket, Key="in/a.png")
+    tab.click("Download the selection")
+    expect(tab.dialog).to_contain_text("“a.png” no longer exists")
+    tab.click("Done")
+    tab.click("Delete the selection")
+    expect(tab.dialog).to_contain_text("1 folder and 3 objects")
+    tab.confirm()
+    expect(names(tab)).to_have_text(["dir2/", "a.png.zip"])
+    assert store.keys(bucket) == ["in/a.png.zip", "in/dir2/y"]
+
+    tab.choose("Upload files", {"name": "new.txt", "mimeType": "", "buffer": b"x"})
+    expect(tab.tray).to_contain_text("Uploaded 1 file")
+    tray = tab.tray.bounding_box()
+    assert tray["x"] + tray["width"] <= tab.main.bounding_box()["x"]
+    expect(tab.tray).to_be_hidden()
+
+
+def test_a_selection_reports_the_entries_that_were_not_deleted(store, new_tab, bucket):
+    put_all(store, bucket, ["a", "b", "c"])
+    arn = f"arn:aws:s3:::{bucket}"
+    tab = new_tab().sign_in(store.new_user("finn", ("s3:ListBucket", arn), ("s3:DeleteObject", [f"{arn}/a", f"{arn}/c"])))
+    tab.open("browse", bucket=bucket)
+    tab.page.get_by_label("Select all").check()
+    tab.click("Delete the selection")
+    tab.click("Delete", tab.dialog)
+    expect(tab.dialog).to_contain_text("1 of 3 was not deleted. b:")
+    assert store.keys(bucket) == ["b"]

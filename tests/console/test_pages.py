@@ -5,7 +5,7 @@ import random
 import re
 
 import pytest
-from lab import ROOT, fetch, wait
+from lab import ROOT, fetch, free_port, wait
 from playwright.sync_api import expect
 
 on_cluster = pytest.mark.parametrize("store", ["cluster"], indirect=True)
@@ -77,7 +77,7 @@ def test_a_user_gets_a_validated_policy_and_a_key_and_a_denial_is_explained(stor
     store.shell(tab.confirm())
     tab.click("Create key")
     tab.confirm({"Expires": "1"})
-    key = tab.dialog.locator(".copyable code").all_text_contents()
+    key = tab.dialog.locator(".copyable code").all_text_contents()[:2]
     tab.click("Done")
     tab.open("access", kind="group")
     tab.click("Create group")
@@ -106,7 +106,7 @@ def test_a_worker_is_throttled_and_paused_with_the_keyboard_alone(store, tab):
     def worker():
         return next(it for it in json.loads(store.admin("worker list --json"))["workers"] if it["name"] == "rebalance")
 
-    tab.open("work")
+    tab.open("work", all=1)
     tab.page.get_by_role("button", name="Throttle rebalance").focus()
     with tab.page.expect_response(re.compile("/workers$")):
         pass
@@ -118,9 +118,12 @@ def test_a_worker_is_throttled_and_paused_with_the_keyboard_alone(store, tab):
         tab.page.keyboard.press(key)
     expect(row).to_contain_text("paused")
     assert (worker()["state"], worker()["pace_percent"]) == ("paused", 7)
+    tab.open("work")
+    expect(tab.main.locator(".badge", has_text="idle")).to_have_count(0)
     tab.click("Resume rebalance")
     tab.confirm()
-    expect(row).not_to_contain_text("paused")
+    expect(row).to_have_count(0)
+    assert worker()["state"] != "paused"
 
 
 def test_the_loss_of_the_only_node_names_the_objects(store, tab, bucket):
@@ -137,12 +140,23 @@ def test_the_loss_of_the_only_node_names_the_objects(store, tab, bucket):
 def test_the_backlog_and_the_cost_of_each_loss_are_shown(store, tab, bucket):
     store.admin("policy create far --erasure 4+2 --region-copy us-east-1 --region-copy west=2+1")
     store.admin(f"bucket set-policy {bucket} far")
+    # The lag is unknown until a worker in west has checked the bucket for older objects.
+    worker = store.start_role("worker", "w3", free_port(), '[cluster]\nregion = "west"')
+    wait("the backfill", lambda: json.loads(tab.api("GET", "admin/v1/replication?limit=1")[1])["totals"]["largest_lag_ms"] == 0)
+    worker.terminate()
+    worker.wait()
     store.s3.put_object(Bucket=bucket, Key="<pending>", Body=random.randbytes(1 << 20))
+    wait("a reading of the lag", lambda: any(it["largest_lag_ms"] for it in json.loads(
+        tab.api("GET", "admin/v1/replication?minutes=1")[1]).get("lag_history", [])))
     tab.open("replication")
+    assert "L" in tab.region("Backlog").locator("figure path").get_attribute("d")
     expect(tab.region("Backlog").get_by_role("row", name=bucket)).to_contain_text("west")
     expect(tab.region("Objects that west lacks")).to_contain_text(f"{bucket}/<pending>")
 
     tab.open("topology")
+    for _, port in store.gateways:
+        expect(tab.region("Gateways and workers").get_by_role("row", name=f":{port}")).to_contain_text(re.compile("gateway.*online"))
+    expect(tab.region("Database servers")).to_contain_text("leader")
     for unit, texts in [
         ("Zone a", ["zones and machines of the database's servers", "No object would be lost", "Writes would stop"]),
         ("Region us-east-1", ["The database may be lost with region us-east-1", "would be lost", f"{bucket}/<pending>"]),
@@ -210,7 +224,11 @@ def test_the_charts_add_up_both_gateways(store, tab, bucket):
     wait("the next sample", lambda: refusals() == sum(counted()))
     tab.open("overview")
     expect(tab.region("Traffic")).to_contain_text("The sum of 2 gateways")
-    expect(tab.region("Traffic").locator("figure h3")).to_have_text(["Requests", "Errors", "Throughput", "Replication lag"])
+    expect(tab.region("Traffic").locator("figure h3")).to_have_text(
+        ["Requests", "Errors", "Throughput", "Latency", "Replication lag"])
+    expect(tab.main.locator("figure", has_text="Latency").locator("path.good")).to_have_attribute("d", re.compile(r"^M[\d.]+ [\d.]+h"))
+    periods = json.loads(tab.api("GET", "admin/v1/traffic?minutes=20")[1])["periods"]
+    assert sum(it["latency_counts"][-1] for it in periods) >= sum(counted())
 
 
 def test_a_key_that_can_not_be_replicated_is_shown_as_text(store, tab, bucket):
@@ -232,7 +250,7 @@ def test_no_page_is_wider_than_a_phone_or_fetches_from_another_host(store, new_t
     tab.page.on("request", lambda request: addresses.append(request.url))
     tab.sign_in()
     for page in ["overview", "buckets", "browse", "settings", "history", "diff", "shares", "topology", "replication", "work",
-                 "links", "access", "explain"]:
+                 "links", "storage", "access", "explain"]:
         tab.open(page, bucket=bucket)
         assert tab.page.evaluate("document.documentElement.scrollWidth") <= 360, page
         assert tab.main.locator("h1").count() == 1, page

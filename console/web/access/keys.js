@@ -1,12 +1,13 @@
 // The access keys of a user.
 
-import { admin, may, now } from "../lib/api.js";
+import { admin, may, now, session } from "../lib/api.js";
 import { holdfast } from "../lib/commands.js";
 import { ask, inform } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
 import { date } from "../lib/format.js";
 import { reload } from "../lib/router.js";
 import { badge, button, card, copyable, facts, notice, table, toast } from "../lib/ui.js";
+import { clientSetup } from "./clients.js";
 
 const LIFETIMES = [["", "Never"], ["1", "In 1 day"], ["30", "In 30 days"], ["90", "In 90 days"], ["365", "In a year"]];
 
@@ -74,7 +75,10 @@ function create(user) {
         facts(["Access key", copyable(access_key, "the access key")], [
           "Secret key",
           copyable(secret_key, "the secret key"),
-        ]),
+        ], ["Endpoint", copyable(session.s3_url, "the endpoint")]),
+        !session.is_s3_url_configured &&
+          h("small.muted", "If clients reach S3 at another address, set ", h("code", "--public-url"), "."),
+        clientSetup({ access_key, secret_key }),
       );
       reload();
     },

@@ -7,6 +7,7 @@ import { h, name } from "../lib/dom.js";
 import { date } from "../lib/format.js";
 import { go, href } from "../lib/router.js";
 import { badge, button, card, empty, header, later, pager, search, table } from "../lib/ui.js";
+import { describeGrant, grantAccess } from "./grants.js";
 import { change, keysCard } from "./keys.js";
 import { editPolicy, pretty } from "./policy_editor.js";
 import { editProvider, providerCard } from "./providers.js";
@@ -208,6 +209,8 @@ function policiesCard(kind, entity) {
       command: ({ policy }) => command("attach", policy.trim()),
       run: ({ policy }) => change({ change: "attach", holder, policy: policy.trim() }),
     });
+  const putInline = (policy) =>
+    saveEdit(kind, entity, (it) => it.inline[policy.name], { change: "put-inline", holder, ...policy });
   const edit = (own) =>
     editPolicy({
       title: own ? `Edit ${own}` : "Write an inline policy",
@@ -215,13 +218,7 @@ function policiesCard(kind, entity) {
       fields: [!own && { name: "name", label: "Name", required: true }],
       document: entity.inline[own],
       command: ({ name = own, document }) => piped(document, command("put-policy", name.trim(), "-")),
-      run: ({ name = own, document }) =>
-        saveEdit(kind, entity, (it) => it.inline[name.trim()], {
-          change: "put-inline",
-          holder,
-          name: name.trim(),
-          document,
-        }),
+      run: ({ name = own, document }) => putInline({ name: name.trim(), document }),
     });
   const remove = ({ title, arn }) =>
     ask({
@@ -252,9 +249,19 @@ function policiesCard(kind, entity) {
     );
   return card(
     "Policies",
-    may("ChangeIam") && [button("Write inline policy", () => edit()), button("Attach policy", reporting(attach))],
+    may("ChangeIam") &&
+      [
+        button("Write inline policy", () => edit()),
+        button("Attach policy", reporting(attach)),
+        button("Grant access", reporting(() => grantAccess(kind, entity, putInline)), { look: "primary" }),
+      ],
     rows.length
-      ? table([["Name", (it) => it.arn ? link("policy", it.title) : [name(it.title), badge("Inline")], "main"], [
+      ? table([[
+        "Name",
+        (it) =>
+          it.arn ? link("policy", it.title) : [name(it.title), badge("Inline"), describeGrant(entity.inline[it.title])],
+        "main",
+      ], [
         "",
         actions,
         "end",

@@ -10,7 +10,8 @@ import { baseName } from "../lib/format.js";
 import { go, href } from "../lib/router.js";
 import { button, commands, empty, errorNotice, header, notice, pager, search } from "../lib/ui.js";
 import { downloadFolder } from "../objects/actions.js";
-import { breadcrumbs, entries, folderOf } from "../objects/browse.js";
+import { breadcrumbs, folderOf } from "../objects/browse.js";
+import { entries } from "../objects/entries.js";
 import { listObjects } from "../objects/listing.js";
 import { contents, downloadLink } from "../objects/object.js";
 import { share } from "../objects/shares.js";
@@ -60,7 +61,8 @@ function banner(page, { bucket, prefix, key, at }) {
 export async function pastFolderPage({ bucket, at, prefix = "", after }) {
   const [source, folder] = [alias(bucket, at), folderOf(prefix)];
   const content = await listObjects({ bucket: source, prefix, after, delimiter: "/" }).then((page) => [
-    entries({ bucket, at }, folder, page) ?? empty("folder", "Nothing here", "No such object existed at that time."),
+    entries({ bucket, at, after }, folder, page) ??
+      empty("folder", "Nothing here", "No such object existed at that time."),
     pager("browse", { bucket, at, prefix, after }, page.next),
   ], errorNotice);
   const url = `s3://${source}/${folder}`;

@@ -7,9 +7,9 @@ const [WIDTH, HEIGHT] = [600, 120];
 
 /**
  * `series` are `{ label, tone, points }`, and points are `[milliseconds, value or null]`. A line is interrupted where points are
- * more than `stepMs` apart. `least` is the smallest top of the scale.
+ * more than `stepMs` apart. `least` is the smallest top of the scale, and `missing` the legend of a `null`.
  */
-export function chart({ title, series, from, to, stepMs, format, least = 1 }) {
+export function chart({ title, series, from, to, stepMs, format, least = 1, missing = "unknown" }) {
   const top = Math.max(least, ...series.flatMap((it) => it.points.map(([, value]) => value)));
   const place = ([at, value]) =>
     `${(WIDTH * (at - from) / (to - from)).toFixed(1)} ${(HEIGHT * (1 - value / top)).toFixed(1)}`;
@@ -21,7 +21,7 @@ export function chart({ title, series, from, to, stepMs, format, least = 1 }) {
   };
   const latest = ({ points }) => {
     const value = points.at(-1)?.[1] ?? null;
-    return value === null ? "unknown" : format(value);
+    return value === null ? missing : format(value);
   };
   const grid = [0, HEIGHT / 2, HEIGHT].map((y) => h("line", { x1: 0, x2: WIDTH, y1: y, y2: y }));
   return h(

@@ -6,9 +6,12 @@ import { aws } from "../lib/commands.js";
 import { ask } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
 import { bytes, count, date } from "../lib/format.js";
-import { go } from "../lib/router.js";
+import { go, reload } from "../lib/router.js";
 import { listObjects, versioningOf, versionsOf } from "./listing.js";
 import { watchJobs } from "./tray.js";
+
+/** Proxies refuse longer request lines by default. */
+const MAX_URL_LENGTH = 8000;
 
 /** While versioning is suspended, every write or delete of a key replaces its version `null`. */
 const NULL_VERSION =
@@ -165,9 +168,64 @@ export function createFolder(bucket, parent) {
   });
 }
 
-export async function downloadFolder(bucket, prefix) {
-  await api("GET", "archive", { query: { bucket, prefix, check: 1 } });
-  h("a", { href: withQuery("api/archive", { bucket, prefix }), download: true }).click();
+/** With `names`, only these entries of the folder. */
+export async function downloadFolder(bucket, prefix, names = []) {
+  const only = names.map((it) => `&only=${encodeURIComponent(it)}`).join("");
+  const path = withQuery("archive", { bucket, prefix }) + only;
+  if (path.length > MAX_URL_LENGTH) {
+    throw new Error("These names are too long for one download. Select fewer, or download the whole folder.");
+  }
+  await api("GET", `${path}&check=1`);
+  h("a", { href: `api/${path}`, download: true }).click();
+}
+
+/** Such as `2 folders and 1 object (4 KiB)`. */
+export function describeEntries(entries) {
+  const [folders, objects] = [entries.filter((it) => it.isFolder), entries.filter((it) => !it.isFolder)];
+  const size = bytes(objects.reduce((sum, it) => sum + it.size, 0));
+  const parts = [
+    folders.length && count(folders.length, "folder"),
+    objects.length && `${count(objects.length, "object")} (${size})`,
+  ];
+  return parts.filter(Boolean).join(" and ");
+}
+
+/** Each folder becomes a job on the server. After a failure, another attempt covers only what is left. */
+export async function deleteEntries(bucket, entries) {
+  const [left, as_of_ms] = [new Set(entries), now()];
+  const remove = ({ key, isFolder }) =>
+    isFolder
+      ? api("POST", "jobs", { body: { bucket, prefix: key, as_of_ms } }).then(watchJobs)
+      : s3("DELETE", { bucket, key });
+  const command = ({ key, isFolder }) =>
+    isFolder
+      ? aws("s3", "rm", { recursive: true }, `s3://${bucket}/${key}`)
+      : aws("s3api", "delete-object", { bucket, key });
+  const form = ask({
+    title: "Delete the selection",
+    text: [
+      "This deletes ",
+      h("strong", describeEntries(entries)),
+      entries.some((it) => it.isFolder) ? ", with everything in the folders. " : ". ",
+      await afterDelete(bucket),
+    ],
+    extra: h("ul.lost", { tabindex: 0 }, entries.map((it) => h("li", name(it.label)))),
+    submit: "Delete",
+    danger: true,
+    command: () => entries.map(command).join("\n"),
+    async run() {
+      let failure;
+      for (const entry of left) {
+        if (!form.isConnected) break;
+        await remove(entry).then(() => left.delete(entry), (error) => failure ??= `${entry.label}: ${error.message}`);
+      }
+      if (!left.size) return;
+      reload();
+      throw new Error(
+        `${left.size} of ${entries.length} ${left.size === 1 ? "was" : "were"} not deleted. ${failure ?? ""}`,
+      );
+    },
+  });
 }
 
 export async function deleteFolder(bucket, prefix) {

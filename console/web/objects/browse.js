@@ -1,18 +1,16 @@
 // The folders and objects of a bucket.
 
 import { timeControl } from "../history/past.js";
-import { alias } from "../history/points.js";
-import { may, s3Url } from "../lib/api.js";
+import { may } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
 import { reporting } from "../lib/dialog.js";
 import { h, icon, name } from "../lib/dom.js";
-import { bytes, date } from "../lib/format.js";
 import { go, href } from "../lib/router.js";
-import { badge, button, commands, empty, errorNotice, header, pager, search, table } from "../lib/ui.js";
-import { createFolder, deleteFolder, deleteObject, downloadFolder, undelete } from "./actions.js";
+import { button, commands, empty, errorNotice, header, pager, search } from "../lib/ui.js";
+import { createFolder, downloadFolder } from "./actions.js";
+import { entries } from "./entries.js";
 import { chooseFiles, droppedFiles } from "./files.js";
 import { listObjects, listVersions } from "./listing.js";
-import { share } from "./shares.js";
 import { upload } from "./uploads.js";
 
 /** The folder that a prefix lies in, with its final slash. */
@@ -97,56 +95,6 @@ function nothing({ prefix = "", after, deleted }, folder, action) {
     "Drop files or folders anywhere on this page.",
     action,
   );
-}
-
-/** The table of a page of a listing; `null` if it is empty. With `at` its actions only read that state. */
-export function entries({ bucket, deleted, at }, folder, page) {
-  const objects = page.objects.filter((it) => it.isLatest && (it.key !== folder || it.size > 0));
-  const rows = [...page.folders.map((key) => ({ key, isFolder: true })), ...objects];
-  if (!rows.length) return null;
-  const label = ({ key }) => key.slice(folder.length) || "(no name)";
-  const link = (it) => [
-    h(
-      "a.entry",
-      {
-        href: it.isFolder
-          ? href("browse", { bucket, prefix: it.key, deleted, at })
-          : href("object", { bucket, key: it.key, at }),
-      },
-      icon(it.isFolder ? "folder" : "file"),
-      name(label(it)),
-    ),
-    it.isMarker && badge("Deleted", "warning"),
-  ];
-  return table([
-    ["Name", link, "main"],
-    ["Size", (it) => !it.isFolder && !it.isMarker && bytes(it.size), "number"],
-    ["Modified", (it) => it.modified && date(it.modified), "wide"],
-    ["", (it) => h("div.actions", rowActions({ bucket, at }, it, label(it))), "end"],
-  ], rows);
-}
-
-function rowActions({ bucket: base, at }, { key, isFolder, isMarker }, label) {
-  const bucket = at ? alias(base, at) : base;
-  const action = (verb, symbol, run) =>
-    button("", reporting(run), { look: "quiet", symbol, label: `${verb} ${label}` });
-  if (isMarker) return button("Undelete", reporting(() => undelete(bucket, key)), { label: `Undelete ${label}` });
-  if (isFolder) {
-    return [
-      action("Download", "download", () => downloadFolder(bucket, key)),
-      !at && action("Delete", "trash", () => deleteFolder(bucket, key)),
-    ];
-  }
-  return [
-    button("", () => share(bucket, key), { look: "quiet", symbol: "link", label: `Share ${label}` }),
-    h("a.button.quiet", {
-      href: s3Url({ bucket, key }),
-      download: true,
-      "aria-label": `Download ${label}`,
-      title: "Download",
-    }, icon("download")),
-    !at && action("Delete", "trash", () => deleteObject(bucket, key)),
-  ];
 }
 
 function dropZone(send, ...content) {

@@ -26,7 +26,10 @@ export function share(bucket, key, version_id) {
     fields: [{ name: "seconds", label: "Valid for", options: LIFETIMES, value: "86400" }],
     extra: h("small.muted", `The command makes a link ${at ? "" : "to the current version "}that can't be revoked.`),
     submit: "Create link",
-    command: ({ seconds }) => aws("s3", "presign", `s3://${bucket}/${key}`, { "expires-in": seconds }),
+    // Version 1 of the CLI otherwise presigns with Signature Version 2.
+    command: ({ seconds }) =>
+      "aws configure set s3.signature_version s3v4\n" +
+      aws("s3", "presign", `s3://${bucket}/${key}`, { "expires-in": seconds }),
     run({ seconds }) {
       wantedMs = seconds * 1000;
       return api("POST", "shares", { body: { bucket, key, version_id, seconds: Number(seconds) } });

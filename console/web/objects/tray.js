@@ -12,11 +12,13 @@ import { cancel, enqueue, forgetDone, isUploading, loadInterrupted, uploadEvents
 /** Of each kind. A folder may have thousands of files. */
 const SHOWN = 5;
 const SPEED_WINDOW_MS = 10000;
+/** How long a success stays. Anything that needs the user stays until it is dismissed. */
+const SUCCESS_MS = 6000;
 
 const panel = h("section.tray", { "aria-label": "Transfers", hidden: true });
 /** The buckets whose listing is out of date. */
 const changedBuckets = new Set();
-let [jobs, jobTimer, drawTimer, readings] = [[], null, null, []];
+let [jobs, jobTimer, drawTimer, successTimer, readings] = [[], null, null, null, []];
 
 export function tray() {
   loadInterrupted();
@@ -49,10 +51,24 @@ function draw() {
     jobs.filter((it, index) => index < SHOWN || isRunning(it)).map(jobRow),
   );
   panel.hidden = !panel.firstChild;
+  clearTimeout(successTimer);
   if (isUploading()) return;
+  successTimer = setTimeout(dismissSuccesses, SUCCESS_MS);
   const { page, params } = currentRoute();
   if (page === "browse" && changedBuckets.has(params.bucket)) reload();
   changedBuckets.clear();
+}
+
+async function dismissSuccesses() {
+  const states = new Set([...uploads.values()].map((it) => it.state));
+  if (states.has("done") && !isUploading() && !states.has("exists") && !states.has("failed")) forgetDone();
+  const complete = jobs.filter((it) => it.stage === "done" && !it.kept && !it.refused);
+  const ended = await Promise.allSettled(complete.map(endJob));
+  if (ended.some((it) => it.status === "fulfilled")) watchJobs();
+}
+
+function endJob({ id }) {
+  return api("DELETE", "jobs", { query: { id } });
 }
 
 function row(title, detail, ...actions) {
@@ -127,7 +143,7 @@ function interrupted(item) {
 
 function jobRow(job) {
   const folder = name(`${job.bucket}/${job.prefix}`);
-  const end = () => api("DELETE", "jobs", { query: { id: job.id } });
+  const end = () => endJob(job);
   if (!isRunning(job)) {
     // The last deletes of a gateway that died are not counted.
     const isCountShort = job.deleted + job.kept + job.refused < job.total;

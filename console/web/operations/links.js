@@ -6,6 +6,7 @@ import { ask } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
 import { bytes, count, duration, number } from "../lib/format.js";
 import { badge, button, card, commands, empty, header, live, notice, progress, prose, table } from "../lib/ui.js";
+import { importSteps, startImport } from "./imports.js";
 
 const SHOWN_DIFFERENCES = 50;
 const SHOWN_BUCKETS = 10;
@@ -26,7 +27,11 @@ async function load() {
 
 export function linksPage() {
   return [
-    header("Imports and links", "Buckets that come from another store, or that are replicated to another bucket."),
+    header(
+      "Imports and links",
+      "Buckets that come from another store, or that are replicated to another bucket.",
+      may("StartImport") && button("Start import", startImport, { look: "primary", symbol: "plus" }),
+    ),
     live(3, load, ({ imports, routes, pages }) => [
       imports.length > 0 && importsCard(imports),
       routes.length > 0 && routesCard(routes),
@@ -35,7 +40,7 @@ export function linksPage() {
       empty(
         "replication",
         "No imports or links",
-        prose("move in with `holdfast admin import start`, or register a destination with `holdfast admin link add`."),
+        prose("start an import to move in, or register a destination with `holdfast admin link add`."),
       ),
     ]),
     commands({
@@ -63,6 +68,7 @@ function importsCard(imports) {
       ["Source", (it) => it.link ?? "", "wide"],
       ["State", state],
       ["Progress", advance, "number"],
+      ["", (it) => h("div.actions", importSteps(it)), "end"],
     ], imports),
     imports.map((it) => trouble(it.bucket, it.error, it.problems, it.first_problems)),
     imports.filter((it) => it.deleted_at_source).map((it) =>

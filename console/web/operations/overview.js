@@ -33,8 +33,8 @@ export function overviewPage({ minutes = "15" }) {
   ];
 }
 
-export function briefStatus() {
-  return admin("GET", "status", { query: { brief: true } });
+export function briefStatus(query) {
+  return admin("GET", "status", { query: { brief: true, ...query } });
 }
 
 function health({ verdict, readiness, findings, region, version, regions, unreadable }) {
@@ -129,6 +129,15 @@ async function loadCharts(minutes) {
   return { traffic, lag, minutes };
 }
 
+/** Interpolates within a bucket of a cumulative histogram. `null` without requests. */
+function quantileMs(share, boundsUs, counts) {
+  if (!counts?.at(-1)) return null;
+  const rank = share * counts.at(-1);
+  const at = counts.findIndex((it) => it >= rank);
+  const [lower, below] = [boundsUs[at - 1] ?? 0, counts[at - 1] ?? 0];
+  return (lower + ((boundsUs[at] ?? lower) - lower) * (rank - below) / (counts[at] - below)) / 1000;
+}
+
 function charts({ traffic, lag, minutes }) {
   const stepMs = traffic.period_seconds * 1000;
   const time = { from: now() - minutes * 60000, to: now(), stepMs };
@@ -136,6 +145,13 @@ function charts({ traffic, lag, minutes }) {
     label,
     tone,
     points: traffic.periods.map((it) => [it.start_ms + stepMs, it[field] / traffic.period_seconds]),
+  });
+  const latency = (label, share, tone) => ({
+    label,
+    tone,
+    points: traffic.periods.map((
+      it,
+    ) => [it.start_ms + stepMs, quantileMs(share, traffic.latency_bounds_us, it.latency_counts)]),
   });
   const perSecond = (value) => `${number(value)}/s`;
   return [
@@ -155,6 +171,14 @@ function charts({ traffic, lag, minutes }) {
         series: [rate("In", "received_bytes", "info"), rate("Out", "sent_bytes", "good")],
         format: (value) => `${bytes(value)}/s`,
         least: 1024,
+        ...time,
+      }),
+      chart({
+        title: "Latency",
+        series: [latency("Median", 0.5, "good"), latency("99th percentile", 0.99, "info")],
+        format: (ms) => ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`,
+        least: 10,
+        missing: "–",
         ...time,
       }),
       lag,

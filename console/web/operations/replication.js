@@ -1,6 +1,6 @@
 // How far the other regions are behind, and which objects they lack.
 
-import { admin, current, may, now } from "../lib/api.js";
+import { admin, current, may } from "../lib/api.js";
 import { chart } from "../lib/chart.js";
 import { holdfast } from "../lib/commands.js";
 import { h, name } from "../lib/dom.js";
@@ -22,31 +22,31 @@ import {
 } from "../lib/ui.js";
 
 const PAGE = 100;
-const MAX_READINGS = 5000;
-
-/** The largest lag whenever it was read; `null` during a backfill. The server keeps no history of it, because each reading is a query. */
-const readings = [];
+/** A worker reads the lag every 30 s, and less often if that is slow. */
+const MAX_GAP_MS = 90000;
 
 function lagSeconds(lag, view) {
   return Math.max(0, view.as_of_ms - lag.complete_until_ms) / 1000;
 }
 
-async function loadBacklog() {
-  const view = await admin("GET", "replication", { query: { limit: PAGE } });
-  const largest = current(view.totals).largest_lag_ms;
-  readings.push([view.as_of_ms, largest === null ? null : largest / 1000]);
-  if (readings.length > MAX_READINGS) readings.shift();
-  return view;
+async function loadBacklog(minutes) {
+  const view = await admin("GET", "replication", { query: { limit: PAGE, minutes } });
+  const latest = { at_ms: view.as_of_ms, largest_lag_ms: current(view.totals).largest_lag_ms };
+  return { ...view, minutes, readings: [...view.lag_history ?? [], latest] };
 }
 
-function plot(minutes) {
-  const [from, to] = [now() - minutes * 60000, now()];
-  const series = [{
-    label: "Largest, while this tab was open",
-    tone: "info",
-    points: readings.filter(([at]) => at >= from),
-  }];
-  return chart({ title: "Replication lag", series, from, to, stepMs: 30000, format: duration, least: 10 });
+function plot({ minutes, readings, as_of_ms: to }) {
+  const points = readings.map((it) => [it.at_ms, it.largest_lag_ms === null ? null : it.largest_lag_ms / 1000]);
+  const series = [{ label: "Largest", tone: "info", points }];
+  return chart({
+    title: "Replication lag",
+    series,
+    from: to - minutes * 60000,
+    to,
+    stepMs: MAX_GAP_MS,
+    format: duration,
+    least: 10,
+  });
 }
 
 let regionNames;
@@ -63,7 +63,7 @@ function regions() {
 /** Nothing if there is only one region, or no reading. */
 export async function lagChart(minutes) {
   if (!may("GetReplication") || (await regions())?.length === 1) return null;
-  return loadBacklog().then(() => plot(minutes), () => null);
+  return loadBacklog(minutes).then(plot, () => null);
 }
 
 export async function replicationPage(params) {
@@ -81,7 +81,7 @@ export async function replicationPage(params) {
     ];
   }
   const load = async () => {
-    const view = await loadBacklog();
+    const view = await loadBacklog(60);
     const region = params.region ?? view.owed[0]?.region;
     const query = { region, after: params.after, limit: PAGE };
     return {
@@ -99,7 +99,7 @@ export async function replicationPage(params) {
         { view, region, pending },
       ) => [
         warnings(view),
-        card("Backlog", null, plot(15), backlog(view)),
+        card("Backlog", null, plot(view), backlog(view)),
         pending && atRisk({ ...params, region }, pending),
       ],
     ),

@@ -8,6 +8,7 @@ import { badge, bar, button, facts, header, live, notice, pager, progress, prose
 import { addDrive, addNode, driveActions, nodeActions } from "./drives.js";
 import { lossOf } from "./loss.js";
 import { briefStatus, fillTone, findingNotice } from "./overview.js";
+import { services } from "./services.js";
 
 /** The most nodes on a page. If they have more drives than this, only the selected node shows its drives. */
 const PAGE = 100;
@@ -58,7 +59,7 @@ export function topologyPage(params) {
     const node = selected?.node;
     const [topology, ...others] = await Promise.all([
       admin("GET", "topology", { query: { limit: PAGE, after: params.after, node } }),
-      may("GetStatus") && briefStatus(),
+      may("GetStatus") && briefStatus({ processes: true }),
       may("GetRepair") && admin("GET", "repair"),
     ]);
     // If another node was selected meanwhile, its drives may be missing.
@@ -73,7 +74,7 @@ export function topologyPage(params) {
     });
   const picture = live(3, load, ([topology, status, repair]) => {
     latest = { ...topology, regions: status.regions ?? [], then: picture.refresh };
-    patch(health, status && banner(status, repair));
+    patch(health, status && banner(status, repair, topology));
     patch(
       actions,
       latest.nodes.length > 0 && may("AddNode") && button("Add node", () => addNode(latest), { symbol: "plus" }),
@@ -89,13 +90,14 @@ export function topologyPage(params) {
       topology.node_count > PAGE &&
       h("small.muted", `${count(topology.node_count, "node")}. Those that are not online are on the first pages.`),
       pager("topology", params, topology.next && { after: topology.next }),
+      status && services(status),
     ];
   });
   return [header("Topology", null, actions), health, h("div.with-panel", picture, panel)];
 }
 
 /** Green only if no region has a problem. */
-function banner(status, repair) {
+function banner(status, repair, topology) {
   const isElsewhere = ({ region }) => region && region !== status.region;
   const problems = status.findings.filter(({ code, subject }) =>
     OUTAGES.includes(code) || (REDUCTIONS.includes(code) && isElsewhere(subject))
@@ -106,11 +108,11 @@ function banner(status, repair) {
     { "aria-label": "Redundancy" },
     problems.slice(0, MAX_PROBLEMS).map((it) => findingNotice(it)),
     problems.length > MAX_PROBLEMS && h("a", { href: href("overview") }, "Show all findings"),
-    !(isIntactHere && problems.length > 0) && redundancy(status, repair),
+    !(isIntactHere && problems.length > 0) && redundancy(status, repair, topology),
   );
 }
 
-function redundancy({ at_risk: risk, debts, regions, region }, repair) {
+function redundancy({ at_risk: risk, debts, regions, region }, repair, { units, drives }) {
   const where = regions.length > 1 ? ` in ${region}` : "";
   if (!risk) {
     return notice(
@@ -120,7 +122,15 @@ function redundancy({ at_risk: risk, debts, regions, region }, repair) {
     );
   }
   if (risk.at_risk === 0 && debts === 0) {
-    return notice("good", `Full redundancy${where}`, "Every object has all its fragments.");
+    if (units.some((it) => it.region === region && ["degraded", "offline"].includes(it.state))) {
+      return notice(
+        "warning",
+        `Some drives${where} need attention`,
+        "Every object has all its fragments, but not every drive works. Bring them back or replace them.",
+      );
+    }
+    const advice = drives.some((it) => it.draining?.drained) && "Select a drive marked “empty” to remove it.";
+    return notice("good", `Full redundancy${where}`, "Every object has all its fragments.", advice);
   }
   const repairing = repair && [
     repair.progress.total > 0 && progress(repair.progress),
@@ -159,7 +169,7 @@ function regions(view, { select, selected }) {
     const share = usedShare(it);
     const label = `Drive ${it.path} on ${it.node}: ${it.state}, ${Math.round(share * 100)} % full`;
     return pick(
-      `drive.${tone(it.state)}`,
+      `drive.${tone(it.draining?.drained ? "empty" : it.state)}`,
       { region: it.region, zone: it.zone, node: it.node, id: it.id },
       label,
       name(baseName(it.path)),

@@ -4,22 +4,45 @@ import { admin, may } from "../lib/api.js";
 import { holdfast } from "../lib/commands.js";
 import { ask } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
-import { badge, button, card, commands, header, live, progress, prose, table } from "../lib/ui.js";
+import { count } from "../lib/format.js";
+import { href } from "../lib/router.js";
+import { badge, button, card, commands, empty, header, live, progress, prose, table } from "../lib/ui.js";
 
 const PAGE = 100;
 const TONES = { failing: "critical", paused: "warning", busy: "info" };
 const RANKS = ["failing", "paused", "busy"];
 
-export function workPage() {
+export function workPage({ all }) {
+  const tab = (text, own) => h("a", { href: href("work", { all: own }), "aria-current": own === all && "true" }, text);
   const load = () => Promise.all([admin("GET", "workers"), may("ListReencodes") && admin("GET", "reencodes")]);
   const box = live(3, load, ([{ workers }, { reencodes = [] }]) => [
     reencodeCard(reencodes.filter((it) => ["running", "paused"].includes(it.state)), box.refresh),
-    workerTable(workers, box.refresh),
+    all ? workerTable(workers, box.refresh) : activeWorkers(workers, box.refresh),
   ]);
   return [
-    header("Background work", "Workers repair, check and clean up while the store is in use."),
+    header(
+      "Background work",
+      "Workers repair, check and clean up while the store is in use.",
+      h("nav.segments", { "aria-label": "Workers" }, tab("Active"), tab("All workers", "1")),
+    ),
     box,
     commands({ "Workers": holdfast("worker", "list") }),
+  ];
+}
+
+function activeWorkers(workers, then) {
+  const isActive = (it) =>
+    !["idle", "standby"].includes(it.state) || it.last_error || it.progress?.done < it.progress?.total;
+  const active = workers.filter(isActive);
+  const elsewhere = workers.filter((it) => it.state === "standby").length;
+  return [
+    active.length ? workerTable(active, then) : empty(
+      "work",
+      `All workers${elsewhere ? " of this process" : ""} are idle`,
+      "A worker appears here while it runs, fails or is paused.",
+    ),
+    elsewhere > 0 &&
+    h("small.muted", `Not shown: ${count(elsewhere, "worker")} that other processes run. “All workers” names them.`),
   ];
 }
 

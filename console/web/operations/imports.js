@@ -1,0 +1,186 @@
+// The dialogs that start an import and take it through its steps.
+
+import { admin, may } from "../lib/api.js";
+import { holdfast } from "../lib/commands.js";
+import { ask, field, inform } from "../lib/dialog.js";
+import { h, name } from "../lib/dom.js";
+import { reload } from "../lib/router.js";
+import { button, notice, prose } from "../lib/ui.js";
+
+const NETWORKS = [["public", "The internet"], ["private", "A private network"], ["loopback", "The server itself"]];
+
+export function startImport() {
+  ask({
+    title: "Import from another store",
+    text: "Copies buckets from MinIO or any other S3 store. You choose them in the next step.",
+    fields: [
+      { name: "url", label: "Address of its S3 API", required: true, placeholder: "https://minio.example.com:9000" },
+      h(
+        "div.fields",
+        field({ name: "network", label: "Location", options: NETWORKS }),
+        field({ name: "region", label: "Region", placeholder: "us-east-1" }),
+      ),
+      h(
+        "div.fields",
+        field({ name: "access_key", label: "Access key", required: true }),
+        // Keeps a password manager from filling in this store's own secret.
+        field({
+          name: "secret_key",
+          label: "Secret key",
+          required: true,
+          type: "password",
+          autocomplete: "new-password",
+        }),
+      ),
+      { name: "buckets", label: "Bucket names", hint: "Needed only if the key may not list the buckets." },
+    ],
+    submit: "Continue",
+    async run(values) {
+      const source = {
+        url: values.url.trim(),
+        region: values.region.trim() || undefined,
+        access_key: values.access_key.trim(),
+        secret_key: values.secret_key.trim(),
+        allow_private: values.network === "private" || undefined,
+        allow_loopback: values.network === "loopback" || undefined,
+      };
+      const buckets = await findBuckets(source, values.buckets.match(/[^\s,]+/g));
+      return { source, buckets: [...new Set(buckets)] };
+    },
+    then: chooseBuckets,
+  });
+}
+
+/** Also with `named` buckets, so that a wrong address or key is reported while it can be corrected. */
+async function findBuckets(body, named) {
+  const found = await admin("POST", "import-source/buckets", { body }).catch((error) => {
+    if (error.message.includes("which is blocked")) {
+      throw new Error("This address is outside the chosen location. Check both.");
+    }
+    if (!named || !error.message.includes("may not list")) throw error;
+  });
+  if (!named && !found.buckets.length) throw new Error("The other store has no bucket that this key can see.");
+  return named ?? found.buckets;
+}
+
+function chooseBuckets({ source, buckets }) {
+  /** The notes of each import that has started. After a failure, another attempt skips these. */
+  const started = new Map();
+  const chosen = (values) => buckets.filter((it) => values[`bucket:${it}`]);
+  const skipped = (values) => values.skip.match(/[^\s,]+/g) ?? [];
+  const boxes = buckets.map((it) =>
+    field({ name: `bucket:${it}`, type: "checkbox", label: name(it), value: buckets.length === 1 })
+  );
+  const toggleAll = () => {
+    const inputs = boxes.map((it) => it.querySelector("input"));
+    const unchecked = inputs.filter((it) => !it.checked);
+    for (const input of unchecked.length ? unchecked : inputs) input.click();
+  };
+  ask({
+    title: "Choose the buckets to import",
+    text: "Clients can use them here at once: objects that have not arrived are read from the source.",
+    fields: [
+      h(
+        "fieldset",
+        h("legend", "Buckets"),
+        h("div.choices", boxes),
+        buckets.length > 1 && h("div", button("All or none", toggleAll)),
+      ),
+      {
+        name: "mirror_back",
+        type: "checkbox",
+        label: "Also send writes and deletes to the source, so that you can go back",
+      },
+      { name: "skip", label: "Settings to leave out", hint: "Optional, such as lifecycle or policy." },
+    ],
+    submit: "Start import",
+    command: (values) =>
+      holdfast("import", "start", ...chosen(values), {
+        from: source.url,
+        "remote-region": source.region,
+        "remote-access-key": source.access_key,
+        "remote-secret-file": "secret.txt",
+        "allow-private": source.allow_private,
+        "allow-loopback": source.allow_loopback,
+        "mirror-back": values.mirror_back,
+        "skip-setting": skipped(values).join(","),
+      }),
+    async run(values) {
+      if (!chosen(values).length) throw new Error("Choose at least one bucket.");
+      const link = await addLink(source);
+      const body = { link, mirror_back: values.mirror_back, skip_settings: skipped(values) };
+      for (const bucket of chosen(values).filter((it) => !started.has(it))) {
+        const { notes } = await admin("PUT", `imports/${encodeURIComponent(bucket)}`, { body }).catch((error) => {
+          const others = started.size ? ` Already started: ${[...started.keys()].join(", ")}.` : "";
+          throw new Error(`The import of ${bucket} did not start: ${error.message}.${others}`);
+        });
+        started.set(bucket, notes);
+      }
+    },
+    then() {
+      const notes = [...started].filter(([, notes]) => notes.length);
+      if (notes.length) {
+        inform(
+          "The import has started",
+          notes.map(([bucket, notes]) => notice("info", name(bucket), ...notes.map(prose))),
+        );
+      }
+      reload();
+    },
+  });
+}
+
+/** Names it after the host, as the command does. Another key at the same host gets a link of its own. */
+async function addLink(body) {
+  const host = (body.url.split(/[/@]/).findLast(Boolean) ?? "source").replace(/[^a-z\d.]/gi, "-");
+  const { links } = await admin("GET", "links");
+  let link = host;
+  for (let number = 2; links.some((it) => it.name === link && it.access_key !== body.access_key); number++) {
+    link = `${host}-${number}`;
+  }
+  return (await admin("PUT", `links/${link}`, { body })).name;
+}
+
+const STEPS = {
+  Sync: {
+    phases: ["copied", "verified", "differs"],
+    text: "Copies what is missing here, or has changed at the source.",
+    options: {
+      switched: "All clients now use this store",
+      delete: "Permanently delete imported versions that the source has deleted",
+    },
+  },
+  Verify: {
+    phases: ["copied", "differs"],
+    text: "Compares the bytes, metadata, tags and locks of every version with the source.",
+    options: { quick: "Compare only the listings" },
+  },
+  Finish: {
+    phases: ["verified"],
+    text:
+      "Stops reading from the source for good, and starts lifecycle rules and COMPLIANCE locks. Point all clients at this store first.",
+    options: {},
+  },
+};
+
+const HIDDEN_KEYS =
+  "MinIO does not list a key a/b while it has a key a. Such keys are here only if a client has read them, or `holdfast admin import sync --keys` has named them.";
+
+/** Buttons for the steps that an import can take now. */
+export function importSteps({ bucket, phase, source_hides_keys }) {
+  const open = (title, { text, options }, step = title.toLowerCase()) =>
+    ask({
+      title: `${title} the import of ${bucket}`,
+      text,
+      fields: Object.entries(options).map(([name, label]) => ({ name, label, type: "checkbox" })),
+      extra: step === "finish" && source_hides_keys &&
+        notice("warning", "Some keys may be missing", prose(HIDDEN_KEYS)),
+      submit: title,
+      command: (values) => holdfast("import", step, bucket, values),
+      run: (values) => admin("POST", `imports/${bucket}`, { body: { step, ...values } }),
+    });
+  const steps = Object.entries(STEPS).filter(([, it]) => may("AdvanceImport") && it.phases.includes(phase));
+  return steps.map(([title, it]) =>
+    button(title, () => open(title, it), { look: title === "Sync" ? "quiet" : "plain", label: `${title} ${bucket}` })
+  );
+}
