@@ -38,6 +38,8 @@ pub(crate) fn check(plans: impl IntoIterator<Item = Plan, IntoIter: Send>) -> Co
         steps_by_backend,
         failed_seeds,
     } = totals.into_inner().unwrap();
+    let [undone, committed] = coverage.interrupted;
+    println!("interrupted writes: {undone} had no effect, {committed} were committed");
     println!("steps of the seeds that passed: {steps_by_backend:?}");
     println!(
         "pairs of features never combined: {:?}",

@@ -19,6 +19,8 @@ pub(crate) struct Coverage {
     /// Steps that found nothing to do are not counted.
     pub(crate) steps: u64,
     pub(crate) requests: u64,
+    /// Complete conditional writes that were cancelled before their response: without and with an effect.
+    pub(crate) interrupted: [u64; 2],
     pub(crate) operations: BTreeSet<&'static str>,
     pairs: BTreeSet<[Feature; 2]>,
 }
@@ -27,6 +29,7 @@ impl Coverage {
     pub(crate) fn add(&mut self, other: Self) {
         self.steps += other.steps;
         self.requests += other.requests;
+        self.interrupted = [0, 1].map(|at| self.interrupted[at] + other.interrupted[at]);
         self.operations.extend(other.operations);
         self.pairs.extend(other.pairs);
     }

@@ -168,6 +168,7 @@ impl Plan {
         };
         self.only = setting("ONLY").map(numbers);
         self.lost_zone = setting::<String>("LOST_ZONE").map(|it| &*it.leak());
+        self.sends_every_operation = setting("EVERY_OPERATION").unwrap_or(false);
         self
     }
 
@@ -176,6 +177,7 @@ impl Plan {
         let mut settings = vec![
             format!("FIRST_SEED={}", self.seed),
             format!("STEPS={}", self.steps),
+            format!("EVERY_OPERATION={}", self.sends_every_operation),
             format!("FEATURES={:?}", self.features),
         ];
         settings.extend(self.only.as_ref().map(|it| format!("ONLY={it:?}")));

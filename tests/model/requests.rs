@@ -159,7 +159,8 @@ impl Run {
             if let Some(step) = self.taken.last_mut() {
                 step.written.insert(bucket.to_owned());
             }
-            if response.status >= 400 && !key.is_empty() {
+            // A POST to a bucket, such as the commit of a group, may change any key.
+            if response.status >= 400 && (!key.is_empty() || call.method == "POST") {
                 self.refused.insert((bucket.to_owned(), decoded(key, true)));
             }
         }

@@ -166,7 +166,9 @@ impl Run {
     /// Compares everything after `kill -9`, verifies every byte, and deletes everything.
     pub(crate) fn finish(&mut self) {
         self.end_background_work();
-        self.peer = None;
+        if let Some(peer) = self.peer.take() {
+            peer.check_log();
+        }
         self.server.kill();
         self.write_config(FINAL_CONFIG);
         self.server.restart();
@@ -176,6 +178,13 @@ impl Run {
         self.delete_everything();
         let verified = self.server.kill_and_verify(&["--deep"]);
         assert!(verified.clean, "{:#}", verified.report);
+    }
+
+    /// No response shows a panic in a worker or in a cancelled request.
+    pub(crate) fn check_log(&self) {
+        for line in self.server.log().lines() {
+            assert!(!line.contains("panicked"), "{line}");
+        }
     }
 
     /// Completes and checks whatever changes buckets without a client.

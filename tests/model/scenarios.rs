@@ -110,6 +110,39 @@ fn reencode_everything(run: &mut Run) {
 }
 
 #[test]
+fn cancellations_interrupt_writes() {
+    scenario(&[], |run| {
+        run.poll(|run| {
+            (0..10).for_each(|_| run.cancel_conditional_write(PLAIN));
+            run.compare_refused();
+            (run.coverage.interrupted != [0, 0])
+                .then_some(())
+                .ok_or("every write got its response".to_owned())
+        });
+    });
+}
+
+#[test]
+fn the_journal_leaves_a_drained_drive_before_its_removal() {
+    // With one drive, the drained one is the journal's only holder.
+    let plan = Plan {
+        features: [].into(),
+        ..Plan::draw(2, 2000)
+    };
+    let outcome = attempt(&plan, |run| {
+        run.drain();
+        run.traffic(None, 20);
+        run.compare_everything();
+        let log = run.server.log();
+        assert!(
+            !log.contains("no longer holds the metadata journal"),
+            "{log}"
+        );
+    });
+    outcome.unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn an_import_lists_a_retagged_version_above_older_ones_of_the_same_second() {
     scenario(&[], |run| {
         run.at_peer(|peer| {

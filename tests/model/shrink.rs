@@ -37,6 +37,10 @@ impl fmt::Display for Failure {
         let last = &self.taken[self.taken.len().saturating_sub(12)..];
         let names: Vec<_> = last.iter().map(|it| it.name).collect();
         writeln!(f, "{}: {}\n{}", self.location, self.message, self.log)?;
+        // A scenario takes no numbered steps, so no seed repeats it.
+        if self.taken.is_empty() {
+            return Ok(());
+        }
         writeln!(
             f,
             "after {} steps, the last of them {names:?}",
@@ -87,6 +91,7 @@ pub(crate) fn attempt(
     let outcome = catch(|| {
         run.start();
         script(&mut run);
+        run.check_log();
     });
     match outcome {
         Ok(()) => Ok(run.coverage),

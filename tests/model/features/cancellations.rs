@@ -52,7 +52,7 @@ impl Run {
     }
 
     /// The condition lets only one of the two attempts succeed, however late the first one commits.
-    fn cancel_conditional_write(&mut self, bucket: &str) {
+    pub(crate) fn cancel_conditional_write(&mut self, bucket: &str) {
         let key = self.some_key(bucket);
         let (deletes, body) = (self.random.percent(30), self.some_body());
         let (current, etag) = (self.buckets[bucket].current(&key), md5_hex(&body));
@@ -65,7 +65,7 @@ impl Run {
             None => put.header("if-none-match", "*"),
         };
         let sent_ms = now_ms() - self.server.clock_off_ms();
-        self.send_and_close(&call, 0);
+        let is_interrupted = self.send_and_close(&call, 0);
         let retried = self.call(&call);
         let expected = if call.method == "PUT" {
             [200, 412]
@@ -89,12 +89,16 @@ impl Run {
         } else {
             self.bucket_mut(bucket).delete(&key, id);
         }
-        self.used(bucket, Feature::Cancellations);
+        if is_interrupted {
+            self.coverage.interrupted[usize::from(retried.status >= 400)] += 1;
+            self.used(bucket, Feature::Cancellations);
+        }
         self.refused.insert((bucket.to_owned(), key));
     }
 
-    /// Closes the connection after up to 8 ms, which is in the midst of a request's statements.
-    fn send_and_close(&mut self, call: &Call, unsent: usize) {
+    /// Closes the connection after up to 8 ms, which is in the midst of a request's statements. Returns whether the
+    /// server gave the request up, instead of responding.
+    fn send_and_close(&mut self, call: &Call, unsent: usize) -> bool {
         self.note(format!(
             "cancelled, {unsent} bytes unsent: {}",
             call.shown()
@@ -107,6 +111,6 @@ impl Run {
         thread::sleep(Duration::from_micros(self.routing.below(longest)));
         stream.shutdown(Shutdown::Write).ok();
         // Otherwise a busy server could begin the request several steps later.
-        io::copy(&mut stream, &mut io::sink()).ok();
+        io::copy(&mut stream, &mut io::sink()).is_ok_and(|len| len == 0)
     }
 }

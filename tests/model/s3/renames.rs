@@ -38,6 +38,7 @@ impl Run {
             return;
         };
         if !refusals.done(&answer) {
+            self.refused.insert((bucket, from));
             return;
         }
         assert_eq!(answer.status, 200, "{}", answer.shown());
