@@ -23,6 +23,7 @@ struct Recorder {
     /// As a proxy might.
     sends_chunks: AtomicBool,
     refuses_polls: AtomicBool,
+    delays_polls: AtomicBool,
 }
 
 impl HttpService for Recorder {
@@ -31,6 +32,9 @@ impl HttpService for Recorder {
 
     async fn call(&self, mut request: Request<RequestBody>) -> Response<Self::Body> {
         if !request.uri().path().contains("/fragments/") {
+            if self.delays_polls.load(Ordering::Relaxed) {
+                std::future::pending::<()>().await;
+            }
             if self.refuses_polls.load(Ordering::Relaxed) {
                 request.extensions_mut().remove::<SocketAddr>();
             }
@@ -81,6 +85,7 @@ impl Lab {
             drops_stored: false.into(),
             sends_chunks: false.into(),
             refuses_polls: false.into(),
+            delays_polls: false.into(),
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         node.member.address = listener.local_addr().unwrap().to_string().parse().unwrap();
@@ -233,4 +238,19 @@ async fn own_drives_are_a_fragment_store() {
     store.set_own_node(node.api.clone());
     conformance::all(&store).await;
     node.stop().await;
+}
+
+#[tokio::test]
+async fn late_polls_take_a_node_offline_only_if_no_blocks_arrive() {
+    let lab = Lab::start().await;
+    lab.recorder.delays_polls.store(true, Ordering::Relaxed);
+    for _ in 0..2 {
+        let mut poll = lab.store.look();
+        assert!(futures::poll!(&mut poll).is_pending());
+        lab.read(&[]).await;
+        poll.await;
+        assert!(!lab.store.is_on_offline_node(lab.drive));
+    }
+    lab.store.look().await;
+    assert!(lab.store.is_on_offline_node(lab.drive));
 }
