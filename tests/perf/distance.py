@@ -114,7 +114,7 @@ def plain_tcp(network: Network, streams: int = 16, seconds: int = 4) -> float:
 
 
 class Rows:
-    NAMES = ("whole", "parts", "loss", "small", "workers", "video", "slow", "memory")
+    NAMES = ("tcp", "whole", "parts", "loss", "small", "workers", "video", "slow", "memory")
 
     def __init__(self, network: Network, options: argparse.Namespace) -> None:
         self.network, self.options, self.size = network, options, options.mib * MIB
@@ -127,6 +127,13 @@ class Rows:
                 store.bench(EAST, f"{work} --prepare", size, count)
             store.separate(link)
             yield store
+
+    def tcp(self) -> None:
+        def rate(link: Link) -> float:
+            self.network.set(link)
+            return plain_tcp(self.network)
+
+        show("the test network: 16 plain TCP streams, MB/s", rate(FAR), "no delay", rate(NEAR))
 
     def whole(self, work: str = "put", name: str = "one PUT") -> None:
         def rates(link: Link) -> tuple[float, float]:

@@ -372,7 +372,7 @@ async fn each_is_tried_before_any_is_tried_again() {
     for passes in 1..=2 {
         queue.set_lists(lists.clone());
         while queue
-            .read(&world.metadata, &world.blobs, |_| true)
+            .read(&world.metadata, &world.blobs, 0, |_| true)
             .await
             .unwrap()
         {
