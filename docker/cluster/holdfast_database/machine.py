@@ -38,12 +38,16 @@ class Machine(Server):
         self.etcd = Etcd(self, f"{self.host}:2379")
 
     @property
+    def plan(self) -> Json:
+        return dict(json.loads((SETTINGS / "membership.json").read_text()))
+
+    @property
     def servers(self) -> list[Planned]:
-        return list(json.loads((SETTINGS / "membership.json").read_text())["servers"])
+        return list(self.plan["servers"])
 
     @property
     def former(self) -> list[Planned]:
-        return [it for it in json.loads((SETTINGS / "membership.json").read_text())["former"] if it["name"] != self.name]
+        return [it for it in self.plan["former"] if it["name"] != self.name]
 
     @property
     def others(self) -> list[Planned]:

@@ -2,6 +2,7 @@
 
 import json
 from itertools import chain
+from pathlib import Path
 from typing import Any
 
 from machine import (
@@ -16,7 +17,8 @@ from machine import (
 )
 from server import SINGLE_SITE, attempt, remove, single_site
 
-JOINING, OLD_DATA = STATE / "joining", STATE / "postgresql.before-rejoin"
+# Both belong to membership.py.
+JOINING, JOIN_STATUS = STATE / "joining", Path("/run/holdfast-membership")
 PROGRESS = """SELECT COALESCE(
     (SELECT pg_size_pretty(backup_streamed) || ' of ' || pg_size_pretty(backup_total) || ' copied' FROM pg_stat_progress_basebackup LIMIT 1),
     (SELECT pg_size_pretty(pg_current_wal_lsn() - replay_lsn) || ' behind' FROM pg_stat_replication WHERE application_name = %s LIMIT 1))"""
@@ -24,11 +26,12 @@ PROGRESS = """SELECT COALESCE(
 
 def rejoin(machine: Machine) -> None:
     if survivor := find_survivor(machine):
-        etcd, address = machine.etcd_of(survivor), f"{survivor['host']}:5432"
-        if not JOINING.exists() and machine.name not in etcd.voters():
+        require_planned_standby(machine, survivor)
+        address = f"{survivor['host']}:5432"
+        if not JOINING.exists() and machine.name not in machine.etcd_of(survivor).voters():
             prepare_join(machine, address)
         run("systemctl", "start", "holdfast-membership")
-        wait_until(f"{machine.name} is a member of etcd", lambda: machine.name in etcd.voters())
+        wait_until(f"{machine.name} has joined", lambda: not JOINING.exists(), join_status)
         run("systemctl", "start", *SERVICES)
         wait_until(
             f"{machine.name} has caught up",
@@ -36,10 +39,23 @@ def rejoin(machine: Machine) -> None:
             lambda: machine.sql(address, PROGRESS, machine.name),
         )
         end_single_site(machine)
-        print(f"{machine.name} has rejoined: every commit is at two sites again.")
-    else:
+        print(f"{machine.name} has rejoined: every commit is {'at two sites' if machine.plan['has_sites'] else 'on two servers'} again.")
+    elif JOINING.exists() or any(machine.name in machine.etcd_of(it).voters() for it in machine.others):
         print("No takeover is in effect, so there is nothing to rejoin.")
-    remove(OLD_DATA)
+    else:
+        raise Refused(f"the database servers have changed without {machine.name}: copy its current folder here, and run its install.sh")
+
+
+def join_status() -> str | None:
+    return JOIN_STATUS.read_text() if JOIN_STATUS.exists() else None
+
+
+def require_planned_standby(machine: Machine, survivor: Planned) -> None:
+    """Holdfast would refuse writes that only a standby at the leader's site confirms."""
+    standbys = [it for it in machine.servers if it["name"] != survivor["name"]]
+    names = [it["name"] for it in standbys if it["site"] != survivor["site"] or not machine.plan["has_sites"]]
+    if machine.name not in names:
+        raise Refused(f"{machine.name} is not a planned server at another site than {survivor['name']}: run this command on {' or '.join(names)}")
 
 
 def find_survivor(machine: Machine) -> Planned | None:
@@ -61,7 +77,7 @@ def find_survivor(machine: Machine) -> Planned | None:
 
 
 def prepare_join(machine: Machine, survivor: str) -> None:
-    """membership.py then moves the data to OLD_DATA, and starts from a new copy."""
+    """membership.py then sets the data aside, and starts from a new copy."""
     if machine.sql(survivor, "SELECT pg_is_in_recovery()"):
         raise Refused("the other site has no leader yet: finish `take-over` there first")
     if machine.data.exists() and not machine.has_space_for_copy_of(survivor):

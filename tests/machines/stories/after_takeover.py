@@ -12,6 +12,7 @@ class Story(SitesStory):
             self.set_up,
             self.start_sites,
             self.dead_server_is_replaced,
+            self.replaced_server_returns,
             self.survivor_is_replaced_while_the_other_returns,
             self.dead_region_is_removed,
         ]
@@ -43,6 +44,11 @@ class Story(SitesStory):
         self.finish("e2", "w1")
         wait_until("e2 leads", lambda: self.wait_for_database("w1", servers=2) == "e2")
 
+    def replaced_server_returns(self):
+        self.lab.boot("e1")
+        self.lab.refuses(REJOIN, "have changed without e1", "e1")
+        self.lab.kill("e1")
+
     def survivor_is_replaced_while_the_other_returns(self):
         lab = self.lab
         self.lose_east("e2", "w1")
@@ -50,9 +56,11 @@ class Story(SitesStory):
         lab.boot("e2")
         self.install("w1", "e2")
         self.add("w2")
+        lab.refuses(REJOIN, "run this command on e2", "w2")
         assert "has rejoined" in lab.do(REJOIN, "e2")
         assert "created using basebackup" in lab.do("sudo journalctl -b -u holdfast-patroni", "e2")
         self.finish("e2", "w1", "w2")
+        assert not (lab.root("e2") / "var/lib/holdfast-database/postgresql.before-rejoin").exists()
 
     def dead_region_is_removed(self):
         lab = self.lab

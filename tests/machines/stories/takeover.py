@@ -20,6 +20,8 @@ class Story(SitesStory):
             self.leader_takes_over_after_a_reboot,
             self.reinstalled_site_rejoins,
             self.moves_the_leader,
+            self.new_witness_ends_a_takeover,
+            self.old_site_returns_afterwards,
         ]
 
     def writes(self, name):
@@ -115,3 +117,27 @@ class Story(SitesStory):
         assert self.wait_for_database("e1", servers=2) == "w1"
         self.serves("e1")
         self.serves("w1")
+
+    def new_witness_ends_a_takeover(self):
+        lab = self.lab
+        lab.create(x="10.0.2.1")
+        lab.partition(["e1"], ["w1", "x"])
+        self.follow("failover.md", "Two sites without a witness")
+        lab.do(f"holdfast cluster init x={lab.address('x')},witness")
+        self.install("w1", "x", "e1")
+        assert "has rejoined" in lab.do("sudo holdfast-database rejoin", "x")
+        wait_until("w1 accepts writes", lambda: self.writes("w1"))
+
+    def old_site_returns_afterwards(self):
+        def copies():
+            return self.lab.do("sudo journalctl -u holdfast-patroni", "e1").count("created using basebackup")
+
+        lab, before = self.lab, copies()
+        lab.heal()
+        lab.refuses("sudo holdfast-database rejoin", "run its install.sh", "e1")
+        self.install("e1")
+        self.wait_for_database("w1")
+        assert copies() == before + 1
+        self.wait_for("sudo test ! -e /var/lib/holdfast-database/postgresql.before-rejoin", "e1")
+        self.database_is_healthy("e1")
+        self.serves("e1")

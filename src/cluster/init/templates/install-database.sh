@@ -32,15 +32,19 @@ has_used_drives() {
 
 etcd_member() { grep -F ", $etcd_peer_url," <<<"$1" || true; }
 
+has_taken_over() { grep -qsF "\"holdfast.single_site\": \"$name\"" "$DATABASE/postgresql/patroni.dynamic.json"; }
+
 # Whether this machine must join a running database. Otherwise it is a member, or creates the database with the others.
 must_join() {
     local members member
     if [ "$new_database" = false ] && [ -e "$DATABASE/joining" ]; then
         return 0
     elif [ -d "$DATABASE/etcd/member/wal" ]; then
-        # It may have been removed from the database while it was off, and now be planned again.
-        [ "$(installed_revision)" != "$database_revision" ] && members=$(ask_etcd member list 2>/dev/null) &&
-            [ -z "$(etcd_member "$members")" ]
+        # Joining would discard the commits that only this server has.
+        ! has_taken_over || return 1
+        # A takeover or a change of servers may have removed it while it was off.
+        ! etcd_is_healthy && members=$(ask_etcd member list 2>/dev/null) && [ -z "$(etcd_member "$members")" ] || return 1
+        [ "$(installed_revision)" != "$database_revision" ] || [ -n "$(ask_etcd get /holdfast/takeovers)" ]
         return
     elif [ "$new_database" = false ] && [ "$database_revision" != 0 ]; then
         echo "$name joins the running database once all machines are installed. If the cluster has never run, or has" \
@@ -135,7 +139,7 @@ install_database() {
     put etc/holdfast/database/etcd.env postgres 0600 holdfast-etcd
     put etc/systemd/system/holdfast-etcd.service root 0644 holdfast-etcd
     # After a takeover, the other site's member is outdated. Patroni learns of new members from this one.
-    if grep -qsF "\"holdfast.single_site\": \"$name\"" "$DATABASE/postgresql/patroni.dynamic.json"; then
+    if has_taken_over; then
         edit etc/holdfast/database/patroni.yaml "s|^  hosts: .*|  hosts: [\"${etcd_client_url#https://}\"]|"
     fi
     # A reload does not change which members of etcd Patroni uses.

@@ -25,7 +25,9 @@ AUTHORITY = "/etc/holdfast/database-authority.pem"
 DATA = Path("/var/lib/holdfast-database")
 POSTGRESQL = Path("/opt/holdfast-patroni/postgresql")
 JOINING, LEAVING, HAS_LED = DATA / "joining", DATA / "leaving", DATA / "has-led"
-# install.sh shows it.
+# The outdated copy of a server that returns after a takeover. It is kept until the new copy is complete.
+OLD_DATA = DATA / "postgresql.before-rejoin"
+# install.sh and `holdfast-database rejoin` show it.
 STATUS = Path("/run/holdfast-membership")
 # A former server that is silent for this long is dead, and not just restarting its services.
 DEAD_AFTER_SECONDS = 30
@@ -112,11 +114,11 @@ def save(file: Path, text: str = "") -> None:
 
 def set_data_aside() -> None:
     """After a takeover, both sites may have begun a timeline with the same number, which pg_rewind can't detect."""
-    data, old = DATA / "postgresql", DATA / "postgresql.before-rejoin"
-    if old.exists():
+    data = DATA / "postgresql"
+    if OLD_DATA.exists():
         delete(data)
     elif data.exists():
-        data.rename(old)
+        data.rename(OLD_DATA)
     run("sync", DATA)
 
 
@@ -193,6 +195,9 @@ class Machine:
             return True
         if JOINING.exists():
             self.join()
+        if OLD_DATA.exists():
+            require(Patroni(self.me).is_current(self.me), "Patroni is copying the database")
+            delete(OLD_DATA)
         if self.me == self.planned[0]:
             self.add_settings()
         is_witness = self.me["site"] == "witness"
@@ -309,7 +314,8 @@ class Machine:
         if not etcd.member(self.me):
             run("systemctl", "disable", "--now", "holdfast-patroni", "holdfast-etcd")
             delete(DATA / "etcd")
-            if "holdfast.single_site" in etcd.run("get", "/service/holdfast/config"):
+            # Also after a takeover that has ended: another server may have ended it while this one was off.
+            if etcd.run("get", "/holdfast/takeovers").strip():
                 set_data_aside()
             etcd.run("member", "add", self.name, "--learner", "--peer-urls", peer_url(self.me))
             etcd = Etcd(etcd.server)
@@ -336,7 +342,7 @@ class Machine:
         etcd.remove(self.me)
         run("systemctl", "disable", "--now", "holdfast-etcd", "holdfast-database-monitor")
         delete(DATA / "postgresql")
-        delete(DATA / "postgresql.before-rejoin")
+        delete(OLD_DATA)
         delete(DATA / "etcd")
         HAS_LED.unlink(missing_ok=True)
         run("systemctl", "disable", "holdfast-membership")
@@ -365,6 +371,8 @@ def main() -> None:
     machine, shown = Machine(json.loads((SETTINGS / "membership.json").read_text())), None
     if sys.argv[1:] == ["match-postgresql"]:
         sys.exit(machine.match_postgresql())
+    # The status of an earlier plan must not let `install.sh --finish` continue.
+    STATUS.write_text("checking the database servers")
     while True:
         try:
             is_done, status = machine.step(), ""
