@@ -158,7 +158,8 @@ impl Banner {
             None => {}
             Some(1) => lines.extend([
                 "All drives are on one disk: if it fails, everything is lost.".to_owned(),
-                "For real data, start a new store with one --drive FOLDER per disk.".to_owned(),
+                "For real data, start a new store with one drive folder per disk: see --help."
+                    .to_owned(),
             ]),
             Some(_) => lines.push("Some drives share a disk, and fail together.".to_owned()),
         }

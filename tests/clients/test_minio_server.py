@@ -69,6 +69,7 @@ def test_a_store_on_four_folders_survives_the_first_and_reports_its_health(tmp_p
         assert store.stop() == 0
         shutil.rmtree(store.folder / "disk01")
         store.start()
+        del store.s3
         assert store.read("films", "k") == bytes(1 << 20)
         store.shell("mv disk02 lost")
         wait("the failed check", lambda: fetch(f"{store.s3_url}/minio/health/cluster")[0] == 503)
@@ -152,7 +153,8 @@ def assume(sts, *statements):
 
 def test_assume_role_without_a_role_never_adds_rights(server):
     user = server.new_user("app", ("s3:*", "arn:aws:s3:::media/*"), ("iam:CreateAccessKey", "*"))
-    sdk = server.sdk(access_key=None, secret_key=None, region="us-east-1", credentials=AssumeRoleProvider(server.s3_url, *user))
+    provider = AssumeRoleProvider(sts_endpoint=server.s3_url, access_key=user[0], secret_key=user[1])
+    sdk = server.sdk(access_key=None, secret_key=None, region="us-east-1", credentials=provider)
     sdk.put_object("media", "own", io.BytesIO(b"x"), 1)
     for key, on_other_bucket in [(user, "AccessDenied"), (KEY, "NoSuchKey")]:
         session = assume(server.client("sts", key), (["s3:GetObject", "s3:ListBucket", "iam:*"], "*"))
@@ -172,7 +174,7 @@ def test_a_listing_has_only_the_metadata_that_its_caller_may_read(server, versio
         server.s3.put_object(Bucket="metadata", Key=key, Metadata={"of": key, "a*b": "c"}, Tagging=f"of={key}")
     user = server.new_user(f"lister-{versions}", ("s3:List*", "*"), ("s3:Get*", "arn:aws:s3:::metadata/open"))
     sdk = server.sdk(access_key=user[0], secret_key=user[1], region="us-east-1")
-    listed = sdk.list_objects("metadata", include_user_meta=True, include_version=versions)
+    listed = sdk.list_objects("metadata", include_version=versions, extra_query_params={"metadata": "true"})
     assert [(it.metadata.get("X-Amz-Meta-Of"), it.tags) for it in listed if not it.is_dir] == [("open", {"of": "open"}), (None, None)]
 
 
