@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use tokio::time::Instant;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout};
 
 use crate::error::{MetadataError, Result};
 use crate::identity::{BucketContext, Caller, Context, Generation};
@@ -19,6 +20,9 @@ pub(crate) const RECENT: Duration = Duration::from_millis(250);
 
 /// Callers, and buckets, that are kept at most. Each may hold tens of kilobytes of policies.
 const MAX_ENTRIES: usize = 1024;
+
+/// After this a request joins the queue for a connection, where an overload is noticed.
+const MAX_LOAD_WAIT: Duration = Duration::from_secs(1);
 
 /// Which cached contexts a request may start with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,8 +35,10 @@ pub enum CacheUse {
 }
 
 /// The existing callers and buckets of one generation.
-#[derive(Default)]
-pub(crate) struct ContextCache(RwLock<Option<Entries>>);
+pub(crate) struct ContextCache {
+    entries: RwLock<Option<Entries>>,
+    loads: Semaphore,
+}
 
 struct Entries {
     generation: Generation,
@@ -43,6 +49,21 @@ struct Entries {
 }
 
 impl ContextCache {
+    pub(crate) fn new(pool_size: u32) -> Self {
+        Self {
+            entries: RwLock::default(),
+            loads: Semaphore::new(pool_size.div_ceil(2) as usize),
+        }
+    }
+
+    /// Waits while half the pool is loading contexts. Those loads may make the caller's unnecessary.
+    pub(crate) async fn turn_to_load(&self) -> Option<SemaphorePermit<'_>> {
+        timeout(MAX_LOAD_WAIT, self.loads.acquire())
+            .await
+            .ok()?
+            .ok()
+    }
+
     /// Keeps a context that a statement sent at `sent` has returned.
     pub(crate) fn insert(&self, access_key: Option<&str>, context: &Context, sent: Instant) {
         self.observe(context.generation, sent, |entries| {
@@ -57,7 +78,7 @@ impl ContextCache {
 
     /// Notes the generation that a statement sent at `sent` has found, and passes its entries to `add`.
     fn observe(&self, generation: Generation, sent: Instant, add: impl FnOnce(&mut Entries)) {
-        let mut entries = self.0.write();
+        let mut entries = self.entries.write();
         match &mut *entries {
             Some(same) if same.generation == generation => {
                 same.confirmed = same.confirmed.max(sent);
@@ -74,15 +95,16 @@ impl ContextCache {
         }
     }
 
-    fn get(
+    /// The cached context, if the time of its last confirmation is acceptable.
+    pub(crate) fn get(
         &self,
         access_key: Option<&str>,
         bucket: Option<&str>,
-        usage: CacheUse,
+        accepts: impl FnOnce(Instant) -> bool,
     ) -> Option<Context> {
-        let entries = self.0.read();
+        let entries = self.entries.read();
         let entries = entries.as_ref()?;
-        if usage == CacheUse::Recent && entries.confirmed.elapsed() >= RECENT {
+        if !accepts(entries.confirmed) {
             return None;
         }
         Some(Context {
@@ -143,7 +165,8 @@ impl Assumption {
 
     /// The cached context, if there is one that this request may take.
     pub(crate) fn take(&self, access_key: Option<&str>, bucket: Option<&str>) -> Option<Context> {
-        let context = self.cache.get(access_key, bucket, self.usage)?;
+        let accepts = |at: Instant| self.usage == CacheUse::Any || at.elapsed() < RECENT;
+        let context = self.cache.get(access_key, bucket, accepts)?;
         let (mut state, assumed) = (self.state.lock(), State::Assumed(context.generation));
         (*state == State::Unused || *state == assumed).then(|| {
             *state = assumed;

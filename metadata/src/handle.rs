@@ -172,7 +172,7 @@ impl Metadata {
                 parsed_policies: ParsedPolicies::default(),
                 key_uses: RecentUses::default(),
                 secrets: Arc::default(),
-                contexts: Arc::default(),
+                contexts: Arc::new(ContextCache::new(config.postgres_connections)),
                 replication_hint: ReplicationHint::default(),
                 storing_ranges: Arc::default(),
             }),

@@ -1,9 +1,10 @@
 //! DeleteObject and DeleteObjects.
 //!
 //! Only the metadata changes: the bytes stay for their grace and are then the sweeper's. Many
-//! deletes of one request run side by side, so that they share the syncs of a few commits.
+//! deletes of one request run side by side, so that they share a few transactions.
 
-use futures::{FutureExt, StreamExt};
+use futures::FutureExt;
+use futures::future::join_all;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::DeleteObject;
 use holdfast_metadata::foreign::ForeignWrite;
@@ -50,25 +51,25 @@ impl Handler {
         self.check_group(&context.bucket)
             .await
             .map_err(|e| Target::bucket(bucket).error(e))?;
-        let results: Vec<DeleteResult> = futures::stream::iter(input.objects)
-            .map(|object| async move {
-                let listed =
-                    Object::named(bucket, context, &object.key, object.version_id.as_ref());
-                let outcome =
-                    match access::authorize_listed_delete(&self.request, listed, &object.condition)
-                    {
-                        Ok(()) => self.delete_one(bucket, &object, bypass).await,
-                        Err(denied) => Err(denied),
-                    };
-                DeleteResult {
-                    key: object.key,
-                    version_id: object.version_id,
-                    outcome,
-                }
-            })
-            .buffered(SIDE_BY_SIDE)
-            .collect()
-            .await;
+        let delete = |object: ObjectToDelete| async move {
+            let listed = Object::named(bucket, context, &object.key, object.version_id.as_ref());
+            let outcome =
+                match access::authorize_listed_delete(&self.request, listed, &object.condition) {
+                    Ok(()) => self.delete_one(bucket, &object, bypass).await,
+                    Err(denied) => Err(denied),
+                };
+            DeleteResult {
+                key: object.key,
+                version_id: object.version_id,
+                outcome,
+            }
+        };
+        let (mut objects, mut results) = (input.objects.into_iter(), Vec::new());
+        // A sliding window would start them one by one, and so in many small transactions.
+        while !objects.as_slice().is_empty() {
+            let deletes = join_all(objects.by_ref().take(SIDE_BY_SIDE).map(delete));
+            results.extend(deletes.await);
+        }
         let mut errors = results.iter().filter_map(|it| it.outcome.as_ref().err());
         if let Some(refusal) = errors.find(|it| it.code() == ErrorCode::AccessDenied) {
             access::log_refused_key(&self.request, refusal);

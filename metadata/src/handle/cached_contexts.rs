@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::{Metadata, Result};
 use crate::context_cache::{Assumption, CacheUse, ContextStatus, RECENT};
+use crate::engine::requester::Requester;
 use crate::error::MetadataError;
 use crate::identity::Context;
 use crate::sql::Tx;
@@ -27,15 +28,27 @@ impl Metadata {
         access_key: Option<&str>,
         bucket: Option<&str>,
     ) -> Result<Context> {
-        let assumption = self.assumption.as_ref();
-        if let Some(cached) = assumption.and_then(|it| it.take(access_key, bucket)) {
+        let assumed = || self.assumption.as_ref()?.take(access_key, bucket);
+        if let Some(cached) = assumed() {
+            return Ok(cached.without_expired(self.now_ms()));
+        }
+        if !self.caches_contexts() {
+            return self.load_context(access_key, bucket).await;
+        }
+        let (cache, began) = (&self.inner.contexts, Instant::now());
+        let _turn = match self.requester {
+            Requester::Process => None,
+            _ => cache.turn_to_load().await,
+        };
+        // A statement that was sent after this call began proves as much as a load.
+        let current = cache.get(access_key, bucket, |confirmed| confirmed > began);
+        let current = current.filter(|_| self.context_status() == ContextStatus::Current);
+        if let Some(cached) = assumed().or(current) {
             return Ok(cached.without_expired(self.now_ms()));
         }
         let sent = Instant::now();
         let context = self.load_context(access_key, bucket).await?;
-        if self.caches_contexts() {
-            self.inner.contexts.insert(access_key, &context, sent);
-        }
+        cache.insert(access_key, &context, sent);
         Ok(context)
     }
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use holdfast_metadata::model::VersionSelector;
+use futures::future::join_all;
+use holdfast_metadata::model::{VersionSelector, Versioning};
 use holdfast_metadata::{CacheUse, ContextStatus, Metadata, MetadataError};
 
 use super::hooks::Watch;
@@ -111,5 +112,30 @@ fn no_write_begins_with_the_encryption_setting_of_before_a_change() {
             .unwrap();
         let context = writer.request_context(None, Some("b")).await.unwrap();
         assert!(context.bucket.unwrap().bucket.encryption.is_some());
+    });
+}
+
+#[test]
+fn a_burst_of_requests_shares_its_loads_and_sees_earlier_changes() {
+    on_postgres(|world| async move {
+        world.bucket("b").await;
+        let watch = Arc::new(Watch::default());
+        let clients = world.handle("far", Some(watch.clone())).await.for_clients();
+        for versioning in [Versioning::Enabled, Versioning::Suspended] {
+            world
+                .metadata
+                .set_versioning("b", versioning)
+                .await
+                .unwrap();
+            watch.reset();
+            let burst = join_all((0..200).map(|_| clients.request_context(None, Some("b"))));
+            for context in tokio::task::unconstrained(burst).await {
+                assert_eq!(
+                    context.unwrap().bucket.unwrap().bucket.versioning,
+                    versioning
+                );
+            }
+        }
+        assert!(watch.statements().len() < 100);
     });
 }

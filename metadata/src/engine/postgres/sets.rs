@@ -147,6 +147,8 @@ impl Shared {
     }
 
     async fn schedule(self: Arc<Self>, queue: Arc<SetQueue>, set: Arc<OpenSet>) {
+        // Commands whose tasks are ready to run join first.
+        tokio::task::yield_now().await;
         let slot = tokio::select! {
             biased;
             slot = queue.slots.acquire() => slot.ok(),
