@@ -167,6 +167,7 @@ impl Permit {
         let mut state = self.route.0.lock();
         state.delivered_bytes += self.bytes;
         let sample = Sample {
+            bytes: self.bytes,
             took: self.admitted_at.elapsed(),
             delivered_bytes: state.delivered_bytes - self.delivered_bytes,
             waited: self.waited,

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use holdfast_types::{BlobLocation, Block};
+use tokio::time::Instant;
 
 use super::client::Client;
 use super::download::{Download, Spare};
@@ -101,6 +102,7 @@ impl Open {
 
     /// The next block of `rest`, which is not empty.
     pub(super) async fn next(&mut self, client: Option<&Client>) -> Result<Bytes, GetError> {
+        let asked_at = Instant::now();
         let may_be_in_place =
             self.rest.start == self.start && matches!(self.memory, Memory::Reserved { .. });
         let only = may_be_in_place.then(|| only_block(self.location(), &self.rest));
@@ -113,7 +115,7 @@ impl Open {
         self.rest.start += block.len() as u64;
         self.reading.shared.counting.bytes_got.add(block.len());
         if let Some(far) = &self.reading.far {
-            far.flow.consume(block.len());
+            far.flow.consume(block.len(), asked_at.elapsed());
         }
         Ok(block)
     }

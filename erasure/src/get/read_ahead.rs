@@ -26,9 +26,9 @@ pub(super) const INITIAL_FAR_BYTES: u64 = 4 << 20;
 /// The longest read-ahead: 10 Gbit/s at 200 ms.
 const MAX_FAR_BYTES: u64 = 256 << 20;
 const MAX_FAR_RUNS: usize = 512;
-/// The longest call to a far drive. Each call in flight has its own connection, and at a loss of 0.01 % a TCP connection
-/// carries about 200 KB in a round trip.
-const MAX_FAR_CALL_BYTES: u64 = 512 << 10;
+/// The longest call to a far drive. Shorter ones need more connections, each with its own slow start. Longer ones would
+/// outlast the horizon: at a loss of 0.01 % a TCP connection carries about 200 KB in a round trip.
+const MAX_FAR_CALL_BYTES: u64 = 1 << 20;
 /// A reader that needs less is served in time by one block after the other.
 const MIN_FAR_BYTES: u64 = 3 * Layout::DEFAULT_BLOCK_LEN as u64 / 2;
 

@@ -13,8 +13,17 @@ use super::{Permit, Route};
 pub(crate) struct Flow {
     pub(crate) route: Arc<Route>,
     turn: Mutex<u64>,
-    /// An exponentially decaying sum of the consumed bytes, and when it was computed.
-    consumed: Mutex<(f64, Instant)>,
+    recent: Mutex<Recent>,
+}
+
+/// Sums that decay exponentially, over the time of [`CALLS_AHEAD`] calls in a row.
+#[derive(Clone, Copy)]
+struct Recent {
+    as_of: Instant,
+    consumed_bytes: f64,
+    elapsed_secs: f64,
+    /// The part of that time in which the reader waited for blocks.
+    waited_secs: f64,
 }
 
 impl Flow {
@@ -22,7 +31,12 @@ impl Flow {
         Self {
             route,
             turn: Mutex::new(0),
-            consumed: Mutex::new((0.0, Instant::now())),
+            recent: Mutex::new(Recent {
+                as_of: Instant::now(),
+                consumed_bytes: 0.0,
+                elapsed_secs: 0.0,
+                waited_secs: 0.0,
+            }),
         }
     }
 
@@ -53,19 +67,40 @@ impl Flow {
         }
     }
 
-    pub(crate) fn consume(&self, bytes: usize) {
-        let sum = self.demand_bytes() as f64 + bytes as f64;
-        *self.consumed.lock() = (sum, Instant::now());
+    /// The reader got a block after waiting so long for it.
+    pub(crate) fn consume(&self, bytes: usize, waited: Duration) {
+        let mut recent = self.recent_now();
+        recent.consumed_bytes += bytes as f64;
+        recent.waited_secs += waited.as_secs_f64();
+        *self.recent.lock() = recent;
     }
 
-    /// The read-ahead that the reader's speed needs: the bytes that it consumes during [`CALLS_AHEAD`] calls in a row.
+    /// The read-ahead that the reader needs: what it would consume during [`CALLS_AHEAD`] calls if it never had to wait.
     pub(crate) fn demand_bytes(&self) -> u64 {
-        let (sum, as_of) = *self.consumed.lock();
-        let span = self.route.latency() * CALLS_AHEAD;
-        (sum * (-as_of.elapsed().div_duration_f64(span)).exp()) as u64
+        let recent = self.recent_now();
+        let waiting_share = recent.waited_secs / recent.elapsed_secs.max(f64::EPSILON);
+        let speedup = 1.0 / (1.0 - waiting_share.min(MAX_WAITING_SHARE));
+        let buffered_bytes = recent.consumed_bytes.min(BUFFERED_BYTES);
+        (buffered_bytes + (recent.consumed_bytes - buffered_bytes) * speedup) as u64
+    }
+
+    fn recent_now(&self) -> Recent {
+        let (before, now) = (*self.recent.lock(), Instant::now());
+        let (elapsed, span) = (now - before.as_of, self.route.latency() * CALLS_AHEAD);
+        let decay = (-elapsed.div_duration_f64(span)).exp();
+        Recent {
+            as_of: now,
+            consumed_bytes: before.consumed_bytes * decay,
+            elapsed_secs: before.elapsed_secs * decay + elapsed.as_secs_f64(),
+            waited_secs: before.waited_secs * decay,
+        }
     }
 }
 
-/// Covers calls that take longer than the average, and doubles a read-ahead that is too short with each round trip.
+/// Covers calls that take longer than the average.
 const CALLS_AHEAD: u32 = 3;
+/// A read-ahead that is too short grows about fourfold with each round trip.
+const MAX_WAITING_SHARE: f64 = 0.75;
+/// The buffers of a slow client take so much at once, which proves no speed.
+const BUFFERED_BYTES: f64 = (2 << 20) as f64;
 const CHECK_NODE_EVERY: Duration = Duration::from_millis(500);

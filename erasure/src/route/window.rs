@@ -16,13 +16,14 @@ pub(super) struct Window {
     /// The highest samples of this period and the one before, in bytes a second.
     rates: [f64; 2],
     period_began: Instant,
-    /// The moving average of the duration of calls.
+    /// The average duration of calls, over about one window of bytes.
     latency: Duration,
     horizon: Duration,
     /// Whether a call has waited since the last status request.
     was_full: bool,
     /// Status requests that were sent before this don't show the effect of the horizon.
     settled_at: Instant,
+    steps_since_cut: u32,
     cuts_in_a_row: u32,
     /// Queueing that cuts did not remove. Yielding to it would starve the route.
     foreign_queueing: Duration,
@@ -31,6 +32,7 @@ pub(super) struct Window {
 /// The measurement of one call.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sample {
+    pub(super) bytes: u64,
     pub(super) took: Duration,
     /// By all calls during that time.
     pub(super) delivered_bytes: u64,
@@ -47,6 +49,7 @@ impl Window {
             horizon: INITIAL_HORIZON,
             was_full: false,
             settled_at: Instant::now(),
+            steps_since_cut: 0,
             cuts_in_a_row: 0,
             foreign_queueing: Duration::ZERO,
         }
@@ -67,7 +70,8 @@ impl Window {
 
     pub(super) fn record(&mut self, sample: Sample) {
         let took = sample.took.max(Duration::from_millis(1));
-        self.latency = (self.latency * 7 + took) / 8;
+        let weight = (sample.bytes as f64 / sample.delivered_bytes as f64).min(0.25);
+        self.latency = self.latency.mul_f64(1.0 - weight) + took.mul_f64(weight);
         self.was_full |= sample.waited;
         // A low rate says nothing about a link that had little to carry.
         let was_busy = sample.waited || took > self.horizon;
@@ -96,10 +100,17 @@ impl Window {
         if status.queueing <= self.foreign_queueing + tolerated + unavoidable {
             self.cuts_in_a_row = 0;
             if was_full {
-                self.horizon += (self.horizon / 8).max(tolerated / 2);
+                self.steps_since_cut = self.steps_since_cut.saturating_add(1);
+                let divisor = if self.steps_since_cut > SMALL_STEPS {
+                    3
+                } else {
+                    8
+                };
+                self.horizon += (self.horizon / divisor).max((tolerated + unavoidable) / 2);
             }
         } else if self.cuts_in_a_row < MAX_CUTS_IN_A_ROW {
             self.cuts_in_a_row += 1;
+            self.steps_since_cut = 0;
             let unqueued = self.latency.saturating_sub(status.queueing);
             self.horizon = unqueued.min(self.horizon).max(status.shortest) * 9 / 10;
             self.settled_at += status.queueing;
@@ -109,6 +120,7 @@ impl Window {
             self.horizon = self.horizon.max(self.latency + tolerated);
         }
         self.horizon = self.horizon.min(MAX_HORIZON);
+        tracing::debug!(bytes = self.bytes(), was_full, ?self.horizon, ?self.latency, ?status.queueing, "the window of far reads");
     }
 }
 
@@ -125,3 +137,5 @@ const RATE_PERIOD: Duration = Duration::from_secs(2);
 const MIN_TOLERATED: Duration = Duration::from_millis(50);
 /// The first cut may rest on a queue that was still growing.
 const MAX_CUTS_IN_A_ROW: u32 = 2;
+/// If so many steps bring no queue back, the cut was too deep or had another cause.
+const SMALL_STEPS: u32 = 3;

@@ -2,6 +2,7 @@
 
 mod link;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +11,11 @@ use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use holdfast_codec::Vectorized;
 use holdfast_storage_node::memory::MemoryFault;
-use holdfast_types::{BlobLocation, FragmentStore as _};
+use holdfast_types::{BlobLocation, Buffer, FragmentStore as _};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use self::link::{Link, ROUND_TRIP};
-use super::{Lab, bytes, location, read};
+use super::{Lab, bytes, location, read, spec};
 use crate::location::Located as _;
 use crate::testing::{drive_in, store_of};
 use crate::{BlobStream, Blobs, Config, NoObserver};
@@ -42,7 +43,10 @@ fn process(link: &Arc<Link>, memory_budget_bytes: u64) -> Blobs {
 }
 
 async fn blob(lab: &Lab, mib: usize) -> BlobLocation {
-    location(&lab.put("4+2", &vec![7; mib << 20].into()).await)
+    let mut block = Buffer::aligned(BLOCK as usize);
+    block.fill(7);
+    let body = stream::repeat(Ok::<_, Infallible>(block.freeze())).take(8 * mib);
+    location(&lab.blobs.put(spec("4+2", mib << 20), body).await.unwrap())
 }
 
 /// A download of an object that has the same blob as each of its parts.
