@@ -70,6 +70,7 @@ def test_a_policy_gets_regions_and_a_commit_mode(store, tab):
         ({"us-east-1": True}, "not yet copied are lost"),
         ({"Acknowledge": "sync"}, "New objects survive. Writes stop"),
         ({}, "takes 3 TB"),
+        ({}, "The database may not survive"),
     ]:
         tab.fill(fields)
         expect(effects).to_contain_text(text)

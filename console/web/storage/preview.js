@@ -2,7 +2,7 @@
 
 import { admin } from "../lib/api.js";
 import { h, icon } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { bytes, count } from "../lib/format.js";
 import { prose } from "../lib/ui.js";
 import { layoutText, times } from "./layouts.js";
 
@@ -32,12 +32,18 @@ export async function preview(stored, change) {
     ),
     regions.map((it) => inRegion(it, regions.length > 1)),
     hasRegions && h("div.outcomes", outcome("A region", ...regionLoss({ ...stored, ...change }))),
+    view.metadata.some((it) => it.region && it.database !== "survives") &&
+    h("small.warning", "The database may not survive the loss of a region, and no object can be read without it."),
     h(
       "details",
       h("summary", h("small", "Assumes complete objects and a working database")),
       h("div.lines", view.metadata.map((it) => h("small.muted", prose(`${it.summary}.`)))),
     ),
   ];
+}
+
+function usedFor({ used_for }) {
+  return used_for.replace(/(?<=below |from )(\d+) bytes/g, (_, size) => bytes(Number(size)));
 }
 
 function outcome(lost, tone, text) {
@@ -62,7 +68,7 @@ function inRegion(layouts, hasOthers) {
       "h3",
       hasOthers ? `${main.region}: ${layoutText(main.layout)}, ${times(main.overhead)}` : layoutText(main.layout),
     ),
-    others.map((it) => h("small.muted", `${layoutText(it.layout)} (${times(it.overhead)}) for ${it.used_for}`)),
+    others.map((it) => h("small.muted", `${layoutText(it.layout)} (${times(it.overhead)}) for ${usedFor(it)}`)),
     drive,
     spares > 1 && outcome(`${spares} drives`, "good", "Reads continue."),
     larger,
