@@ -94,7 +94,7 @@ pub(crate) fn insert_of_removed<'v>(
     Statement::new(sql, values![blob, region, generation, numbers, now_ms]).counted_by("blob_id")
 }
 
-static INSERT_ALL: ListSql = ListSql::new(
+pub(crate) static INSERT_ALL: ListSql = ListSql::new(
     &[
         Bytes("blob_id"),
         Text("region"),
@@ -108,6 +108,16 @@ static INSERT_ALL: ListSql = ListSql::new(
      ON CONFLICT (blob_id, region, generation, fragment_index) DO NOTHING",
 );
 
+/// The list of [`INSERT_ALL`]: each debt with the number of its drive.
+pub(crate) fn rows_to_insert<'f>(
+    debts: impl Iterator<Item = (&'f FragmentId, u32, DebtKind)>,
+) -> Result<String> {
+    list(debts.map(|(fragment, drive, kind)| {
+        let (blob, region, generation, index) = listed_fragment(fragment);
+        (blob, region, generation, index, drive, kind_text(kind))
+    }))
+}
+
 /// Records debts that may have been reported before, each with the number of its drive.
 pub(crate) async fn insert_all(
     tx: &mut Tx<'_>,
@@ -116,10 +126,7 @@ pub(crate) async fn insert_all(
     if debts.is_empty() {
         return Ok(());
     }
-    let rows = list(debts.iter().map(|(fragment, (drive, kind))| {
-        let (blob, region, generation, index) = listed_fragment(fragment);
-        (blob, region, generation, index, *drive, kind_text(*kind))
-    }))?;
+    let rows = rows_to_insert(debts.iter().map(|(fragment, it)| (*fragment, it.0, it.1)))?;
     let (sql, now_ms) = (INSERT_ALL.text(tx.dialect()), tx.now_ms());
     tx.execute(sql, values![&rows, now_ms]).await.map(drop)
 }

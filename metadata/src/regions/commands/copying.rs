@@ -191,6 +191,11 @@ impl SettleCopies {
             settled.push(*blob);
             outcomes[found.at] = Switched::Made;
         }
+        let unwritten = debts::rows_to_insert(
+            unwritten
+                .iter()
+                .map(|it| (&it.0, it.1, DebtKind::Unwritten)),
+        )?;
         let (ended, taken, placed) = (blob_list(&settled)?, list(taken)?, list(placed)?);
         let mut writes = vec![
             attempts::TAKE_RESERVED.with(tx, values![&taken]),
@@ -198,14 +203,7 @@ impl SettleCopies {
             attempts::END_LOSS.with(tx, values![&ended]),
         ];
         writes.extend(batch.end_pending(tx, &settled, &ended));
-        for (fragment, drive) in &unwritten {
-            writes.push(debts::insertion(
-                fragment,
-                *drive,
-                DebtKind::Unwritten,
-                tx.now_ms(),
-            ));
-        }
+        writes.push(debts::INSERT_ALL.with(tx, values![&unwritten, tx.now_ms()]));
         write(tx, &writes).await
     }
 }
