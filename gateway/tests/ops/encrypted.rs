@@ -1,5 +1,8 @@
 //! Encryption: what lies on the drives, who can read it, and what copies and parts do with keys.
 
+use std::time::Duration;
+
+use futures::StreamExt as _;
 use holdfast_gateway::s3::service::S3Service;
 use holdfast_s3::error::ErrorCode;
 use holdfast_s3::name::PartNumber;
@@ -13,8 +16,8 @@ use holdfast_s3::op::{ChecksumAlgorithm, CopySource};
 use holdfast_sealing::{CHUNK_LEN, CustomerKey, MasterKey};
 
 use crate::lab::{
-    Lab, body, bucket, checksum, code, complete_input, copy_input, etag_of, get_input, get_range,
-    noise, object_key, padded_body, put_input, spoilt_body,
+    Lab, body, bucket, bytes_of, checksum, code, complete_input, copy_input, etag_of, get_input,
+    get_range, noise, object_key, padded_body, put_input, spoilt_body,
 };
 
 const CANARY: &[u8] = b"canary-in-the-mine";
@@ -298,6 +301,49 @@ fn part(key: &str, upload: &holdfast_s3::name::UploadId, number: u32) -> UploadP
         part_number: PartNumber::new(number).unwrap(),
         claims: Default::default(),
         customer_key: None,
+    }
+}
+
+#[tokio::test]
+async fn the_next_part_is_read_ahead_whether_it_is_sealed_or_not() {
+    const PART: usize = 5 << 20;
+    let (lab, bytes) = (Lab::new().await, noise(1, PART + 3 * CHUNK));
+    for encryption in [WriteEncryption::default(), WriteEncryption::ServerKey] {
+        let input = CreateMultipartUploadInput {
+            acl: None,
+            bucket: bucket("films"),
+            key: object_key("k"),
+            attributes: ObjectAttributes::default(),
+            storage_class: None,
+            checksum: None,
+            encryption,
+            lock: Default::default(),
+        };
+        let begun = lab.gateway.create_multipart_upload(&lab.context, input);
+        let upload = begun.await.unwrap().upload_id;
+        let first = lab.put_part("k", &upload, 1, &bytes[..PART]).await.unwrap();
+        let second = lab.put_part("k", &upload, 2, &bytes[PART..]).await.unwrap();
+        let [first, second] = [first, second].map(|it| UploadPartOutput {
+            checksum: None,
+            ..it
+        });
+        let parts = complete_input("k", &upload, &[(1, &first), (2, &second)]);
+        lab.complete(parts).await.unwrap();
+
+        let (from, last) = (PART - 4 * CHUNK, PART + CHUNK + 7);
+        let input = get_range("k", &format!("bytes={from}-{last}"));
+        let mut output = lab.open(input).await.unwrap();
+        tokio::time::pause();
+        let mut got = Vec::new();
+        while got.len() < 2 * CHUNK {
+            got.extend(output.body.next().await.unwrap().unwrap());
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        assert!(lab.drives.take_blocks_read() > 0);
+        got.extend(bytes_of(output).await.unwrap());
+        assert!(got == bytes[from..=last]);
+        assert_eq!(lab.drives.take_blocks_read(), 0);
+        tokio::time::resume();
     }
 }
 
