@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use self::firewall::{Firewall, POOLED};
 use super::super::{CONFIG, DEADLINE};
 use crate::support::client::{Call, Client};
+use crate::support::digest::md5_base64;
 use crate::support::http::{self, Response};
 use crate::support::server::{Server, postgres};
 
@@ -43,10 +44,13 @@ fn impatiently(client: &Client, call: &Call) -> Option<Response> {
     http::read_response(&mut BufReader::new(stream), &call.method).ok()
 }
 
-fn url_through(proxy: SocketAddr, server: &Server) -> String {
+fn database(server: &Server) -> String {
     let url = server.variable("HOLDFAST_METADATA_URL");
-    let database = url.split(['/', '?']).nth(3).unwrap();
-    format!("postgres://holdfast@{proxy}/{database}")
+    url.split(['/', '?']).nth(3).unwrap().to_owned()
+}
+
+fn url_through(proxy: SocketAddr, server: &Server) -> String {
+    format!("postgres://holdfast@{proxy}/{}", database(server))
 }
 
 /// A cluster whose gateway `g1` reaches the database through the firewall.
@@ -70,9 +74,13 @@ fn backends(server: &Server, condition: &str) -> usize {
     let query = format!(
         "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND {condition}"
     );
+    count(server, &query)
+}
+
+fn count(server: &Server, query: &str) -> usize {
     let output = postgres()
         .client("psql")
-        .args(["-Atd", &server.database(), "-c", &query])
+        .args(["-Atd", &database(server), "-c", query])
         .output();
     String::from_utf8(output.unwrap().stdout)
         .unwrap()
@@ -220,6 +228,23 @@ fn writers_of_locked_keys_leave_connections_to_others() {
     // It queues behind the abandoned writes.
     client.expect(204, &Call::object("DELETE", BUCKET, "hot").flag("tagging"));
     assert_eq!(client.get(BUCKET, "hot").body, b"first");
+}
+
+#[test]
+fn a_distant_gateway_deletes_many_objects_in_few_transactions() {
+    let (server, firewall) = start_cluster("distant");
+    let client = server.client_of("g1");
+    client.create_bucket(BUCKET);
+    client.expect(200, &put("100", "bytes"));
+    firewall.delay_requests(Duration::from_millis(100));
+    let objects = (0..256).map(|key| format!("<Object><Key>{key}</Key></Object>"));
+    let document = format!("<Delete>{}</Delete>", String::from_iter(objects));
+    let call = Call::new("POST", &format!("/{BUCKET}")).flag("delete");
+    let call = call.header("content-md5", &md5_base64(document.as_bytes()));
+    client.expect(200, &call.body(document.as_bytes()));
+    assert_eq!(client.get(BUCKET, "100").status, 404);
+    assert_eq!(count(&server, "SELECT count(*) FROM outcomes"), 256);
+    assert!(count(&server, "SELECT count(DISTINCT xmin::text) FROM outcomes") <= 25);
 }
 
 /// Returns the keys and responses of the clients that did not give up.
