@@ -26,9 +26,6 @@ super::on_both! {
     limits_belong_to_one_account_and_go_with_it,
 }
 
-/// Connections of a story's handle: transactions that can be under way at once.
-const CONNECTIONS: u64 = 16;
-
 async fn bucket(world: &World, bytes: Option<u64>, objects: Option<u64>) -> Bucket {
     world.bucket("b").await;
     set(world, bytes, objects).await;
@@ -201,14 +198,17 @@ async fn writers_at_once_overshoot_by_what_is_under_way_at_most(world: World) {
     let is_postgres = world.is_postgres();
     let world = Arc::new(world.reopened_gated(&gate).await);
     gate.set(false);
-    let writers: Vec<_> = (0..WRITERS)
-        .map(|n| {
-            let world = Arc::clone(&world);
-            tokio::spawn(async move { put(&world, &format!("k{n}"), 50).await })
-        })
-        .collect();
-    let at_once = if is_postgres { WRITERS as u32 } else { 1 };
-    gate.reached.acquire_many(at_once).await.unwrap().forget();
+    let mut writers = Vec::new();
+    for n in 0..WRITERS {
+        let world = Arc::clone(&world);
+        writers.push(tokio::spawn(async move {
+            put(&world, &format!("k{n}"), 50).await
+        }));
+        // Writers that start together would share a transaction, and count each other.
+        if is_postgres || n == 0 {
+            gate.reached.acquire().await.unwrap().forget();
+        }
+    }
     gate.set(true);
     let outcomes = join_all(writers).await;
     let done = outcomes.iter().filter(|o| o.as_ref().unwrap().is_ok());
@@ -225,12 +225,13 @@ async fn writers_at_once_overshoot_by_what_is_under_way_at_most(world: World) {
 }
 
 async fn many_writers_stop_at_the_quota(world: World) {
+    const WRITERS: u64 = 20;
     const LEN: u64 = 7;
     const LIMIT: u64 = 70 * LEN;
     let bucket = bucket(&world, Some(LIMIT), None).await;
     let is_postgres = world.is_postgres();
     let world = Arc::new(world);
-    let writers = (0..20).map(|writer| {
+    let writers = (0..WRITERS).map(|writer| {
         let world = Arc::clone(&world);
         tokio::spawn(async move {
             for n in 0.. {
@@ -254,7 +255,7 @@ async fn many_writers_stop_at_the_quota(world: World) {
     let (objects, bytes) = stored(&world, &bucket).await;
     assert_eq!(bytes, objects * LEN);
     let most = if is_postgres {
-        LIMIT + (CONNECTIONS - 1) * LEN
+        LIMIT + (WRITERS - 1) * LEN
     } else {
         LIMIT
     };

@@ -536,20 +536,24 @@ fn requests_at_once_leave_no_shared_lock_on_a_row() {
         let fenced = metadata.under(&fence);
         let before = next_multixact(&mut monitor).await;
 
+        // The PUTs of one process would share a transaction.
+        let gateways = join_all((0..4).map(|_| world.handle("gateway", Some(gate.clone())))).await;
+
         // Of each kind two, all of which stand before their COMMIT at once.
         let reached = gate.reached.available_permits();
         gate.reached.forget_permits(reached);
         gate.set(false);
-        let requests = join_all((1..=2).map(|n| {
+        let requests = join_all((1..=2).map(|n: u32| {
             let (world, upload, source, fenced) = (&world, &upload, &source, &fenced);
+            let (one, other) = (&gateways[n as usize - 1], &gateways[n as usize + 1]);
             async move {
                 let name = format!("other-{n}");
                 let sealed = sealed_put(world, &format!("sealed-{n}"), seal(Some(OLD), 10));
                 let copy = copy_of(source, "b", &format!("copy-{n}"));
-                let plain = format!("plain-{n}");
+                let plain = world.put_of("b", &format!("plain-{n}"), 10, "e");
                 tokio::join!(
-                    async { world.put("b", &plain, 10, "e").await },
-                    async { metadata.put_object(sealed).await.unwrap() },
+                    async { one.put_object(plain).await.unwrap() },
+                    async { other.put_object(sealed).await.unwrap() },
                     async { metadata.copy_object(copy).await.unwrap() },
                     async { world.part("b", upload, n, 10).await },
                     async { world.bucket(&name).await },
