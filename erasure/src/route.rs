@@ -24,7 +24,6 @@ use crate::health::HEDGE_FAR_MAX;
 #[derive(Default)]
 pub(crate) struct Routes(Mutex<HashMap<Region, Arc<Route>>>);
 
-/// See the module.
 pub(crate) struct Route(Mutex<State>);
 
 struct State {

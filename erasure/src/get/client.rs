@@ -1,4 +1,4 @@
-//! What the gets of one download share, so that its read-ahead continues from one part into the next.
+//! The state that the gets of one download share, so that its read-ahead continues from one part into the next.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,7 +14,6 @@ use super::speed::Speed;
 use crate::blobs::Blobs;
 use crate::route::Flow;
 
-/// See the module.
 #[derive(Default)]
 pub(crate) struct Client {
     pub(super) speed: Arc<Speed>,

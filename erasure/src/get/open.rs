@@ -22,7 +22,6 @@ use crate::location::Located as _;
 use crate::reading::Reading;
 use crate::run::Begun;
 
-/// See the module.
 pub(super) struct Open {
     reading: Arc<Reading>,
     /// How many blocks of each stripe come from far drives.
@@ -196,13 +195,15 @@ impl Open {
             Memory::Reserved {
                 read_ahead, sharer, ..
             } => {
-                if let Some(range) = self.range_ahead(from, ahead, *read_ahead) {
-                    return Some((range, RunMemory::Reserved));
-                }
-                let far = ReadAhead::far(&self.reading, self.far_blocks, INITIAL_FAR_BYTES)?;
-                let range = self.range_ahead(from, ahead, far)?;
-                let spare = Spare::take(shared, memory_of_range(location, &range), *sharer, ahead)?;
-                Some((range, RunMemory::Extra(spare)))
+                let far = ReadAhead::far(&self.reading, self.far_blocks, INITIAL_FAR_BYTES);
+                let extra = far.and_then(|far| {
+                    let range = self.range_ahead(from, ahead, far)?;
+                    let bytes = memory_of_range(location, &range);
+                    let spare = Spare::take(shared, bytes, *sharer, ahead)?;
+                    Some((range, RunMemory::Extra(spare)))
+                });
+                let reserved = || self.range_ahead(from, ahead, *read_ahead);
+                extra.or_else(|| Some((reserved()?, RunMemory::Reserved)))
             }
             Memory::Download(download) => {
                 let read_ahead = download.read_ahead(&self.reading, self.far_blocks)?;
@@ -227,7 +228,8 @@ impl Open {
         // A short first run sends the first byte sooner. For a short local read it would only double the calls.
         let is_short = !self.reading.shared.store.is_remote()
             && stripes.end - stripes.start <= read_ahead.run_stripes;
-        let count = match from == self.start && ahead.runs == 0 && !is_short {
+        let is_awaited = from == self.start && ahead.runs == 0 && !self.reading.is_region_copy;
+        let count = match is_awaited && !is_short {
             true => 1,
             false => read_ahead.run_stripes,
         };

@@ -92,7 +92,7 @@ impl ReadAhead {
             return None;
         }
         let bytes = wanted_bytes.min(2 * window_bytes);
-        let run_bytes = (bytes / 4).min(window_bytes / 8);
+        let run_bytes = (bytes / 2).min(window_bytes / 8);
         let run_stripes = stripes_of(
             run_bytes.clamp(MIN_FAR_BYTES, k * MAX_FAR_CALL_BYTES),
             layout,

@@ -9,7 +9,6 @@ use tokio::time::{Instant, timeout};
 
 use super::{Permit, Route};
 
-/// See the module.
 pub(crate) struct Flow {
     pub(crate) route: Arc<Route>,
     turn: Mutex<u64>,

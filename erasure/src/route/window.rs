@@ -10,13 +10,12 @@ use std::time::Duration;
 use holdfast_types::{Layout, RoundTrip};
 use tokio::time::Instant;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Window {
     /// The highest samples of this period and the one before, in bytes a second.
     rates: [f64; 2],
     period_began: Instant,
-    /// The average duration of calls, over about one window of bytes.
+    /// The average duration of calls, over about a third of the bytes in flight.
     latency: Duration,
     horizon: Duration,
     /// Whether a call has waited since the last status request.
@@ -36,7 +35,7 @@ pub(super) struct Sample {
     pub(super) took: Duration,
     /// By all calls during that time.
     pub(super) delivered_bytes: u64,
-    /// Whether it had to wait for the window.
+    /// Whether the call had to wait for the window.
     pub(super) waited: bool,
 }
 
@@ -70,7 +69,8 @@ impl Window {
 
     pub(super) fn record(&mut self, sample: Sample) {
         let took = sample.took.max(Duration::from_millis(1));
-        let weight = (sample.bytes as f64 / sample.delivered_bytes as f64).min(0.25);
+        let in_flight_bytes = self.rate() * self.latency.as_secs_f64();
+        let weight = (3.0 * sample.bytes as f64 / in_flight_bytes).min(0.25);
         self.latency = self.latency.mul_f64(1.0 - weight) + took.mul_f64(weight);
         self.was_full |= sample.waited;
         // A low rate says nothing about a link that had little to carry.
@@ -93,7 +93,7 @@ impl Window {
         }
         self.settled_at = Instant::now();
         let was_full = std::mem::take(&mut self.was_full);
-        self.foreign_queueing = status.queueing.min(self.foreign_queueing * 7 / 8);
+        self.foreign_queueing = status.queueing.min(self.foreign_queueing);
         let tolerated = MIN_TOLERATED.max(status.shortest / 2);
         // A call is at least one block.
         let unavoidable = Duration::from_secs_f64(BLOCK_BYTES as f64 / self.rate());
@@ -111,13 +111,15 @@ impl Window {
         } else if self.cuts_in_a_row < MAX_CUTS_IN_A_ROW {
             self.cuts_in_a_row += 1;
             self.steps_since_cut = 0;
-            let unqueued = self.latency.saturating_sub(status.queueing);
-            self.horizon = unqueued.min(self.horizon).max(status.shortest) * 9 / 10;
+            let own_queueing = status.queueing - self.foreign_queueing;
+            let unqueued = self.latency.saturating_sub(own_queueing);
+            let percent = if self.cuts_in_a_row == 1 { 90 } else { 50 };
+            self.horizon = unqueued.min(self.horizon).max(status.shortest) * percent / 100;
             self.settled_at += status.queueing;
         } else {
             self.cuts_in_a_row = 0;
             self.foreign_queueing = status.queueing;
-            self.horizon = self.horizon.max(self.latency + tolerated);
+            self.horizon = self.horizon.max(self.latency);
         }
         self.horizon = self.horizon.min(MAX_HORIZON);
         tracing::debug!(bytes = self.bytes(), was_full, ?self.horizon, ?self.latency, ?status.queueing, "the window of far reads");
@@ -135,7 +137,8 @@ const MAX_HORIZON: Duration = Duration::from_millis(1200);
 const RATE_PERIOD: Duration = Duration::from_secs(2);
 /// Busy processors delay a status request by less.
 const MIN_TOLERATED: Duration = Duration::from_millis(50);
-/// The first cut may rest on a queue that was still growing.
-const MAX_CUTS_IN_A_ROW: u32 = 2;
+/// The first cut may rest on a queue that was still growing. With fewer cuts, processes that share a link take each
+/// other's queue for a foreign one, and it never drains.
+const MAX_CUTS_IN_A_ROW: u32 = 3;
 /// If so many steps bring no queue back, the cut was too deep or had another cause.
 const SMALL_STEPS: u32 = 3;

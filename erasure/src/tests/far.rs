@@ -159,7 +159,7 @@ async fn the_window_follows_a_changing_link_and_does_not_yield_to_a_foreign_queu
         assert!(load.percent >= 85 && load.mean_queued_bytes <= mbit * MBIT / 10 + 2 * BLOCK);
     }
     link.state.lock().foreign_queue = 3 * ROUND_TRIP;
-    assert!(load(&link, 30).await.percent >= 50);
+    assert!(load(&link, 30).await.percent >= 60);
     assert_eq!(lab.blobs.counters().reads_failed, 0);
 }
 
