@@ -107,6 +107,7 @@ fn settings(mut serve: ServeArgs, folders: &Folders) -> anyhow::Result<Settings>
         serve.region = Some(Region::parse(&region).map_err(|error| anyhow!("{name}: {error}"))?);
     }
     let mut settings = Settings::new(serve)?;
+    settings.copies_master_keys = !folders.drives.is_empty();
     for entry in variables::list(variables::BUCKETS) {
         let (name, policy) = default_buckets::parse(&entry)?;
         settings.buckets.push(name.to_owned());

@@ -2,6 +2,7 @@
 //!
 //! [`MasterKeys`] keeps them; the metadata knows what uses them.
 
+mod copies;
 mod file;
 pub(crate) mod keeper;
 pub(crate) mod secrets;

@@ -55,7 +55,7 @@ impl Folders {
             drives: given
                 .iter()
                 .filter(|_| given.len() > 1)
-                .map(|it| it.join(DRIVE))
+                .map(|it| drive_in(it))
                 .collect(),
             given,
         })
@@ -78,7 +78,8 @@ impl Folders {
     /// The names of the empty subfolders. Warns about the other subfolders.
     pub(super) fn buckets(&self) -> Vec<String> {
         let mut names = Vec::new();
-        for path in self.given.iter().flat_map(|it| paths_in(it)) {
+        let parents = self.given.iter().filter(|it| !self.drives.contains(it));
+        for path in parents.flat_map(|it| paths_in(it)) {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let is_own = path.starts_with(&self.data) && matches!(&*name, "drives" | "metadata");
             if is_own || name.starts_with('.') || name == "lost+found" || !path.is_dir() {
@@ -98,6 +99,11 @@ impl Folders {
         names.sort();
         names
     }
+}
+
+/// `drive replace` may have been given the folder itself.
+fn drive_in(folder: &Path) -> PathBuf {
+    read_identity(folder).map_or_else(|_| folder.join(DRIVE), |_| folder.to_owned())
 }
 
 /// The data folder of a store that `server` or `serve` has created in `folder`.

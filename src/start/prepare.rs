@@ -80,7 +80,13 @@ pub(crate) async fn prepare(
     drive_links::prune(&data, &drives);
     drive_folders::warn_of_differences(&listed, &drives);
     first_start::default_policy(&metadata, &fixed).await?;
-    let master_keys = MasterKeys::find_or_make(data.master_keys(), &metadata, &clock).await?;
+    let copies_on = if settings.copies_master_keys {
+        drives.clone()
+    } else {
+        Vec::new()
+    };
+    let master_keys =
+        MasterKeys::find_or_make(data.master_keys(), copies_on, &metadata, &clock).await?;
     // A single server is not downgraded. The start must also work on a full disk.
     if let Err(error) = metadata.enable_secret_encryption().await {
         tracing::warn!(%error, "the secrets of access keys are not encrypted yet");

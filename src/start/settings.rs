@@ -68,6 +68,8 @@ pub(crate) struct Settings {
     pub(crate) bucket_policies: BTreeMap<String, String>,
     /// The root key, if it comes from MinIO's variables.
     pub(crate) minio_key: Option<KeyPair>,
+    /// Whether each drive keeps a copy of the master keys, because the data folder is on the disk of one of them.
+    pub(crate) copies_master_keys: bool,
     /// What may be done about a database that is lost, damaged or old.
     pub(crate) restore: Permission,
 }
@@ -201,6 +203,7 @@ impl Settings {
             buckets: super::buckets::names(&args.bucket, &config.cluster.buckets)?,
             bucket_policies: BTreeMap::new(),
             minio_key: None,
+            copies_master_keys: false,
             asked: Asked {
                 layout: args.layout.or(config.cluster.layout),
                 drives: args.drives.or(config.cluster.drives),

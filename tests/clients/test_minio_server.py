@@ -64,16 +64,47 @@ def test_a_store_on_four_folders_survives_the_first_and_reports_its_health(tmp_p
     (tmp_path / "secret").write_text(f"{KEY[1]}\r\n")
     older = {"MINIO_ROOT_USER": "", "MINIO_ROOT_PASSWORD": "", "MINIO_ACCESS_KEY": KEY[0], "MINIO_SECRET_KEY_FILE": str(tmp_path / "secret")}
     with Server("disk{01...04}", **older, MINIO_REGION_NAME="eu-west-1", MINIO_DEFAULT_BUCKETS="films") as store:
-        store.s3.put_object(Bucket="films", Key="k", Body=bytes(1 << 20))
+        store.admin("master-key rotate")
+        user = store.new_user("app", ("s3:GetObject", "*"))
+        store.s3.put_object(Bucket="films", Key="k", Body=bytes(1 << 20), ServerSideEncryption="AES256")
         assert store.s3.get_bucket_location(Bucket="films")["LocationConstraint"] == "eu-west-1"
         assert store.stop() == 0
         shutil.rmtree(store.folder / "disk01")
         store.start()
-        del store.s3
-        assert store.read("films", "k") == bytes(1 << 20)
+        assert store.client("s3", user).get_object(Bucket="films", Key="k")["Body"].read() == bytes(1 << 20)
         store.shell("mv disk02 lost")
         wait("the failed check", lambda: fetch(f"{store.s3_url}/minio/health/cluster")[0] == 503)
         assert fetch(f"{store.s3_url}/minio/health/live", "HEAD")[0] == 200
+
+
+def test_a_store_on_four_folders_takes_a_new_disk_by_its_mount_point():
+    with Server("disk{1...4}") as store:
+        lost = next(it["id"] for it in json.loads(store.admin("status --json"))["drives"] if "/disk3/" in it["path"])
+        assert store.stop() == 0
+        store.shell("rm -r disk3; mkdir disk3")
+        store.start()
+        store.admin(f"drive replace {lost} {store.folder}/disk3 --shared-disk")
+        assert store.stop() == 0
+        store.start()
+        assert store.sdk().list_buckets() == []
+        assert (store.folder / "disk3/master-keys").exists()
+
+
+def test_a_store_on_four_folders_copies_the_newest_master_keys_until_they_move_to_the_environment():
+    with Server("disk{1...4}") as store:
+        file = store.folder / "disk1/.holdfast/master-keys"
+        older = file.read_text()
+        store.admin("master-key rotate")
+        newer = file.read_text()
+        assert store.stop() == 0
+        file.write_text(older)
+        store.start()
+        assert [it.read_text() for it in store.folder.glob("disk*/.*/master-keys")] == [newer] * 5
+        assert store.stop() == 0
+        file.unlink()
+        store.environment["HOLDFAST_MASTER_KEYS"] = ",".join(it.split()[1] for it in newer.splitlines() if it[0] != "#")
+        store.start()
+        assert not list(store.folder.glob("disk*/.*/master-keys"))
 
 
 @pytest.mark.parametrize(("command", "variables", "message"), [
@@ -108,6 +139,7 @@ def test_mc(server):
     for condition in ["--tags 'kind=red apple'", "--metadata X-Amz-Meta-Colour=red"]:
         assert server.shell(f"mc find local/pages {condition}").split() == ["local/pages/b"]
     for command, message in [("watch local/pages", "`Watch` is not supported"), ("ls --zip local/pages/a.zip/", "ZIP extraction"),
+                             ("event add local/pages arn:minio:sqs::hook:webhook", "s3:ObjectAccessed:*"),
                              ("admin user add local app app-password", "--access-key USER")]:
         assert message in server.shell(f"timeout 60 mc {command} 2>&1 || true")
 
@@ -133,6 +165,15 @@ def test_curl_uploads_into_a_bucket_with_default_retention(server):
     assert server.shell(f"echo kept >file; {curl} -T file; {curl}") == "kept\n"
     assert "SignatureDoesNotMatch" in server.shell(f"{curl}-wrong")
     assert server.s3.head_object(Bucket="locked", Key="k")["ObjectLockMode"] == "GOVERNANCE"
+
+
+def test_curl_signs_a_body_without_declaring_its_hash(server):
+    curl = f"curl -sS --aws-sigv4 aws:amz:us-east-1:s3 {server.s3_url}/media/curl -X PUT --data-binary @body -u {':'.join(KEY)}"
+    for size in [5, 1 << 20]:
+        assert server.shell(f"truncate -s {size} body; {curl}") == ""
+        assert "SignatureDoesNotMatch" in server.shell(f"truncate -s 3 body; {curl}-wrong")
+        assert server.read("media", "curl") == bytes(size)
+    assert "SignatureDoesNotMatch" in server.shell(f"truncate -s 2M body; {curl}-wrong")
 
 
 def test_every_origin_is_allowed_until_a_bucket_has_rules(server):
@@ -182,6 +223,17 @@ def test_a_snowball_is_refused_by_name(server):
     with pytest.raises(S3Error, match="Snowball"):
         server.sdk().upload_snowball_objects("media", [SnowballObject("one", data=io.BytesIO(b"x"), length=1)])
     assert not any(it.endswith(".tar") for it in server.keys("media"))
+
+
+@pytest.mark.parametrize(("arguments", "name"), [
+    ("drop/kept -X DELETE -H x-minio-force-delete:true", "forced delete"),
+    ("drop/kept?lambdaArn=upper", "Object Lambda"),
+    ("drop -F key=kept -F x-minio-fanout-list={} -F file=new", "fan-out"),
+])
+def test_other_extensions_are_refused_by_name(server, arguments, name):
+    server.s3.put_object(Bucket="drop", Key="kept", Body=b"old")
+    assert name in server.shell(f"curl -sS {server.s3_url}/{arguments}")
+    assert server.read("drop", "kept") == b"old"
 
 
 def test_serve_keeps_its_defaults(holdfast, s3, bucket):

@@ -18,10 +18,12 @@ use holdfast_metadata::cluster::MasterKeysInUse;
 use holdfast_metadata::model::MasterKeyUse;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_sealing::{BadKeyring, Keyring, MasterKey, MasterKeyId};
+use holdfast_storage_node::folders::FoundDrive;
 use holdfast_types::Clock;
 use tokio::sync::{Mutex, watch};
 use zeroize::Zeroizing;
 
+use super::copies;
 use super::file::{read, write};
 
 /// The variable that gives master keys, newest first, with commas between them.
@@ -31,6 +33,8 @@ const VARIABLE: &str = "HOLDFAST_MASTER_KEYS";
 pub struct MasterKeys {
     keyring: Keyring,
     file: PathBuf,
+    /// The drives that keep a copy of the file.
+    copies_on: Vec<FoundDrive>,
     from_environment: BTreeSet<MasterKeyId>,
     metadata: Metadata,
     clock: Arc<dyn Clock>,
@@ -48,11 +52,17 @@ impl MasterKeys {
     #[boxed]
     pub async fn find_or_make(
         file: PathBuf,
+        copies_on: Vec<FoundDrive>,
         metadata: &Metadata,
         clock: &Arc<dyn Clock>,
     ) -> Result<Self, MasterKeysError> {
-        let (from_environment, mut keys) = given(&file)?;
         let known = metadata.master_keys().await?;
+        let supplied = environment_keys()?;
+        copies::restore(&file, &copies_on, |key| {
+            let is_retired = |it: &MasterKeyUse| it.retired && it.key == key.id().as_str();
+            !known.iter().any(is_retired) && supplied.iter().all(|it| it.id() != key.id())
+        })?;
+        let (from_environment, mut keys) = given(&file)?;
         if keys.is_empty() {
             refuse_lost_keys(&file, &known)?;
             keys.push(make(&file, clock)?);
@@ -60,6 +70,7 @@ impl MasterKeys {
         let keyring = Keyring::new(keys).map_err(MasterKeysError::Ring)?;
         check_newest(&keyring, &known)?;
         warn_of_missing(&keyring, &known);
+        copies::update(&file, &copies_on)?;
         let keys = keyring.keys();
         let ids = keys.iter().map(|key| key.id().to_string()).collect();
         metadata.admit_master_keys(ids).await?;
@@ -67,6 +78,7 @@ impl MasterKeys {
         Ok(Self {
             keyring,
             file,
+            copies_on,
             from_environment,
             metadata: metadata.clone(),
             clock: Arc::clone(clock),
@@ -95,6 +107,7 @@ impl MasterKeys {
         Ok(Self {
             keyring,
             file,
+            copies_on: Vec::new(),
             from_environment,
             metadata: metadata.clone(),
             clock: Arc::clone(clock),
@@ -161,10 +174,11 @@ impl MasterKeys {
         &self,
         change: impl FnOnce(Vec<MasterKey>) -> Vec<MasterKey> + Send + 'static,
     ) -> Result<(), KeeperError> {
-        let file = self.file.clone();
+        let (file, copies_on) = (self.file.clone(), self.copies_on.clone());
         let changed = tokio::task::spawn_blocking(move || {
             let keys = change(read(&file)?);
-            write(&file, &keys).map_err(|error| MasterKeysError::Write(file, error))
+            write(&file, &keys).map_err(|error| MasterKeysError::Write(file.clone(), error))?;
+            copies::update(&file, &copies_on)
         });
         let changed = changed.await.map_err(|error| failed(&error))?;
         changed.map_err(|error| KeeperError::Failed(whole(&error)))
@@ -273,11 +287,15 @@ impl MasterKeys {
 
 /// The keys that the environment and the file give, newest first, and which are the environment's.
 fn given(file: &Path) -> Result<(BTreeSet<MasterKeyId>, Vec<MasterKey>), MasterKeysError> {
-    let variable = std::env::var(VARIABLE).ok().map(Zeroizing::new);
-    let mut keys = from_variable(variable.as_ref().map_or("", |text| text))?;
+    let mut keys = environment_keys()?;
     let from_environment = keys.iter().map(|key| key.id().clone()).collect();
     keys.extend(read(file)?);
     Ok((from_environment, keys))
+}
+
+fn environment_keys() -> Result<Vec<MasterKey>, MasterKeysError> {
+    let variable = std::env::var(VARIABLE).ok().map(Zeroizing::new);
+    from_variable(variable.as_ref().map_or("", |text| text))
 }
 
 /// Makes the first key, and keeps it in the file.

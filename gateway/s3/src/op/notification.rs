@@ -195,7 +195,7 @@ impl NotificationRule {
         for event in &self.events {
             if covered(event).next().is_none() {
                 return Err(S3Error::invalid_argument(
-                    "A specified event is not supported for notifications.",
+                    format!("A specified event is not supported for notifications: {event:.100}"),
                     "Event",
                     event,
                 ));

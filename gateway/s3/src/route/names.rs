@@ -51,6 +51,7 @@ pub(super) fn not_understood<'q>(
     let is_presigned = query.is_presigned();
     let is_upload = level == Level::Object && matches!(verb, Verb::Put | Verb::Post);
     let is_version_2 = query.has("AWSAccessKeyId");
+    let is_version_4_link = query.has("X-Amz-Signature") && !is_version_2;
     let understood = |name: &str, value: &str| {
         let lower = name.to_ascii_lowercase();
         // If it were ignored, the client would take the present for the past.
@@ -72,7 +73,7 @@ pub(super) fn not_understood<'q>(
             // MinIO's ListenBucketNotification, which is refused by its name after routing.
             || (is_read && lower == "suffix" && query.has("events"))
             // An application's own parameter in an upload link. Version 2 would not sign it.
-            || (is_presigned && is_upload && !value.is_empty() && !lower.starts_with("x-holdfast-"))
+            || (is_version_4_link && is_upload && !value.is_empty() && !lower.starts_with("x-holdfast-"))
     };
     let mut names = query.iter();
     names

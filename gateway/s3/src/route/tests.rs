@@ -221,6 +221,7 @@ fn requests_that_look_like_others_are_refused() {
             "/buc/k?x-holdfast-commit=sync&X-Amz-Signature=s",
             NOT_BUILT,
         ),
+        ("PUT", "/buc/k?user=7&x-amz-signature=s", NOT_BUILT),
         ("DELETE", "/buc/k?version=7&X-Amz-Signature=s", NOT_BUILT),
         ("DELETE", "/buc/k?x-id=GetObject", NOT_BUILT),
         // What chooses nothing is ignored, as at AWS.

@@ -40,4 +40,6 @@ pub use policy::PolicyClaim;
 pub use scope::{AmzDate, CredentialScope};
 pub use signer::{SHARE_PARAMETER, Signer};
 pub use token::claimed_token;
-pub use verify::{AuthMethod, Authenticated, MAX_CLOCK_SKEW_SECS, MAX_PRESIGN_SECS, Verifier};
+pub use verify::{
+    AuthMethod, Authenticated, BufferedBody, MAX_CLOCK_SKEW_SECS, MAX_PRESIGN_SECS, Verifier,
+};

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_identity::Identity;
 use holdfast_types::Clock;
 use http::header::{AUTHORIZATION, HeaderMap};
@@ -51,6 +52,10 @@ pub struct Authenticated {
     /// How its body is sent.
     pub payload: PayloadMode,
 }
+
+/// A request extension: the whole body of a request that does not declare its hash.
+#[derive(Debug, Clone)]
+pub struct BufferedBody(pub Bytes);
 
 /// Authenticates the requests of one service in one region.
 #[derive(Clone)]
@@ -108,8 +113,8 @@ impl Verifier {
         self
     }
 
-    /// Accepts requests without `x-amz-content-sha256`, as MinIO does. They must be signed with the hash of an empty
-    /// body, as older releases of `curl --aws-sigv4` do, and their body counts as unsigned.
+    /// Accepts requests without `x-amz-content-sha256`, as MinIO does. They must be signed with the hash of their
+    /// [`BufferedBody`]. Without one it is the hash of an empty body, and their body counts as unsigned.
     #[must_use]
     pub const fn with_optional_payload_hash(mut self) -> Self {
         self.needs_payload_hash = false;
@@ -192,10 +197,18 @@ impl Verifier {
         match declared_hash(&head.headers)? {
             Some(hash) => Unverified::new(&head.headers, claim, AuthMethod::Header, hash),
             None if self.needs_payload_hash => Err(AuthError::ContentSha256Missing),
-            None => Ok(Unverified {
-                payload: PayloadMode::Unsigned,
-                ..Unverified::new(&head.headers, claim, AuthMethod::Header, &sha256_hex(b""))?
-            }),
+            None => match head.extensions.get::<BufferedBody>() {
+                Some(body) => Unverified::new(
+                    &head.headers,
+                    claim,
+                    AuthMethod::Header,
+                    &sha256_hex(&body.0),
+                ),
+                None => Ok(Unverified {
+                    payload: PayloadMode::Unsigned,
+                    ..Unverified::new(&head.headers, claim, AuthMethod::Header, &sha256_hex(b""))?
+                }),
+            },
         }
     }
 

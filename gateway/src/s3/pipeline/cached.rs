@@ -32,7 +32,7 @@ const ALL_COPIES_LEN: usize = 32 << 20;
 
 /// The free space for copies of bodies, in bytes.
 #[derive(Clone)]
-pub(super) struct CopyBudget(Arc<Semaphore>);
+pub(super) struct CopyBudget(pub(super) Arc<Semaphore>);
 
 impl Default for CopyBudget {
     fn default() -> Self {

@@ -1,19 +1,26 @@
-//! The paths below `/minio/`: health checks, and advice for clients of MinIO's admin API.
+//! Requests that were written for MinIO: health checks, its admin API, and signatures of older releases of curl.
 
 use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use holdfast_net::server::Routine;
+use holdfast_net::server::{AbortReason, Routine};
+use holdfast_s3::body::read_small;
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::minio::unsupported;
+use holdfast_s3::op::BodyClaims;
 use holdfast_s3::response::{ResponseBody, bare};
-use holdfast_s3::sigv4::is_signed;
-use http::header::USER_AGENT;
+use holdfast_s3::sigv4::{BufferedBody, Payload, is_signed};
+use http::header::{AUTHORIZATION, USER_AGENT};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
+use http_body::Body;
+use http_body_util::{BodyExt, Full};
 
-use super::Pipeline;
+use super::{InternalBody, Pipeline};
+
+/// The longest body that is read before its sender is authenticated.
+const MAX_BUFFERED_LEN: u32 = 1 << 20;
 
 /// Returns the status of this path on the admin listener.
 pub type HealthProbe = Arc<dyn Fn(&'static str) -> BoxFuture<'static, StatusCode> + Send + Sync>;
@@ -56,6 +63,54 @@ impl Pipeline {
             response
         }))
     }
+
+    /// The same request with a [`BufferedBody`].
+    pub(super) async fn buffer_body(
+        &self,
+        head: &Parts,
+        body: InternalBody,
+    ) -> Result<(Parts, InternalBody), S3Error> {
+        let len = body
+            .size_hint()
+            .upper()
+            .and_then(|it| u32::try_from(it).ok());
+        let Some(len) = len.filter(|it| *it <= MAX_BUFFERED_LEN) else {
+            let message = "The signature does not match. Check your key. A signed body over 1 MiB also needs the header \
+                           x-amz-content-sha256; with curl, upload it with -T.";
+            return Err(S3Error::message(ErrorCode::SignatureDoesNotMatch, message));
+        };
+        let Ok(_memory) = self.copy_budget.0.try_acquire_many(len) else {
+            return Err(S3Error::slow_down(
+                AbortReason::Memory,
+                "too many request bodies are buffered",
+                1,
+            ));
+        };
+        let payload = Payload::unsigned(&head.headers)?;
+        let bytes = read_small(
+            &head.headers,
+            payload,
+            BodyClaims::default(),
+            body,
+            len.into(),
+        )
+        .await?;
+        let mut head = head.clone();
+        head.extensions.insert(BufferedBody(bytes.clone()));
+        let body = Full::new(bytes).map_err(|never| match never {});
+        Ok((head, InternalBody::new(body)))
+    }
+}
+
+/// curl 7.88 signs the hash of a `--data-binary` body, but does not send that hash.
+pub(super) fn may_have_signed_body(head: &Parts, body: &InternalBody, error: &S3Error) -> bool {
+    error.code() == ErrorCode::SignatureDoesNotMatch
+        && !body.is_end_stream()
+        && !head.headers.contains_key("x-amz-content-sha256")
+        && head
+            .headers
+            .get(AUTHORIZATION)
+            .is_some_and(|it| it.as_bytes().starts_with(b"AWS4-"))
 }
 
 /// Names the equivalent of a request for MinIO's own APIs. S3 clients of a bucket named `minio` keep their errors.

@@ -36,7 +36,7 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use super::read_modes::ReadPlan;
-use super::{InternalBody, Pipeline, metered};
+use super::{InternalBody, Pipeline, metered, minio};
 use crate::access::{self, Facts};
 use crate::audit::Trail;
 use crate::credentials::usable;
@@ -79,7 +79,13 @@ impl Pipeline {
             let posted = self.post(head, &route.target, body, id, plan);
             return Box::pin(posted).await;
         }
-        let sender = self.sender(head, addressing, route.as_ref().ok()).await?;
+        let (sender, body) = match self.sender(head, addressing, route.as_ref().ok()).await {
+            Err(error) if minio::may_have_signed_body(head, &body, &error) => {
+                let route = route.as_ref().ok();
+                Box::pin(self.sender_of_body(head, addressing, route, body)).await?
+            }
+            sender => (sender?, body),
+        };
         let route = route?;
         plan.bucket.clone_from(&sender.context.bucket);
 
@@ -200,6 +206,18 @@ impl Pipeline {
             principal: Principal::Signed(authenticated.identity),
             context,
         })
+    }
+
+    /// [`Self::sender`] for a signature that covers the body's hash without declaring it.
+    async fn sender_of_body(
+        &self,
+        head: &Parts,
+        addressing: &Addressing,
+        route: Option<&Route>,
+        body: InternalBody,
+    ) -> Result<(Sender, InternalBody), S3Error> {
+        let (head, body) = self.buffer_body(head, body).await?;
+        Ok((self.sender(&head, addressing, route).await?, body))
     }
 
     fn request(
