@@ -98,6 +98,12 @@ impl Health {
         });
     }
 
+    /// When a read of the drive was last late, unless one has been in time since.
+    pub(crate) fn last_late_read(&self, drive: DriveId) -> Option<Instant> {
+        let drives = self.drives.lock().expect(NO_PANIC);
+        drives.get(&(drive, Use::Read))?.last_late
+    }
+
     /// It did as it was asked, in time.
     pub(crate) fn good(&self, drive: DriveId, what: Use) {
         self.drives.lock().expect(NO_PANIC).remove(&(drive, what));

@@ -8,7 +8,7 @@ use holdfast_types::{BlobLocation, DriveId};
 
 use crate::blobs::Shared;
 use crate::failure::{Damage, FragmentFailure, FragmentReport};
-use crate::health::{HEDGE_MAX, HEDGE_REGION_COPY};
+use crate::health::{HEDGE_MAX, HEDGE_MIN, HEDGE_REGION_COPY, Use};
 use crate::location::fragment_index;
 use crate::quorum::FragmentSet;
 use crate::route::{Flow, is_far};
@@ -31,23 +31,29 @@ pub(crate) struct Reading {
 pub(crate) struct Far {
     pub(crate) fragments: FragmentSet,
     pub(crate) flow: Arc<Flow>,
-    /// To the farthest of them.
+    /// To the farthest of them that is worth waiting for.
     round_trip: Duration,
 }
 
 impl Far {
-    /// Fragments on offline nodes count as far if others are.
-    fn of(shared: &Shared, location: &BlobLocation) -> Option<Self> {
-        let (mut fragments, mut farthest) = (FragmentSet::default(), None);
+    /// Fragments on offline nodes count as far if others are. A node that lags far behind enough others makes no blob
+    /// far: its calls must become late, so that the others are read instead.
+    fn of(shared: &Shared, location: &BlobLocation, but: &[usize]) -> Option<Self> {
+        let (mut fragments, mut distances) = (FragmentSet::default(), Vec::new());
         for (index, drive) in location.placement.drives.iter().enumerate() {
             let measured = drive.and_then(|it| shared.store.round_trip_to(it));
             let distance = measured.map(|it| it.shortest);
             if distance.is_none_or(|it| is_far(&*shared.store, it)) {
                 fragments.insert(index);
-                farthest = farthest.max(distance);
+                distances.extend(distance);
             }
         }
-        let round_trip = farthest?;
+        if !distances.is_empty()
+            && let Some(needed) = needed_distance(shared, location, but)
+        {
+            distances.retain(|it| *it <= 2 * needed + HEDGE_MIN);
+        }
+        let round_trip = distances.into_iter().max()?;
         let route = shared.routes.to(&location.placement.region, round_trip);
         Some(Self {
             fragments,
@@ -55,6 +61,19 @@ impl Far {
             round_trip,
         })
     }
+}
+
+/// The round trip within which `k` fragments are on healthy drives, apart from the fragments `but`.
+fn needed_distance(shared: &Shared, location: &BlobLocation, but: &[usize]) -> Option<Duration> {
+    let drives = location.placement.drives.iter().enumerate();
+    let mut distances: Vec<Duration> = drives
+        .filter_map(|(index, drive)| drive.filter(|_| !but.contains(&index)))
+        .filter(|drive| !shared.health.suspect(*drive, Use::Read))
+        .filter_map(|drive| Some(shared.store.round_trip_to(drive)?.shortest))
+        .collect();
+    distances.sort_unstable();
+    let k = usize::from(location.placement.layout.k());
+    distances.get(k - 1).copied()
 }
 
 #[derive(Default)]
@@ -104,7 +123,7 @@ impl Reading {
         let placed = location.placement.drives.iter().enumerate();
         let near = placed.filter(|(_, drive)| drive.is_some_and(|it| shared.store.is_near(it)));
         Self {
-            far: Far::of(&shared, &location),
+            far: Far::of(&shared, &location, but),
             is_region_copy: false,
             is_once: !but.is_empty(),
             near: near.map(|(index, _)| index).collect(),

@@ -80,6 +80,8 @@ enum Event {
     Answer(Answer),
     /// The call with this number is late, and its answer follows.
     Late(usize, BoxFuture<'static, Event>),
+    /// The call with this number was not sent.
+    Withdrawn(usize),
 }
 
 /// The state of one run.
@@ -243,7 +245,11 @@ impl Run {
             }
         };
         self.answers.push(match admit {
-            Some(admit) => far::start(call, admit, read, hedge_after),
+            Some(admit) => {
+                let shared = Arc::clone(&reading.shared);
+                let has_stalled = move || shared.health.last_late_read(drive) > Some(started);
+                far::start(call, admit, has_stalled, read, hedge_after)
+            }
             None => Box::pin(read.map(move |result| {
                 let took = started.elapsed();
                 Event::Answer(Answer { call, took, result })
@@ -302,6 +308,10 @@ impl Run {
                 call.expect("its answer follows").late_at = Some(now);
                 self.answers.push(answer);
                 self.mark_late(now);
+            }
+            Event::Withdrawn(call) => {
+                let call = self.calls[call].take().expect("a call ends once");
+                self.set(&call, |_| Cell::Unasked);
             }
         }
     }

@@ -15,9 +15,13 @@ use super::{Answer, CallResult, Event};
 use crate::route::Permit;
 
 /// Starts the call with the number `call`. `read` must do nothing before it is polled.
+///
+/// The call is withdrawn if its drive `has_stalled` while it waited. Otherwise each queued call to a hanging drive
+/// would block the window in turn, until it is late.
 pub(super) fn start(
     call: usize,
     admit: impl Future<Output = Result<Permit, StoreError>> + Send + 'static,
+    has_stalled: impl Fn() -> bool + Send + 'static,
     read: impl Future<Output = CallResult> + Send + 'static,
     hedge_after: Duration,
 ) -> BoxFuture<'static, Event> {
@@ -26,15 +30,16 @@ pub(super) fn start(
         let admitted = admit.await;
         let started = Instant::now();
         let result = match admitted {
+            Ok(_) if has_stalled() => return Event::Withdrawn(call),
             Ok(permit) => watch(permit, read, hedge_after, report_late).await,
             Err(error) => Err(Some(error)),
         };
         let took = started.elapsed();
-        Answer { call, took, result }
+        Event::Answer(Answer { call, took, result })
     }));
     let answer = async move {
         match task.await.map_err(|error| error.try_into_panic()) {
-            Ok(answer) => Event::Answer(answer),
+            Ok(event) => event,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
             Err(Err(_runtime_is_stopping)) => std::future::pending().await,
         }

@@ -106,7 +106,7 @@ impl Run {
         })
     }
 
-    /// A fragment that can still be asked for its block: healthy drives first, then near ones.
+    /// A fragment that can still be asked for its block: healthy drives first, then near ones, then punctual ones.
     fn best_other(&self, row: usize) -> Option<usize> {
         let health = &self.reading.shared.health;
         let unasked = self.cells[row].iter().enumerate();
@@ -114,7 +114,8 @@ impl Run {
         unasked.map(|(index, _)| index).min_by_key(|&index| {
             let drive = self.reading.drive(index);
             let is_suspect = drive.is_none_or(|drive| health.suspect(drive, Use::Read));
-            (is_suspect, !self.reading.near.contains(index))
+            let last_late = drive.and_then(|drive| health.last_late_read(drive));
+            (is_suspect, !self.reading.near.contains(index), last_late)
         })
     }
 }

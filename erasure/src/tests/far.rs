@@ -1,5 +1,6 @@
 //! Far drives, in simulated time: the bytes that a link carries, and those that wait in its queue.
 
+mod laggards;
 mod link;
 
 use std::convert::Infallible;
