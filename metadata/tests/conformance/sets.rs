@@ -7,13 +7,15 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use holdfast_metadata::command::{PutObject, SweepOutcome};
-use holdfast_metadata::model::Quota;
+use holdfast_metadata::model::{Quota, Versioning};
 use holdfast_metadata::{CacheUse, Metadata, MetadataError, StatementHook};
 use tokio_util::sync::CancellationToken;
 
+use super::destinations::copy_west;
 use super::hooks::{Gate, Loss, LostCommit, Stop, Watch};
 use super::invariants;
 use super::object_lock::sql;
+use super::shared_locks::monitor;
 use super::world::{
     HOUR_MS, World, complete_of, delete_of, if_match, if_none_match, on_postgres, query, region,
 };
@@ -303,6 +305,42 @@ fn an_object_of_many_parts_leaves_its_set_and_keeps_no_reference() {
             ),
         ];
         invariants::check_none(world, &counts).await;
+    });
+}
+
+#[test]
+fn a_plan_from_before_a_backlog_does_not_scan_it() {
+    const REFUSE_SCANS: &str = "CREATE FUNCTION refuse_scans() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+         ASSERT pg_stat_get_xact_tuples_returned('owed_copies_by_turn'::regclass) < 1000; RETURN NULL; END $$; \
+         CREATE TRIGGER refuse_scans AFTER DELETE ON versions EXECUTE FUNCTION refuse_scans(); ANALYZE owed_copies";
+    watched(async |world, watch| {
+        let mut monitor = monitor(world).await;
+        sqlx::raw_sql(REFUSE_SCANS)
+            .execute(&mut monitor)
+            .await
+            .unwrap();
+        world
+            .metadata
+            .set_versioning("b", Versioning::Enabled)
+            .await
+            .unwrap();
+        let keys = Vec::from_iter((0..64).map(|it| it.to_string()));
+        for has_backlog in [false, true] {
+            if has_backlog {
+                copy_west(world, Vec::new(), None).await;
+            }
+            let write = || join_all(keys.iter().map(|key| world.put("b", key, 10, "e")));
+            let old = Vec::from_iter(write().await.into_iter().map(|it| it.version_id.unwrap()));
+            write().await;
+            watch.reset();
+            join_all(
+                keys.iter()
+                    .zip(&old)
+                    .map(|(key, id)| world.delete_version("b", key, id)),
+            )
+            .await;
+            assert_eq!((sent(watch, "COMMIT"), sent(watch, "ROLLBACK")), (1, 0));
+        }
     });
 }
 

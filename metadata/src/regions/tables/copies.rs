@@ -299,19 +299,23 @@ pub(crate) fn pass_age_to_next_version<'v>(
          AND sequence > (SELECT sequence FROM versions WHERE uid = $3) ORDER BY sequence LIMIT 1))",
         values![bucket.0, key, old],
     )
-    // Grouped again, because the versions of two keys may share a blob.
+    // Grouped again, because the versions of two keys may share a blob. The plan is usually made while the table is empty:
+    // the ordered ranges and the conflict force its primary key. Nothing is inserted, because the rows are locked.
     .in_sets(
-        "UPDATE owed_copies SET since_ms = LEAST(debt.since_ms, owed_copies.since_ms), \
-         due_ms = LEAST(debt.due_ms, owed_copies.due_ms) \
-         FROM (SELECT bucket, age.region, next.blob_id, MIN(age.since_ms) AS since_ms, MIN(age.due_ms) AS due_ms \
-         FROM unnest($1, $2, $3) AS member (bucket, name, removed), \
-         LATERAL (SELECT owed.region, MIN(owed.since_ms) AS since_ms, MIN(owed.due_ms) AS due_ms \
-         FROM slices JOIN owed_copies AS owed ON owed.blob_id = slices.blob_id \
-         WHERE slices.owner = removed AND owed.bucket_id = bucket AND owed.turn < 2 GROUP BY owed.region) AS age, \
+        "INSERT INTO owed_copies (blob_id, region, bucket_id, policy, turn, len, since_ms, due_ms) \
+         SELECT heir.*, MIN(age.since_ms), MIN(age.due_ms) FROM unnest($1, $2, $3) AS member (bucket, name, removed), \
+         LATERAL (SELECT region, MIN(since_ms) AS since_ms, MIN(due_ms) AS due_ms \
+         FROM (SELECT blob_id FROM slices WHERE owner = removed ORDER BY start OFFSET 0) AS piece, \
+         LATERAL (SELECT * FROM owed_copies WHERE blob_id BETWEEN piece.blob_id AND piece.blob_id \
+         ORDER BY blob_id OFFSET 0) AS owed WHERE bucket_id = bucket AND turn < 2 GROUP BY region) AS age, \
          LATERAL (SELECT blob_id FROM slices WHERE owner = (SELECT uid FROM versions WHERE bucket_id = bucket \
          AND key = name AND sequence > (SELECT sequence FROM versions WHERE uid = removed) \
-         ORDER BY sequence LIMIT 1) OFFSET 0) AS next GROUP BY 1, 2, 3) AS debt \
-         WHERE (owed_copies.blob_id, owed_copies.region, owed_copies.bucket_id) = (debt.blob_id, debt.region, debt.bucket)",
+         ORDER BY sequence LIMIT 1) OFFSET 0) AS next, \
+         LATERAL (SELECT blob_id, region, bucket_id, policy, turn, len FROM owed_copies \
+         WHERE blob_id BETWEEN next.blob_id AND next.blob_id AND region || '' = age.region AND bucket_id + 0 = bucket \
+         ORDER BY blob_id FOR UPDATE) AS heir GROUP BY 1, 2, 3, 4, 5, 6 \
+         ON CONFLICT (blob_id, region, bucket_id) DO UPDATE SET \
+         since_ms = LEAST(excluded.since_ms, owed_copies.since_ms), due_ms = LEAST(excluded.due_ms, owed_copies.due_ms)",
     )
 }
 
