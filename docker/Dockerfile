@@ -5,18 +5,20 @@ COPY . .
 RUN cargo build --profile dist --locked --bin holdfast && strip target/dist/holdfast
 
 FROM debian:bookworm-slim
-# curl is for health checks.
-RUN apt-get update && apt-get install --yes --no-install-recommends curl && rm -rf /var/lib/apt/lists/*
+# curl is for health checks, and doas runs docker/prepare.
+RUN apt-get update && apt-get install --yes --no-install-recommends curl opendoas && rm -rf /var/lib/apt/lists/*
 RUN groupadd --gid 10001 holdfast \
     && useradd --uid 10001 --gid holdfast --home-dir /data --no-create-home --shell /usr/sbin/nologin holdfast \
     && install --directory --owner=holdfast --group=holdfast --mode=0700 /data \
     && install --directory --mode=1777 /run/holdfast \
+    && echo 'permit nopass nolog holdfast as root cmd /usr/local/libexec/holdfast-prepare' >/etc/doas.conf \
+    && ln -s holdfast /usr/local/sbin/mkdir \
     && for name in minio mc docker-entrypoint.sh; do ln -s /usr/local/sbin/holdfast "/usr/bin/$name"; done
 COPY docker/entrypoint /usr/local/sbin/holdfast
+COPY docker/prepare /usr/local/libexec/holdfast-prepare
 COPY --from=build /holdfast/target/dist/holdfast /usr/local/bin/holdfast
 COPY LICENSE /usr/share/doc/holdfast/LICENSE
-# The entry point prepares mounted folders, and then runs Holdfast as the user holdfast.
-USER root:holdfast
+USER holdfast
 # Loopback is not reachable from outside a container. Admin requests from outside need a signature.
 ENV HOLDFAST_DATA=/data \
     HOLDFAST_LISTEN=0.0.0.0:9000 \

@@ -34,7 +34,6 @@ services:
   start:
     image: holdfast
     logging: *logging
-    user: holdfast
     entrypoint: [sh, /cluster/start.sh]
     environment:
       HOLDFAST_ADMIN_ENDPOINT: http://balancer:9001

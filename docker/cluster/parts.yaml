@@ -48,7 +48,6 @@ services:
     restart: unless-stopped
     # Requests in flight get 30 s, background work 10 s, and commits that are still under way another 30 s.
     stop_grace_period: 90s
-    user: holdfast
     entrypoint: [sh]
     command: [/cluster/run.sh, gateway]
     environment: &environment

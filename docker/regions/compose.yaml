@@ -31,7 +31,6 @@ services:
   region: &start
     image: holdfast
     logging: {driver: json-file, options: {max-size: 20m, max-file: "5"}}
-    user: holdfast
     entrypoint: [sh, /regions/region.sh]
     healthcheck: {disable: true}
     depends_on: *after_setup

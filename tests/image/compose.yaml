@@ -29,14 +29,18 @@ services:
 
   bitnami:
     image: ${IMAGE}
-    environment: {<<: *credentials, MINIO_DEFAULT_BUCKETS: uploads}
+    environment: {MINIO_ROOT_USER: minioadmin, MINIO_ROOT_PASSWORD_FILE: /run/secrets/password, MINIO_DEFAULT_BUCKETS: uploads}
+    secrets: [password]
     volumes: ["./bitnami:/bitnami/minio/data"]
     healthcheck: *often
 
-  # Not MinIO's: the image's own default.
+  # Not MinIO's: the image's own default, without privileges.
   plain:
     image: ${IMAGE}
     environment: {HOLDFAST_BUCKET: uploads}
+    cap_drop: [ALL]
+    security_opt: [no-new-privileges]
+    read_only: true
     healthcheck: *often
 
   setup:

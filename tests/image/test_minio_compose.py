@@ -8,6 +8,7 @@ import pytest
 from lab import BINARY, ROOT, wait
 
 NAME = f"holdfast-image-test-{os.getpid()}"
+PREPARE = "doas -n /usr/local/libexec/holdfast-prepare"
 PORTS = {"volume": 9000, "mkdir": 9001, "drives": 9000, "bitnami": 9000}
 
 
@@ -16,7 +17,7 @@ def image(tmp_path_factory):
     context = tmp_path_factory.mktemp("image")
     subprocess.run(["bash", "-ec", f"""tests/support/base-image
         strip -o {context}/holdfast {BINARY}
-        cp --parents LICENSE docker/entrypoint {context}
+        cp --parents LICENSE docker/entrypoint docker/prepare {context}
         sed -n '/^FROM debian/,$p' docker/Dockerfile | sed 's,--from=build [^ ]*,holdfast,' >{context}/Dockerfile
         docker build -q -t {NAME} {context}"""], cwd=ROOT, check=True)
     shutil.rmtree(context)
@@ -47,13 +48,32 @@ def test_only_the_image_changes(compose, tmp_path):
     compose("run -T --rm setup")
     for service in [*PORTS, "plain"]:
         assert [it.split()[0] for it in compose(f"top {service}").stdout.splitlines() if "bin/holdfast serve" in it] == ["10001"]
-        assert "uploads" in compose(f"exec -T {service} holdfast admin bucket list").stdout
+        reader_of_secret = "--user root" if service == "bitnami" else ""
+        assert "uploads" in compose(f"exec -T {reader_of_secret} {service} holdfast admin bucket list").stdout
+    assert "already runs" in compose(f"exec -T bitnami {PREPARE} secret /run/secrets/password", check=False).stderr
     assert (tmp_path / "host").stat().st_uid == 0
     compose("down")
     compose(f"up -d {' '.join(PORTS)}")
     for service, port in PORTS.items():
         read = f"exec -T {service} curl -s http://localhost:{port}/uploads/hello"
         wait(service, lambda read=read: compose(read, check=False).stdout == "hello\n")
+
+
+@pytest.mark.parametrize(("options", "command", "output"), [
+    ("", "id -u", "10001"),
+    ("", "mkdir /bucket", "Permission denied"),
+    ("", "doas -n id", "not permitted"),
+    ("", f"{PREPARE} store /opt/other", "belongs to another user"),
+    ("", f"{PREPARE} secret /run/secrets/../../private/file", "not a Docker secret"),
+    ("", "minio server /private", "has other files"),
+    ("--cap-drop ALL", "minio server /export", "give the mount to uid 10001"),
+])
+def test_the_user_of_the_image_gains_no_other_rights(image, tmp_path, options, command, output):
+    tmp_path.chmod(0o700)
+    (tmp_path / "file").write_text("private")
+    line = f"docker run --rm --network none -v {tmp_path}:/private {options} --entrypoint timeout {image} 60 {command}"
+    assert output in subprocess.run(line.split(), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False).stdout
+    assert os.listdir(tmp_path) == ["file"] and tmp_path.stat().st_mode & 0o777 == 0o700
 
 
 def test_the_data_of_minio_is_refused_and_unchanged(compose, tmp_path):
