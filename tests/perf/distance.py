@@ -15,6 +15,7 @@ import json
 import os
 import pathlib
 import re
+import signal
 import socket
 import statistics
 import subprocess
@@ -220,6 +221,8 @@ def main() -> None:
         parser.error(f"no row {unknown.pop()}: choose from {', '.join(Rows.NAMES)}")
     if os.getuid():
         parser.error("network namespaces need root")
+    # PostgreSQL would outlive this process.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     options.mib = options.mib or (512 if options.quick else 2048)
     options.objects = options.objects or (10_000 if options.quick else 100_000)
     with tempfile.TemporaryDirectory() as folder:
