@@ -40,6 +40,9 @@ const REPEATED_BY_VERSION_2: [&str; 2] = ["content-md5", "content-type"];
 /// The parameters of a request that is signed by Signature Version 2.
 const OF_VERSION_2: [&str; 3] = ["awsaccesskeyid", "expires", "signature"];
 
+/// A condition or one of our options is never an application's own parameter.
+const RESERVED_PREFIXES: [&str; 2] = ["if-", "x-holdfast-"];
+
 /// The first name that may ask for something which is not understood, and so must not be ignored.
 pub(super) fn not_understood<'q>(
     head: &Parts,
@@ -73,7 +76,7 @@ pub(super) fn not_understood<'q>(
             // MinIO's ListenBucketNotification, which is refused by its name after routing.
             || (is_read && lower == "suffix" && query.has("events"))
             // An application's own parameter in an upload link. Version 2 would not sign it.
-            || (is_version_4_link && is_upload && !value.is_empty() && !lower.starts_with("x-holdfast-"))
+            || (is_version_4_link && is_upload && !value.is_empty() && !RESERVED_PREFIXES.iter().any(|it| lower.starts_with(it)))
     };
     let mut names = query.iter();
     names

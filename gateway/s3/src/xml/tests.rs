@@ -84,7 +84,7 @@ fn each_document_names_its_wrong_value() {
     says(
         |body| tags::tagging(body, Tagged::Object),
         "<Tagging><Tags/></Tagging>",
-        "Tagging/TagSet is missing (found Tags)",
+        "Tagging/Tags is not allowed here",
     );
     says(
         cors::cors_configuration,
