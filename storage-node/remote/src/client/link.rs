@@ -170,7 +170,7 @@ impl Link {
         let mut seen = self.seen.lock();
         match answer {
             Ok(view) => {
-                seen.round_trips.record(asked.elapsed());
+                seen.round_trips.record(asked.elapsed(), received_bytes());
                 *seen = Seen {
                     round_trips: std::mem::take(&mut seen.round_trips),
                     clock: Some(NodeClock::of(&view, asked)),
