@@ -39,7 +39,7 @@ fn covers(known: &Seen, theirs: &Seen) -> bool {
 }
 
 impl KeySync<'_> {
-    /// Compares a noncurrent version of the source that is not imported, if its key is mirrored.
+    /// Compares a version of the source that is not imported and is noncurrent on either side, if its key is mirrored.
     pub(super) async fn old_mirrored_difference(
         &self,
         theirs: &Version,

@@ -188,8 +188,9 @@ impl KeySync<'_> {
         for theirs in at_source {
             let (id, own) = (&theirs.version_id, here.remove(&theirs.version_id));
             if own.map_or(state.is_overridden(&id.0), |it| !it.is_imported()) {
-                // The mirror compares the current one.
-                if !theirs.is_current
+                // The mirror compares the current one, unless it first sends a newer version.
+                let mut old_here = state.versions.iter().skip(1);
+                if (!theirs.is_current || old_here.any(|it| it.etag == theirs.etag))
                     && let Some(cause) = self.old_mirrored_difference(theirs, state).boxed().await?
                 {
                     result.findings.push(Finding {

@@ -186,5 +186,5 @@ async fn mirror_without_versions() {
 
 #[tokio::test]
 async fn mirror_with_versions() {
-    check(Kind::Mirror, true, &[6, 8, 9, 22]).await;
+    check(Kind::Mirror, true, &[6, 8, 9, 22, 270_109]).await;
 }
