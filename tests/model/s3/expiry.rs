@@ -156,7 +156,7 @@ impl Rules {
         let mut keys = BTreeMap::new();
         for (key, versions) in &bucket.keys {
             let mut versions = versions.clone();
-            while self.act(key, bucket.versioning, &mut versions) {
+            while self.act(key, bucket, &mut versions) {
                 end.deleted.insert(key.clone());
                 end.may_differ.insert(key.clone());
             }
@@ -175,12 +175,12 @@ impl Rules {
     }
 
     /// Does one thing that is to be done with a key, if there is one.
-    fn act(&self, key: &str, versioning: Versioning, versions: &mut Vec<Version>) -> bool {
+    fn act(&self, key: &str, bucket: &Bucket, versions: &mut Vec<Version>) -> bool {
         let Some(current) = versions.last() else {
             return false;
         };
         let alone = versions.len() == 1;
-        match (current.is_marker, versioning) {
+        match (current.is_marker, bucket.versioning) {
             (true, _) if alone && self.expires_marker(key, current) => versions.clear(),
             (false, Versioning::Unversioned) if self.expires(key, current) => versions.clear(),
             (false, Versioning::Suspended) if self.expires(key, current) => {
@@ -190,18 +190,23 @@ impl Rules {
             (false, Versioning::Enabled) if self.expires(key, current) => {
                 versions.push(Version::marker(&format!("{UNKNOWN}{key}")));
             }
-            _ => return self.remove_old(key, versions),
+            _ => return self.remove_old(key, bucket, versions),
         }
         true
     }
 
-    fn remove_old(&self, key: &str, versions: &mut Vec<Version>) -> bool {
+    fn remove_old(&self, key: &str, bucket: &Bucket, versions: &mut Vec<Version>) -> bool {
         let Some((filter, keep)) = &self.noncurrent else {
             return false;
         };
         let noncurrent = versions.len() - 1;
         let goes = |(age, version): (usize, &Version)| {
-            noncurrent - age > *keep && filter.fits(key, version) && !is_kept(&version.lock)
+            // Rules wait until a version is sent, and a link can't send one with SSE-C.
+            let is_unsent = bucket.link.is_some() && version.customer_key.is_some();
+            noncurrent - age > *keep
+                && filter.fits(key, version)
+                && !is_kept(&version.lock)
+                && !is_unsent
         };
         match versions[..noncurrent].iter().enumerate().position(goes) {
             Some(at) => {
