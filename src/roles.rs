@@ -5,6 +5,7 @@ pub(crate) mod admin;
 pub(crate) mod console;
 pub(crate) mod gateway;
 pub(crate) mod reads;
+mod shared_compat;
 mod storage_node;
 pub(crate) mod worker;
 

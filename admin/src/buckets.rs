@@ -17,6 +17,7 @@ use holdfast_types::Region;
 use crate::account_limits;
 use crate::catalog::Catalog;
 use crate::error::AdminError;
+use crate::gateway_settings::minio_compat;
 use crate::iam::bucket_access;
 use crate::quotas::quota_view;
 use crate::rate_limits::rate_limit_view;
@@ -67,6 +68,9 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateBucket>) -> Reply<Done
     let policy = change.policy.as_deref().unwrap_or(DEFAULT_POLICY);
     catalog.policy(policy).await?;
     let mut access = NewBucketAccess::default();
+    if minio_compat(&catalog.metadata).await? {
+        access.block = None;
+    }
     if let Some(account) = &change.account {
         // Acting in another account takes the same right as for its users and policies.
         catalog.iam_session(call.caller()?, Some(account)).await?;

@@ -25,6 +25,7 @@ mod error;
 pub mod findings;
 pub mod forecast;
 mod front;
+pub mod gateway_settings;
 pub mod https;
 mod iam;
 mod keys;

@@ -22,6 +22,7 @@ const ON_CATALOG: &[&[Binding<Catalog>]] = &[
     crate::audit::HANDLERS,
     crate::bandwidth::HANDLERS,
     crate::buckets::HANDLERS,
+    crate::gateway_settings::HANDLERS,
     crate::https::routes::HANDLERS,
     crate::iam::bucket_access::HANDLERS,
     crate::iam::changes::HANDLERS,

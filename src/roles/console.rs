@@ -39,6 +39,13 @@ impl Gateway {
         if settings.s3.minio_compat {
             s3 = s3.with_minio_compat(health_probe(Arc::clone(&admin)));
         }
+        if let Some(compatible) = &settings.s3.with_shared_compat {
+            let other = self
+                .pipeline(compatible)
+                .with_console(console_address)
+                .with_minio_compat(health_probe(Arc::clone(&admin)));
+            s3 = s3.with_alternative(Arc::clone(&self.has_shared_compat), other);
+        }
         let s3 = Arc::new(s3);
         if !settings.has_console {
             return (s3, admin);

@@ -1,6 +1,7 @@
 //! The gateway: S3 requests, and the blobs that they read and write.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -24,6 +25,7 @@ use holdfast_types::FragmentStore;
 use tokio::task::JoinHandle;
 
 use super::Cluster;
+use super::shared_compat::SharedCompat;
 use super::worker::this_process;
 use crate::start::{S3Settings, Settings};
 
@@ -42,6 +44,8 @@ pub(crate) struct Gateway {
     pub(crate) credentials: Arc<MetadataCredentials>,
     pub(crate) rate_limits: Arc<RateLimitKeeper>,
     rate_reader: JoinHandle<()>,
+    pub(super) has_shared_compat: Arc<AtomicBool>,
+    compat_reader: JoinHandle<()>,
     debts: JoinHandle<()>,
 }
 
@@ -77,10 +81,7 @@ impl Gateway {
             keyring,
             new_bucket_ownership: settings.s3.new_bucket_ownership,
         })
-        .with_compatibility(Compatibility {
-            any_region: settings.s3.any_region,
-            minio: settings.s3.minio_compat,
-        })
+        .with_compatibility(compatibility(&settings.s3))
         .with_kms(settings.kms.open(&metrics)?);
         let links = holdfast_links::Engine::new(operations);
         let operations = links.gateway().clone();
@@ -93,6 +94,8 @@ impl Gateway {
         let issuers = Arc::new(Issuers::new(settings.s3.oidc_secrets.clone(), providers));
         let rate_limits = Arc::new(RateLimitKeeper::new(metadata.clone()));
         rate_limits.read().await.context("can't read rate limits")?;
+        let compat = SharedCompat::new(metadata.clone(), &settings.s3);
+        compat.read().await.context("can't read minio_compat")?;
         Ok(Self {
             cluster: cluster.clone(),
             operations,
@@ -109,6 +112,8 @@ impl Gateway {
             credentials: Arc::new(MetadataCredentials::new(metadata.clone())),
             rate_reader: tokio::spawn(Arc::clone(&rate_limits).run()),
             rate_limits,
+            has_shared_compat: Arc::clone(&compat.is_on),
+            compat_reader: tokio::spawn(compat.run()),
             debts: tokio::spawn(DebtWriter::run(debts, metadata.clone())),
         })
     }
@@ -133,8 +138,12 @@ impl Gateway {
             )),
             self.rate_limits.limits().clone(),
         );
+        let operations = self
+            .operations
+            .for_clients()
+            .with_compatibility(compatibility(settings));
         let pipeline = Pipeline::new(PipelineParts {
-            service: Arc::new(self.operations.for_clients()),
+            service: Arc::new(operations.clone()),
             verifier,
             addressing: Addressing::new(settings.domains.iter().cloned())
                 .dropping_leading_slashes(settings.drop_leading_slashes),
@@ -147,7 +156,7 @@ impl Gateway {
         .with_iam(iam.with_optional_role(settings.minio_compat))
         .with_audit(self.audit.clone())
         .with_websites(&settings.website_domains);
-        pipeline.with_read_modes(Arc::new(self.operations.for_clients()))
+        pipeline.with_read_modes(Arc::new(operations))
     }
 
     /// Checks requests that are signed for `service` by the keys that the metadata knows.
@@ -165,6 +174,7 @@ impl Gateway {
     pub(crate) async fn drain(&self) {
         self.audit.close().await;
         self.rate_reader.abort();
+        self.compat_reader.abort();
         self.provider_watch.abort();
         if tokio::time::timeout(DRAIN_DEADLINE, self.operations.drain())
             .await
@@ -183,6 +193,13 @@ impl Gateway {
         {
             tracing::debug!("dropped pending damage reports: reads find the damage again");
         }
+    }
+}
+
+const fn compatibility(settings: &S3Settings) -> Compatibility {
+    Compatibility {
+        any_region: settings.any_region,
+        minio: settings.minio_compat,
     }
 }
 

@@ -26,18 +26,29 @@ pub(crate) struct S3Settings {
     pub(crate) oidc_secrets: Option<PathBuf>,
     /// With `ObjectWriter`, new buckets also have no public access block.
     pub(crate) new_bucket_ownership: ObjectOwnership,
+    /// The settings while the cluster file has `minio_compat`. `None` if this process has made its own choice.
+    pub(crate) with_shared_compat: Option<Box<S3Settings>>,
 }
 
 impl S3Settings {
     pub(crate) fn new(args: S3Args, file: &GatewayConfig) -> anyhow::Result<Self> {
+        let own_choice = args.minio_compat.or(file.minio_compat.then_some(true));
+        let mut settings = Self::resolve(&args, file, own_choice.unwrap_or(false))?;
+        if own_choice.is_none() {
+            settings.with_shared_compat = Some(Box::new(Self::resolve(&args, file, true)?));
+        }
+        Ok(settings)
+    }
+
+    fn resolve(args: &S3Args, file: &GatewayConfig, minio_compat: bool) -> anyhow::Result<Self> {
         let url = args
             .public_url
             .as_ref()
             .filter(|it| !it.is_empty())
             .unwrap_or(&file.public_url);
-        let minio_compat = args.minio_compat.unwrap_or(file.minio_compat);
         let settings = Self {
             minio_compat,
+            with_shared_compat: None,
             public_url: public_url(url).map_err(|reason| anyhow!("the public URL {reason}"))?,
             domains: domains(&args.domain, &file.domains)?,
             website_domains: domains(&args.website_domain, &file.website_domains)?,

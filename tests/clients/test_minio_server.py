@@ -257,6 +257,38 @@ def test_a_cluster_has_the_same_setting():
         assert error_of(s3.get_object, Bucket="films", Key="k") == "AccessDenied"
         cluster.shell("holdfast cluster init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 --drive /srv/disk1 --minio-compat")
         assert "\nminio_compat = true\n" in next(cluster.folder.glob("holdfast-cluster/machines/m3/**/holdfast.toml")).read_text()
-        (cluster.folder / "cluster.toml").write_text("minio_compat = true")
-        with pytest.raises(AssertionError, match="of its configuration file"):
-            cluster.admin("apply cluster.toml")
+
+
+def test_a_cluster_file_switches_running_and_new_gateways():
+    def apply(text):
+        (cluster.folder / "cluster.toml").write_text(text)
+        return cluster.admin("apply cluster.toml")
+
+    def is_on(url):
+        return fetch(f"{url}/minio/health/live")[0] == 200
+
+    abroad = {"CreateBucketConfiguration": {"LocationConstraint": "eu-north-1"}}
+    with BareCluster('[cluster]\nlayout = "copies:1"') as cluster:
+        cluster.start_role("worker", "w1", port := free_port())
+        cluster.admin_url = cluster.url(port)
+        cluster.add_node("n1", "a")
+        cluster.s3_url = cluster.start_gateway("g1")
+        for text, advice in [("minio_compat = true", "in the section"), ("gateway.any_region = true", "configuration file")]:
+            with pytest.raises(AssertionError, match=advice):
+                apply(text)
+        assert not is_on(cluster.s3_url)
+        assert "set minio_compat" in apply("[gateway]\nminio_compat = true\n[[bucket]]\nname = 'site'")
+        assert error_of(cluster.s3.get_public_access_block, Bucket="site") == "NoSuchPublicAccessBlockConfiguration"
+        assert is_on(cluster.start_gateway("g2"))
+        cluster.environment["HOLDFAST_MINIO_COMPAT"] = "false"
+        assert not is_on(cluster.start_gateway("g3"))
+        wait("g1 to switch on", lambda: is_on(cluster.s3_url))
+        cluster.s3.create_bucket(Bucket="films", **abroad)
+        cluster.s3.put_object(Bucket="films", Key="k", ACL="public-read")
+        assume(cluster.client("sts"), ("s3:*", "*"))
+        exported = cluster.admin("export")
+        assert "\n[gateway]\nminio_compat = true\n" in exported and "minio_compat" not in apply(exported)
+
+        apply("gateway.minio_compat = false")
+        wait("g1 to switch off", lambda: not is_on(cluster.s3_url))
+        assert "LocationConstraint" in error_of(cluster.s3.create_bucket, Bucket="other", **abroad)

@@ -21,6 +21,7 @@ topics![
     buckets,
     clock,
     drives,
+    gateway_settings,
     https,
     iam::bucket_access,
     iam::changes,

@@ -16,6 +16,7 @@ pub mod drives;
 pub mod endpoint;
 pub mod error;
 pub mod findings;
+pub mod gateway_settings;
 pub mod https;
 pub mod iam;
 pub mod keys;

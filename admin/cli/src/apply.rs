@@ -266,6 +266,9 @@ impl Run<'_> {
             let limits = self.get(api::ListBandwidthLimits.request()).await?;
             cluster.bandwidth_limits = Some(limits.limits);
         }
+        if self.file.gateway.is_some() {
+            cluster.gateway = Some(self.get(api::GetGatewaySettings.request()).await?);
+        }
         if !self.file.worker.is_empty() {
             cluster.workers = Some(self.get(api::ListWorkers.request()).await?);
         }

@@ -24,7 +24,7 @@ use holdfast_model::regions::ObjectFilter;
 use holdfast_types::{DriveClass, Layout, SizeRule};
 use toml::Value;
 
-use self::document::{Document, Entry, duration, list, quota, rate_limit, size, table};
+use self::document::{Document, Entry, GATEWAY, duration, list, quota, rate_limit, size, table};
 use super::policies::copies::region_copy_text;
 use super::snapshots::settings::exact;
 use super::{Admin, apply, out};
@@ -37,6 +37,7 @@ impl Admin {
     pub(super) async fn export(&self) -> anyhow::Result<()> {
         let mut file = Document::default();
         self.export_topology(&mut file).await?;
+        self.export_gateway(&mut file).await?;
         let mut policies = self.fetch(api::ListStoragePolicies).await?.policies;
         policies.sort_by(|a, b| a.name.cmp(&b.name));
         for view in &policies {
@@ -57,6 +58,21 @@ impl Admin {
         // The IAM API accepts a few names that the file does not, such as those of built-in policies.
         if let Err(invalid) = apply::validate(&text) {
             bail!("the export is complete, but must be edited before it can be applied: {invalid}");
+        }
+        Ok(())
+    }
+
+    /// Keys and servers from before 0.16.0 have no such action, and their exports must still work.
+    async fn export_gateway(&self, file: &mut Document) -> anyhow::Result<()> {
+        let response = self.client.send(api::GetGatewaySettings.request()).await?;
+        if response.is_forbidden() {
+            eprintln!(
+                "warning: the export has no [gateway], because this key lacks admin:GetGatewaySettings"
+            );
+        } else if !response.is_not_found()
+            && self.fetch(api::GetGatewaySettings).await?.minio_compat
+        {
+            file.push(Entry::new(GATEWAY).with("minio_compat", Some(true)));
         }
         Ok(())
     }

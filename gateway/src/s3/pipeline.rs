@@ -14,6 +14,7 @@ mod website;
 use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
@@ -83,6 +84,7 @@ pub struct Pipeline {
     iam: Option<IamApi>,
     /// Set if the listener is compatible with MinIO.
     minio: Option<HealthProbe>,
+    alternative: Option<(Arc<AtomicBool>, Arc<Pipeline>)>,
     audit: AuditLog,
     websites: Option<website::Websites>,
     console: Option<(Scheme, SocketAddr)>,
@@ -105,6 +107,7 @@ impl Pipeline {
             copy_budget: CopyBudget::default(),
             iam: None,
             minio: None,
+            alternative: None,
             audit: AuditLog::in_memory(String::new(), Arc::clone(&parts.clock)),
             websites: None,
             console: None,
@@ -132,6 +135,13 @@ impl Pipeline {
         self
     }
 
+    /// Passes new requests to `other` while `is_on` is set, so that no request sees a mix of two pipelines' settings.
+    #[must_use]
+    pub fn with_alternative(mut self, is_on: Arc<AtomicBool>, other: Self) -> Self {
+        self.alternative = Some((is_on, Arc::new(other)));
+        self
+    }
+
     /// Answers one request, under the id that the server gave it.
     pub fn serve<B>(&self, request: Request<B>) -> BoxFuture<'_, Response<ResponseBody>>
     where
@@ -143,6 +153,11 @@ impl Pipeline {
     /// [`Pipeline::serve`] for a body that is boxed already.
     #[boxed]
     pub async fn send(&self, request: Request<InternalBody>) -> Response<ResponseBody> {
+        if let Some((is_on, other)) = &self.alternative
+            && is_on.load(Ordering::Relaxed)
+        {
+            return other.send(request).await;
+        }
         let (mut head, body) = request.into_parts();
         if let Some(check) = self.minio_health(&head) {
             return check.await;

@@ -10,6 +10,7 @@ mod values;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use holdfast_admin_api::gateway_settings::GatewaySettingsView;
 use holdfast_admin_api::policies::{DemandRuleView, PolicyChange, PolicyRegionView, RuleView};
 use holdfast_admin_api::quotas::QuotaView;
 use holdfast_admin_api::rate_limits::RateLimitView;
@@ -37,6 +38,7 @@ use crate::snapshots::OrOff;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct ClusterFile {
+    pub(super) gateway: Option<GatewaySettingsView>,
     pub(super) region: Vec<RegionEntry>,
     pub(super) node: Vec<NodeEntry>,
     pub(super) bandwidth_limit: Vec<BandwidthEntry>,
@@ -223,6 +225,7 @@ impl ClusterFile {
         if file.node.is_empty()
             && file.policy.is_empty()
             && file.bucket.is_empty()
+            && file.gateway.is_none()
             && file.worker.is_empty()
             && file.link.is_empty()
             && !file.has_bandwidth()
@@ -330,13 +333,15 @@ fn at(text: &str, place: &Spanned<String>, reason: String) -> Invalid {
 
 /// The parser's words for some frequent mistakes help nobody.
 fn in_words(message: &str) -> String {
-    if ["gateway", "minio_compat"]
-        .iter()
-        .any(|it| message.starts_with(&format!("unknown field `{it}`")))
-    {
-        return "a gateway needs settings such as minio_compat before it starts: put them in [gateway] of its configuration file".to_owned();
-    }
     for (said, better) in [
+        (
+            "unknown field `minio_compat`",
+            "put minio_compat in the section [gateway]",
+        ),
+        (
+            "expected `minio_compat`",
+            "[gateway] takes only minio_compat here: put other settings in each gateway's configuration file",
+        ),
         (
             "invalid type: map, expected a sequence",
             "write the section with two brackets, like [[node]], [[policy]] or [[bucket]]",

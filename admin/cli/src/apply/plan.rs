@@ -11,6 +11,7 @@ mod account_limits;
 mod bandwidth;
 mod bucket_access;
 mod buckets;
+mod gateway;
 pub(super) mod history;
 pub(super) mod iam;
 pub(super) mod links;
@@ -26,6 +27,7 @@ use holdfast_admin_api::bandwidth::BandwidthLimitView;
 use holdfast_admin_api::buckets::BucketView;
 use holdfast_admin_api::drives::DriveView;
 use holdfast_admin_api::endpoint::ApiRequest;
+use holdfast_admin_api::gateway_settings::GatewaySettingsView;
 use holdfast_admin_api::iam::bucket_access::BucketAccessView;
 use holdfast_admin_api::iam::entities::EntityView;
 use holdfast_admin_api::links::registry::LinkView;
@@ -50,6 +52,8 @@ pub(super) struct Cluster {
     pub(super) regions: Option<RegionsView>,
     /// `None` if the file is not about them.
     pub(super) bandwidth_limits: Option<Vec<BandwidthLimitView>>,
+    /// `None` if the file has no `[gateway]`.
+    pub(super) gateway: Option<GatewaySettingsView>,
     /// `None` if the file has no `[[worker]]`.
     pub(super) workers: Option<WorkersView>,
     /// `None` if the file has no `[[link]]`.
@@ -145,6 +149,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed) -> P
     account_limits::plan(file, cluster, allowed, &mut plan);
     bandwidth::plan(file, cluster, allowed, &mut plan);
     links::plan(file, cluster, allowed, &mut plan);
+    gateway::plan(file, cluster, allowed, &mut plan);
     workers::plan(file, cluster, allowed, &mut plan);
     plan.changes.sort_by_key(|change| change.stage);
     plan
@@ -156,6 +161,7 @@ pub(super) fn notes(file: &ClusterFile, cluster: &Cluster) -> BTreeMap<String, O
     regions::note(file, cluster, &mut is_so);
     bandwidth::note(file, cluster, &mut is_so);
     links::note(file, cluster, &mut is_so);
+    gateway::note(file, cluster, &mut is_so);
     workers::note(file, cluster, &mut is_so);
     nodes::note(file, cluster, &mut is_so);
     policies::note(file, cluster, &mut is_so);
@@ -209,7 +215,7 @@ impl Cluster {
             "region" => self.regions.is_none() || self.region(name).is_some(),
             "bandwidth" => bandwidth::may_exist(self, note),
             "link" => self.links.is_none() || links::find(self, name).is_some(),
-            "worker" => true,
+            "worker" | "gateway" => true,
             _ => self.buckets.iter().any(|it| it.name == name),
         }
     }

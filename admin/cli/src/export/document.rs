@@ -13,6 +13,9 @@ const HEADER: &str = "\
 # and bucket settings of the S3 API such as versioning and lifecycle rules.
 ";
 
+/// The only section that is a single table.
+pub(super) const GATEWAY: &str = "gateway";
+
 /// The entries in the order in which they are printed.
 #[derive(Default)]
 pub(super) struct Document(Vec<Entry>);
@@ -47,7 +50,10 @@ impl fmt::Display for Document {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(HEADER)?;
         for entry in &self.0 {
-            writeln!(f, "\n[[{}]]", entry.section)?;
+            match entry.section {
+                GATEWAY => writeln!(f, "\n[{GATEWAY}]")?,
+                section => writeln!(f, "\n[[{section}]]")?,
+            }
             for (key, value) in &entry.fields {
                 writeln!(f, "{key} = {value}")?;
             }

@@ -1,0 +1,36 @@
+//! The settings that all gateways share.
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+
+use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
+use crate::apply::file::ClusterFile;
+
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    let (Some(wanted), Some(setting)) = (&file.gateway, setting(file, cluster)) else {
+        return;
+    };
+    if !plan
+        .changing("gateways", &[setting], cluster, allowed)
+        .is_empty()
+    {
+        let words = format!("set minio_compat of all gateways: {}", wanted.minio_compat);
+        let request = api::SetGatewaySettings.with(wanted);
+        plan.changes.push(change(Stage::Policy, words, request));
+    }
+}
+
+pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
+    if let Some(setting) = setting(file, cluster) {
+        setting.note(cluster, notes);
+    }
+}
+
+fn setting(file: &ClusterFile, cluster: &Cluster) -> Option<Setting> {
+    Some(Setting {
+        note: "gateway/minio_compat".to_owned(),
+        now: cluster.gateway?.minio_compat.to_string(),
+        wanted: Some(file.gateway?.minio_compat.to_string()),
+        untouched: Some(false.to_string()),
+    })
+}

@@ -1,0 +1,52 @@
+//! Follows the `minio_compat` of the cluster file, so that no request has to read it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use holdfast_admin::gateway_settings::minio_compat;
+use holdfast_metadata::{Metadata, MetadataError};
+
+use crate::start::S3Settings;
+
+const PERIOD: Duration = Duration::from_secs(5);
+
+pub(super) struct SharedCompat {
+    pub(super) is_on: Arc<AtomicBool>,
+    metadata: Metadata,
+    /// The relaxed checks, for the log. `None` if this process does not follow the setting.
+    relaxed: Option<String>,
+}
+
+impl SharedCompat {
+    pub(super) fn new(metadata: Metadata, settings: &S3Settings) -> Self {
+        let compatible = settings.with_shared_compat.as_ref();
+        Self {
+            is_on: Arc::default(),
+            metadata,
+            relaxed: compatible.map(|it| it.relaxed_for_minio().join(" ")),
+        }
+    }
+
+    pub(super) async fn read(&self) -> Result<(), MetadataError> {
+        let Some(relaxed) = &self.relaxed else {
+            return Ok(());
+        };
+        let is_on = minio_compat(&self.metadata).await?;
+        match (self.is_on.swap(is_on, Ordering::Relaxed), is_on) {
+            (false, true) => tracing::info!("MinIO compatibility is on: {relaxed}"),
+            (true, false) => tracing::info!("MinIO compatibility is off"),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(super) async fn run(self) {
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            if let Err(error) = self.read().await {
+                tracing::debug!(%error, "can't read minio_compat: keeping the previous value");
+            }
+        }
+    }
+}
