@@ -31,7 +31,7 @@ def test_a_page_may_add_a_cache_buster(holdfast, s3, bucket):
     s3.delete_public_access_block(Bucket=bucket)
     s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(public_policy(bucket, "*")))
     assert [fetch(f"{url}?{it}")[2] for it in ["5f2c9be0", "iefix", "v=4.7.0"]] == [b"font"] * 3
-    assert fetch(f"{url}?torrent")[0] == 403
+    assert fetch(f"{url}?torrent")[0] == 501
     assert [fetch(presign("GET", f"{url}?{it}"))[0] for it in ["torrent", "next-year"]] == [501, 501]
 
 

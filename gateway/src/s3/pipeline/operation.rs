@@ -60,7 +60,7 @@ impl Pipeline {
         &self,
         head: &Parts,
         addressing: &Addressing,
-        mut route: Result<Route, S3Error>,
+        route: Result<Route, S3Error>,
         body: InternalBody,
         id: &str,
         plan: &mut ReadPlan,
@@ -68,6 +68,16 @@ impl Pipeline {
         if head.method == http::Method::OPTIONS {
             return self.preflight(head, addressing).await;
         }
+        let mut route = match route {
+            // AccessDenied would send the owner of a public object to its policy.
+            Err(error)
+                if error.code() == ErrorCode::NotImplemented
+                    && self.is_anonymous_object_read(head) =>
+            {
+                return Err(error);
+            }
+            route => route,
+        };
         if let Ok(route) = &mut route {
             holdfast_s3::minio::refuse_extensions(route, &head.headers)?;
             route.resolve_past(&head.headers)?;
@@ -148,6 +158,14 @@ impl Pipeline {
         Ok(metered(dispatch(asked, operation).await?, meters))
     }
 
+    /// Excludes hosts below `localhost`, where the route would reveal whether the bucket exists.
+    fn is_anonymous_object_read(&self, head: &Parts) -> bool {
+        matches!(head.method, http::Method::GET | http::Method::HEAD)
+            && !is_signed(head)
+            && self.addressing.below_localhost(head).is_none()
+            && matches!(Target::of(head, &self.addressing), Ok(Target::Object(..)))
+    }
+
     /// Reads the caller and the bucket of a request in one query.
     pub(super) async fn load(
         &self,
@@ -166,7 +184,7 @@ impl Pipeline {
     ) -> Result<Sender, S3Error> {
         let bucket = route.and_then(|route| route.target.bucket());
         if !is_signed(head) {
-            // An anonymous client does not learn which operations exist.
+            // Only a bucket's policy or ACLs can admit an anonymous client.
             let bucket = bucket.ok_or(AuthError::Anonymous)?;
             return Ok(Sender {
                 principal: Principal::Anonymous,
