@@ -5,18 +5,20 @@ COPY . .
 RUN cargo build --profile dist --locked --bin holdfast && strip target/dist/holdfast
 
 FROM debian:bookworm-slim
-# curl is for health checks, and doas runs docker/prepare.
-RUN apt-get update && apt-get install --yes --no-install-recommends curl opendoas && rm -rf /var/lib/apt/lists/*
+# curl is for health checks, and the others are for docker/prepare.
+RUN apt-get update && apt-get install --yes --no-install-recommends acl curl opendoas && rm -rf /var/lib/apt/lists/*
 RUN groupadd --gid 10001 holdfast \
     && useradd --uid 10001 --gid holdfast --home-dir /data --no-create-home --shell /usr/sbin/nologin holdfast \
     && install --directory --owner=holdfast --group=holdfast --mode=0700 /data \
     && install --directory --mode=1777 /run/holdfast \
     && echo 'permit nopass nolog holdfast as root cmd /usr/local/libexec/holdfast-prepare' >/etc/doas.conf \
     && ln -s holdfast /usr/local/sbin/mkdir \
+    && ln -s ../sbin/holdfast /usr/local/bin/holdfast \
     && for name in minio mc docker-entrypoint.sh; do ln -s /usr/local/sbin/holdfast "/usr/bin/$name"; done
 COPY docker/entrypoint /usr/local/sbin/holdfast
 COPY docker/prepare /usr/local/libexec/holdfast-prepare
-COPY --from=build /holdfast/target/dist/holdfast /usr/local/bin/holdfast
+# Not in PATH: a server that skipped the entry point could still use doas.
+COPY --from=build /holdfast/target/dist/holdfast /usr/local/libexec/holdfast
 COPY LICENSE /usr/share/doc/holdfast/LICENSE
 USER holdfast
 # Loopback is not reachable from outside a container. Admin requests from outside need a signature.

@@ -47,7 +47,7 @@ def test_only_the_image_changes(compose, tmp_path):
     (tmp_path / "host").mkdir(0o700)
     compose("run -T --rm setup")
     for service in [*PORTS, "plain"]:
-        assert [it.split()[0] for it in compose(f"top {service}").stdout.splitlines() if "bin/holdfast serve" in it] == ["10001"]
+        assert [it.split()[0] for it in compose(f"top {service}").stdout.splitlines() if "libexec/holdfast serve" in it] == ["10001"]
         reader_of_secret = "--user root" if service == "bitnami" else ""
         assert "uploads" in compose(f"exec -T {reader_of_secret} {service} holdfast admin bucket list").stdout
     assert "already runs" in compose(f"exec -T bitnami {PREPARE} secret /run/secrets/password", check=False).stderr
@@ -66,6 +66,8 @@ def test_only_the_image_changes(compose, tmp_path):
     ("", f"{PREPARE} store /opt/other", "belongs to another user"),
     ("", f"{PREPARE} secret /run/secrets/../../private/file", "not a Docker secret"),
     ("", "minio server /private", "has other files"),
+    ("", f"{PREPARE} buckets /private/new", "has other files"),
+    ("", f"{PREPARE} store /private/new/.holdfast", "has other files"),
     ("--cap-drop ALL", "minio server /export", "give the mount to uid 10001"),
 ])
 def test_the_user_of_the_image_gains_no_other_rights(image, tmp_path, options, command, output):
@@ -74,6 +76,45 @@ def test_the_user_of_the_image_gains_no_other_rights(image, tmp_path, options, c
     line = f"docker run --rm --network none -v {tmp_path}:/private {options} --entrypoint timeout {image} 60 {command}"
     assert output in subprocess.run(line.split(), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False).stdout
     assert os.listdir(tmp_path) == ["file"] and tmp_path.stat().st_mode & 0o777 == 0o700
+
+
+def shell(image, mount, script, user="holdfast"):
+    """In the script, `start COMMAND...` waits until that server is ready or has exited."""
+    start = 'start() { "$@" & until holdfast admin ready >/dev/null 2>&1; do kill -0 $! || return; sleep 0.3; done; }'
+    line = f"docker run --rm --network none --user {user} -v {mount}:/mount --entrypoint timeout {image} 60 bash -c"
+    return subprocess.run([*line.split(), f"exec 2>&1; {start}; {script}"], capture_output=True, text=True, check=False).stdout
+
+
+@pytest.mark.parametrize(("file", "script", "output"), [
+    ("notes", "ln -s /mount /data/disk; start minio server /data/disk", "is a symbolic link"),
+    ("store", "start minio server /mount", "keeps its owner"),
+])
+def test_a_start_as_root_gives_no_other_files_away(image, tmp_path, file, script, output):
+    tmp_path.chmod(0o700)
+    (tmp_path / file).write_text("private")
+    before = tmp_path.stat().st_ctime_ns
+    printed = shell(image, tmp_path, script, "root")
+    assert (tmp_path / file).stat().st_uid == 0 and tmp_path.stat().st_ctime_ns == before
+    assert output in printed
+
+
+def test_a_store_of_root_is_given_to_the_server(image, tmp_path):
+    script = "HOLDFAST_DATA=/mount start holdfast serve --bucket kept >/dev/null 2>&1; kill $!; wait; start minio server /mount"
+    assert "kept" in shell(image, tmp_path, f"{script} && holdfast admin bucket list", "root")
+    assert (tmp_path / "store").stat().st_uid == 10001
+
+
+@pytest.mark.parametrize("folders", ["/mount", "/mount/disk{1...4}"])
+def test_a_private_mount_works_and_keeps_its_group(image, tmp_path, folders):
+    os.chown(tmp_path, 1000, 1000)
+    tmp_path.chmod(0o770)
+    assert "it serves" in shell(image, tmp_path, f"start minio server {folders} && echo it serves")
+    found = tmp_path.stat()
+    assert (found.st_uid, found.st_gid, found.st_mode & 0o777) == (1000, 1000, 0o770)
+
+
+def test_a_server_that_is_started_by_its_path_cannot_use_doas(image, tmp_path):
+    assert "NoNewPrivs:\t1" in shell(image, tmp_path, "start /usr/local/bin/holdfast serve; grep NoNewPrivs /proc/$!/status")
 
 
 def test_the_data_of_minio_is_refused_and_unchanged(compose, tmp_path):
