@@ -1,5 +1,7 @@
 """Access without a policy document, and the texts that users copy into their clients."""
 
+import json
+
 import pytest
 from botocore.exceptions import ClientError
 from lab import fetch
@@ -18,6 +20,7 @@ def test_a_user_gets_a_folder_and_each_configuration_works_as_copied(store, tab,
     store.shell(grant(tab, bucket, "/team/", "write"))
     tab.click("Create key")
     tab.confirm()
+    expect(tab.page.locator(".toasts")).to_contain_text("Done: create an access key")
     setup = tab.region("Client configuration")
     for client, command in {
         "aws": f"AWS_CONFIG_FILE=copied aws --profile holdfast s3 cp copied s3://{bucket}/team/aws",
@@ -70,3 +73,20 @@ def test_a_grant_allows_only_its_folder_and_level(store, tab, new_tab, bucket):
     expect(emil.main).to_contain_text(f"{bucket}/b/")
     grant(tab, bucket, "", "read")
     assert (rights("b"), rights("other")) == ("list get put delete", "list get")
+
+
+def test_a_user_holds_35_grants_and_a_mistyped_bucket_is_reported(store, tab, bucket):
+    store.admin("iam user create greta")
+    tab.open("holder", kind="user", name="greta")
+    grant(tab, "flims", "reports/2030", "write")
+    expect(tab.page.locator(".toasts")).to_contain_text("there is no bucket flims")
+    iam = store.client("iam")
+    document = json.dumps(iam.get_user_policy(UserName="greta", PolicyName="flims-reports-2030")["PolicyDocument"])
+    with pytest.raises(ClientError, match="LimitExceeded"):
+        for number in range(100):
+            iam.put_user_policy(UserName="greta", PolicyName=f"copy-{number}", PolicyDocument=document)
+    assert number >= 34
+    tab.click("Grant access")
+    tab.fill({"Bucket": bucket, "Folder": "reports/2030", "Rights": "write"})
+    tab.click("Grant")
+    expect(tab.dialog).to_contain_text("at their size limit")

@@ -19,6 +19,7 @@ def test_a_policy_shows_its_cost_and_failures_before_it_is_saved(store, tab):
     effects = tab.region("Cost and failures")
     for fields, texts in [
         ({"Name": "lean", "Data fragments": "10"}, ["can't be saved", "needs 12 drives"]),
+        ({"Data fragments": "4"}, ["2 drives lost: Reads continue. Writes stop if"]),
         ({"Layout": "copies", "Number of copies": "1"}, ["takes 1 TB", "A drive lost: Objects are lost"]),
         ({"Layout": "erasure", "Data fragments": "5", "Parity": "1"}, ["A drive lost: Reads continue. Writes stop"]),
         ({"Data fragments": "4"}, ["takes 1.25 TB", "A drive lost: Reads and writes continue", "A node lost: Objects are lost"]),

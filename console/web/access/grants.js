@@ -1,6 +1,6 @@
 // Gives a user, group or role a bucket or a folder. Each grant is an ordinary inline policy.
 
-import { api } from "../lib/api.js";
+import { api, s3 } from "../lib/api.js";
 import { holdfast, piped } from "../lib/commands.js";
 import { ask } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
@@ -62,6 +62,14 @@ function policyOf(values, inline) {
   return { name: earlier ?? free, document: documentOf({ bucket, folder, level: values.level }) };
 }
 
+/** A grant may precede its bucket, but more often the name is mistyped. */
+async function outcome(entity, bucket) {
+  const isMissing = await s3("GET", { bucket, location: "" }).then(() => false, (error) => error.status === 404);
+  return isMissing
+    ? `Warning: the grant is saved, but there is no bucket ${bucket}.`
+    : `Granted ${entity.name} access to ${bucket}.`;
+}
+
 /** `save` gets the `name` and the `document` of the policy. */
 export async function grantAccess(kind, entity, save) {
   const { buckets } = await api("GET", "buckets");
@@ -84,7 +92,7 @@ export async function grantAccess(kind, entity, save) {
       return piped(policy.document, holdfast("iam", kind, "put-policy", entity.name, policy.name, "-"));
     },
     run: (values) =>
-      save(policyOf(values, entity.inline)).catch((error) => {
+      save(policyOf(values, entity.inline)).then(() => outcome(entity, values.bucket.trim()), (error) => {
         if (error.code !== "LimitExceeded") throw error;
         throw new Error(
           `The inline policies of this ${kind} are at their size limit. Remove one, or grant access through ${

@@ -15,7 +15,8 @@ const LIFETIMES = [["", "Never"], ["1", "In 1 day"], ["30", "In 30 days"], ["90"
 export async function change(body) {
   const changed = await admin("POST", "iam/changes", { body });
   for (const warning of changed.warnings ?? []) toast(`Warning: ${warning}`);
-  return changed;
+  // The server words the change as an instruction.
+  return { ...changed, done: `Done: ${changed.done}` };
 }
 
 export function keysCard(user, keys) {

@@ -70,7 +70,7 @@ function inRegion(layouts, hasOthers) {
     ),
     others.map((it) => h("small.muted", `${layoutText(it.layout)} (${times(it.overhead)}) for ${usedFor(it)}`)),
     drive,
-    spares > 1 && outcome(`${spares} drives`, "good", "Reads continue."),
+    spares > 1 && outcome(`${spares} drives`, "good", "Reads continue. Writes stop if too few drives remain."),
     larger,
     atFirst < spares && h("small.muted", `A write is acknowledged once it can lose ${count(atFirst, "drive")}.`),
   );

@@ -96,9 +96,10 @@ fn check_total_size(holder: Holder<'_>, others: &[InlinePolicy], document: &str)
         .map(|it| it.document.as_str())
         .chain([document]);
     let total: usize = documents.map(limits::policy_chars).sum();
-    match holder {
-        Holder::User(_) => limits::check("UserPolicySize", total, limits::USER_INLINE_CHARS),
-        Holder::Group(_) => limits::check("GroupPolicySize", total, limits::GROUP_INLINE_CHARS),
-        Holder::Role(_) => limits::check("RolePolicySize", total, limits::ROLE_INLINE_CHARS),
-    }
+    let quota = match holder {
+        Holder::User(_) => "UserPolicySize",
+        Holder::Group(_) => "GroupPolicySize",
+        Holder::Role(_) => "RolePolicySize",
+    };
+    limits::check(quota, total, limits::INLINE_CHARS)
 }

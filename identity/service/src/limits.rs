@@ -1,12 +1,15 @@
 //! Limits on counts and sizes. Those that bound the cost of evaluation come from the identity crate.
 
 pub use holdfast_identity::limits::{
-    ATTACHED_POLICIES, GROUP_INLINE_CHARS, GROUPS_PER_USER, KEY_LIMIT_CHARS, MANAGED_POLICY_CHARS,
-    POLICY_VERSIONS, ROLE_INLINE_CHARS, USER_INLINE_CHARS, policy_chars,
+    ATTACHED_POLICIES, GROUPS_PER_USER, KEY_LIMIT_CHARS, MANAGED_POLICY_CHARS, POLICY_VERSIONS,
+    policy_chars,
 };
 
 use super::error::{IamError, Result};
 
+/// The total size of the inline policies of a user, group or role, by [`policy_chars`]. AWS's 2,048 for a user would
+/// hold four grants of the console. This is a third of the size that attached policies can have.
+pub const INLINE_CHARS: usize = 20_480;
 /// Users in an account.
 pub const USERS_PER_ACCOUNT: usize = 5000;
 /// Groups in an account.
