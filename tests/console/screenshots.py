@@ -68,7 +68,7 @@ def fill(store, tab):
 
 def shoot_history(store, tab):
     store.admin("history set films --window 7d --max-size 2GiB --feed 1d")
-    store.admin("snapshot create films first-cut --lock 30d --region west")
+    store.admin("snapshot create films first-cut --lock 30d")
     store.admin("snapshot schedule films --every 1h --keep 48")
     store.admin("fork create films first-cut films-experiment")
     store.s3.delete_object(Bucket="films", Key="episode-1.mp4")
