@@ -115,7 +115,7 @@ def plain_tcp(network: Network, streams: int = 16, seconds: int = 4) -> float:
 
 
 class Rows:
-    NAMES = ("tcp", "whole", "parts", "loss", "small", "workers", "video", "slow", "memory")
+    NAMES = ("tcp", "whole", "parts", "sync", "loss", "small", "workers", "video", "slow", "memory")
 
     def __init__(self, network: Network, options: argparse.Namespace) -> None:
         self.network, self.options, self.size = network, options, options.mib * MIB
@@ -146,6 +146,15 @@ class Rows:
 
     def parts(self) -> None:
         self.whole("multipart", "parts of 8 MiB")
+
+    def sync(self) -> None:
+        def rate(link: Link) -> float:
+            with self.stored(Link()) as store:
+                store.admin("policy update default --commit sync")
+                store.separate(link)
+                return store.bench(EAST, "put", self.size // 2)
+
+        show(f"PUT into both regions, {self.options.mib // 2:,} MiB, MB/s", rate(FAR), "no delay", rate(NEAR))
 
     def loss(self) -> None:
         with self.stored(Link(100, self.options.mbit, 0.0001), ("put", self.size, 1)) as store:

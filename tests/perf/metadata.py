@@ -101,11 +101,12 @@ def costs(cluster: Cluster, count: int) -> None:
     with row(database, f"PUT, {CLIENTS} clients", count):
         put(cluster, cluster.s3_url, "near", count, CLIENTS, "many")
     with row(database, "PUT, one client", count // 20):
-        put(cluster, cluster.s3_url, "near", count // 20, 1, "lone")
+        lone_ms = 1000 * put(cluster, cluster.s3_url, "near", count // 20, 1, "lone") / (count // 20)
     pages = [[{"Key": it["Key"]} for it in page["Contents"]] for page in s3.get_paginator("list_objects_v2").paginate(Bucket="near")]
     with row(database, "DeleteObjects", sum(map(len, pages))):
         for page in pages:
             assert "Errors" not in s3.delete_objects(Bucket="near", Delete={"Objects": page})
+    print(f"\nA lone PUT takes {lone_ms:.1f} ms, of which it waits 20 for the standby.")
 
 
 def far_gateway(cluster: Cluster, count: int) -> None:
