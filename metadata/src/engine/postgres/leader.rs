@@ -501,7 +501,7 @@ impl Seen {
                 None => SLOW_COMMIT,
             })),
             pool: self.pool(options, marker, &over),
-            reads: ClientQueue::new(self.max_connections),
+            reads: ClientQueue::for_reads(self.max_connections),
             writes: ClientQueue::new(self.max_connections),
             standby_rule,
             over,

@@ -27,6 +27,9 @@ struct Backlog {
     /// How long the latest users held their slots.
     holds: VecDeque<Duration>,
     last_refusal: Option<Instant>,
+    /// For how long after it was empty the queue counts as a burst.
+    burst: Duration,
+    last_empty: Instant,
 }
 
 /// A place in the queue, and then a slot, until it is dropped.
@@ -36,6 +39,14 @@ pub(super) struct QueuePlace {
 }
 
 impl ClientQueue {
+    /// A thousand downloads that start together keep the gateway's processors busy, which lengthens the holds too. Their
+    /// queue drains by itself, and a read that is abandoned wastes no upload.
+    pub(super) fn for_reads(pool_size: u32) -> Arc<Self> {
+        let queue = Self::new(pool_size);
+        queue.backlog.lock().burst = READ_BURST;
+        queue
+    }
+
     pub(super) fn new(pool_size: u32) -> Arc<Self> {
         let slots = pool_size - pool_size / 4;
         Arc::new(Self {
@@ -51,7 +62,7 @@ impl ClientQueue {
             Requester::Clients => None,
             Requester::Request(request) => request.queued.acquire().await.ok(),
         };
-        self.backlog.lock().waiting += 1;
+        self.backlog.lock().join(Instant::now());
         let mut place = QueuePlace {
             queue: Arc::clone(self),
             slot: None,
@@ -91,7 +102,16 @@ impl Backlog {
             waiting: 0,
             holds,
             last_refusal: None,
+            burst: Duration::ZERO,
+            last_empty: Instant::now(),
         }
+    }
+
+    const fn join(&mut self, now: Instant) {
+        if self.waiting == 0 {
+            self.last_empty = now;
+        }
+        self.waiting += 1;
     }
 
     fn record(&mut self, hold: Duration) {
@@ -107,6 +127,9 @@ impl Backlog {
             .is_some_and(|at| now - at < OVERLOAD_MEMORY);
         let (always_admitted, max_wait) = match is_overloaded {
             true => (self.slots, MAX_WAIT_IN_OVERLOAD),
+            false if now - self.last_empty < self.burst => {
+                (self.slots.max(SHORT_QUEUE), MAX_WAIT_IN_BURST)
+            }
             false => (self.slots.max(SHORT_QUEUE), MAX_WAIT),
         };
         let admits = self.waiting <= always_admitted || !self.would_wait(max_wait);
@@ -126,9 +149,13 @@ impl Backlog {
 /// A stall lengthens one hold of each slot, so it takes three in a row to move the median.
 const HOLDS_PER_SLOT: usize = 5;
 
-/// A burst may queue for this long, and a few parallel clients for any time.
+/// Requests may queue for this long, and a few parallel clients for any time.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 const SHORT_QUEUE: u32 = 16;
+
+const READ_BURST: Duration = Duration::from_secs(10);
+/// Within the deadline of a query.
+const MAX_WAIT_IN_BURST: Duration = Duration::from_secs(20);
 
 /// While requests are being refused, a longer queue would add delay and no throughput.
 const MAX_WAIT_IN_OVERLOAD: Duration = Duration::from_millis(750);
@@ -150,6 +177,17 @@ mod tests {
         assert_eq!(queue.backlog.lock().waiting, 0);
         drop(places);
         assert!(enter(Requester::Clients).is_some());
+    }
+
+    #[test]
+    fn a_burst_of_reads_is_admitted_but_no_standing_or_endless_queue() {
+        for (waiting, age_secs, admits) in [(1500, 3, true), (1500, 10, false), (3000, 3, false)] {
+            let (queue, now) = (ClientQueue::for_reads(16), Instant::now() + READ_BURST);
+            let mut backlog = queue.backlog.lock();
+            (0..60).for_each(|_| backlog.record(Duration::from_millis(100)));
+            (0..waiting).for_each(|_| backlog.join(now));
+            assert_eq!(backlog.admits(now + Duration::from_secs(age_secs)), admits);
+        }
     }
 
     #[test]
