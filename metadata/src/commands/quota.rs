@@ -5,16 +5,18 @@
 //! own), and is refused if the quota does not hold with it. What it can't see is what other
 //! transactions are just about to commit: on PostgreSQL N transactions at once may together
 //! overshoot by what N - 1 of them add; on SQLite, where one writer does one command after the
-//! other, by nothing. A write that adds nothing is never refused. The members of a set count each other.
+//! other, by nothing. A write that adds nothing is never refused. All writes also count the open sets of their process.
+
+mod reservations;
 
 use async_trait::async_trait;
-use holdfast_identity::AccountId;
-use parking_lot::Mutex;
 
+use self::reservations::Needed;
+pub(crate) use self::reservations::{Ledger, Reservations};
 use crate::commands::locks::Lock;
 use crate::commands::{Apply, account_quota};
 use crate::error::{MetadataError, Result};
-use crate::model::{Bucket, BucketId, Quota, Usage};
+use crate::model::{AccountRoom, Bucket, BucketId, Quota, Usage};
 use crate::sql::{Statement, Tx, values};
 
 /// What a write adds to the totals of its bucket.
@@ -33,28 +35,6 @@ impl Growth {
             bytes: self.bytes + other.bytes,
             part_bytes: self.part_bytes + other.part_bytes,
         }
-    }
-}
-
-/// What the members of a set are about to add. They check their quotas before any of them writes.
-#[derive(Default)]
-pub(crate) struct Reservations(Mutex<Vec<(BucketId, AccountId, Usage)>>);
-
-impl Reservations {
-    /// Reserves `more`, and returns all that is reserved in the bucket and in its account.
-    fn add(&self, bucket: &Bucket, more: Usage) -> (Usage, Usage) {
-        let mut all = self.0.lock();
-        all.push((bucket.id, bucket.owner, more));
-        let sum = |total: Usage, (.., it): &(_, _, Usage)| Usage {
-            versions: total.versions + it.versions,
-            bytes: total.bytes + it.bytes,
-        };
-        let in_bucket = all.iter().filter(|it| it.0 == bucket.id);
-        let in_account = all.iter().filter(|it| it.1 == bucket.owner);
-        (
-            in_bucket.fold(Usage::default(), sum),
-            in_account.fold(Usage::default(), sum),
-        )
     }
 }
 
@@ -89,18 +69,38 @@ pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
         versions: growth.versions.max(0).unsigned_abs(),
         bytes: (growth.bytes + growth.part_bytes).max(0).unsigned_abs(),
     };
-    if more == Usage::default() {
+    let is_unlimited = bucket.quota.is_none() && bucket.account_room == AccountRoom::default();
+    if is_unlimited || more == Usage::default() {
         return Ok(());
     }
-    let reserved = tx.member().map(|it| it.reservations.add(bucket, more));
-    let (in_bucket, in_account) = reserved.unwrap_or((more, more));
+    let alone = Needed::alone(more);
+    let Some(reservations) = tx.reservations.clone() else {
+        return check_room(tx, bucket, alone).await;
+    };
+    if tx.member().is_some() {
+        return check_room(tx, bucket, reservations.reserve(bucket, more)).await;
+    }
+    // A set may still fail, so a write that lacks only the reserved room waits for it.
+    let mut bucket = bucket.clone();
+    loop {
+        let (needed, released) = reservations.needed(&bucket, more);
+        match check_room(tx, &bucket, needed).await {
+            Err(MetadataError::OverQuota(_)) if needed != alone => released.await,
+            result => return result,
+        }
+        bucket.account_room = AccountRoom::UNKNOWN;
+        check_room(tx, &bucket, alone).await?;
+    }
+}
+
+async fn check_room(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<()> {
     if !bucket.quota.is_none() {
         let used = stored(tx, bucket.id).await?;
-        if let Some(over) = bucket.quota.exceeded_by("bucket", used, in_bucket) {
+        if let Some(over) = bucket.quota.exceeded_by("bucket", used, needed.in_bucket) {
             return Err(MetadataError::OverQuota(over));
         }
     }
-    account_quota::check(tx, bucket, in_account).await
+    account_quota::check(tx, bucket, needed.in_account).await
 }
 
 /// What counts against a bucket's quota.

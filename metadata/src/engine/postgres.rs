@@ -54,6 +54,7 @@ use super::{Bounds, DEADLINE, Reader, Snapshot, Surroundings};
 use crate::cluster::SlowDatabase;
 use crate::command::Resolved;
 use crate::commands::outcomes;
+use crate::commands::quota::{Ledger, Reservations};
 use crate::config::MetadataConfig;
 use crate::error::{MetadataError, OpenError, Result};
 use crate::model::OpId;
@@ -112,6 +113,7 @@ struct Shared {
     seen: Arc<Seen>,
     keys: KeyQueues,
     sets: Sets,
+    ledger: Arc<Ledger>,
     surroundings: Surroundings,
 }
 
@@ -187,6 +189,7 @@ impl PostgresEngine {
                 seen,
                 keys: KeyQueues::default(),
                 sets: Sets::default(),
+                ledger: Arc::default(),
                 surroundings,
             }),
             tasks: TaskTracker::new(),
@@ -531,6 +534,7 @@ impl Shared {
         connection.close_on_drop();
         let silent = connection.silent();
         let mut tx = self.surroundings.tx(Connection::Postgres(&mut connection));
+        tx.reservations = Some(Arc::new(Reservations::new(&self.ledger)));
         let is_alone = matches!(work, Work::One(_));
         let applying = match work {
             Work::One(job) => {

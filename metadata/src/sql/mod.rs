@@ -36,6 +36,7 @@ pub(crate) use value::values;
 use self::begin::Begin;
 use self::embedded::Embedded;
 use crate::clock_guard::Moment;
+use crate::commands::quota::Reservations;
 use crate::context_cache::Assumption;
 use crate::drive_numbers::DriveNumbers;
 use crate::engine::database_clock;
@@ -98,6 +99,8 @@ pub(crate) struct Tx<'c> {
     in_regions: bool,
     clock_is_set: bool,
     rows_visited: u64,
+    /// Only commands on PostgreSQL have these.
+    pub(crate) reservations: Option<Arc<Reservations>>,
     /// What the names in the running command must resolve to.
     pub(crate) pin: Pin,
     /// The region of this process.
@@ -130,6 +133,7 @@ impl<'c> Tx<'c> {
             in_regions: false,
             clock_is_set: false,
             rows_visited: 0,
+            reservations: None,
             pin: Pin {
                 bucket: None,
                 version: None,
@@ -141,7 +145,7 @@ impl<'c> Tx<'c> {
     fn on<'o>(&self, connection: Connection<'o>) -> Tx<'o> {
         let (drives, rules) = (Arc::clone(&self.drives), Arc::clone(&self.rules));
         let (grace_ms, region) = (self.garbage_grace_ms, self.region.clone());
-        Tx::new(
+        let mut tx = Tx::new(
             connection,
             None,
             drives,
@@ -153,7 +157,9 @@ impl<'c> Tx<'c> {
         .sampling(self.sample_rule())
         .in_regions(self.in_regions)
         .by_clock(self.clock_is_set)
-        .trusting(self.trusted_ms)
+        .trusting(self.trusted_ms);
+        tx.reservations.clone_from(&self.reservations);
+        tx
     }
 
     /// `None` unless the command runs in a [`set`].

@@ -19,7 +19,6 @@ pub(crate) use self::member::Member;
 use self::member::{Request, Waiting};
 pub(super) use self::text::of_read;
 use super::{Connection, Tx};
-use crate::commands::quota::Reservations;
 use crate::error::{MetadataError, Result};
 
 /// Why a member keeps its set from committing.
@@ -36,10 +35,9 @@ pub(crate) async fn run<C: Send>(
     apply: for<'a, 'c> fn(&'a mut C, &'a mut Tx<'c>) -> BoxFuture<'a, Result<()>>,
 ) -> Result<Vec<(usize, Dropout)>> {
     let (sender, mut requests) = mpsc::unbounded_channel();
-    let reservations = Reservations::default();
     let mut running = FuturesUnordered::new();
     for (index, command) in commands.iter_mut().enumerate() {
-        let member = Member::new(index, &sender, &reservations);
+        let member = Member::new(index, &sender);
         let mut tx = tx.on(Connection::Member(member));
         running.push(async move { (index, apply(command, &mut tx).await) });
     }

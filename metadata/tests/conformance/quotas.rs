@@ -225,7 +225,8 @@ async fn writers_at_once_overshoot_by_what_is_under_way_at_most(world: World) {
 }
 
 async fn many_writers_stop_at_the_quota(world: World) {
-    const WRITERS: u64 = 20;
+    const WRITERS: u64 = 100;
+    const CONNECTIONS: u64 = 16;
     const LEN: u64 = 7;
     const LIMIT: u64 = 70 * LEN;
     let bucket = bucket(&world, Some(LIMIT), None).await;
@@ -255,7 +256,7 @@ async fn many_writers_stop_at_the_quota(world: World) {
     let (objects, bytes) = stored(&world, &bucket).await;
     assert_eq!(bytes, objects * LEN);
     let most = if is_postgres {
-        LIMIT + (WRITERS - 1) * LEN
+        LIMIT + (CONNECTIONS - 1) * LEN
     } else {
         LIMIT
     };

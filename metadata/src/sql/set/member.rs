@@ -3,7 +3,6 @@
 use tokio::sync::{mpsc, oneshot};
 
 use super::text;
-use crate::commands::quota::Reservations;
 use crate::error::{MetadataError, Result};
 use crate::sql::{Row, Statement, Value};
 
@@ -12,7 +11,6 @@ use crate::sql::{Row, Statement, Value};
 pub(crate) struct Member<'s> {
     index: usize,
     requests: &'s mpsc::UnboundedSender<(usize, Request)>,
-    pub(crate) reservations: &'s Reservations,
 }
 
 pub(super) enum Request {
@@ -45,13 +43,8 @@ impl<'s> Member<'s> {
     pub(super) const fn new(
         index: usize,
         requests: &'s mpsc::UnboundedSender<(usize, Request)>,
-        reservations: &'s Reservations,
     ) -> Self {
-        Self {
-            index,
-            requests,
-            reservations,
-        }
+        Self { index, requests }
     }
 
     /// The rows of each statement. Locks are taken before all reads.

@@ -1,0 +1,108 @@
+//! What the open sets of one process are about to add to buckets and accounts that have a quota.
+//!
+//! A transaction can't see these writes in the database, and there may be 64 of them for each connection.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use holdfast_identity::AccountId;
+use tokio::sync::watch;
+
+use crate::model::{Bucket, BucketId, Usage};
+
+#[derive(Default)]
+pub(crate) struct Ledger {
+    entries: watch::Sender<Vec<Entry>>,
+    transactions: AtomicU64,
+}
+
+struct Entry {
+    transaction: u64,
+    bucket: BucketId,
+    account: AccountId,
+    more: Usage,
+}
+
+/// One transaction's access to the ledger. Dropping it releases what the transaction has reserved.
+pub(crate) struct Reservations {
+    ledger: Arc<Ledger>,
+    transaction: u64,
+}
+
+/// The room that a write needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Needed {
+    pub(super) in_bucket: Usage,
+    pub(super) in_account: Usage,
+}
+
+impl Needed {
+    pub(super) const fn alone(more: Usage) -> Self {
+        Self {
+            in_bucket: more,
+            in_account: more,
+        }
+    }
+
+    fn beside(entries: &[Entry], bucket: &Bucket, more: Usage) -> Self {
+        let sum = |total: Usage, it: &Entry| Usage {
+            versions: total.versions + it.more.versions,
+            bytes: total.bytes + it.more.bytes,
+        };
+        let in_bucket = entries.iter().filter(|it| it.bucket == bucket.id);
+        let in_account = entries.iter().filter(|it| it.account == bucket.owner);
+        Self {
+            in_bucket: in_bucket.fold(more, sum),
+            in_account: in_account.fold(more, sum),
+        }
+    }
+}
+
+impl Reservations {
+    pub(crate) fn new(ledger: &Arc<Ledger>) -> Self {
+        Self {
+            ledger: Arc::clone(ledger),
+            transaction: ledger.transactions.fetch_add(1, Ordering::Relaxed),
+        }
+    }
+
+    /// Reserves `more`, and returns it together with the earlier reservations.
+    pub(super) fn reserve(&self, bucket: &Bucket, more: Usage) -> Needed {
+        let mut needed = Needed::alone(more);
+        self.ledger.entries.send_if_modified(|entries| {
+            needed = Needed::beside(entries, bucket, more);
+            entries.push(Entry {
+                transaction: self.transaction,
+                bucket: bucket.id,
+                account: bucket.owner,
+                more,
+            });
+            // Only a release wakes the waiting writes.
+            false
+        });
+        needed
+    }
+
+    /// `more` together with all reservations, and a future that ends with the next release.
+    pub(super) fn needed(
+        &self,
+        bucket: &Bucket,
+        more: Usage,
+    ) -> (Needed, impl Future<Output = ()> + Send + use<>) {
+        let mut entries = self.ledger.entries.subscribe();
+        let needed = Needed::beside(&entries.borrow_and_update(), bucket, more);
+        (needed, async move {
+            let _closed = entries.changed().await;
+        })
+    }
+}
+
+impl Drop for Reservations {
+    fn drop(&mut self) {
+        self.ledger.entries.send_if_modified(|entries| {
+            let before = entries.len();
+            entries.retain(|it| it.transaction != self.transaction);
+            entries.len() < before
+        });
+    }
+}
