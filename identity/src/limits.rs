@@ -12,12 +12,6 @@ pub const POLICY_TEXT_BYTES: usize = 128 * 1024;
 pub const IDENTITY_POLICY_CHARS: usize = 10_240;
 /// The size of a managed policy, by [`policy_chars`].
 pub const MANAGED_POLICY_CHARS: usize = 6144;
-/// The total size of a user's inline policies, by [`policy_chars`].
-pub const USER_INLINE_CHARS: usize = 2048;
-/// The total size of a group's inline policies, by [`policy_chars`].
-pub const GROUP_INLINE_CHARS: usize = 5120;
-/// The total size of a role's inline policies, by [`policy_chars`].
-pub const ROLE_INLINE_CHARS: usize = 10_240;
 /// The size of the policy that limits a key, by [`policy_chars`].
 pub const KEY_LIMIT_CHARS: usize = 2048;
 /// The managed policies attached to one user or group.
@@ -34,7 +28,6 @@ pub const POLICY_VARIABLES: usize = 100;
 pub const VARIABLE_VALUE_BYTES: usize = 1024;
 
 const _: () = assert!(MANAGED_POLICY_CHARS <= IDENTITY_POLICY_CHARS);
-const _: () = assert!(GROUP_INLINE_CHARS <= IDENTITY_POLICY_CHARS);
 
 /// The size of a policy as IAM counts it: characters without white space.
 #[must_use]
