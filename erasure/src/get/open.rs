@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::client::Client;
 use super::download::{Download, Spare};
 use super::read_ahead::{
-    Ahead, INITIAL_FAR_BYTES, ReadAhead, far_blocks, memory_of_range, stripes_with,
+    Ahead, INITIAL_OWN_FAR_BYTES, ReadAhead, far_blocks, memory_of_range, stripes_with,
 };
 use super::run_task::{RunMemory, RunTask, read_in_place};
 use super::{GetError, acquire};
@@ -195,7 +195,7 @@ impl Open {
             Memory::Reserved {
                 read_ahead, sharer, ..
             } => {
-                let far = ReadAhead::far(&self.reading, self.far_blocks, INITIAL_FAR_BYTES);
+                let far = ReadAhead::far(&self.reading, self.far_blocks, INITIAL_OWN_FAR_BYTES);
                 let extra = far.and_then(|far| {
                     let range = self.range_ahead(from, ahead, far)?;
                     let bytes = memory_of_range(location, &range);

@@ -23,12 +23,16 @@ const RUN_STRIPES_MAX: u64 = 128;
 
 /// The read-ahead of a far read until its reader proves to be faster.
 pub(super) const INITIAL_FAR_BYTES: u64 = 4 << 20;
+/// The same for the store's own reads: a part of the usual size takes one round of calls.
+pub(super) const INITIAL_OWN_FAR_BYTES: u64 = 8 << 20;
 /// The longest read-ahead: 10 Gbit/s at 200 ms.
 const MAX_FAR_BYTES: u64 = 256 << 20;
+/// While the reader waits for one call that has lost a packet, the later ones must keep the route's window full.
+const WINDOWS_AHEAD: u64 = 8;
 const MAX_FAR_RUNS: usize = 512;
 /// The longest call to a far drive. Shorter ones need more connections, each with its own slow start. Longer ones would
 /// outlast the horizon: at a loss of 0.01 % a TCP connection carries about 200 KB in a round trip.
-const MAX_FAR_CALL_BYTES: u64 = 1 << 20;
+const MAX_FAR_CALL_BYTES: u64 = 512 << 10;
 /// A reader that needs less is served in time by one block after the other.
 const MIN_FAR_BYTES: u64 = 3 * Layout::DEFAULT_BLOCK_LEN as u64 / 2;
 
@@ -78,7 +82,7 @@ impl ReadAhead {
         )
     }
 
-    /// As far as the reader's speed needs, or `least_bytes`, but at most twice the route's window. `None` if the blocks
+    /// As far as the reader's speed needs, or `least_bytes`, but at most [`WINDOWS_AHEAD`]. `None` if the blocks
     /// don't come from afar, or the reader needs no read-ahead.
     pub(super) fn far(reading: &Reading, far_blocks: u64, least_bytes: u64) -> Option<Self> {
         let (flow, layout) = (
@@ -91,7 +95,7 @@ impl ReadAhead {
         if wanted_bytes < MIN_FAR_BYTES {
             return None;
         }
-        let bytes = wanted_bytes.min(2 * window_bytes);
+        let bytes = wanted_bytes.min(WINDOWS_AHEAD * window_bytes);
         let run_bytes = (bytes / 2).min(window_bytes / 8);
         let run_stripes = stripes_of(
             run_bytes.clamp(MIN_FAR_BYTES, k * MAX_FAR_CALL_BYTES),

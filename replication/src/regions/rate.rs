@@ -1,7 +1,7 @@
 //! Measures the rate at which a lane's bytes arrive, as TCP BBR does.
 //!
-//! A sample is the bytes that all copies received since one of them began to read, divided by that time. So blocks
-//! that arrive in a burst don't raise the estimate, and the time between two copies does not lower it.
+//! A sample is the bytes that all copies received during about the last second of one of them, divided by that time.
+//! So the estimate keeps up with a link that gains speed, and the time between two copies does not lower it.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) struct DeliveryRate {
     highest: [f64; 2],
 }
 
-/// Where one copy's samples begin, and where they will begin after a period.
+/// Where one copy's samples begin, and where they will begin next.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SampleStart([(Instant, u64); 2]);
 
@@ -38,7 +38,7 @@ impl DeliveryRate {
         let [(began, bytes_before), next] = start.0;
         let seconds = (now - began).max(MIN_SAMPLE).as_secs_f64();
         self.highest[0] = self.highest[0].max((self.total_bytes - bytes_before) as f64 / seconds);
-        if now - next.0 >= PERIOD {
+        if now - next.0 >= MIN_SAMPLE {
             start.0 = [next, (now, self.total_bytes)];
         }
     }
