@@ -117,6 +117,12 @@ impl Worker for Copier {
         self.transfers.suspend();
     }
 
+    fn set_paused(&mut self, paused: bool) {
+        if paused {
+            self.transfers.suspend();
+        }
+    }
+
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let was_idle = self.transfers.under_way() == 0;
         let queued = CancellationToken::new();

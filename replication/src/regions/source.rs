@@ -141,7 +141,7 @@ impl<'c> Source<'c> {
                 self.open(&failed, max_failures);
             }
             if self.copying.leased.borrow().is_none() {
-                reason = Some("the worker has lost its lease".to_owned());
+                reason = Some("the worker is paused or has lost its lease".to_owned());
             } else if let Some((region, blocks)) = &mut self.reading {
                 self.has_begun = true;
                 let error = match blocks.next().await {

@@ -57,7 +57,7 @@ impl Transfers {
         Arc::clone(&self.shared.batches)
     }
 
-    /// The lease is lost: nothing more is read until the next step. Large copies are kept, because a broken link may cut
+    /// After a pause or a lost lease, nothing is read until the next step. Large copies are kept, because a broken link may cut
     /// off the database too. That is safe whatever another worker does meanwhile: no two attempts share a generation.
     pub(super) fn suspend(&self) {
         self.shared.leased.send_replace(None);

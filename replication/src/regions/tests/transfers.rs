@@ -219,6 +219,23 @@ async fn a_copy_resumes_in_another_region_or_when_its_source_is_back() {
 }
 
 #[tokio::test]
+async fn a_started_copy_reads_nothing_while_its_worker_is_paused() {
+    let (world, body) = (world().await, random(2 * MIB));
+    let blob = put(&world, &[NORTH], &body).await;
+    let mut copier = copier(&world);
+    let batches = copier.transfers.batches();
+    batches.begins.stall();
+    work_until(&mut copier, async || batches.begins.is_waited_for()).await;
+    copier.set_paused(true);
+    batches.begins.resume();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(served(&world, NORTH), 0);
+    copier.set_paused(false);
+    work_until(&mut copier, async || in_west(&world, blob).await.is_some()).await;
+    assert_copied(&world, blob, &body).await;
+}
+
+#[tokio::test]
 async fn a_source_that_hangs_or_is_throttled_delays_no_other() {
     let (small, large) = (random(MIB), random(MIB + 1));
     for hangs in [true, false] {
