@@ -5,7 +5,7 @@
 //! own), and is refused if the quota does not hold with it. What it can't see is what other
 //! transactions are just about to commit: on PostgreSQL N transactions at once may together
 //! overshoot by what N - 1 of them add; on SQLite, where one writer does one command after the
-//! other, by nothing. A write that adds nothing is never refused. All writes also count the open sets of their process.
+//! other, by nothing. A write that adds nothing is never refused. [`check`] also counts the open sets of its process.
 
 mod reservations;
 

@@ -1,4 +1,4 @@
-//! What the open sets of one process are about to add to buckets and accounts that have a quota.
+//! Quota reservations: the uncommitted bytes and objects of all open sets of one process.
 //!
 //! A transaction can't see these writes in the database, and there may be 64 of them for each connection.
 
