@@ -8,7 +8,7 @@ use holdfast_identity::AccountId;
 
 use crate::commands::{Apply, oldest_binary};
 use crate::error::{MetadataError, Result};
-use crate::model::{AccountRoom, AccountUsage, Bucket, Quota, Usage};
+use crate::model::{AccountRoom, AccountUsage, Quota, Usage};
 use crate::schema::OLDEST_WITH_IDENTITY;
 use crate::sql::{Row, Tx, values};
 
@@ -79,13 +79,10 @@ pub(crate) fn read_room(row: &Row, first: usize) -> Result<AccountRoom> {
     })
 }
 
-/// Refuses what the quota of the bucket's account has no room for.
-pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, more: Usage) -> Result<()> {
-    if bucket.account_room.fits(more) {
-        return Ok(());
-    }
-    // This transaction may have freed something since it read the bucket, such as the parts of an upload.
-    let AccountUsage { quota, used } = usage(tx, bucket.owner).await?;
+/// Refuses what the account's quota has no room for. It reads the totals again, because this transaction may have freed
+/// something since it read the bucket, such as the parts of an upload.
+pub(crate) async fn check(tx: &mut Tx<'_>, account: AccountId, more: Usage) -> Result<()> {
+    let AccountUsage { quota, used } = usage(tx, account).await?;
     match quota.exceeded_by("account", used, more) {
         Some(over) => Err(MetadataError::OverQuota(over)),
         None => Ok(()),

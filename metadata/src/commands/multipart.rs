@@ -13,7 +13,7 @@ use crate::commands::quota::{self, Growth};
 use crate::commands::release::{self, Place};
 use crate::commands::{Apply, buckets, policies};
 use crate::error::{MetadataError, Result};
-use crate::model::{Bucket, BucketId, BucketLock, OpId, Part, Upload, UploadState, Usage};
+use crate::model::{Bucket, BucketId, BucketLock, OpId, Part, Upload, UploadState};
 use crate::regions::tables::copies;
 use crate::sql::{Counts, Reads, Row, Statement, Tx, Writes, values};
 use crate::storage_class::{self, is_aws_class};
@@ -195,12 +195,8 @@ pub(crate) async fn insert_part(
             checksum.as_deref()
         ],
     ));
-    // A quota must know first whether it replaces another, unless the part fits either way.
-    let whole = Usage {
-        versions: 0,
-        bytes: part.size,
-    };
-    let is_counted = bucket.quota.is_none() && bucket.account_room.fits(whole);
+    // A quota must know first whether it replaces another.
+    let is_counted = quota::is_unlimited(bucket);
     let counted = is_counted.then(|| quota::write(bucket, more(0)));
     writes.extend(counted.flatten());
     let mut changed = tx.execute_batch(&writes).await?;

@@ -11,8 +11,8 @@ mod reservations;
 
 use async_trait::async_trait;
 
-use self::reservations::Needed;
 pub(crate) use self::reservations::{Ledger, Reservations};
+use self::reservations::{Needed, sum};
 use crate::commands::locks::Lock;
 use crate::commands::{Apply, account_quota};
 use crate::error::{MetadataError, Result};
@@ -69,8 +69,7 @@ pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
         versions: growth.versions.max(0).unsigned_abs(),
         bytes: (growth.bytes + growth.part_bytes).max(0).unsigned_abs(),
     };
-    let is_unlimited = bucket.quota.is_none() && bucket.account_room == AccountRoom::default();
-    if is_unlimited || more == Usage::default() {
+    if is_unlimited(bucket) || more == Usage::default() {
         return Ok(());
     }
     let alone = Needed::alone(more);
@@ -81,16 +80,19 @@ pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
         return check_room(tx, bucket, reservations.reserve(bucket, more)).await;
     }
     // A set may still fail, so a write that lacks only the reserved room waits for it.
-    let mut bucket = bucket.clone();
     loop {
-        let (needed, released) = reservations.needed(&bucket, more);
-        match check_room(tx, &bucket, needed).await {
+        let (needed, released) = reservations.needed(bucket, more);
+        match check_room(tx, bucket, needed).await {
             Err(MetadataError::OverQuota(_)) if needed != alone => released.await,
             result => return result,
         }
-        bucket.account_room = AccountRoom::UNKNOWN;
-        check_room(tx, &bucket, alone).await?;
+        check_room(tx, bucket, alone).await?;
     }
+}
+
+/// Whether neither the bucket nor its account has a quota.
+pub(crate) fn is_unlimited(bucket: &Bucket) -> bool {
+    bucket.quota.is_none() && bucket.account_room == AccountRoom::default()
 }
 
 async fn check_room(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<()> {
@@ -100,7 +102,15 @@ async fn check_room(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<
             return Err(MetadataError::OverQuota(over));
         }
     }
-    account_quota::check(tx, bucket, needed.in_account).await
+    // A set that has ended since the account's room was read is neither in that room nor reserved.
+    let released = tx.reservations.as_ref().map(|it| it.released_meanwhile());
+    if bucket
+        .account_room
+        .fits(sum(needed.in_account, released.unwrap_or_default()))
+    {
+        return Ok(());
+    }
+    account_quota::check(tx, bucket.owner, needed.in_account).await
 }
 
 /// What counts against a bucket's quota.

@@ -48,12 +48,6 @@ pub struct AccountRoom {
 }
 
 impl AccountRoom {
-    /// Nothing fits, so the account's totals are read again.
-    pub(crate) const UNKNOWN: Self = Self {
-        bytes: Some(0),
-        objects: Some(0),
-    };
-
     pub(crate) fn fits(self, more: Usage) -> bool {
         self.bytes.is_none_or(|room| more.bytes <= room)
             && self.objects.is_none_or(|room| more.versions <= room)

@@ -22,6 +22,7 @@ super::on_both! {
     folding_changes_nothing,
     writers_at_once_overshoot_by_what_is_under_way_at_most,
     many_writers_stop_at_the_quota,
+    many_writers_stop_at_the_quota_of_their_account,
     the_buckets_of_an_account_share_its_quota,
     limits_belong_to_one_account_and_go_with_it,
 }
@@ -224,12 +225,31 @@ async fn writers_at_once_overshoot_by_what_is_under_way_at_most(world: World) {
     is_over(put(&world, "late", 1).await, "bytes", 100);
 }
 
+const LEN: u64 = 7;
+const LIMIT: u64 = 70 * LEN;
+
 async fn many_writers_stop_at_the_quota(world: World) {
+    let bucket = bucket(&world, Some(LIMIT), None).await;
+    assert_writers_stop_at_limit(world, bucket).await;
+}
+
+async fn many_writers_stop_at_the_quota_of_their_account(world: World) {
+    let bucket = bucket(&world, None, None).await;
+    let quota = Quota {
+        bytes: Some(LIMIT),
+        objects: None,
+    };
+    world
+        .metadata
+        .set_account_quota(bucket.owner, quota)
+        .await
+        .unwrap();
+    assert_writers_stop_at_limit(world, bucket).await;
+}
+
+async fn assert_writers_stop_at_limit(world: World, bucket: Bucket) {
     const WRITERS: u64 = 100;
     const CONNECTIONS: u64 = 16;
-    const LEN: u64 = 7;
-    const LIMIT: u64 = 70 * LEN;
-    let bucket = bucket(&world, Some(LIMIT), None).await;
     let is_postgres = world.is_postgres();
     let world = Arc::new(world);
     let writers = (0..WRITERS).map(|writer| {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_identity::AccountId;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::model::{Bucket, BucketId, Usage};
@@ -14,6 +15,8 @@ use crate::model::{Bucket, BucketId, Usage};
 pub(crate) struct Ledger {
     entries: watch::Sender<Vec<Entry>>,
     transactions: AtomicU64,
+    /// The wrapping sum of all reservations that were ever released.
+    released: Mutex<Usage>,
 }
 
 struct Entry {
@@ -27,6 +30,7 @@ struct Entry {
 pub(crate) struct Reservations {
     ledger: Arc<Ledger>,
     transaction: u64,
+    released_at_start: Usage,
 }
 
 /// The room that a write needs.
@@ -45,15 +49,11 @@ impl Needed {
     }
 
     fn beside(entries: &[Entry], bucket: &Bucket, more: Usage) -> Self {
-        let sum = |total: Usage, it: &Entry| Usage {
-            versions: total.versions + it.more.versions,
-            bytes: total.bytes + it.more.bytes,
-        };
         let in_bucket = entries.iter().filter(|it| it.bucket == bucket.id);
         let in_account = entries.iter().filter(|it| it.account == bucket.owner);
         Self {
-            in_bucket: in_bucket.fold(more, sum),
-            in_account: in_account.fold(more, sum),
+            in_bucket: in_bucket.map(|it| it.more).fold(more, sum),
+            in_account: in_account.map(|it| it.more).fold(more, sum),
         }
     }
 }
@@ -63,6 +63,16 @@ impl Reservations {
         Self {
             ledger: Arc::clone(ledger),
             transaction: ledger.transactions.fetch_add(1, Ordering::Relaxed),
+            released_at_start: *ledger.released.lock(),
+        }
+    }
+
+    /// The reservations of all accounts that were released since this transaction began.
+    pub(super) fn released_meanwhile(&self) -> Usage {
+        let (now, start) = (*self.ledger.released.lock(), self.released_at_start);
+        Usage {
+            versions: now.versions.wrapping_sub(start.versions),
+            bytes: now.bytes.wrapping_sub(start.bytes),
         }
     }
 
@@ -101,8 +111,17 @@ impl Drop for Reservations {
     fn drop(&mut self) {
         self.ledger.entries.send_if_modified(|entries| {
             let before = entries.len();
-            entries.retain(|it| it.transaction != self.transaction);
+            let own = entries.extract_if(.., |it| it.transaction == self.transaction);
+            let mut released = self.ledger.released.lock();
+            *released = own.map(|it| it.more).fold(*released, sum);
             entries.len() < before
         });
+    }
+}
+
+pub(super) const fn sum(a: Usage, b: Usage) -> Usage {
+    Usage {
+        versions: a.versions.wrapping_add(b.versions),
+        bytes: a.bytes.wrapping_add(b.bytes),
     }
 }
