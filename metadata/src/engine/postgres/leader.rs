@@ -48,6 +48,9 @@ const UNLEASED: &str =
 const SILENT: &str = "a connection to PostgreSQL went silent";
 const UNRESPONSIVE: &str = "PostgreSQL is reachable, but no pooled connection responds: check its load, its max_connections and the network";
 const STALLED: &str = "no synchronous standby of PostgreSQL confirms commits";
+/// The cause is unknown: this process may have been suspended, too.
+const TIMED_OUT: &str =
+    "a commit has timed out, perhaps because no synchronous standby of PostgreSQL confirms commits";
 
 /// A server for as long as it leads and does not crash.
 pub(crate) struct Leader {
@@ -272,7 +275,7 @@ impl Seen {
                 return Advice::Refuse(trouble.clone());
             }
             if view.is_stalled {
-                return Advice::Refuse(STALLED.to_owned());
+                return Advice::Refuse(TIMED_OUT.to_owned());
             }
         }
         match view
