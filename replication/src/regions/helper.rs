@@ -143,6 +143,10 @@ impl Worker for CopyHelper {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         self.collect();
+        if self.workers.orders(COPY_WORKER).paused {
+            self.set_paused(true);
+            return Ok(Progress::Idle);
+        }
         let task = match self.wants_task() {
             true => self.metadata.claim_copy_task().await?,
             false => None,

@@ -3,7 +3,7 @@
 use holdfast_metadata::move_tasks::CLAIM_MS;
 
 use super::*;
-use crate::runner::Workers;
+use crate::runner::{Orders, Workers};
 
 /// Two of them fill a new lane.
 const LEN: usize = MIB + 4;
@@ -68,6 +68,25 @@ async fn the_holder_takes_back_unclaimed_tasks_and_those_of_a_dead_helper() {
     .await;
     world.clock.advance_ms(CLAIM_MS + 1);
     assert_eq!(finish(&world, holder, &blobs).await, [1; 4]);
+}
+
+#[tokio::test]
+async fn a_pause_of_the_copier_aborts_the_tasks_of_its_helpers() {
+    let ((world, blobs, mut holder, _), workers) = (backlog(3).await, Workers::new());
+    let mut helper = CopyHelper::new(world.metadata.clone(), &world.blobs, &workers);
+    work_until(&mut holder, async || has_tasks(&world).await).await;
+    helper.work().await.unwrap();
+    assert!(helper.doing().contains("1 tasks"), "{}", helper.doing());
+    let paused = Orders {
+        pace: None,
+        paused: true,
+    };
+    workers.table().remember(COPY_WORKER, paused);
+    rounds(&mut helper).await;
+    assert!(helper.doing().contains("0 tasks"), "{}", helper.doing());
+    assert_eq!(owed_blobs(&world).await, 3);
+    world.clock.advance_ms(CLAIM_MS + 1);
+    finish(&world, holder, &blobs).await;
 }
 
 #[tokio::test]
