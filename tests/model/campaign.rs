@@ -14,7 +14,7 @@ use crate::shrink::{attempt, shrink};
 struct Totals {
     coverage: Coverage,
     steps_by_backend: BTreeMap<String, u64>,
-    failed_seeds: Vec<u64>,
+    failures: Vec<String>,
 }
 
 /// These seeds, unless the environment names others.
@@ -36,7 +36,7 @@ pub(crate) fn check(plans: impl IntoIterator<Item = Plan, IntoIter: Send>) -> Co
     let Totals {
         coverage,
         steps_by_backend,
-        failed_seeds,
+        failures,
     } = totals.into_inner().unwrap();
     let [undone, committed] = coverage.interrupted;
     println!("interrupted writes: {undone} had no effect, {committed} were committed");
@@ -45,7 +45,8 @@ pub(crate) fn check(plans: impl IntoIterator<Item = Plan, IntoIter: Send>) -> Co
         "pairs of features never combined: {:?}",
         coverage.missing_pairs()
     );
-    assert!(failed_seeds.is_empty(), "seeds {failed_seeds:?} failed");
+    // The runner shows only the panic of a failed test.
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
     coverage
 }
 
@@ -65,8 +66,9 @@ fn run(plan: &Plan, totals: &Mutex<Totals>) {
             totals.coverage.add(coverage);
         }
         Err(failure) => {
-            println!("seed {seed} FAILED on {backend}: {failure}");
-            totals.lock().unwrap().failed_seeds.push(seed);
+            let report = format!("seed {seed} FAILED on {backend}: {failure}");
+            println!("{report}");
+            totals.lock().unwrap().failures.push(report);
             if let Some(shrunk) = shrink(&failure) {
                 println!("seed {seed} shrunk: {shrunk}");
             }
