@@ -84,6 +84,8 @@ pub(crate) struct Keeper {
     image_ms: Option<u64>,
     last_complaint: String,
     board: Arc<Mutex<JournalBoard>>,
+    /// The mutant's last append, for which its next one waits: records out of order would be a different fault.
+    late_append: Option<std::thread::JoinHandle<()>>,
 }
 
 impl Keeper {
@@ -157,6 +159,7 @@ impl Keeper {
             image_bytes: 0,
             image_ms,
             last_complaint: String::new(),
+            late_append: None,
             board: Arc::new(Mutex::new(JournalBoard {
                 status,
                 damaged: BTreeMap::new(),
@@ -335,19 +338,21 @@ impl Keeper {
         self.check_ready()
     }
 
-    fn append_later(&self, record: Record) {
+    fn append_later(&mut self, record: Record) {
         let segments: Vec<_> = self
             .seats
             .values()
             .map(|seat| Arc::clone(&seat.segment))
             .collect();
-        tokio::task::spawn_blocking(move || {
+        let previous = self.late_append.take();
+        self.late_append = Some(std::thread::spawn(move || {
             std::thread::sleep(MUTANT_DELAY);
+            let _ended = previous.map(std::thread::JoinHandle::join);
             for segment in segments {
                 let mut segment = segment.lock();
                 let _broken_on_purpose = segment.append(&record);
             }
-        });
+        }));
     }
 
     /// A drive that failed is a holder no more. Whether it counted.
