@@ -423,6 +423,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_read_from_before_its_commit_does_not_undo_an_order() {
+        let table = WorkerTable::default();
+        table.add(&OneOfSome {
+            subject: "a",
+            seen: Arc::default(),
+        });
+        table.order("some", |it| it.paused = true).unwrap();
+        for is_paused in [true, false] {
+            table.adopt("some", Orders::default());
+            assert_eq!(table.orders("some").paused, is_paused);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn orders_reach_all_of_a_name_and_those_that_start_later() {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let one = |subject| OneOfSome {

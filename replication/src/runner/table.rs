@@ -3,7 +3,7 @@
 //! Orders (pace, pause) are by name and outlive the workers: one that starts later under that name,
 //! as the scrub of a drive that is added, follows them too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -107,6 +107,8 @@ struct Rows {
     /// In the order they were started.
     rows: BTreeMap<u64, Row>,
     orders: BTreeMap<String, Orders>,
+    /// Names that got an order here since the last read of the metadata. The next read may precede its commit.
+    just_ordered: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -138,6 +140,7 @@ impl WorkerTable {
         if !table.rows.values().any(|row| row.status.name == name) {
             return None;
         }
+        table.just_ordered.insert(name.to_owned());
         let orders = table.orders.entry(name.to_owned()).or_default();
         let before = *orders;
         change(orders);
@@ -166,6 +169,9 @@ impl WorkerTable {
     /// process.
     pub(super) fn adopt(&self, name: &str, orders: Orders) {
         let mut table = self.0.lock();
+        if table.just_ordered.remove(name) {
+            return;
+        }
         let before = table.orders.insert(name.to_owned(), orders);
         if before.unwrap_or_default().paused != orders.paused {
             table.nudge(name);
