@@ -107,6 +107,11 @@ impl Window {
                     8
                 };
                 self.horizon += (self.horizon / divisor).max((tolerated + unavoidable) / 2);
+                // While the horizon is shorter than a call on the idle link, the rate falls with every period.
+                if status.queueing <= tolerated {
+                    let unqueued = self.latency.saturating_sub(status.queueing);
+                    self.horizon = unqueued.clamp(self.horizon, self.horizon * 2);
+                }
             }
         } else if self.cuts_in_a_row < MAX_CUTS_IN_A_ROW {
             self.cuts_in_a_row += 1;
