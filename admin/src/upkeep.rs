@@ -124,6 +124,7 @@ impl Upkeep {
         if order == WorkerOrder::Run {
             return self.workers.wake(worker).then_some(()).ok_or_else(unknown);
         }
+        let _save = self.workers.begin_save();
         let given = self.workers.order(worker, |orders| match order {
             WorkerOrder::Pace(percent) => orders.pace = Some(percent),
             WorkerOrder::Pause => orders.paused = true,
@@ -141,7 +142,7 @@ impl Upkeep {
             .await
             .map_err(|error| {
                 NotDone::Failed(format!(
-                    "the change applies until the next restart, but could not be saved: {error}"
+                    "the change could not be saved and may not last, so repeat it: {error}"
                 ))
             })
     }

@@ -429,9 +429,23 @@ mod tests {
             subject: "a",
             seen: Arc::default(),
         });
+        let read = async |ends_meanwhile| {
+            drop(ends_meanwhile);
+            Ok(vec![holdfast_metadata::drives::WorkerOrders {
+                name: "some".to_owned(),
+                pace_percent: None,
+                paused: false,
+            }])
+        };
+        let save = table.begin_save();
         table.order("some", |it| it.paused = true).unwrap();
-        for is_paused in [true, false] {
-            table.adopt("some", Orders::default());
+        for (save, is_paused) in [
+            (None, true),
+            (None, true),
+            (Some(save), true),
+            (None, false),
+        ] {
+            table.adopt(read(save)).await.unwrap();
             assert_eq!(table.orders("some").paused, is_paused);
         }
     }

@@ -3,10 +3,12 @@
 //! Orders (pace, pause) are by name and outlive the workers: one that starts later under that name,
 //! as the scrub of a drive that is added, follows them too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::drives::WorkerOrders;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -107,8 +109,17 @@ struct Rows {
     /// In the order they were started.
     rows: BTreeMap<u64, Row>,
     orders: BTreeMap<String, Orders>,
-    /// Names that got an order here since the last read of the metadata. The next read may precede its commit.
-    just_ordered: BTreeSet<String>,
+    saves_begun: u64,
+    saves_ended: u64,
+}
+
+/// See [`WorkerTable::begin_save`].
+struct Save<'t>(&'t WorkerTable);
+
+impl Drop for Save<'_> {
+    fn drop(&mut self) {
+        self.0.0.lock().saves_ended += 1;
+    }
 }
 
 #[derive(Debug)]
@@ -140,7 +151,6 @@ impl WorkerTable {
         if !table.rows.values().any(|row| row.status.name == name) {
             return None;
         }
-        table.just_ordered.insert(name.to_owned());
         let orders = table.orders.entry(name.to_owned()).or_default();
         let before = *orders;
         change(orders);
@@ -165,17 +175,36 @@ impl WorkerTable {
         self.0.lock().orders.insert(name.to_owned(), orders);
     }
 
-    /// Orders as they stand in the metadata, where an operator may have given them to another
-    /// process.
-    pub(super) fn adopt(&self, name: &str, orders: Orders) {
+    /// Returns a guard to hold from before [`WorkerTable::order`] until that order is saved in the metadata.
+    #[must_use]
+    pub fn begin_save(&self) -> impl Send + '_ {
+        self.0.lock().saves_begun += 1;
+        Save(self)
+    }
+
+    /// Applies the stored orders, which an operator may have given to another process. A `read` that overlaps a save
+    /// is ignored, because it could undo the new order.
+    pub(super) async fn adopt(
+        &self,
+        read: impl Future<Output = Result<Vec<WorkerOrders>, MetadataError>>,
+    ) -> Result<(), MetadataError> {
+        let ended_before = self.0.lock().saves_ended;
+        let stored = read.await?;
         let mut table = self.0.lock();
-        if table.just_ordered.remove(name) {
-            return;
+        if table.saves_begun != ended_before {
+            return Ok(());
         }
-        let before = table.orders.insert(name.to_owned(), orders);
-        if before.unwrap_or_default().paused != orders.paused {
-            table.nudge(name);
+        for one in stored {
+            let orders = Orders {
+                pace: one.pace_percent,
+                paused: one.paused,
+            };
+            let before = table.orders.insert(one.name.clone(), orders);
+            if before.unwrap_or_default().paused != orders.paused {
+                table.nudge(&one.name);
+            }
         }
+        Ok(())
     }
 
     /// Has all workers of a name look for work now. Returns whether there is such a worker.

@@ -7,7 +7,7 @@ use holdfast_metadata::lease::Fence;
 use holdfast_metadata::{Metadata, MetadataError};
 
 use super::Seat;
-use super::table::{LeaseStatus, Orders, WorkerState, WorkerTable};
+use super::table::{LeaseStatus, WorkerState, WorkerTable};
 use crate::lease::{Lease, Leases, Standing};
 use crate::worker::Worker;
 
@@ -153,17 +153,8 @@ pub(super) async fn keep(leases: Leases, table: WorkerTable) {
         if leases.metadata().is_embedded() {
             continue;
         }
-        match leases.metadata().worker_orders().await {
-            Ok(all) => {
-                for one in all {
-                    let orders = Orders {
-                        pace: one.pace_percent,
-                        paused: one.paused,
-                    };
-                    table.adopt(&one.name, orders);
-                }
-            }
-            Err(error) => tracing::debug!("can't read the workers' settings: {error}"),
+        if let Err(error) = table.adopt(leases.metadata().worker_orders()).await {
+            tracing::debug!("can't read the workers' settings: {error}");
         }
     }
 }
