@@ -56,7 +56,7 @@ impl Done {
                 self.blobs += 1;
                 self.bytes += bytes;
             }
-            Copied::Needless => {}
+            Copied::Needless | Copied::Suspended => {}
             Copied::Not(why) | Copied::Discarded(why) => {
                 self.failed += 1;
                 self.last_failure = Some(why);

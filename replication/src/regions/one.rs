@@ -43,6 +43,8 @@ pub(super) enum Copied {
     Not(String),
     /// The same after bytes had crossed the link.
     Discarded(String),
+    /// The lease holder was paused or lost its lease, which is no failure of the copy. Helpers never report this.
+    Suspended,
 }
 
 impl Copied {
@@ -201,6 +203,7 @@ impl Copying {
         // Boxed, so that the thousands of waiting copies stay small.
         let why = match Box::pin(self.blobs.put_on(spec, drives, source.stream())).await {
             Ok(receipt) => return Ok(receipt),
+            Err(PutError::Body(_)) if source.was_suspended() => return Err(Copied::Suspended),
             Err(PutError::Body(read)) => read.to_string(),
             Err(error) => error.to_string(),
         };

@@ -44,6 +44,7 @@ pub(super) struct Source<'c> {
     start: SampleStart,
     prefetched: Option<(Region, Bytes)>,
     has_begun: bool,
+    was_suspended: bool,
     offset: u64,
     sum: Option<Hasher>,
 }
@@ -58,6 +59,7 @@ impl<'c> Source<'c> {
             start: copying.slot.start_reading(),
             prefetched: None,
             has_begun: false,
+            was_suspended: false,
             offset: 0,
             sum: owed
                 .checksum
@@ -85,6 +87,11 @@ impl<'c> Source<'c> {
     /// Whether any bytes may have crossed the link.
     pub(super) const fn has_begun(&self) -> bool {
         self.has_begun
+    }
+
+    /// Whether the last read found the worker paused or without its lease.
+    pub(super) const fn was_suspended(&self) -> bool {
+        self.was_suspended
     }
 
     pub(super) fn stream(&mut self) -> impl Stream<Item = Result<Bytes, SourceError>> + Send {
@@ -140,9 +147,10 @@ impl<'c> Source<'c> {
             if self.reading.is_none() {
                 self.open(&failed, max_failures);
             }
-            if self.copying.leased.borrow().is_none() {
-                reason = Some("the worker is paused or has lost its lease".to_owned());
-            } else if let Some((region, blocks)) = &mut self.reading {
+            self.was_suspended = self.copying.leased.borrow().is_none();
+            if !self.was_suspended
+                && let Some((region, blocks)) = &mut self.reading
+            {
                 self.has_begun = true;
                 let error = match blocks.next().await {
                     Some(Ok(bytes)) => return Ok((region.clone(), bytes)),

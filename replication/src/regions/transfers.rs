@@ -70,10 +70,18 @@ impl Transfers {
         blobs: &Blobs,
         done: &mut Done,
     ) -> Result<Progress, WorkError> {
-        self.shared.leased.send_replace(Some(metadata.clone()));
+        let was_suspended = self
+            .shared
+            .leased
+            .send_replace(Some(metadata.clone()))
+            .is_none();
         let before = std::mem::replace(&mut self.drives_in_reach, blobs.drives_in_reach());
-        if self.drives_in_reach > before {
+        if was_suspended || self.drives_in_reach > before {
             self.queue.retry_now();
+        }
+        if was_suspended {
+            // The retry pass would skip the copies that have ended meanwhile.
+            self.conclude_all(None, done)?;
         }
         self.refresh(metadata).await?;
         let deadline = Instant::now() + STEP;
@@ -101,13 +109,7 @@ impl Transfers {
                     () = sleep(POLL / 2) => None,
                 };
             }
-            // All at once: a failed batch is one failure of the worker, not one for each of its copies.
-            let mut outcome = Ok(());
-            while let Some(next) = ended {
-                outcome = outcome.and(self.conclude(next, done));
-                ended = self.tasks.try_join_next();
-            }
-            outcome?;
+            self.conclude_all(ended, done)?;
             if Instant::now() >= deadline {
                 return Ok(Progress::Busy);
             }
@@ -208,6 +210,19 @@ impl Transfers {
                 }
             }
         }
+    }
+
+    /// All at once: a failed batch is one failure of the worker, not one for each of its copies.
+    fn conclude_all(
+        &mut self,
+        mut first: Option<Result<Ended, JoinError>>,
+        done: &mut Done,
+    ) -> Result<(), WorkError> {
+        let mut outcome = Ok(());
+        while let Some(next) = first.take().or_else(|| self.tasks.try_join_next()) {
+            outcome = outcome.and(self.conclude(next, done));
+        }
+        outcome
     }
 
     fn conclude(

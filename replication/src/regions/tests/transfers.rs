@@ -232,6 +232,7 @@ async fn a_started_copy_reads_nothing_while_its_worker_is_paused() {
     assert_eq!(served(&world, NORTH), 0);
     copier.set_paused(false);
     work_until(&mut copier, async || in_west(&world, blob).await.is_some()).await;
+    assert_eq!(copier.done.failed, 0, "{}", copier.doing());
     assert_copied(&world, blob, &body).await;
 }
 
