@@ -86,6 +86,10 @@ impl Route {
         self.0.lock().window.bytes()
     }
 
+    pub(crate) fn in_flight_bytes(&self) -> u64 {
+        self.0.lock().in_flight_bytes
+    }
+
     fn latency(&self) -> Duration {
         self.0.lock().window.latency()
     }

@@ -32,7 +32,10 @@ const WINDOWS_AHEAD: u64 = 8;
 const MAX_FAR_RUNS: usize = 512;
 /// The longest call to a far drive. Shorter ones need more connections, each with its own slow start. Longer ones would
 /// outlast the horizon: at a loss of 0.01 % a TCP connection carries about 200 KB in a round trip.
-const MAX_FAR_CALL_BYTES: u64 = 512 << 10;
+const MAX_FAR_CALL_BYTES: u64 = 1 << 20;
+/// Runs that share the bytes in flight on a route. Calls then grow as TCP's windows do: a long call on a new connection
+/// would take six round trips, and the reader would wait for it.
+const FAR_RUNS_AT_ONCE: u64 = 32;
 /// A reader that needs less is served in time by one block after the other.
 const MIN_FAR_BYTES: u64 = 3 * Layout::DEFAULT_BLOCK_LEN as u64 / 2;
 
@@ -96,7 +99,10 @@ impl ReadAhead {
             return None;
         }
         let bytes = wanted_bytes.min(WINDOWS_AHEAD * window_bytes);
-        let run_bytes = (bytes / 2).min(window_bytes / 8);
+        let route_bytes = bytes.max(flow.route.in_flight_bytes() * k / far_blocks);
+        let run_bytes = (route_bytes / FAR_RUNS_AT_ONCE)
+            .min(bytes / 2)
+            .min(window_bytes / 8);
         let run_stripes = stripes_of(
             run_bytes.clamp(MIN_FAR_BYTES, k * MAX_FAR_CALL_BYTES),
             layout,

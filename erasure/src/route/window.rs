@@ -147,3 +147,29 @@ const MIN_TOLERATED: Duration = Duration::from_millis(50);
 const MAX_CUTS_IN_A_ROW: u32 = 3;
 /// If so many steps bring no queue back, the cut was too deep or had another cause.
 const SMALL_STEPS: u32 = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_horizon_returns_to_the_latency_in_two_steps_after_a_deep_cut() {
+        let ms = Duration::from_millis;
+        let mut window = Window::new(ms(400));
+        for (queueing_ms, horizon_ms) in [(300, 90), (0, 231), (0, 400), (0, 450)] {
+            tokio::time::advance(ms(1000)).await;
+            window.record(Sample {
+                bytes: 1 << 20,
+                took: ms(400),
+                delivered_bytes: 40 << 20,
+                waited: true,
+            });
+            window.observe(RoundTrip {
+                shortest: ms(100),
+                queueing: ms(queueing_ms),
+                age: ms(500),
+            });
+            assert_eq!(window.horizon.as_millis(), horizon_ms);
+        }
+    }
+}

@@ -122,6 +122,17 @@ async fn the_stores_own_read_has_more_in_flight_than_it_reserves() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn calls_grow_with_the_bytes_in_flight_of_all_readers() {
+    for (readers, longest_blocks) in [(1, 1), (32, 8)] {
+        let (lab, _) = far_lab(10_000 * MBIT);
+        copy(&lab.blobs, &blob(&lab, 8).await, readers);
+        sleep(15 * ROUND_TRIP).await;
+        let longest = lab.store.take_reads().iter().map(|it| it.count).max();
+        assert_eq!(longest, Some(longest_blocks), "{readers} readers");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_backlog_fills_a_link_without_a_standing_queue() {
     let mut loads = Vec::new();
     for (mbit, processes) in [(1, 1), (5, 1), (5, 3), (40, 1), (40, 3), (200, 1)] {
