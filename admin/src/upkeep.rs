@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use holdfast_admin_api::drives::{AddDrive, AddedView, DrainView, RemovedView};
 use holdfast_admin_api::workers::{LeaseView, OwedView, ProgressView, RepairView, WorkerView};
-use holdfast_metadata::drives::{DriveDuty, DriveRecord, WorkerOrders};
+use holdfast_metadata::drives::{DriveDuty, DriveRecord, OrdersChange, WorkerOrders};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_replication::runner::WorkerTable;
 use holdfast_replication::{
@@ -118,24 +118,23 @@ impl Upkeep {
     /// Tells all workers of a name what to do. Kept over restarts.
     pub(crate) async fn order(&self, worker: &str, order: WorkerOrder) -> Result<(), NotDone> {
         let unknown = || NotDone::NotFound(format!("there is no worker {worker}"));
-        if order == WorkerOrder::Run && worker == SCRUB {
-            return self.drives.host.request_scrub().await;
-        }
-        if order == WorkerOrder::Run {
-            return self.workers.wake(worker).then_some(()).ok_or_else(unknown);
-        }
+        let (pace_percent, paused) = match order {
+            WorkerOrder::Run if worker == SCRUB => return self.drives.host.request_scrub().await,
+            WorkerOrder::Run => return self.workers.wake(worker).then_some(()).ok_or_else(unknown),
+            WorkerOrder::Pace(percent) => (Some(percent), None),
+            WorkerOrder::Pause => (None, Some(true)),
+            WorkerOrder::Resume => (None, Some(false)),
+        };
         let _save = self.workers.begin_save();
-        let given = self.workers.order(worker, |orders| match order {
-            WorkerOrder::Pace(percent) => orders.pace = Some(percent),
-            WorkerOrder::Pause => orders.paused = true,
-            WorkerOrder::Resume => orders.paused = false,
-            WorkerOrder::Run => {}
+        let given = self.workers.order(worker, |orders| {
+            orders.pace = pace_percent.or(orders.pace);
+            orders.paused = paused.unwrap_or(orders.paused);
         });
-        let now = given.ok_or_else(unknown)?;
-        let orders = WorkerOrders {
+        given.ok_or_else(unknown)?;
+        let orders = OrdersChange {
             name: worker.to_owned(),
-            pace_percent: now.pace,
-            paused: now.paused,
+            pace_percent,
+            paused,
         };
         self.metadata
             .put_worker_orders(orders)

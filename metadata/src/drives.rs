@@ -82,3 +82,14 @@ pub struct WorkerOrders {
     /// Whether they rest until told otherwise.
     pub paused: bool,
 }
+
+/// A change of [`WorkerOrders`]. `None` keeps the stored value, which another process may just have set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OrdersChange {
+    /// The workers' name.
+    pub name: String,
+    /// The new pace.
+    pub pace_percent: Option<u8>,
+    /// Whether to pause or to resume.
+    pub paused: Option<bool>,
+}

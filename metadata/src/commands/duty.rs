@@ -8,7 +8,7 @@
 
 use holdfast_types::DriveId;
 
-use crate::drives::{DriveDuty, WorkerOrders};
+use crate::drives::{DriveDuty, OrdersChange};
 use crate::error::{MetadataError, Result};
 use crate::sql::{Dialect, Tx, values};
 use crate::tables::strays;
@@ -82,20 +82,22 @@ pub(crate) fn number_list(dialect: Dialect, numbers: impl Iterator<Item = u32>) 
 }
 
 /// Remembers what an operator told the workers of one name.
-pub(crate) async fn put_orders(tx: &mut Tx<'_>, orders: WorkerOrders) -> Result<()> {
-    let WorkerOrders {
+pub(crate) async fn put_orders(tx: &mut Tx<'_>, orders: OrdersChange) -> Result<()> {
+    let OrdersChange {
         name,
         pace_percent,
         paused,
     } = &orders;
     tx.execute(
         "INSERT INTO worker_orders (name, pace_percent, paused) VALUES ($1, $2, $3) \
-         ON CONFLICT (name) DO UPDATE SET pace_percent = excluded.pace_percent, \
-         paused = excluded.paused",
+         ON CONFLICT (name) DO UPDATE SET pace_percent = COALESCE($4, worker_orders.pace_percent), \
+         paused = COALESCE($5, worker_orders.paused)",
         values![
             name,
             u32::from(pace_percent.unwrap_or_default()),
-            u32::from(*paused)
+            u32::from(paused.unwrap_or_default()),
+            pace_percent.map(u32::from),
+            paused.map(u32::from)
         ],
     )
     .await?;

@@ -5,7 +5,7 @@ use holdfast_types::DriveId;
 
 use super::{Metadata, Result};
 use crate::commands::duty::{forget_strays_of, put_orders, set_duty};
-use crate::drives::{DriveDuty, DriveRecord, Running, WorkerOrders};
+use crate::drives::{DriveDuty, DriveRecord, OrdersChange, Running, WorkerOrders};
 use crate::queries::duty;
 
 /// What is wanted of drives and workers.
@@ -70,7 +70,7 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`.
     #[boxed]
-    pub async fn put_worker_orders(&self, orders: WorkerOrders) -> Result<()> {
+    pub async fn put_worker_orders(&self, orders: OrdersChange) -> Result<()> {
         command!(self, put_orders(orders))
     }
 

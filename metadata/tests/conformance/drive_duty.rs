@@ -4,7 +4,7 @@
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
-use holdfast_metadata::drives::{DriveDuty, PlacedOn, WorkerOrders};
+use holdfast_metadata::drives::{DriveDuty, OrdersChange, PlacedOn, WorkerOrders};
 use holdfast_metadata::membership::Membership;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::{
@@ -211,16 +211,27 @@ async fn orders_are_remembered(world: World) {
         pace_percent,
         paused,
     };
-    for one in [
-        orders("scrub", Some(5), false),
-        orders("repair", None, true),
-        orders("scrub", Some(7), true),
+    for (name, pace_percent, paused) in [
+        ("copy", Some(5), Some(true)),
+        ("copy", None, Some(false)),
+        ("repair", None, Some(true)),
+        ("scrub", Some(5), Some(true)),
+        ("scrub", Some(7), None),
     ] {
-        world.metadata.put_worker_orders(one).await.unwrap();
+        let change = OrdersChange {
+            name: name.to_owned(),
+            pace_percent,
+            paused,
+        };
+        world.metadata.put_worker_orders(change).await.unwrap();
     }
     assert_eq!(
         world.metadata.worker_orders().await.unwrap(),
-        [orders("repair", None, true), orders("scrub", Some(7), true)]
+        [
+            orders("copy", Some(5), false),
+            orders("repair", None, true),
+            orders("scrub", Some(7), true)
+        ]
     );
 }
 

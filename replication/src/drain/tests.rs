@@ -193,10 +193,10 @@ async fn drain_and_repair_rebuild_each_fragment_of_a_lost_drive_once() {
         assert_eq!(handle.status()[&old].obstacle, "");
 
         for (paused, obstacle) in [(true, REPAIR_PAUSED), (false, "")] {
-            let orders = holdfast_metadata::drives::WorkerOrders {
+            let orders = holdfast_metadata::drives::OrdersChange {
                 name: "repair".to_owned(),
                 pace_percent: None,
-                paused,
+                paused: Some(paused),
             };
             world.metadata.put_worker_orders(orders).await.unwrap();
             rounds(&mut drain).await;

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
-use holdfast_metadata::drives::WorkerOrders;
+use holdfast_metadata::drives::OrdersChange;
 use tokio::sync::{Semaphore, watch};
 
 use super::*;
@@ -42,10 +42,10 @@ impl Worker for Marker {
         }
         // Its set is gone, or it goes on.
         drop(self.is_frozen.wait_for(|is_frozen| !is_frozen).await);
-        let mark = WorkerOrders {
+        let mark = OrdersChange {
             name: format!("{}-{:06}", self.set, self.marks),
             pace_percent: None,
-            paused: false,
+            paused: None,
         };
         self.metadata.put_worker_orders(mark).await?;
         self.marks += 1;
