@@ -13,6 +13,7 @@ mod helper;
 mod lane;
 mod offers;
 mod one;
+mod pause;
 mod queue;
 mod rate;
 mod search;
@@ -118,9 +119,7 @@ impl Worker for Copier {
     }
 
     fn set_paused(&mut self, paused: bool) {
-        if paused {
-            self.transfers.suspend();
-        }
+        self.transfers.pause().set(paused);
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
@@ -177,6 +176,10 @@ impl Worker for Copier {
     }
 
     fn doing(&self) -> String {
+        if self.transfers.pause().is_set() {
+            // Copies that end meanwhile are counted after the pause.
+            return self.done.describe("to this region before the pause");
+        }
         let offered = self.transfers.offered();
         let mut state = format!(
             "to this region, {} in progress",

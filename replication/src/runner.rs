@@ -167,7 +167,11 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<Tenure>, seat: &Sea
             worker.set_paused(is_paused);
         }
         if is_paused {
-            table.change(row, |status| status.state = WorkerState::Paused);
+            let doing = worker.doing();
+            table.change(row, |status| {
+                status.state = WorkerState::Paused;
+                status.doing = doing;
+            });
             forecast = Forecast::default();
             tokio::select! {
                 () = stop.cancelled() => {}

@@ -61,6 +61,7 @@ impl CopyHelper {
 
     fn wants_task(&self) -> bool {
         Instant::now() >= self.rests_until
+            && !self.shared.pause.is_set()
             && self.lanes.values().all(|lane| lane.needs_work())
             && !self.workers.holds_lease(&[COPY_WORKER])
     }
@@ -143,10 +144,9 @@ impl Worker for CopyHelper {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         self.collect();
-        if self.workers.orders(COPY_WORKER).paused {
-            self.set_paused(true);
-            return Ok(Progress::Idle);
-        }
+        self.shared
+            .pause
+            .set(self.workers.orders(COPY_WORKER).paused);
         let task = match self.wants_task() {
             true => self.metadata.claim_copy_task().await?,
             false => None,

@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use super::batch::Batches;
 use super::lane::{Lane, LaneId, Slot};
+use super::pause::Pause;
 use super::source::{Source, out_of_reach};
 use super::throttle::Throttles;
 use crate::moves::{Role, Targets};
@@ -43,7 +44,7 @@ pub(super) enum Copied {
     Not(String),
     /// The same after bytes had crossed the link.
     Discarded(String),
-    /// The lease holder was paused or lost its lease, which is no failure of the copy. Helpers never report this.
+    /// The worker lost its lease or was paused for long, which is no failure of the copy.
     Suspended,
 }
 
@@ -58,6 +59,7 @@ impl Copied {
 pub(super) struct Shared {
     /// The handle under the lease's current term, if there is one.
     pub(super) leased: watch::Sender<Option<Metadata>>,
+    pub(super) pause: Pause,
     pub(super) batches: Arc<Batches>,
     pub(super) throttles: Arc<Throttles>,
     policies: Arc<Policies>,
@@ -91,6 +93,7 @@ impl Shared {
         Copying {
             metadata: metadata.clone(),
             leased: self.leased.subscribe(),
+            pause: self.pause.clone(),
             blobs: blobs.clone(),
             policies: Arc::clone(&self.policies),
             batches: Arc::clone(&self.batches),
@@ -106,6 +109,7 @@ pub(super) struct Copying {
     pub(super) metadata: Metadata,
     /// The same under the present term of the lease, which may be a later one.
     pub(super) leased: watch::Receiver<Option<Metadata>>,
+    pub(super) pause: Pause,
     pub(super) blobs: Blobs,
     pub(super) policies: Arc<Policies>,
     pub(super) batches: Arc<Batches>,
@@ -193,6 +197,9 @@ impl Copying {
         spec: PutSpec,
         drives: &Drives,
     ) -> Result<Receipt, Copied> {
+        if !self.pause.ends_in_time().await {
+            return Err(Copied::Suspended);
+        }
         let mut source = Source::new(self, owed);
         source.prefetch().await;
         let _permit = tokio::select! {

@@ -89,7 +89,7 @@ impl<'c> Source<'c> {
         self.has_begun
     }
 
-    /// Whether the last read found the worker paused or without its lease.
+    /// Whether the last read failed because of a long pause or a lost lease.
     pub(super) const fn was_suspended(&self) -> bool {
         self.was_suspended
     }
@@ -135,6 +135,10 @@ impl<'c> Source<'c> {
 
     /// The next block, and the region that it came from.
     async fn read(&mut self) -> Result<(Region, Bytes), SourceError> {
+        if !self.copying.pause.ends_in_time().await {
+            self.was_suspended = true;
+            return Err(SourceError("the worker is paused".to_owned()));
+        }
         // Starting over costs little until then, and frees the slot.
         let may_wait = self.offset >= SMALL_BYTES;
         let timeout = match self.copying.role {

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::Done;
 use super::offers::{Offer, Offers, POLL};
 use super::one::{Copied, Copying, Shared};
+use super::pause::Pause;
 use super::queue::Queue;
 use crate::worker::{Progress, WorkError};
 
@@ -57,10 +58,16 @@ impl Transfers {
         Arc::clone(&self.shared.batches)
     }
 
-    /// After a pause or a lost lease, nothing is read until the next step. Large copies are kept, because a broken link may cut
+    pub(super) const fn pause(&self) -> &Pause {
+        &self.shared.pause
+    }
+
+    /// After a lost lease, nothing is read until the next step. Large copies are kept, because a broken link may cut
     /// off the database too. That is safe whatever another worker does meanwhile: no two attempts share a generation.
     pub(super) fn suspend(&self) {
         self.shared.leased.send_replace(None);
+        // Paused copies could not renew their reservations.
+        self.shared.pause.set(false);
     }
 
     /// Starts and collects copies for a while. They go on between steps.
@@ -70,18 +77,10 @@ impl Transfers {
         blobs: &Blobs,
         done: &mut Done,
     ) -> Result<Progress, WorkError> {
-        let was_suspended = self
-            .shared
-            .leased
-            .send_replace(Some(metadata.clone()))
-            .is_none();
+        self.shared.leased.send_replace(Some(metadata.clone()));
         let before = std::mem::replace(&mut self.drives_in_reach, blobs.drives_in_reach());
-        if was_suspended || self.drives_in_reach > before {
+        if self.drives_in_reach > before {
             self.queue.retry_now();
-        }
-        if was_suspended {
-            // The retry pass would skip the copies that have ended meanwhile.
-            self.conclude_all(None, done)?;
         }
         self.refresh(metadata).await?;
         let deadline = Instant::now() + STEP;
@@ -215,11 +214,11 @@ impl Transfers {
     /// All at once: a failed batch is one failure of the worker, not one for each of its copies.
     fn conclude_all(
         &mut self,
-        mut first: Option<Result<Ended, JoinError>>,
+        mut ended: Option<Result<Ended, JoinError>>,
         done: &mut Done,
     ) -> Result<(), WorkError> {
         let mut outcome = Ok(());
-        while let Some(next) = first.take().or_else(|| self.tasks.try_join_next()) {
+        while let Some(next) = ended.take().or_else(|| self.tasks.try_join_next()) {
             outcome = outcome.and(self.conclude(next, done));
         }
         outcome
@@ -238,6 +237,9 @@ impl Transfers {
         self.under_way.remove(&blob);
         if let Ok(Copied::Discarded(_)) = copied {
             self.backoff.record_failure(blob, RETRY, now());
+        }
+        if let Ok(Copied::Suspended) = copied {
+            self.queue.retry_now();
         }
         let copied = match copied {
             // It may be from an earlier term. If not, the next renewal finds out.

@@ -233,7 +233,26 @@ async fn a_started_copy_reads_nothing_while_its_worker_is_paused() {
     copier.set_paused(false);
     work_until(&mut copier, async || in_west(&world, blob).await.is_some()).await;
     assert_eq!(copier.done.failed, 0, "{}", copier.doing());
-    assert_copied(&world, blob, &body).await;
+    assert_eq!(assert_copied(&world, blob, &body).await, 1);
+}
+
+#[tokio::test]
+async fn a_pause_in_the_middle_of_a_copy_keeps_its_bytes() {
+    let (world, body) = (world().await, random(32 * MIB));
+    let blob = put(&world, &[NORTH], &body).await;
+    let mut copier = copier(&world);
+    copy_a_part(&world, &mut copier, NORTH).await;
+    copier.set_paused(true);
+    limit(&world, NORTH, 1 << 40).await;
+    for _ in 0..4 {
+        // So that the copy learns of the new limit.
+        copier.work().await.unwrap();
+    }
+    assert!(served(&world, NORTH) < body.len());
+    assert!(copier.doing().contains("before the pause"));
+    copier.set_paused(false);
+    rounds(&mut copier).await;
+    assert_eq!(assert_copied(&world, blob, &body).await, 1);
 }
 
 #[tokio::test]

@@ -71,7 +71,7 @@ async fn the_holder_takes_back_unclaimed_tasks_and_those_of_a_dead_helper() {
 }
 
 #[tokio::test]
-async fn a_pause_of_the_copier_aborts_the_tasks_of_its_helpers() {
+async fn a_pause_of_the_copier_holds_the_tasks_of_its_helpers() {
     let ((world, blobs, mut holder, _), workers) = (backlog(3).await, Workers::new());
     let mut helper = CopyHelper::new(world.metadata.clone(), &world.blobs, &workers);
     work_until(&mut holder, async || has_tasks(&world).await).await;
@@ -82,11 +82,14 @@ async fn a_pause_of_the_copier_aborts_the_tasks_of_its_helpers() {
         paused: true,
     };
     workers.table().remember(COPY_WORKER, paused);
+    for _ in 0..5 {
+        helper.work().await.unwrap();
+    }
+    assert_eq!(served(&world, EAST), 0);
+    workers.table().remember(COPY_WORKER, Orders::default());
     rounds(&mut helper).await;
-    assert!(helper.doing().contains("0 tasks"), "{}", helper.doing());
-    assert_eq!(owed_blobs(&world).await, 3);
-    world.clock.advance_ms(CLAIM_MS + 1);
-    finish(&world, holder, &blobs).await;
+    assert_eq!(owed_blobs(&world).await, 2);
+    assert_eq!(finish(&world, holder, &blobs).await, [1; 3]);
 }
 
 #[tokio::test]

@@ -1,0 +1,53 @@
+//! An operator's pause of the copies. They wait where they are, so no byte crosses the link twice.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+/// Copies are abandoned after this. Storage nodes keep their fragments open for an hour.
+const MAX_WAIT: Duration = Duration::from_secs(30 * 60);
+
+/// Shared by all copies of one worker. Holds the time at which the pause began.
+#[derive(Clone, Default)]
+pub(super) struct Pause(watch::Sender<Option<Instant>>);
+
+impl Pause {
+    pub(super) fn set(&self, paused: bool) {
+        if paused != self.is_set() {
+            self.0.send_replace(paused.then(Instant::now));
+        }
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
+    /// Waits while there is a pause. Returns `false` once it has lasted [`MAX_WAIT`].
+    pub(super) async fn ends_in_time(&self) -> bool {
+        let Some(began) = *self.0.borrow() else {
+            return true;
+        };
+        let mut changes = self.0.subscribe();
+        timeout_at(began + MAX_WAIT, changes.wait_for(Option::is_none))
+            .await
+            .is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn all_waits_end_together_in_a_long_pause() {
+        let (pause, began) = (Pause::default(), Instant::now());
+        for _ in 0..2 {
+            pause.set(true);
+            assert!(!pause.ends_in_time().await);
+            assert_eq!(began.elapsed(), MAX_WAIT);
+        }
+        pause.set(false);
+        assert!(pause.ends_in_time().await);
+    }
+}
