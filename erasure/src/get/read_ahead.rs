@@ -102,7 +102,7 @@ impl ReadAhead {
         let route_bytes = bytes.max(flow.route.in_flight_bytes() * k / far_blocks);
         let run_bytes = (route_bytes / FAR_RUNS_AT_ONCE)
             .min(bytes / 2)
-            .min(window_bytes / 8);
+            .min(window_bytes / 16);
         let run_stripes = stripes_of(
             run_bytes.clamp(MIN_FAR_BYTES, k * MAX_FAR_CALL_BYTES),
             layout,
