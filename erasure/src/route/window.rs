@@ -1,6 +1,6 @@
 //! How many bytes may be in flight on a route: its measured rate times a *horizon*.
 //!
-//! The rate is the highest recent average of samples as in BBR. On a full link a call takes one horizon, so the
+//! The rate is the highest recent delivery rate, sampled as in BBR. On a full link a call takes one horizon, so the
 //! horizon should be as long as a call takes on an idle link, and little more. A call's own duration can't show that: it
 //! includes handshakes, TCP's slow start, lost packets and the disk. The status requests to the nodes include none of
 //! these. So the horizon grows until they wait in a queue, and is then cut by their wait, which drains the queue.
@@ -12,13 +12,8 @@ use tokio::time::Instant;
 
 #[derive(Debug)]
 pub(super) struct Window {
-    /// The highest averages of this period and the one before, in bytes a second.
+    /// The highest samples of this period and the one before, in bytes a second.
     rates: [f64; 2],
-    /// The highest single sample of this period, until the first cut. It rises sooner, but calls end in bursts, so it can
-    /// be twice the link's rate. A cut would then leave the queue in place.
-    startup_rate: Option<f64>,
-    /// The average of the bytes that arrive during one call, weighted like `latency`.
-    delivered_bytes: f64,
     period_began: Instant,
     /// The average duration of calls, over about a third of the bytes in flight.
     latency: Duration,
@@ -48,8 +43,6 @@ impl Window {
     pub(super) fn new(round_trip: Duration) -> Self {
         Self {
             rates: [INITIAL_RATE; 2],
-            startup_rate: Some(INITIAL_RATE),
-            delivered_bytes: 0.0,
             period_began: Instant::now(),
             latency: round_trip,
             horizon: INITIAL_HORIZON,
@@ -67,8 +60,7 @@ impl Window {
 
     /// In bytes a second.
     pub(super) fn rate(&self) -> f64 {
-        let least = self.startup_rate.unwrap_or(MIN_RATE);
-        self.rates[0].max(self.rates[1]).max(least)
+        self.rates[0].max(self.rates[1]).max(MIN_RATE)
     }
 
     pub(super) const fn latency(&self) -> Duration {
@@ -80,25 +72,18 @@ impl Window {
         let in_flight_bytes = self.rate() * self.latency.as_secs_f64();
         let weight = (3.0 * sample.bytes as f64 / in_flight_bytes).min(0.25);
         self.latency = self.latency.mul_f64(1.0 - weight) + took.mul_f64(weight);
-        self.delivered_bytes += (sample.delivered_bytes as f64 - self.delivered_bytes) * weight;
         self.was_full |= sample.waited;
         // A low rate says nothing about a link that had little to carry.
         let was_busy = sample.waited || took > self.horizon;
         if was_busy && self.period_began.elapsed() >= RATE_PERIOD {
             (self.rates, self.period_began) = ([0.0, self.rates[0]], Instant::now());
-            self.startup_rate = self.startup_rate.map(|_| MIN_RATE);
         }
-        self.rates[0] = self.rates[0].max(self.delivered_bytes / self.latency.as_secs_f64());
-        if let Some(rate) = &mut self.startup_rate {
-            *rate = rate.max(sample.delivered_bytes as f64 / took.as_secs_f64());
-        }
+        self.rates[0] = self.rates[0].max(sample.delivered_bytes as f64 / took.as_secs_f64());
     }
 
     /// Starts over: the link may have become much slower.
     pub(super) fn forget_rate(&mut self) {
         self.rates = self.rates.map(|rate| rate.min(INITIAL_RATE));
-        self.startup_rate = self.startup_rate.map(|_| INITIAL_RATE);
-        self.delivered_bytes = 0.0;
     }
 
     /// Adjusts the horizon, once for each status request.
@@ -131,7 +116,6 @@ impl Window {
         } else if self.cuts_in_a_row < MAX_CUTS_IN_A_ROW {
             self.cuts_in_a_row += 1;
             self.steps_since_cut = 0;
-            self.startup_rate = None;
             let own_queueing = status.queueing - self.foreign_queueing;
             let unqueued = self.latency.saturating_sub(own_queueing);
             // Bursts of calls often cause a short queue twice in a row.
@@ -173,15 +157,15 @@ const SMALL_STEPS: u32 = 3;
 mod tests {
     use super::*;
 
-    /// A second of calls of 400 ms at 100 MB/s, of which one sees a burst. Returns the horizon in milliseconds.
+    /// A second of calls of 400 ms at 100 MB/s. Returns the horizon in milliseconds.
     async fn busy_second(window: &mut Window, queueing_ms: u64) -> u128 {
         let ms = Duration::from_millis;
         tokio::time::advance(ms(1000)).await;
-        for call in 0..100 {
+        for _ in 0..100 {
             window.record(Sample {
                 bytes: 1_000_000,
                 took: ms(400),
-                delivered_bytes: if call == 50 { 80_000_000 } else { 40_000_000 },
+                delivered_bytes: 40_000_000,
                 waited: true,
             });
         }
@@ -219,11 +203,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn bursts_neither_raise_the_rate_nor_halve_the_horizon() {
+    async fn a_second_short_queue_does_not_halve_the_horizon() {
         let mut window = Window::new(Duration::from_millis(100));
         busy_second(&mut window, 70).await;
         assert!(busy_second(&mut window, 70).await > 240);
-        assert!((100e6..110e6).contains(&window.rate()));
         assert!(busy_second(&mut window, 200).await < 120, "a long queue");
     }
 }
