@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_metadata::drives::OrdersChange;
+use holdfast_metadata::drives::{OrdersChange, WorkerOrders};
 use holdfast_metadata::lease::{Fence, LeaseAnswer, TakeLease};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Clock, SystemClock};
@@ -241,10 +241,12 @@ async fn a_change_under_way_is_waited_for_and_none_comes_after(world: World) {
     let late = frozen.put_worker_orders(orders("late")).await.unwrap_err();
     assert!(matches!(late, MetadataError::LeaseLost(_)), "{late}");
     let left = world.metadata.worker_orders().await.unwrap();
-    assert_eq!(
-        Vec::from_iter(left.iter().map(|it| &it.name)),
-        ["under way"]
-    );
+    let saved = WorkerOrders {
+        name: "under way".to_owned(),
+        pace_percent: Some(7),
+        paused: false,
+    };
+    assert_eq!(left, [saved]);
 }
 
 /// Returns when a transaction of this database waits for another.
