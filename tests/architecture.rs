@@ -71,7 +71,7 @@ fn manifest(folder: &Path) -> toml::Table {
 
 /// Every package of the workspace by name, with its manifest.
 fn packages() -> BTreeMap<String, toml::Table> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = holdfast_test_support::root();
     let workspace = manifest(root);
     let members = workspace["workspace"]["members"].as_array().unwrap();
     let folders = members
@@ -148,7 +148,7 @@ fn each_crate_imports_only_what_it_may() {
 
 #[test]
 fn the_manual_lists_the_crates_in_the_order_of_their_imports() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = holdfast_test_support::root();
     let page = std::fs::read_to_string(root.join("docs/internals/architecture.md")).unwrap();
     let section = page.split("\n## ").find(|it| it.starts_with("Crates"));
     let listed: Vec<String> = (section.unwrap().lines())
@@ -217,7 +217,7 @@ fn writes_versions(source: &str) -> bool {
 
 #[test]
 fn only_the_versions_module_writes_versions_and_slices() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = holdfast_test_support::root();
     let mut paths = vec![root.join("metadata/src")];
     while let Some(path) = paths.pop() {
         if MAY_WRITE_VERSIONS.iter().any(|it| path == root.join(it)) {
@@ -303,7 +303,7 @@ fn cyclic_imports(modules: &BTreeMap<String, String>) -> Vec<(&str, &str)> {
 
 #[test]
 fn no_import_cycle_spans_two_modules_of_admin() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("admin/src");
+    let root = holdfast_test_support::root().join("admin/src");
     let (mut paths, mut modules) = (vec![root.clone()], BTreeMap::new());
     while let Some(path) = paths.pop() {
         let name = format!("crate/{}", path.strip_prefix(&root).unwrap().display());

@@ -6,6 +6,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use holdfast_test_support::root;
+
 /// The rows of one machine, of a database with standbys, of a cluster, and of its regions.
 const ROWS: [&str; 54] = [
     "F1", "F2", "F3", "F4", "F5", "F6", "F7", "F8", "F9", "F10", "F11", "F12", "F13", "F14", "F15",
@@ -13,10 +15,6 @@ const ROWS: [&str; 54] = [
     "F29", "F30", "F31", "F32", "F33", "F34", "F35", "F36", "F37", "F38", "F39", "F40", "F41",
     "F42", "F43", "F44", "F45", "F46", "F47", "F48", "F49", "F50", "F51", "F52", "F53", "F54",
 ];
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
 
 /// Each row by its name, with what it says of its tests.
 fn rows() -> Vec<(String, String)> {

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clock.c");
+const SOURCE: &str = "tests/support/clock.c";
 
 /// The compiled library. It must outlive the processes that have it.
 #[derive(Debug)]
@@ -18,8 +18,9 @@ impl ClockLibrary {
     pub fn build() -> Self {
         let library = Self(TempDir::new().expect("a folder can be made"));
         let compiled = Command::new("cc")
-            .args(["-shared", "-fPIC", "-O2", SOURCE, "-o"])
+            .args(["-shared", "-fPIC", "-O2", "-o"])
             .arg(library.path())
+            .arg(crate::root().join(SOURCE))
             .status();
         assert!(compiled.is_ok_and(|it| it.success()), "{SOURCE} compiles");
         for path in [library.0.path(), &library.path()] {

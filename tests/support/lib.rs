@@ -22,5 +22,15 @@ pub mod server;
 pub mod verify;
 pub mod xml;
 
-/// The top folder of the repository.
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+/// The top folder of the sources. It is found at run time, because long runs test a copy of the checkout.
+pub fn root() -> &'static Path {
+    static ROOT: LazyLock<PathBuf> = LazyLock::new(|| {
+        let folder = std::env::current_dir().expect("there is a working directory");
+        let root = folder.ancestors().find(|it| it.join("Cargo.lock").exists());
+        root.expect("tests start in their crate's folder").into()
+    });
+    &ROOT
+}

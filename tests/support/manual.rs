@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use super::server::{ACCESS_KEY, SECRET_KEY, Server, binary, free_address, root_folder};
@@ -25,7 +25,7 @@ struct Block {
 impl Page {
     /// `path` is relative to the repository, such as `docs/regions.md`.
     pub fn read(path: &str) -> Self {
-        let file = Path::new(crate::ROOT).join(path);
+        let file = crate::root().join(path);
         let text = fs::read_to_string(file).expect("the page exists");
         let (mut blocks, mut heading) = (Vec::new(), "");
         let mut lines = text.lines();

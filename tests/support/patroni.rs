@@ -383,7 +383,7 @@ fn etcds(program: &Path, folder: &Path) -> Vec<(Program, SocketAddr)> {
 
 /// Writes the configuration of `docker/cluster` with the places of a test.
 fn write_config(folder: &Path) {
-    let given = Path::new(crate::ROOT).join("docker/cluster");
+    let given = crate::root().join("docker/cluster");
     let script = folder.join("make-database.sh");
     fs::copy(given.join("make-database.sh"), &script).expect("a file can be copied");
     let text = fs::read_to_string(given.join("patroni.yaml")).expect("it can be read");
@@ -424,18 +424,18 @@ fn ending(as_user: &[String], programs: &Path, folder: &Path) -> Child {
 
 /// Where `tests/run` has put Patroni's interpreter.
 fn python() -> PathBuf {
-    let python = Path::new(crate::ROOT).join("target/venv-patroni/bin/python");
+    let python = crate::root().join("target/venv-patroni/bin/python");
     fs::canonicalize(&python).unwrap_or(python)
 }
 
 fn packages() -> Option<PathBuf> {
-    let versions = fs::read_dir(Path::new(crate::ROOT).join("target/venv-patroni/lib")).ok()?;
+    let versions = fs::read_dir(crate::root().join("target/venv-patroni/lib")).ok()?;
     let mut packages = versions.flatten().map(|it| it.path().join("site-packages"));
     packages.find(|it| it.join("patroni").exists())
 }
 
 fn etcd() -> Option<PathBuf> {
-    let own = Path::new(crate::ROOT).join("target/etcd/usr/bin/etcd");
+    let own = crate::root().join("target/etcd/usr/bin/etcd");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut all = std::env::split_paths(&path).map(|it| it.join("etcd"));
     own.exists()

@@ -10,7 +10,7 @@ use crate::api;
 use crate::endpoint::Endpoint;
 use crate::error::ErrorView;
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json");
+const FILE: &str = "../../docs/openapi.json";
 
 #[test]
 fn the_openapi_file_is_current() {

@@ -267,7 +267,7 @@ impl Facts {
 }
 
 fn check(healthy: fn() -> Facts, cases: &[Case]) {
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring.md");
+    let manual = "../docs/monitoring.md";
     let manual = std::fs::read_to_string(manual).unwrap();
     for (name, change, expected, fragments) in cases {
         let mut facts = healthy();

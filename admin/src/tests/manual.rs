@@ -9,7 +9,7 @@ use super::server::{Server, drives};
 
 /// The cells of each row of a page's tables whose first one is code: `| `NAME` | ... |`.
 fn rows(page: &str) -> Vec<Vec<String>> {
-    let file = format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"));
+    let file = format!("../docs/{page}");
     let text = std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{file}: {error}"));
     let rows = text.lines().filter(|line| line.starts_with("| `"));
     rows.map(|row| {
@@ -82,10 +82,7 @@ async fn each_metric_is_in_the_manual_with_its_type_and_the_other_way_round() {
 
 /// The lines of the alert rules, trimmed.
 fn alert_rules() -> Vec<String> {
-    let file = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../docker/cluster/monitoring/alerts.yaml"
-    );
+    let file = "../docker/cluster/monitoring/alerts.yaml";
     let text = std::fs::read_to_string(file).unwrap();
     text.lines().map(|line| line.trim().to_owned()).collect()
 }

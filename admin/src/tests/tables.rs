@@ -64,7 +64,7 @@ fn metric_rows(scrape: &str) -> Vec<Row<'_>> {
 }
 
 fn assert_current(page: &str, header: &str, rows: Vec<Row<'_>>) {
-    let file = format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"));
+    let file = format!("../docs/{page}");
     let read = || std::fs::read_to_string(&file).unwrap();
     let current = fill_tables(&read(), header, rows);
     if super::is_update() && read() != current {

@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 use holdfast_codec::{Code, Codec, Reference, Vectorized};
 use sha2::{Digest, Sha256};
 
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/parity.txt");
+const GOLDEN: &str = "golden/parity.txt";
 
 /// SplitMix64, eight little-endian bytes a step: `k` blocks of `len` bytes, one after the other.
 fn data(seed: u64, k: usize, len: usize) -> Vec<Vec<u8>> {

@@ -3,7 +3,7 @@ mod sites;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use clap::Parser;
@@ -91,12 +91,7 @@ fn machines(drives: &[usize], zones: usize) -> Vec<Machine> {
 }
 
 fn page(name: &str) -> String {
-    fs::read_to_string(
-        Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("docs")
-            .join(name),
-    )
-    .unwrap()
+    fs::read_to_string(holdfast_test_support::root().join("docs").join(name)).unwrap()
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn bench_at(endpoint: &str, line: &str) -> Output {
 }
 
 fn command(endpoint: &str, line: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    let mut command = Command::new(crate::support::server::binary());
     command
         .arg("bench")
         .args(line.split_whitespace())

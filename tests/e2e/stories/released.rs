@@ -26,8 +26,7 @@ impl Released {
     /// Unpacks it where a server is to have its data folder.
     pub(crate) fn unpack(data: &Path) -> Self {
         let folder = data.parent().unwrap();
-        let packed =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/store-1a8ea65.tar.xz");
+        let packed = crate::support::root().join("tests/released/store-1a8ea65.tar.xz");
         let mut tar = Command::new("tar");
         tar.arg("-xJf").arg(packed).arg("-C").arg(folder);
         let unpacked = tar.arg("--strip-components=1").status();

@@ -6,10 +6,7 @@
 use serde_json::{Value, json};
 
 fn released() -> Value {
-    let file = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../tests/released/openapi-c434d29.json"
-    );
+    let file = "../../tests/released/openapi-c434d29.json";
     serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()
 }
 

@@ -284,7 +284,7 @@ impl Row {
 
 /// The rows of the tables below a heading.
 fn rows(heading: &str) -> Vec<Row> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/s3-compat.md");
+    let path = "../../docs/s3-compat.md";
     let page = std::fs::read_to_string(path).unwrap();
     let (_, section) = page.split_once(&format!("\n## {heading}\n")).unwrap();
     let section = section.split("\n## ").next().unwrap();
@@ -466,7 +466,7 @@ fn the_page_has_each_header_of_an_answer() {
 
 #[test]
 fn the_page_has_the_words_that_choose_an_operation() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/s3-compat.md");
+    let path = "../../docs/s3-compat.md";
     let page = std::fs::read_to_string(path).unwrap();
     let (_, words) = page.split_once("\n<!-- words -->\n").unwrap();
     let words = words.split("\n\n").next().unwrap();

@@ -291,7 +291,7 @@ fn a_refused_method_is_told_which_are_allowed() {
 
 /// Maps each operation on the compatibility page to the rest of its row. Operations may share a row.
 fn documented() -> BTreeMap<String, String> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/s3-compat.md");
+    let path = "../../docs/s3-compat.md";
     let page = std::fs::read_to_string(path).unwrap();
     page.lines()
         .filter_map(|line| line.strip_prefix("| `"))

@@ -34,8 +34,7 @@ fn configuration(cluster: &Cluster) -> String {
         let targets = targets.join(", ");
         format!("  - {{job_name: {name}, static_configs: [{{targets: [{targets}]}}]}}\n")
     };
-    let alerts =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("docker/cluster/monitoring/alerts.yaml");
+    let alerts = crate::support::root().join("docker/cluster/monitoring/alerts.yaml");
     format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: ['{}']\nscrape_configs:\n{}{}",
         alerts.display(),

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -240,7 +240,7 @@ fn open(fixture: &str) -> Opened {
     server.cluster().in_two_regions();
     server.cluster().assume_joined();
     let folder = folder_of(&server);
-    let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join(fixture);
+    let packed = crate::support::root().join(fixture);
     let mut tar = Command::new("tar");
     let status = tar.arg("-xJf").arg(packed).arg("-C").arg(&folder).status();
     assert!(status.unwrap().success(), "tar and xz work");

@@ -114,7 +114,7 @@ fn requests(client: &Client) -> Vec<String> {
 
 /// What `holdfast admin` says, to people and to programs.
 fn admin(server: &Server, arguments: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    let mut command = Command::new(crate::support::server::binary());
     command
         .arg("admin")
         .args(["--endpoint", &format!("http://{}", server.admin)])

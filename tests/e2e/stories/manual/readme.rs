@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::Path;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
@@ -74,7 +73,7 @@ fn three_machines(page: &mut Page) {
 
 /// For commands that need other machines or a container engine: the test of `page` runs the same lines.
 fn assert_tested_in(commands: &str, page: &str) {
-    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).unwrap();
+    let text = fs::read_to_string(crate::support::root().join(page)).unwrap();
     for command in commands.lines().map(without_comment) {
         let is_there = text.lines().any(|line| without_comment(line) == command);
         assert!(is_there, "`{command}` is not in {page}");

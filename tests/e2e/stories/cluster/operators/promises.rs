@@ -236,7 +236,7 @@ struct Balancer {
 impl Balancer {
     fn start(server: &mut Server) -> Self {
         let s3 = free_address();
-        let shipped = concat!(env!("CARGO_MANIFEST_DIR"), "/docker/cluster/haproxy.cfg");
+        let shipped = "docker/cluster/haproxy.cfg";
         let mut config = fs::read_to_string(shipped)
             .unwrap()
             .replace("maxconn 8000", "maxconn 100")
