@@ -89,7 +89,7 @@ impl DatabaseSecrets {
         Ok(())
     }
 
-    /// The settings of `membership.py`.
+    /// The plan that the programs of `packaging/database` read.
     fn membership(&self, plan: &Plan, machine: &Machine) -> String {
         let server = |it: &Machine, shared_site: bool| json!({"name": it.name, "host": it.host(), "site": it.region, "shared_site": shared_site});
         let mut planned = plan.database_machines();
@@ -106,6 +106,7 @@ impl DatabaseSecrets {
             "servers": planned.iter().map(|it| server(it, !has_sites)).collect::<Vec<_>>(),
             "former": former.iter().map(|it| server(&it.machine, it.shared_site)).collect::<Vec<_>>(),
             "nodes": nodes.collect::<BTreeMap<_, _>>(),
+            // For the programs of 0.16, on a machine whose package is not upgraded yet.
             "password": self.0[PASSWORDS[1]].trim(),
         });
         format!("{settings:#}\n")
@@ -256,11 +257,7 @@ fn certificate_params(name: &str) -> CertificateParams {
     params
 }
 
-const TEMPLATES: [(&str, &str); 9] = [
-    (
-        "usr/local/lib/holdfast/membership.py",
-        include_str!("templates/membership.py"),
-    ),
+const TEMPLATES: [(&str, &str); 8] = [
     (
         "etc/systemd/system/holdfast-membership.service",
         include_str!("templates/holdfast-membership.service"),

@@ -1,29 +1,11 @@
-//! The command `holdfast-database` and the monitor of each database machine. Compose runs the same monitor.
+//! The command `holdfast-database` and the monitor of each database machine. Their programs are in
+//! `packaging/database`, and come with the package.
 
 use super::folder::Files;
 use super::machine::Machine;
 use super::plan::Plan;
 
 pub(super) fn add_files(files: &mut Files) {
-    macro_rules! add_modules {
-        ($($name:literal),*) => {$(
-            files.add(
-                concat!("usr/local/lib/holdfast/database/", $name, ".py"),
-                include_str!(concat!("../../../docker/cluster/holdfast_database/", $name, ".py")),
-            );
-        )*};
-    }
-    add_modules!(
-        "command",
-        "machine",
-        "monitor",
-        "move_leader",
-        "rebuild",
-        "rejoin",
-        "server",
-        "takeover",
-        "upgrade"
-    );
     files.add(
         "usr/local/sbin/holdfast-database",
         include_str!("templates/holdfast-database"),

@@ -109,11 +109,20 @@ start_database() {
     start holdfast-membership
 }
 
-install_monitor() {
-    local file
-    for file in usr/local/lib/holdfast/database/*.py etc/systemd/system/holdfast-database-monitor.service; do
-        put "$file" root 0644 holdfast-database-monitor
+# The programs come with the package or the archive. With a package of 0.16, the installed ones stay.
+find_database_programs() {
+    [ -d etc/holdfast/database ] || return 0
+    for deploy_programs in /usr{,/local}/share/holdfast/database/deploy; do
+        [ ! -x "$deploy_programs" ] || return 0
     done
+    deploy_programs=
+    [ -e /usr/local/lib/holdfast/membership.py ] ||
+        fail "the Holdfast package is older than this folder: install the current one, or the folder share of its archive," \
+            "then run this script again. Nothing was changed."
+}
+
+install_monitor() {
+    put etc/systemd/system/holdfast-database-monitor.service root 0644 holdfast-database-monitor
     put usr/local/sbin/holdfast-database root 0755
     # It reads Patroni's settings at its start.
     [ ! -e "$ORIGINALS/restart-patroni-settings" ] || needs_restart holdfast-database-monitor
@@ -149,7 +158,7 @@ install_database() {
     put etc/holdfast/database/patroni.yaml postgres 0600 patroni-settings
     put etc/systemd/system/holdfast-patroni.service root 0644 holdfast-patroni
     put usr/local/sbin/holdfast-patronictl root 0755
-    put usr/local/lib/holdfast/membership.py root 0644
+    [ -z "$deploy_programs" ] || "$deploy_programs"
     put etc/systemd/system/holdfast-membership.service root 0644
     [ -e "$DATABASE/postgresql/PG_VERSION" ] ||
         problem=$(/usr/bin/python3 /usr/local/lib/holdfast/membership.py match-postgresql 2>&1) || fail "$problem"

@@ -225,6 +225,7 @@ was_serving() {
 
 check_machine
 check_revision
+find_database_programs
 find_leaving_servers
 [ "$*" != --finish ] || finish_change
 add_leaving_servers

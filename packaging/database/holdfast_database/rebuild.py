@@ -14,7 +14,9 @@ from pathlib import Path
 
 import psutil
 from psycopg2.extensions import make_dsn
-from server import Server, Unavailable, exchange, remove
+
+from .clients import Unavailable
+from .server import Server, exchange, remove
 
 log = logging.getLogger("holdfast-monitor")
 
@@ -77,7 +79,7 @@ class Rebuilder:
         # A standby whose replay is delayed may already have received the segment.
         streams = "SELECT 1 FROM pg_stat_replication WHERE application_name = %s AND state = 'streaming'"
         system = self.server.sql(address, "SELECT system_identifier::text FROM pg_control_system()")
-        is_same_database = system == self.server.patroni("/patroni").get("database_system_identifier")
+        is_same_database = system == self.server.patroni.get("/patroni").get("database_system_identifier")
         return address if is_same_database and not self.server.sql(address, streams, self.server.name) else None
 
     def rebuild(self, leader: str) -> None:

@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """Gives this machine its planned part in the database: joins it, leaves it, or moves its leader.
 
 install.sh starts this service, so machines can be installed in any order. Each step first reads the state of etcd and
@@ -6,206 +5,173 @@ Patroni, and is safe to interrupt. A server joins only when every running machin
 planned servers confirm commits. The service exits when nothing is left to do, except on a witness.
 """
 
-import http.client
-import json
-import os
 import re
-import shutil
-import socket
-import ssl
-import subprocess
 import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
-from typing import Any, TypedDict, TypeVar
+from typing import TypeVar
 
-SETTINGS = Path("/etc/holdfast/database")
-AUTHORITY = "/etc/holdfast/database-authority.pem"
-DATA = Path("/var/lib/holdfast-database")
-POSTGRESQL = Path("/opt/holdfast-patroni/postgresql")
-JOINING, LEAVING, HAS_LED = DATA / "joining", DATA / "leaving", DATA / "has-led"
+from .clients import Disconnected, Etcd, Json, Patroni, Unavailable, listens
+from .machine import (
+    ETCD_DATA,
+    JOINING,
+    MEMBERSHIP_STATUS,
+    STATE,
+    Machine,
+    Planned,
+    Refused,
+    command_lock,
+    programs,
+    run,
+    save,
+)
+from .move_leader import restore_count
+from .server import TAKEOVERS, remove
+
+LEAVING, HAS_LED = STATE / "leaving", STATE / "has-led"
+# Exists from the start of a move of the leader until its settings are restored.
+MOVING = STATE / "moving-leader"
 # The outdated copy of a server that returns after a takeover. It is kept until the new copy is complete.
-OLD_DATA = DATA / "postgresql.before-rejoin"
-# install.sh and `holdfast-database rejoin` show it.
-STATUS = Path("/run/holdfast-membership")
+OLD_DATA = STATE / "postgresql.before-rejoin"
 # A former server that is silent for this long is dead, and not just restarting its services.
 DEAD_AFTER_SECONDS = 30
 # Writes wait while a new leader replays what it lacks.
 MAX_LAG_BYTES = 16 << 20
 # Settings in patroni.yaml that the databases of earlier releases lack.
 NEW_SETTINGS = {"maximum_lag_on_failover": 10**12}
+CLIENTS = "SELECT jsonb_agg(DISTINCT jsonb_build_array(host(client_addr), application_name)) FROM pg_stat_activity WHERE usename = 'holdfast'"
 
 T = TypeVar("T")
 
 
-class Server(TypedDict):
-    name: str
-    host: str
-    site: str
-    shared_site: bool
-
-
-class Wait(Exception):
-    """The reason why the next step is not possible yet."""
-
-
 def require(condition: object, reason: str | None) -> None:
     if not condition:
-        raise Wait(reason)
+        raise Refused(reason)
 
 
-def run(*command: str | Path, timeout: int | None = 120, **variables: str) -> str:
-    result = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, timeout=timeout, check=False)
-    require(result.returncode == 0, f"{Path(command[0]).name} failed: {''.join(result.stderr.strip().splitlines()[-1:])}")
-    return result.stdout
+def describe(reason: Exception) -> str:
+    if isinstance(reason, Disconnected):
+        return f"{reason.name} does not accept this machine yet: install its current folder"
+    return str(reason)
 
 
-def request(server: Server, port: int, path: str, patch: dict[str, int] | None = None, timeout: int = 10) -> str:
-    """Sends a request to a server's etcd or Patroni, and returns the body of the response."""
-    context = ssl.create_default_context(cafile=AUTHORITY)
-    context.load_cert_chain(SETTINGS / "cert.pem", SETTINGS / "key.pem")
-    connection = http.client.HTTPSConnection(f"{server['host']}:{port}", timeout=timeout, context=context)
-    try:
-        connection.request("PATCH" if patch else "GET", path, json.dumps(patch) if patch else None)
-        response = connection.getresponse()
-        text = response.read().decode()
-    except (ssl.SSLError, ConnectionResetError, BrokenPipeError) as error:
-        raise Wait(f"{server['name']} does not accept this machine yet: install its current folder") from error
-    except (OSError, http.client.HTTPException) as error:
-        raise Wait(f"{server['name']} does not respond on port {port}: {error}") from error
-    finally:
-        connection.close()
-    require(response.status == 200, f"{server['name']} responds on port {port} with: {text.strip()}")
-    return text
-
-
-def ask_any(servers: list[Server], ask: Callable[[Server], T]) -> T:
+def ask_any(servers: list[Planned], ask: Callable[[Planned], T]) -> T:
     reasons = []
     for server in servers:
         try:
             return ask(server)
-        except Wait as reason:
-            reasons.append(str(reason))
-    raise Wait("; ".join(reasons))
+        except (Refused, Unavailable) as reason:
+            reasons.append(describe(reason))
+    raise Refused("; ".join(reasons))
 
 
-def is_listening(server: Server) -> bool:
-    try:
-        socket.create_connection((server["host"].strip("[]"), 2379), timeout=3).close()
-    except OSError:
-        return False
-    return True
-
-
-def peer_url(server: Server) -> str:
+def peer_url(server: Planned) -> str:
     return f"https://{server['host']}:2380"
-
-
-def delete(folder: Path) -> None:
-    if folder.exists():
-        shutil.rmtree(folder)
-
-
-def save(file: Path, text: str = "") -> None:
-    file.write_text(text)
-    run("sync", file, file.parent)
 
 
 def set_data_aside() -> None:
     """After a takeover, both sites may have begun a timeline with the same number, which pg_rewind can't detect."""
-    data = DATA / "postgresql"
+    data = STATE / "postgresql"
     if OLD_DATA.exists():
-        delete(data)
+        remove(data)
     elif data.exists():
         data.rename(OLD_DATA)
-    run("sync", DATA)
+    run("sync", STATE)
 
 
-class Etcd:
+class EtcdView:
     """The members of etcd, as seen by one that is in contact with a majority."""
 
-    def __init__(self, server: Server) -> None:
-        self.server = server
-        request(server, 2379, "/version")
+    def __init__(self, client: Etcd) -> None:
+        self.client = client
         # A learner refuses this read, and a minority can't serve it.
-        self.sync = json.loads(self.run("get", "--print-value-only", "/service/holdfast/sync").strip() or "{}")
-        members: list[dict[str, Any]] = json.loads(self.run("member", "list", "-w", "json"))["members"]
-        self.members = {it["peerURLs"][0]: it for it in members}
+        self.sync = client.get("sync", stale=False) or {}
+        self.members = {it["peerURLs"][0]: it for it in client.members()}
 
-    def run(self, *words: str) -> str:
-        files: list[str | Path] = ["--cacert", AUTHORITY, "--cert", SETTINGS / "cert.pem", "--key", SETTINGS / "key.pem"]
-        return run("etcdctl", "--endpoints", f"https://{self.server['host']}:2379", *files, *words, ETCDCTL_API="3")
-
-    def member(self, server: Server) -> dict[str, Any]:
+    def member(self, server: Planned) -> Json:
         return self.members.get(peer_url(server), {})
 
-    def votes(self, server: Server) -> bool:
+    def votes(self, server: Planned) -> bool:
         return bool(self.member(server)) and not self.member(server).get("isLearner")
 
-    def remove(self, server: Server) -> None:
+    def remove(self, server: Planned) -> None:
         if member := self.member(server):
-            self.run("member", "remove", f"{member['ID']:x}")
+            self.client.call("cluster/member/remove", ID=member["ID"])
             del self.members[peer_url(server)]
             print(f"removed {server['name']} from etcd")
 
 
-class Patroni:
+class PatroniView:
     """The members of Patroni, as seen by one of them."""
 
-    def __init__(self, server: Server) -> None:
-        self.server = server
-        cluster = json.loads(request(server, 8008, "/cluster"))
-        require(not cluster.get("pause"), "Patroni is paused: run `holdfast-patronictl resume`")
-        self.members = {it["name"]: it for it in cluster["members"]}
-        self.leader = next((it["name"] for it in cluster["members"] if (it["role"], it["state"]) == ("leader", "running")), "")
-        require(self.leader, "the database has no leader")
+    def __init__(self, client: Patroni) -> None:
+        cluster = client.cluster()
+        require(not cluster.is_paused, "Patroni is paused: run `holdfast-patronictl resume`")
+        self.client, self.members, self.leader = client, cluster.members, cluster.leader()[0]
 
-    def is_current(self, server: Server) -> bool:
+    def is_current(self, server: Planned) -> bool:
         member = self.members.get(server["name"], {})
         confirms = member.get("role") in ("quorum_standby", "sync_standby") and member["state"] == "streaming"
         return server["name"] == self.leader or (confirms and member["lag"] != "unknown" and member["lag"] < MAX_LAG_BYTES)
 
-    def move_leader(self, candidates: list[Server]) -> None:
+    def move_leader(self, candidates: list[Planned]) -> None:
         candidate = next((it["name"] for it in candidates if self.is_current(it)), "")
         require(candidate, f"no planned server is ready to take the lead from {self.leader}")
-        settings = json.loads(request(self.server, 8008, "/config"))
+        settings = self.client.get("/config")
         require(settings.get("synchronous_mode_strict"), "a takeover is in effect: run `sudo holdfast-database rejoin` on a standby")
         print(f"moving the leader from {self.leader} to {candidate}")
+        save(MOVING)
         try:
-            run("/usr/local/sbin/holdfast-database", "move-leader", candidate, timeout=None)
-        except Wait:
+            run("/usr/local/sbin/holdfast-database", "move-leader", candidate)
+        except Refused:
             # Each attempt interrupts writes.
             time.sleep(30)
             raise
+        MOVING.unlink()
 
 
-class Machine:
-    def __init__(self, plan: dict[str, Any]) -> None:
-        self.plan, self.name = plan, plan["name"]
-        self.planned, self.former = plan["servers"], plan["former"]
+class Membership:
+    def __init__(self, machine: Machine) -> None:
+        self.machine, self.plan, self.name = machine, machine.plan, machine.name
+        self.planned: list[Planned] = self.plan["servers"]
+        self.former: list[Planned] = self.plan["former"]
         self.me = next(it for it in self.planned + self.former if it["name"] == self.name)
         self.others = [it for it in self.planned + self.former if it != self.me]
         self.silent_since: dict[str, float] = {}
 
+    def etcd(self, *servers: Planned) -> EtcdView:
+        return ask_any(list(servers), lambda it: EtcdView(self.machine.etcd_of(it)))
+
+    def patroni(self, *servers: Planned) -> PatroniView:
+        return ask_any(list(servers), lambda it: PatroniView(self.machine.patroni_of(it)))
+
+    def try_step(self) -> tuple[bool, str]:
+        """Returns the result of `step`, and what it waits for."""
+        try:
+            return self.step(), ""
+        except (Refused, Unavailable) as reason:
+            return False, describe(reason)
+
     def step(self) -> bool:
         """Returns whether the work is done for good."""
+        if MOVING.exists():
+            self.clean_up_move()
         if self.me in self.former:
             self.leave()
             return True
         if JOINING.exists():
             self.join()
         if OLD_DATA.exists():
-            require(Patroni(self.me).is_current(self.me), "Patroni is copying the database")
-            delete(OLD_DATA)
+            require(self.patroni(self.me).is_current(self.me), "Patroni is copying the database")
+            remove(OLD_DATA)
         if self.me == self.planned[0]:
             self.add_settings()
         is_witness = self.me["site"] == "witness"
-        if is_witness and (patroni := Patroni(self.me)).leader == self.name:
+        if is_witness and (patroni := self.patroni(self.me)).leader == self.name:
             patroni.move_leader(self.possible_leaders(patroni))
         if self.former:
-            etcd = Etcd(self.me)
-            self.remove_dead(etcd, Patroni(self.me))
+            etcd = self.etcd(self.me)
+            self.remove_dead(etcd, self.patroni(self.me))
             staying = [it["name"] for it in self.former if etcd.member(it)]
             require(not staying, f"the former servers have not left: {', '.join(staying)}")
             if len(self.planned) == 2:
@@ -214,172 +180,166 @@ class Machine:
         self.take_lead()
         return not is_witness
 
-    def check_forgotten(self, etcd: Etcd) -> None:
+    def clean_up_move(self) -> None:
+        """After a move that was killed, each commit would continue to wait for all standbys."""
+        with command_lock():
+            require(not self.etcd(self.me, *self.others).client.get("failover", stale=False), "Patroni is moving the leader")
+            restore_count(self.patroni(self.me, *self.others).client)
+        MOVING.unlink()
+
+    def check_forgotten(self, etcd: EtcdView) -> None:
         """`take-over` refuses while Patroni or the monitor lists a third server, and neither list changes in an outage."""
-        memory = DATA / "etcd/holdfast.json"
-        known = set(json.loads(etcd.run("get", "--print-value-only", "/service/holdfast/failsafe").strip() or "{}"))
-        known.update(json.loads(memory.read_text())["voters"] if memory.exists() else [])
+        known = {*(etcd.client.get("failsafe", stale=False) or []), *self.machine.memory()["voters"]}
         listed = [it["name"] for it in self.former if it["name"] in known]
         require(not listed, f"Patroni or holdfast-database-monitor still lists the former servers: {', '.join(listed)}")
 
     def add_settings(self) -> None:
-        settings = json.loads(request(self.me, 8008, "/config"))
+        settings = self.machine.patroni.get("/config")
         if missing := {name: value for name, value in NEW_SETTINGS.items() if name not in settings}:
-            request(self.me, 8008, "/config", missing)
+            self.machine.patroni.configure(missing)
 
     def take_lead(self) -> None:
         """Only once, so that a leader that was moved on purpose stays."""
         if not self.plan["has_sites"] or self.me != self.planned[0]:
             HAS_LED.unlink(missing_ok=True)
         elif not HAS_LED.exists():
-            if (patroni := Patroni(self.me)).leader != self.name:
+            if (patroni := self.patroni(self.me)).leader != self.name:
                 patroni.move_leader([self.me])
                 # Patroni also reports success if another server took the lead.
-                raise Wait("the other servers must follow the new leader")
+                raise Refused("the other servers must follow the new leader")
             save(HAS_LED)
 
-    def sites_in_change(self, patroni: Patroni) -> set[str]:
+    def sites_in_change(self, patroni: PatroniView) -> set[str]:
         """Holdfast refuses writes if the leader is at a site where an old and a new server both confirm commits."""
         staying = [it for it in self.former if it["name"] in patroni.members]
         is_checked = self.plan["has_sites"] and not any(it["shared_site"] for it in staying)
         return {it["site"] for it in staying if is_checked}
 
-    def possible_leaders(self, patroni: Patroni) -> list[Server]:
+    def possible_leaders(self, patroni: PatroniView) -> list[Planned]:
         """In the order of preference."""
         return [it for it in self.planned if it != self.me and it["site"] not in self.sites_in_change(patroni)]
 
-    def remove_dead(self, etcd: Etcd, patroni: Patroni) -> None:
+    def remove_dead(self, etcd: EtcdView, patroni: PatroniView) -> None:
         for server in self.former:
-            if not etcd.member(server) or server["name"] in patroni.members or is_listening(server):
+            if not etcd.member(server) or server["name"] in patroni.members or listens(server["host"], 2379):
                 self.silent_since.pop(server["name"], None)
             elif time.monotonic() - self.silent_since.setdefault(server["name"], time.monotonic()) > DEAD_AFTER_SECONDS:
                 etcd.remove(server)
 
     def join(self) -> None:
-        etcd = ask_any(self.others, Etcd)
-        patroni = ask_any([it for it in self.others if etcd.votes(it)], Patroni)
+        etcd = self.etcd(*self.others)
+        patroni = self.patroni(*filter(etcd.votes, self.others))
         self.remove_dead(etcd, patroni)
         self.check_known(etcd, patroni)
         require(not (problem := self.match_postgresql()), problem)
         self.join_etcd(etcd)
         leader = next((it for it in self.former if it["name"] == patroni.leader), None)
         if leader and leader["site"] == self.me["site"] and leader["site"] in self.sites_in_change(patroni):
-            raise Wait(f"{patroni.leader} must first pass the lead to another site")
+            raise Refused(f"{patroni.leader} must first pass the lead to another site")
         run("systemctl", "enable", "--now", "holdfast-patroni")
         JOINING.unlink()
         print("joined the database; Patroni now copies its data")
 
     def match_postgresql(self) -> str | None:
         """Selects the leader's major version, if a leader responds. Returns the problem if that version is missing."""
-        try:
-            version = json.loads(ask_any(self.others, lambda it: request(it, 8008, "/primary", timeout=2)))["server_version"] // 10000
-        except (Wait, KeyError):
-            # A leader that is stopping reports no version.
+        versions = (self.machine.patroni_of(it).version_if_leader() for it in self.others)
+        if not (version := next(filter(None, versions), None)):
             return None
-        folder = Path(f"/usr/lib/postgresql/{version}")
+        folder, selected = programs(version).parent, self.machine.programs.parent
         if not (folder / "bin/postgres").exists():
             return (
-                f"the database runs PostgreSQL {version}, and {self.name} has {POSTGRESQL.resolve().name}. Install the package "
+                f"the database runs PostgreSQL {version}, and {self.name} has {selected.resolve().name}. Install the package "
                 f"postgresql-{version} or the other machines' release of Debian, then run install.sh again"
             )
-        if POSTGRESQL.resolve() != folder:
-            run("ln", "-sfn", folder, POSTGRESQL)
+        if selected.resolve() != folder:
+            run("ln", "-sfn", folder, selected)
         return None
 
-    def check_known(self, etcd: Etcd, patroni: Patroni) -> None:
+    def check_known(self, etcd: EtcdView, patroni: PatroniView) -> None:
         """Once this server runs, it may lead or confirm commits. So all others must be able to use it."""
         for server in filter(etcd.member, self.others):
-            request(server, 2379, "/version")
+            self.machine.etcd_of(server).request("GET", "/version")
             if server["name"] not in patroni.members:
                 continue
-            request(server, 8008, "/cluster")
-            for address, application in self.clients_of(server):
+            self.machine.patroni_of(server).cluster()
+            for address, application in self.machine.sql(f"{server['host']}:5432", CLIENTS) or []:
                 revision = re.fullmatch(r"holdfast-(\d+)", application)
                 node = self.plan["nodes"].get(address)
                 is_current = (int(revision[1]) if revision else 0) == self.plan["revision"]
                 require(is_current or not node, f"{node} has another list of database servers: install the current folders")
 
-    def clients_of(self, server: Server) -> list[list[str]]:
-        target = f"host={server['host'].strip('[]')} user=postgres connect_timeout=10 sslmode=verify-ca sslrootcert={AUTHORITY}"
-        query = "SELECT DISTINCT host(client_addr), application_name FROM pg_stat_activity WHERE usename = 'holdfast'"
-        rows = run(POSTGRESQL / "bin/psql", "-XAtwc", query, target, PGPASSWORD=self.plan["password"])
-        return [row.split("|", 1) for row in rows.splitlines()]
-
-    def join_etcd(self, etcd: Etcd) -> None:
+    def join_etcd(self, etcd: EtcdView) -> None:
         """As a learner first, which does not count for the majority."""
         member = etcd.member(self.me)
-        if member and (etcd.votes(self.me) or member.get("clientURLs")) and not (DATA / "etcd/member/wal").exists():
+        if member and (etcd.votes(self.me) or member.get("clientURLs")) and not (ETCD_DATA / "member/wal").exists():
             # A member that lost its data has forgotten its votes.
             etcd.remove(self.me)
         if not etcd.member(self.me):
             run("systemctl", "disable", "--now", "holdfast-patroni", "holdfast-etcd")
-            delete(DATA / "etcd")
+            remove(ETCD_DATA)
             # Also after a takeover that has ended: another server may have ended it while this one was off.
-            if etcd.run("get", "/holdfast/takeovers").strip():
+            if etcd.client.entry(TAKEOVERS):
                 set_data_aside()
-            etcd.run("member", "add", self.name, "--learner", "--peer-urls", peer_url(self.me))
-            etcd = Etcd(etcd.server)
+            etcd.client.call("cluster/member/add", peerURLs=[peer_url(self.me)], isLearner=True)
+            etcd = EtcdView(etcd.client)
         names = {url: self.name if url == peer_url(self.me) else it.get("name", it["ID"]) for url, it in etcd.members.items()}
         members = ",".join(f"{name}={url}" for url, name in names.items())
-        save(DATA / "rejoin.env", f"ETCD_INITIAL_CLUSTER_STATE=existing\nETCD_INITIAL_CLUSTER={members}\n")
+        save(STATE / "rejoin.env", f"ETCD_INITIAL_CLUSTER_STATE=existing\nETCD_INITIAL_CLUSTER={members}\n")
         run("systemctl", "enable", "--now", "holdfast-etcd")
         if not etcd.votes(self.me):
-            etcd.run("member", "promote", f"{etcd.member(self.me)['ID']:x}")
+            etcd.client.call("cluster/member/promote", ID=etcd.member(self.me)["ID"])
 
     def leave(self) -> None:
         if not LEAVING.exists():
-            if ask_any(self.others, Etcd).votes(self.me):
+            if self.etcd(*self.others).votes(self.me):
                 self.check_replaced()
             save(LEAVING)
         run("systemctl", "disable", "--now", "holdfast-patroni")
-        etcd = ask_any(self.planned, Etcd)
+        etcd = self.etcd(*self.planned)
         # Until then, this server may have the only second copy of a commit.
         needed = f"{etcd.sync.get('leader')},{etcd.sync.get('sync_standby')}".lower().split(",")
         if self.name.lower() in needed:
             self.return_for_election(etcd)
-            raise Wait("the leader still counts on this server")
-        self.check_planned(ask_any(self.planned, Patroni))
+            raise Refused("the leader still counts on this server")
+        self.check_planned(self.patroni(*self.planned))
         etcd.remove(self.me)
         run("systemctl", "disable", "--now", "holdfast-etcd", "holdfast-database-monitor")
-        delete(DATA / "postgresql")
-        delete(OLD_DATA)
-        delete(DATA / "etcd")
+        remove(STATE / "postgresql")
+        remove(OLD_DATA)
+        remove(ETCD_DATA)
         HAS_LED.unlink(missing_ok=True)
         run("systemctl", "disable", "holdfast-membership")
         print("left the database, and deleted this machine's copy")
 
-    def return_for_election(self, etcd: Etcd) -> None:
+    def return_for_election(self, etcd: EtcdView) -> None:
         """If the leader failed just now, the election needs this server."""
-        if etcd.votes(self.me) and not etcd.run("get", "/service/holdfast/leader").strip():
+        if etcd.votes(self.me) and not etcd.client.entry("leader"):
             run("systemctl", "enable", "--now", "holdfast-patroni")
             LEAVING.unlink()
 
     def check_replaced(self) -> None:
-        patroni = ask_any([self.me, *self.others], Patroni)
+        patroni = self.patroni(self.me, *self.others)
         if patroni.leader == self.name:
             patroni.move_leader(self.possible_leaders(patroni))
-            raise Wait("the other servers must follow the new leader")
+            raise Refused("the other servers must follow the new leader")
         self.check_planned(patroni)
 
-    def check_planned(self, patroni: Patroni) -> None:
+    def check_planned(self, patroni: PatroniView) -> None:
         late = [it["name"] for it in self.planned if not patroni.is_current(it)]
         require(not late, f"the planned servers do not confirm commits yet: {', '.join(late)}")
         require(any(it["name"] == patroni.leader for it in self.planned), f"{patroni.leader} still leads")
 
 
 def main() -> None:
-    machine, shown = Machine(json.loads((SETTINGS / "membership.json").read_text())), None
+    membership, shown = Membership(Machine()), None
     if sys.argv[1:] == ["match-postgresql"]:
-        sys.exit(machine.match_postgresql())
+        sys.exit(membership.match_postgresql())
     # The status of an earlier plan must not let `install.sh --finish` continue.
-    STATUS.write_text("checking the database servers")
+    MEMBERSHIP_STATUS.write_text("checking the database servers")
     while True:
-        try:
-            is_done, status = machine.step(), ""
-        except Wait as reason:
-            is_done, status = False, str(reason)
+        is_done, status = membership.try_step()
         if status != shown:
-            STATUS.write_text(shown := status)
+            MEMBERSHIP_STATUS.write_text(shown := status)
             print(f"waiting: {status}" if status else "this machine has its planned part in the database")
         if is_done:
             return

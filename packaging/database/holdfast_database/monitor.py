@@ -12,9 +12,11 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg2
-from machine import Machine
-from rebuild import Rebuilder
-from server import Etcd, Json, Server, Unavailable, attempt
+
+from .clients import Json, Unavailable, attempt
+from .machine import Machine
+from .rebuild import Rebuilder
+from .server import Server
 
 log = logging.getLogger("holdfast-monitor")
 
@@ -29,12 +31,12 @@ class Monitor:
     def etcd_problems(self) -> dict[str, str | None]:
         """The problem of each voting member, or None if it works."""
         for address in filter(None, [*self.server.config["etcd3"]["hosts"], *self.voters.values()]):
-            if voters := attempt(Etcd(self.server, address).voters):
+            if voters := attempt(self.server.etcd_at(address).voters):
                 self.voters = voters
                 break
 
         def status(address: str) -> Json | None:
-            return attempt(Etcd(self.server, address).call, "maintenance/status") if address else None
+            return attempt(self.server.etcd_at(address).call, "maintenance/status") if address else None
 
         with ThreadPoolExecutor() as pool:
             statuses = dict(zip(self.voters, pool.map(status, self.voters.values()), strict=True))
@@ -46,7 +48,7 @@ class Monitor:
     def observe(self) -> None:
         problems = list(self.etcd_problems().values())
         patroni = "paused" if self.server.applied_config().get("pause") else "ok"
-        if attempt(self.server.patroni, "/liveness") is None:
+        if attempt(self.server.patroni.get, "/liveness") is None:
             patroni = "down"
         observed = f"etcd={problems.count(None)}/{len(problems)} patroni={patroni}"
         # A state counts when it is seen twice, so an election or one slow response raises no alert.

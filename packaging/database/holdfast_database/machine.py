@@ -1,19 +1,29 @@
 """A database machine of `holdfast cluster init`: its files, its services and the other machines of its plan."""
 
+import fcntl
 import json
+import os
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TypedDict, TypeVar
 
-from server import TAKEOVERS, Etcd, Json, Server, Unavailable, attempt
+from .clients import Etcd, Json, Patroni, Unavailable, attempt
+from .server import TAKEOVERS, Server
 
 SETTINGS = Path("/etc/holdfast/database")
 STATE = Path("/var/lib/holdfast-database")
 ETCD_DATA = STATE / "etcd"
 # See `Machine.remember`. It is deleted together with the etcd data that it describes.
 MEMORY = ETCD_DATA / "holdfast.json"
+# While it exists, the membership service joins this machine to the database.
+JOINING = STATE / "joining"
+# What that service waits for. install.sh and `rejoin` show it.
+MEMBERSHIP_STATUS = Path("/run/holdfast-membership")
+LOCK = Path("/run/holdfast-database.lock")
+POSTGRESQL_VERSIONS = Path("/usr/lib/postgresql")
 SERVICES = ("holdfast-patroni", "holdfast-etcd")
 
 T = TypeVar("T")
@@ -25,17 +35,18 @@ class Planned(TypedDict):
     name: str
     host: str
     site: str
+    shared_site: bool
 
 
 class Refused(Exception):
-    """A command ends with this message."""
+    """A step is not possible. A command ends with this message, and the membership service tries again."""
 
 
 class Machine(Server):
     def __init__(self) -> None:
         super().__init__(str(SETTINGS / "patroni.yaml"))
         self.host = self.address.rpartition(":")[0]
-        self.etcd = Etcd(self, f"{self.host}:2379")
+        self.etcd = self.etcd_at(f"{self.host}:2379", self.name)
 
     @property
     def plan(self) -> Json:
@@ -54,7 +65,10 @@ class Machine(Server):
         return [it for it in self.servers if it["name"] != self.name]
 
     def etcd_of(self, server: Planned) -> Etcd:
-        return Etcd(self, f"{server['host']}:2379")
+        return self.etcd_at(f"{server['host']}:2379", server["name"])
+
+    def patroni_of(self, server: Planned) -> Patroni:
+        return Patroni(server["name"], f"{server['host']}:8008", self.tls)
 
     def memory(self) -> Json:
         return json.loads(MEMORY.read_text()) if MEMORY.exists() else {"takeovers": 0, "voters": []}
@@ -65,11 +79,30 @@ class Machine(Server):
         counts = [attempt(self.etcd_of(it).get, TAKEOVERS) or 0 for it in self.others]
         seen = {"takeovers": max([known["takeovers"], *counts]), "voters": sorted(attempt(self.etcd.voters) or known["voters"])}
         if seen != known and (ETCD_DATA / "member").exists():
-            new = MEMORY.with_suffix(".new")
-            new.write_text(json.dumps(seen))
-            run("sync", new)
-            new.replace(MEMORY)
-            run("sync", ETCD_DATA)
+            save(MEMORY, json.dumps(seen))
+
+
+@contextmanager
+def command_lock() -> Iterator[None]:
+    with open(os.open(LOCK, os.O_CREAT, 0o600)) as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise Refused("another holdfast-database command is running on this machine: wait for it") from None
+        yield
+
+
+def save(file: Path, text: str = "") -> None:
+    """Writes a file atomically and durably."""
+    new = file.with_suffix(".new")
+    new.write_text(text)
+    run("sync", new)
+    new.replace(file)
+    run("sync", file.parent)
+
+
+def programs(version: int) -> Path:
+    return POSTGRESQL_VERSIONS / str(version) / "bin"
 
 
 def run(*command: str | Path, env: dict[str, str] | None = None) -> str:

@@ -4,7 +4,6 @@ The leader converts a copy of its data. One transaction in etcd then records the
 database is unchanged and can start again. After it, Patroni refuses to run the old data on any machine.
 """
 
-import base64
 import itertools
 import json
 import shutil
@@ -12,9 +11,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from machine import STATE, Machine, Refused, run, wait_until
-from rejoin import PROGRESS
-from server import Json, attempt, encode, exchange, remove, single_site
+from .clients import Json, attempt, encode
+from .machine import STATE, Machine, Refused, programs, run, wait_until
+from .rejoin import PROGRESS
+from .server import exchange, remove, single_site
 
 # The new data until it is exchanged with the old data.
 SPARE = STATE / "postgresql.upgrade"
@@ -55,7 +55,7 @@ def convert(machine: Machine, current: int, version: int) -> None:
     as_postgres(new / "initdb", "--encoding=UTF8", "--locale=C", "--data-checksums", "--auth=peer", "--no-instructions", SPARE)
     try:
         run("systemctl", "stop", "holdfast-patroni")
-        sync = read_key(machine, "sync")
+        sync = machine.etcd.entry("sync")
         as_postgres(new / "pg_upgrade", "-b", programs(current), "-B", new, "-d", machine.data, "-D", SPARE)
         # After the exchange of the folders, this script of pg_upgrade would delete the new data.
         (STATE / "delete_old_cluster.sh").unlink(missing_ok=True)
@@ -70,14 +70,14 @@ def convert(machine: Machine, current: int, version: int) -> None:
 def check_may_convert(machine: Machine) -> None:
     if (attempt(machine.leader) or [None])[0] != machine.name:
         raise Refused(f"{machine.name} is not the running leader: upgrade the leader first, with its service holdfast-patroni started")
-    config = machine.patroni("/config")
+    config = machine.patroni.get("/config")
     if config.get("pause"):
         raise Refused("Patroni is paused: first run `sudo holdfast-patronictl resume`")
     if single_site(config):
         raise Refused("the database runs at a single site: first run `sudo holdfast-database rejoin` at the other one")
     if clients := machine.sql(machine.address, CLIENTS):
         raise Refused(f"Holdfast is connected from {clients}: first run `sudo systemctl stop holdfast-cluster` on all machines")
-    if running := [it["name"] for it in machine.others if attempt(machine.request, f"{it['host']}:8008", "GET", "/patroni")]:
+    if running := [it["name"] for it in machine.others if attempt(machine.patroni_of(it).get, "/patroni")]:
         raise Refused(f"a standby would take the lead: first run `sudo systemctl stop holdfast-patroni` on {', '.join(running)}")
 
 
@@ -109,13 +109,12 @@ def replace_data(machine: Machine, version: int) -> None:
 
 
 def check_leader_has(machine: Machine, version: int) -> None:
-    leaders = [attempt(machine.request, f"{it['host']}:8008", "GET", "/primary") for it in machine.others]
-    if not any(it and it["server_version"] // 10000 == version for it in leaders):
+    if not any(machine.patroni_of(it).version_if_leader() == version for it in machine.others):
         raise Refused(f"no leader runs PostgreSQL {version}: finish this command on the leader first")
 
 
 def is_ready(machine: Machine) -> bool:
-    member = machine.members().get(machine.name, {})
+    member = machine.patroni.cluster().members.get(machine.name, {})
     if (member.get("role"), member.get("state")) == ("leader", "running"):
         # Patroni names the leader before it has promoted it.
         return not machine.sql(machine.address, "SELECT pg_is_in_recovery()")
@@ -128,13 +127,8 @@ def select_programs(machine: Machine, version: int) -> None:
     run("sync", machine.programs.parent.parent)
 
 
-def read_key(machine: Machine, key: str) -> Json:
-    """Unlike `Etcd.get`, this read is never stale."""
-    return dict(machine.etcd.call("kv/range", key=machine.etcd.key(key))["kvs"][0])
-
-
 def recorded_identifier(machine: Machine) -> int:
-    return int(base64.b64decode(read_key(machine, "initialize")["value"]))
+    return int(machine.etcd.get("initialize", stale=False))
 
 
 def identifier_of(data: Path) -> int | None:
@@ -146,10 +140,6 @@ def identifier_of(data: Path) -> int | None:
 def version_of(data: Path) -> int | None:
     file = data / "PG_VERSION"
     return int(file.read_text()) if file.exists() else None
-
-
-def programs(version: int) -> Path:
-    return Path(f"/usr/lib/postgresql/{version}/bin")
 
 
 def as_postgres(program: Path, *arguments: str | Path, **variables: str) -> None:

@@ -4,8 +4,9 @@ If the leader dies during a switchover, Patroni promotes the candidate without c
 the time of the move, each commit waits for all of them.
 """
 
-from machine import Machine, Refused, wait_until
-from server import Json, single_site
+from .clients import Json, Patroni
+from .machine import Machine, Refused, wait_until
+from .server import single_site
 
 # In Patroni's configuration during a move: the `synchronous_node_count` to restore, also after an interruption.
 SAVED_COUNT = "holdfast_synchronous_node_count"
@@ -20,7 +21,7 @@ def move_leader(machine: Machine, target: str) -> None:
     if not names:
         choices = ", ".join(f"{it['site']} ({it['name']})" for it in servers)
         raise Refused(f"{target!r} has no database server that may lead. Name one of these regions or machines: {choices}")
-    config = machine.patroni("/config")
+    config = machine.patroni.get("/config")
     if single_site(config):
         raise Refused("the database runs at a single site: first run `sudo holdfast-database rejoin` at the other one")
     if config.get("pause"):
@@ -29,7 +30,7 @@ def move_leader(machine: Machine, target: str) -> None:
         if machine.leader()[0] not in names:
             switch_over(machine, names, config)
     finally:
-        restore_count(machine)
+        restore_count(machine.patroni)
     is_confirmed = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'quorum' AND state = 'streaming'"
     wait_until("a standby confirms commits", lambda: machine.sql(machine.leader()[1], is_confirmed))
     leader = machine.leader()[0]
@@ -45,7 +46,7 @@ def switch_over(machine: Machine, names: list[str], config: Json) -> None:
     if not candidate:
         raise Refused(f"{', '.join(names)} is offline or still catching up: see `sudo holdfast-database status`")
     saved = config.get(SAVED_COUNT, config.get("synchronous_node_count", 1))
-    machine.patroni("/config", "PATCH", {"synchronous_node_count": ALL_STANDBYS, SAVED_COUNT: saved})
+    machine.patroni.configure({"synchronous_node_count": ALL_STANDBYS, SAVED_COUNT: saved})
     wait_until(f"{candidate} has every commit", lambda: {leader, candidate} <= machine.etcd.synchronous() and machine.etcd.get("sync")["leader"] == leader)
     print(f"Moving the leader from {leader} to {candidate}")
     # Unlike Patroni's API, the key gives no ambiguous response when a checkpoint takes long.
@@ -53,6 +54,6 @@ def switch_over(machine: Machine, names: list[str], config: Json) -> None:
     wait_until("Patroni has finished", lambda: not machine.etcd.get("failover") and machine.leader())
 
 
-def restore_count(machine: Machine) -> None:
-    if saved := machine.patroni("/config").get(SAVED_COUNT):
-        machine.patroni("/config", "PATCH", {"synchronous_node_count": saved, SAVED_COUNT: None})
+def restore_count(patroni: Patroni) -> None:
+    if saved := patroni.get("/config").get(SAVED_COUNT):
+        patroni.configure({"synchronous_node_count": saved, SAVED_COUNT: None})

@@ -12,8 +12,10 @@ import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from machine import (
+from .clients import Etcd, Json, attempt, listens
+from .machine import (
     ETCD_DATA,
+    JOINING,
     SERVICES,
     SETTINGS,
     STATE,
@@ -23,17 +25,7 @@ from machine import (
     run,
     wait_until,
 )
-from server import (
-    SINGLE_SITE,
-    TAKEOVERS,
-    TIMEOUT_SECONDS,
-    Etcd,
-    Json,
-    attempt,
-    exchange,
-    remove,
-    single_site,
-)
+from .server import SINGLE_SITE, TAKEOVERS, exchange, remove, single_site
 
 SPARE = STATE / "etcd.takeover"
 # TERM in metadata/src/engine/postgres/read_lease.rs.
@@ -46,6 +38,9 @@ RECOVER = "Bring the other site back. If it is destroyed, rebuild the database f
 def take_over(machine: Machine, stopped: str | None) -> None:
     other = other_server(machine)
     confirm(machine, other, stopped)
+    # This refusal must start no service: etcd without its data would create a second cluster.
+    if not (ETCD_DATA / "member/snap/db").exists() or JOINING.exists():
+        raise Refused(f"{machine.name} has not finished joining the database. {RECOVER}")
     try:
         if not has_taken_over(machine):
             require_stopped(other)
@@ -85,22 +80,12 @@ def confirm(machine: Machine, other: Planned, stopped: str | None) -> None:
 
 
 def has_taken_over(machine: Machine) -> bool:
-    if not (ETCD_DATA / "member/snap/db").exists() or (STATE / "joining").exists():
-        raise Refused(f"{machine.name} has not finished joining the database. {RECOVER}")
     run("systemctl", "start", "holdfast-etcd")
     # A member that starts without a majority never responds.
     deadline = time.monotonic() + 10
     while not (voters := attempt(machine.etcd.voters)) and time.monotonic() < deadline:
         time.sleep(1)
     return list(voters or []) == [machine.name] and single_site(machine.etcd.get("config")) == machine.name
-
-
-def listens(host: str, port: int) -> bool:
-    try:
-        with socket.create_connection((host.strip("[]"), port), TIMEOUT_SECONDS / 2):
-            return True
-    except OSError:
-        return False
 
 
 def require_stopped(other: Planned) -> None:
@@ -173,7 +158,7 @@ def copy_of_etcd(machine: Machine) -> Iterator[Etcd]:
     # On another port, no monitor takes it for a finished takeover.
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
-        etcd = Etcd(machine, f"{machine.host}:{probe.getsockname()[1]}")
+        etcd = machine.etcd_at(f"{machine.host}:{probe.getsockname()[1]}")
     settings = [it for it in (SETTINGS / "etcd.env").read_text().splitlines() if it.startswith("ETCD_")]
     settings += [f"ETCD_DATA_DIR={SPARE}", f"ETCD_LISTEN_CLIENT_URLS=https://{etcd.address}"]
     with subprocess.Popen([*AS_POSTGRES, "systemd-cat", "--identifier=holdfast-takeover", "env", *settings, "etcd"]) as process:

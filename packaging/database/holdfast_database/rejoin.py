@@ -2,23 +2,24 @@
 
 import json
 from itertools import chain
-from pathlib import Path
 from typing import Any
 
-from machine import (
+from .clients import attempt
+from .machine import (
     ETCD_DATA,
+    JOINING,
+    MEMBERSHIP_STATUS,
     SERVICES,
     STATE,
     Machine,
     Planned,
     Refused,
     run,
+    save,
     wait_until,
 )
-from server import SINGLE_SITE, attempt, remove, single_site
+from .server import SINGLE_SITE, remove, single_site
 
-# Both belong to membership.py.
-JOINING, JOIN_STATUS = STATE / "joining", Path("/run/holdfast-membership")
 PROGRESS = """SELECT COALESCE(
     (SELECT pg_size_pretty(backup_streamed) || ' of ' || pg_size_pretty(backup_total) || ' copied' FROM pg_stat_progress_basebackup LIMIT 1),
     (SELECT pg_size_pretty(pg_current_wal_lsn() - replay_lsn) || ' behind' FROM pg_stat_replication WHERE application_name = %s LIMIT 1))"""
@@ -35,7 +36,7 @@ def rejoin(machine: Machine) -> None:
         run("systemctl", "start", *SERVICES)
         wait_until(
             f"{machine.name} has caught up",
-            lambda: machine.members().get(machine.name, {}).get("role") in ("quorum_standby", "leader"),
+            lambda: machine.patroni.cluster().members.get(machine.name, {}).get("role") in ("quorum_standby", "leader"),
             lambda: machine.sql(address, PROGRESS, machine.name),
         )
         end_single_site(machine)
@@ -47,7 +48,7 @@ def rejoin(machine: Machine) -> None:
 
 
 def join_status() -> str | None:
-    return JOIN_STATUS.read_text() if JOIN_STATUS.exists() else None
+    return MEMBERSHIP_STATUS.read_text() if MEMBERSHIP_STATUS.exists() else None
 
 
 def require_planned_standby(machine: Machine, survivor: Planned) -> None:
@@ -86,7 +87,7 @@ def prepare_join(machine: Machine, survivor: str) -> None:
     run("systemctl", "stop", "holdfast-membership", *SERVICES)
     run("systemctl", "disable", *SERVICES)
     remove(ETCD_DATA)
-    JOINING.touch()
+    save(JOINING)
 
 
 def end_single_site(machine: Machine) -> None:
@@ -96,12 +97,12 @@ def end_single_site(machine: Machine) -> None:
         return machine.sql(machine.leader()[1], query, *values)
 
     def is_strict() -> bool:
-        machine.patroni("/config", "PATCH", {"synchronous_mode_strict": True, "failsafe_mode": True})
+        machine.patroni.configure({"synchronous_mode_strict": True, "failsafe_mode": True})
         applied = json.loads(on_leader("SELECT pg_read_file('patroni.dynamic.json')"))
         return bool(applied.get("synchronous_mode_strict") and on_leader("SELECT current_setting('synchronous_standby_names')"))
 
     def has_ended() -> bool:
-        machine.patroni("/config", "PATCH", {"postgresql": {"parameters": {SINGLE_SITE: None}}})
+        machine.patroni.configure({"postgresql": {"parameters": {SINGLE_SITE: None}}})
         return not on_leader("SELECT current_setting(%s, true)", SINGLE_SITE)
 
     position = wait_until("commits wait for a standby", lambda: is_strict() and on_leader("SELECT pg_current_wal_flush_lsn()"))

@@ -1,20 +1,21 @@
 """Manages the database of a Holdfast cluster. Run it as root on a database machine. Each command is safe to repeat."""
 
 import argparse
-import fcntl
 import io
 import os
 import signal
 import sys
 from collections.abc import Callable
+from contextlib import nullcontext
 
-from machine import Machine, Refused
-from monitor import Monitor
-from move_leader import move_leader
-from rejoin import rejoin
-from server import Json, Unavailable, attempt, single_site
-from takeover import take_over
-from upgrade import upgrade
+from .clients import Json, Unavailable, attempt
+from .machine import Machine, Refused, command_lock
+from .monitor import Monitor
+from .move_leader import move_leader
+from .rejoin import rejoin
+from .server import single_site
+from .takeover import take_over
+from .upgrade import upgrade
 
 
 def status(machine: Machine) -> None:
@@ -22,7 +23,7 @@ def status(machine: Machine) -> None:
     rows = [("SERVER", "SITE", "POSTGRESQL", "ETCD")]
     for server in machine.servers:
         state = "Patroni does not respond"
-        if patroni := attempt(machine.request, f"{server['host']}:8008", "GET", "/patroni"):
+        if patroni := attempt(machine.patroni_of(server).get, "/patroni"):
             role = "leader" if patroni.get("role") == "primary" else f"standby, {patroni.get('replication_state', 'not streaming')}"
             state = (role if patroni["state"] == "running" else patroni["state"]) + (", paused" if patroni.get("pause") else "")
         unlisted = "not a member" if None in problems.values() else "unknown"
@@ -65,12 +66,8 @@ def main() -> None:
     # A lost terminal must not leave the services stopped.
     for number in [signal.SIGHUP, signal.SIGTERM]:
         signal.signal(number, signal.default_int_handler)
-    if function != status:
-        try:
-            fcntl.flock(os.open("/run/holdfast-database.lock", os.O_CREAT, 0o600), fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise Refused("another holdfast-database command is running on this machine: wait for it") from None
-    function(Machine(), **arguments)
+    with nullcontext() if function == status else command_lock():
+        function(Machine(), **arguments)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,5 @@
+"""The programs of a database machine: `command` (holdfast-database), `monitor` and `membership`.
+
+They run with Patroni's Python. A package upgrade replaces them and leaves /etc/holdfast/database as it is, so they must accept
+the settings of earlier releases.
+"""

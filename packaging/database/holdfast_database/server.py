@@ -1,0 +1,93 @@
+"""One database server, on a machine or in Compose. All settings come from Patroni's configuration."""
+
+import ctypes
+import json
+import os
+import shutil
+import ssl
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import psycopg2
+from patroni.config import Config
+
+from .clients import TIMEOUT_SECONDS, Etcd, Json, Patroni, Unavailable
+
+# The PostgreSQL setting that names the server which may commit without a standby.
+SINGLE_SITE = "holdfast.single_site"
+# The key in etcd that counts takeovers.
+TAKEOVERS = "/holdfast/takeovers"
+
+
+class Server:
+    def __init__(self, config_file: str) -> None:
+        self.config = Config(config_file, validator=None)
+        postgresql, etcd = self.config["postgresql"], self.config["etcd3"]
+        self.name, self.address = self.config["name"], postgresql["connect_address"]
+        self.data, self.programs = Path(postgresql["data_dir"]), Path(postgresql["bin_dir"])
+        self.tls = None
+        if etcd.get("protocol") == "https":
+            self.tls = ssl.create_default_context(cafile=etcd["cacert"])
+            self.tls.load_cert_chain(etcd["cert"], etcd["key"])
+        self.patroni = Patroni(self.name, self.config["restapi"]["connect_address"], self.tls)
+
+    def etcd_at(self, address: str, name: str = "") -> Etcd:
+        return Etcd(name or address.rpartition(":")[0], address, self.tls, self.config["scope"])
+
+    def leader(self) -> tuple[str, str]:
+        return self.patroni.cluster().leader()
+
+    def applied_config(self) -> Json:
+        """Patroni's dynamic configuration as this server last applied it."""
+        try:
+            return dict(json.loads((self.data / "patroni.dynamic.json").read_text()))
+        except (FileNotFoundError, ValueError):
+            return {}
+
+    def login(self, address: str, role: str) -> Json:
+        login, url = dict(self.config["postgresql"]["authentication"][role]), urlsplit(f"//{address}")
+        login.update(user=login.pop("username"), host=url.hostname, port=url.port, connect_timeout=TIMEOUT_SECONDS)
+        return login | {"keepalives_idle": 10, "keepalives_interval": 5, "tcp_user_timeout": 30_000}
+
+    def connect(self, address: str) -> psycopg2.extensions.connection:
+        connection = psycopg2.connect(dbname="postgres", **self.login(address, "superuser"))
+        connection.autocommit = True
+        return connection
+
+    def sql(self, address: str, query: str, *values: object) -> Any:
+        """The first value of the result, or None."""
+        try:
+            with closing(self.connect(address)) as connection, connection.cursor() as cursor:
+                cursor.execute(query, values or None)
+                return (cursor.fetchone() or [None])[0]
+        except psycopg2.Error as error:
+            raise Unavailable(f"PostgreSQL at {address}: {str(error).strip()}") from error
+
+    def has_space_for_copy_of(self, address: str) -> bool:
+        # The log that is written during the copy needs space too.
+        size = int(self.sql(address, "SELECT SUM(pg_database_size(oid)) FROM pg_database"))
+        return shutil.disk_usage(self.data.parent).free > size * 1.2 + (256 << 20)
+
+
+def single_site(config: Json | None) -> str | None:
+    parameters: Json = (config or {}).get("postgresql", {}).get("parameters", {})
+    return parameters.get(SINGLE_SITE)
+
+
+def exchange(first: Path, second: Path) -> None:
+    """Swaps two folders of one parent, atomically and durably."""
+    rename_exchange = 2
+    libc, parent = ctypes.CDLL(None, use_errno=True), os.open(first.parent, os.O_RDONLY)
+    try:
+        if libc.syncfs(parent) or libc.renameat2(parent, first.name.encode(), parent, second.name.encode(), rename_exchange):
+            raise OSError(f"can't exchange {first} and {second}: {os.strerror(ctypes.get_errno())}")
+        os.fsync(parent)
+    finally:
+        os.close(parent)
+
+
+def remove(folder: Path) -> None:
+    if folder.exists():
+        shutil.rmtree(folder)
