@@ -27,6 +27,9 @@ use tokio::runtime::Runtime;
 use crate::cli::{Cli, Command};
 
 fn main() -> ExitCode {
+    if !cfg!(feature = "mutants") {
+        holdfast_types::mutant::disable();
+    }
     let cli = Cli::read();
     let done = match cli.command {
         Command::Serve(args) => serve::run(args),

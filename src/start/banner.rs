@@ -35,6 +35,10 @@ pub(crate) struct Banner {
     /// The variables of a root key from the environment.
     key_variables: [&'static str; 2],
     relaxed_for_minio: Vec<String>,
+    /// Empty in a release build.
+    build: Vec<String>,
+    /// The command that starts this binary.
+    program: String,
 }
 
 impl Banner {
@@ -95,6 +99,8 @@ impl Banner {
                 [ACCESS_KEY, SECRET_KEY]
             },
             relaxed_for_minio: settings.s3.relaxed_for_minio(),
+            build: Vec::from_iter(cfg!(debug_assertions).then(|| DEV_BUILD.to_owned())),
+            program: program(),
         }
     }
 
@@ -123,6 +129,7 @@ impl Banner {
             ("root key", vec![self.key_place()]),
             ("console", self.console.clone()),
             ("as MinIO", self.relaxed_for_minio.clone()),
+            ("build", self.build.clone()),
         ] {
             for (index, line) in lines.iter().enumerate() {
                 let label = if index == 0 { label } else { "" };
@@ -203,7 +210,8 @@ impl Banner {
             DEFAULT_REGION => String::new(),
             region => format!(" --region {region}"),
         };
-        let status = format!("holdfast admin status --endpoint {admin}{admin_region}");
+        let program = &self.program;
+        let status = format!("{program} admin status --endpoint {admin}{admin_region}");
         vec![load_key, use_s3, status]
     }
 }
@@ -224,6 +232,14 @@ async fn console_lines(prepared: &Prepared, admin_url: &str) -> Vec<String> {
     }
     lines
 }
+
+/// After `cargo run` the binary is not in `PATH`.
+fn program() -> String {
+    let path = std::env::var_os("CARGO").and(std::env::args_os().next());
+    path.map_or_else(|| "holdfast".to_owned(), |path| shell(Path::new(&path)))
+}
+
+const DEV_BUILD: &str = "for development. For production, use a package or `cargo run --release`.";
 
 /// A path, quoted for a shell if necessary.
 fn shell(path: &Path) -> String {
@@ -254,6 +270,8 @@ mod tests {
             offline: 0,
             key_variables: [ACCESS_KEY, SECRET_KEY],
             relaxed_for_minio: Vec::new(),
+            build: Vec::new(),
+            program: "holdfast".to_owned(),
             shared_disks,
             key: Source::Made("/it's/root-key.env".into()),
         }

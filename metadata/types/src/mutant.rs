@@ -1,9 +1,11 @@
 //! Deliberately broken steps, to prove that the tests would notice.
 //!
 //! A test suite that cannot catch a missing fsync proves nothing. The places that matter ask
-//! [`active`] whether they are to be skipped; `tests/run` builds with the `mutants` feature,
-//! names one in `HOLDFAST_MUTANT`, and expects the suite to fail. Without the feature the answer
-//! is a constant `false` and the question is compiled away.
+//! [`active`] whether they are to be skipped; `tests/run full` names one in `HOLDFAST_MUTANT`, and
+//! expects a test to fail. Release builds compile the question away. In a dev build the binary calls
+//! [`disable`] first, so it can share its libraries with the test programs.
+
+use std::sync::OnceLock;
 
 /// A step that can be broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -205,20 +207,22 @@ impl Mutant {
     }
 }
 
-/// Whether `mutant` is switched on.
-#[cfg(not(feature = "mutants"))]
-#[must_use]
-#[inline(always)]
-pub const fn active(_mutant: Mutant) -> bool {
-    false
+/// The name of this process's mutant.
+static CHOSEN: OnceLock<Option<String>> = OnceLock::new();
+
+/// Makes this process ignore `HOLDFAST_MUTANT`. It must precede every call of [`active`].
+pub fn disable() {
+    CHOSEN.set(None).expect("no step has run yet");
 }
 
 /// Whether `mutant` is switched on.
-#[cfg(feature = "mutants")]
 #[must_use]
+#[inline(always)]
 pub fn active(mutant: Mutant) -> bool {
-    static NAME: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
-    NAME.get_or_init(|| std::env::var("HOLDFAST_MUTANT").ok())
-        .as_deref()
-        == Some(mutant.name())
+    cfg!(debug_assertions) && is_chosen(mutant)
+}
+
+fn is_chosen(mutant: Mutant) -> bool {
+    let chosen = CHOSEN.get_or_init(|| std::env::var("HOLDFAST_MUTANT").ok());
+    chosen.as_deref() == Some(mutant.name())
 }

@@ -9,9 +9,8 @@ use crate::support::http;
 use crate::support::manual::{Page, Shell};
 use crate::support::server::{binary, free_address};
 
-/// Stands in for the release build: it puts the binary under test in its place.
-const CARGO: &str =
-    r#"[ "$1 $2 $3" = "run --release --" ] && exec target/release/holdfast "${@:4}""#;
+/// Stands in for Cargo, which has built the binary under test with the same settings.
+const CARGO: &str = r#"[ "$1 $2" = "run --" ] && CARGO=cargo exec -a target/debug/holdfast target/debug/holdfast "${@:3}""#;
 
 struct Running(Child);
 
@@ -31,7 +30,7 @@ fn the_commands_of_the_readme_work() {
         assert_tested_in(&page.commands("Containers and Kubernetes"), tested);
     }
     // They run this test.
-    page.skip("Test", &["tests/run ", "tests/run full "]);
+    page.skip("Test", &["tests/run ", "tests/run ci "]);
 }
 
 fn one_machine(page: &mut Page) {
@@ -43,12 +42,15 @@ fn one_machine(page: &mut Page) {
         .with_variable("HOLDFAST_ADMIN_ENDPOINT", &format!("http://{admin}"))
         .with_variable("AWS_ENDPOINT_URL", &format!("http://{s3}"))
         .replacing("127.0.0.1:9000", &s3.to_string());
-    let release = shell.folder().join("target/release");
-    fs::create_dir_all(&release).unwrap();
-    symlink(binary().canonicalize().unwrap(), release.join("holdfast")).unwrap();
+    let debug = shell.folder().join("target/debug");
+    fs::create_dir_all(&debug).unwrap();
+    symlink(binary().canonicalize().unwrap(), debug.join("holdfast")).unwrap();
 
     let serve = format!("exec {}", page.commands("One machine"));
-    let mut server = Running(shell.command(&serve).spawn().unwrap());
+    let banner = shell.folder().join("banner");
+    let mut serve = shell.command(&serve);
+    serve.stdout(fs::File::create(&banner).unwrap());
+    let mut server = Running(serve.spawn().unwrap());
     let started = Instant::now();
     while !http::get(admin, "/readyz").is_ok_and(|response| response.status == 200) {
         assert_eq!(server.0.try_wait().unwrap(), None, "the server ended");
@@ -58,6 +60,10 @@ fn one_machine(page: &mut Page) {
     let output = shell.run(&page.commands("One machine"));
     assert!(output.contains("s3://films/film.mp4"), "{output}");
     assert!(output.contains("drives/02"), "{output}");
+    let banner = fs::read_to_string(banner).unwrap();
+    for advice in ["cargo run --release", " target/debug/holdfast admin status"] {
+        assert!(banner.contains(advice), "{banner}");
+    }
 }
 
 fn three_machines(page: &mut Page) {
