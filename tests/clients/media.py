@@ -1,6 +1,6 @@
-"""ffmpeg and Chromium against the real binary: `tests/run media`.
+"""ffmpeg and Chromium against the real binary: `tests/run full media`.
 
-The file's name keeps it out of `tests/run clients`, because installing ffmpeg takes minutes.
+The file's name keeps it out of `tests/run full clients`, because installing ffmpeg takes minutes.
 """
 
 import contextlib

@@ -1,6 +1,6 @@
-"""OpenTofu with the AWS provider against the real binary: `tests/run opentofu`.
+"""OpenTofu with the AWS provider against the real binary: `tests/run full opentofu`.
 
-The file's name keeps it out of `tests/run clients`, because the provider is large. HOLDFAST_TEST_OPENTOFU is the
+The file's name keeps it out of `tests/run full clients`, because the provider is large. HOLDFAST_TEST_OPENTOFU is the
 conda-forge environment with both programs.
 """
 

@@ -93,7 +93,7 @@ def test_a_malformed_policy_is_refused_with_its_place(holdfast):
 
 
 def test_s3_control_is_refused_in_its_own_error_format(holdfast):
-    """Terraform reads this code, and then tags buckets through S3. tests/run opentofu shows the whole exchange."""
+    """Terraform reads this code, and then tags buckets through S3. tests/run full opentofu shows the whole exchange."""
     request = AWSRequest("GET", f"{holdfast.endpoint}/v20180820/tags/films", {"x-amz-account-id": "100000000001"})
     S3SigV4Auth(Credentials(*ROOT_KEY), "s3", REGION).add_auth(request)
     status, body = fetch(request.url, **dict(request.headers))

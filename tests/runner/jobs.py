@@ -43,15 +43,23 @@ class Job(ABC):
     title: str
     tests: list[str]
     env: dict[str, str] = field(default_factory=dict, kw_only=True)
-    folder: Path = field(default=ROOT, kw_only=True)
+    tier: str = field(default="full", kw_only=True)
+    # The checkout, or a copy of it.
+    root: Path = field(default=ROOT, kw_only=True)
+    # Keeps the logs of several runs of one job apart.
+    attempt: str = field(default="", kw_only=True)
 
     @property
     def name(self) -> str:
-        return f"{self.part.name}: {self.title}"
+        return f"{self.tier} {self.part.name}: {self.title}"
+
+    @property
+    def folder(self) -> Path:
+        return self.root
 
     @property
     def log(self) -> Path:
-        return LOGS / self.part.name / (re.sub(r"\W+", "-", self.title).strip("-") + ".log")
+        return LOGS / self.part.name / (re.sub(r"\W+", "-", f"{self.tier} {self.title} {self.attempt}").strip("-") + ".log")
 
     @abstractmethod
     def command(self) -> list[str]: ...
@@ -83,12 +91,13 @@ def finished(test: str, has_passed: bool, output: str, seconds: float = 0) -> Ou
 class RustJob(Job):
     program: Program
 
-    def __post_init__(self) -> None:
-        self.folder = self.program.folder
+    @property
+    def folder(self) -> Path:
+        return self.root / self.program.folder
 
     def command(self) -> list[str]:
         # The harness reports times only with its unstable options.
-        harness = ["env", "RUSTC_BOOTSTRAP=1", self.program.executable, "-Zunstable-options", "--format=json", "--report-time"]
+        harness = ["env", "RUSTC_BOOTSTRAP=1", str(self.root / self.program.executable), "-Zunstable-options", "--format=json", "--report-time"]
         capture = "--nocapture" if len(self.tests) == 1 else "--show-output"
         return [*harness, capture, "--exact", *(test.partition("::")[2] for test in self.tests)]
 
@@ -110,13 +119,13 @@ class RustJob(Job):
 
 
 class PythonJob(Job):
-    """Tests of one folder, which share its fixtures. If the folder has a script `run`, that starts pytest."""
+    """Tests of one file or folder, which share their fixtures. If a folder has a script `run`, that starts pytest."""
 
     def command(self) -> list[str]:
-        report, script = self.log.with_suffix(".xml"), ROOT / self.title / "run"
+        report, script = self.log.with_suffix(".xml"), self.root / self.title / "run"
         report.unlink(missing_ok=True)
-        pytest = [script, TARGET / "debug/holdfast"] if script.exists() else [TARGET / "venv/bin/pytest"]
-        return [*map(str, pytest), "-v", "-p", "no:cacheprovider", f"--rootdir={self.folder}", f"--junitxml={report}", *self.tests]
+        pytest = script if script.exists() else TARGET / "venv/bin/pytest"
+        return [str(pytest), "-v", "-p", "no:cacheprovider", f"--rootdir={self.folder}", f"--junitxml={report}", *self.tests]
 
     def parse(self, output: str, code: int) -> list[Outcome]:
         report = self.log.with_suffix(".xml")

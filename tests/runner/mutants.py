@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from . import ROOT
 from .jobs import Outcome, RustJob
+from .programs import MUTANT_BINARY
 
 # A panic's location and message, up to the next panic or the server's log.
 PANIC = re.compile(r" panicked at (.*?)(?=^thread '|^note: run with|^stack backtrace:|^the server's folder|\Z)", re.DOTALL | re.MULTILINE)
@@ -26,6 +27,9 @@ def load() -> list[Mutant]:
 @dataclass
 class MutantJob(RustJob):
     mutant: Mutant
+
+    def command(self) -> list[str]:
+        return ["env", f"HOLDFAST_MUTANT={self.mutant.name}", f"HOLDFAST_BINARY={self.root / MUTANT_BINARY}", "RUST_BACKTRACE=0", *super().command()]
 
     def outcomes(self, code: int) -> list[Outcome]:
         outcome = super().outcomes(code)[0]

@@ -4,10 +4,10 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
-from . import TARGET, RunError, mutants, programs, tools
+from . import TARGET, RunError, cache, mutants, programs, tools
 from .jobs import CommandJob, Job, Outcome, PythonJob, Result, RustJob
 from .programs import Program, program_of
-from .table import Part, Table, is_command
+from .table import INCLUDED, Part, Table, is_command
 
 # Each test of this program gets a process, a log and a PostgreSQL server of its own.
 STORIES = "e2e"
@@ -16,11 +16,15 @@ STORIES = "e2e"
 @dataclass
 class Selection:
     parts: list[Part]
-    tiers: tuple[str, ...]
+    tier: str
     # Only tests of this crate, program or folder.
     scope: str = ""
     # Only tests whose names contain this.
     text: str = ""
+    # Only tests whose names begin with one of these.
+    prefixes: tuple[str, ...] = ("",)
+    # Nothing of the tier is left out.
+    is_whole: bool = False
 
     def in_scope(self, name: str) -> bool:
         return not self.scope or name.startswith((f"{self.scope}::", f"{self.scope}/")) or name == self.scope
@@ -30,32 +34,19 @@ class Selection:
 class Plan:
     jobs: list[Job] = field(default_factory=list)
     skipped: list[Result] = field(default_factory=list)
-    # The number of tests that each part leaves to the full tier.
-    left: dict[str, int] = field(default_factory=dict)
 
 
-def prepare(table: Table, selection: Selection, seed_env: dict[str, str]) -> Plan:
+def prepare(table: Table, selection: Selection, variables: dict[str, str]) -> Plan:
     known = programs.find()
-    commands = [it for part in table.parts.values() for it in part.patterns() if is_command(it)]
-    tests = programs.python_tests() + commands
-    is_whole = len(selection.parts) == len(table.parts) and not selection.scope
-    with_mutants = table.parts["mutants"] in selection.parts
+    with_mutants = selection.tier == "full" and table.parts["mutants"] in selection.parts
     broken = [it for it in mutants.load() if with_mutants and selection.text in it.name]
-
-    named = {program_of(it) for part in selection.parts for it in part.patterns()} | {program_of(it.test) for it in broken}
-    needed = [it for it in known.values() if is_whole or (selection.in_scope(it.name) if selection.scope else it.name in named)]
-    early = select(table, selection, tests)
-    tools.provide(["cc"])
-    with ThreadPoolExecutor() as pool:
-        installing = pool.submit(tools.provide, tools_of(table, early))
-        programs.build(needed, with_binary=any(not part.without_binary for part, _ in early))
-        missing = installing.result()
-    tests += [test for program in needed for test in program.tests()]
-    check(table, tests, {test for program in needed for test in program.tests("--ignored")}, is_whole)
-
-    chosen = select(table, selection, tests)
-    missing |= tools.provide(tools_of(table, chosen) - missing.keys() | ({"postgres"} if broken else set()))
-    plan = Plan()
+    tests, missing = build(table, selection, known, broken)
+    env = variables | {
+        "HOLDFAST_TEST_CACHE": str(cache.folder()),
+        "HOLDFAST_TEST_POSTGRES": "require",
+        "HOLDFAST_TEST_PROMETHEUS": str(TARGET / "prometheus/usr/bin"),
+    }
+    chosen, plan = select(table, selection, tests), Plan()
     for part in selection.parts:
         runnable = []
         for test in (test for of, test in chosen if of is part):
@@ -63,14 +54,39 @@ def prepare(table: Table, selection: Selection, seed_env: dict[str, str]) -> Pla
                 plan.skipped.append(Result(part.name, [Outcome(test, "skipped", reasons[0])]))
             else:
                 runnable.append(test)
-        plan.jobs += group(part, runnable, known, unless_set(seed_env | part.env))
-        if part.name == "mutants":
-            plan.jobs += mutant_jobs(table, selection, broken, known, {test for of, test in chosen if not of.repeats})
-        if "full" not in selection.tiers:
-            plan.left[part.name] = sum(table.tier(part, test) == "full" for test in tests)
+        plan.jobs += group(table, part, runnable, known)
+    plan.jobs += mutant_jobs(table, broken, known, {test for of, test in chosen if not of.repeats})
+    for job in plan.jobs:
+        job.env = env | unless_set({"PROPTEST_RNG_SEED": "1"} | job.part.env)
     if not plan.jobs and not plan.skipped:
-        raise RunError(f"no test matches. The test programs are: {', '.join(sorted(known))}")
+        hint = f"The test programs are: {', '.join(sorted(known))}" if selection.scope else "tests/parts.toml says which tier has it"
+        raise RunError(f"no test of the tier `{selection.tier}` matches. {hint}")
     return plan
+
+
+def build(table: Table, selection: Selection, known: dict[str, Program], broken: list[mutants.Mutant]) -> tuple[list[str], dict[str, str]]:
+    """Builds the programs and installs the tools. Returns the tests that were found, and why tools are missing."""
+    tests = programs.python_tests() + [it for part in table.parts.values() for it in part.patterns() if is_command(it)]
+    entries = [(part, it) for part in selection.parts for it, tier in part.patterns().items() if tier in INCLUDED[selection.tier]]
+    named = {program_of(it) for _, it in entries} | {program_of(it.test) for it in broken}
+    if any(selection.prefixes):
+        named &= set(map(program_of, selection.prefixes))
+    # These two tiers list every test, so that none is left without a tier.
+    lists_all = selection.is_whole and selection.tier in ("ci", "full")
+    needed = [it for it in known.values() if lists_all or (selection.in_scope(it.name) if selection.scope else it.name in named)]
+    required = set() if selection.tier == "quick" else tools.REQUIRED
+    early = select(table, selection, tests)
+    tools.provide(["cc"])
+    with ThreadPoolExecutor() as pool:
+        installing = pool.submit(tools.provide, tools_of(table, early), required)
+        programs.build(needed)
+        if broken or (selection.tier != "release" and any(not part.without_binary for part, _ in early)):
+            programs.build_binary(with_mutants=any(program_of(it.test) == STORIES for it in broken))
+        missing = installing.result()
+    tests += [test for program in needed for test in program.tests()]
+    check(table, tests, {test for program in needed for test in program.tests("--ignored")}, lists_all)
+    others = tools_of(table, select(table, selection, tests)) - missing.keys() | ({"postgres"} if broken else set())
+    return tests, missing | tools.provide(others, required)
 
 
 def unless_set(env: dict[str, str]) -> dict[str, str]:
@@ -79,8 +95,8 @@ def unless_set(env: dict[str, str]) -> dict[str, str]:
 
 
 def select(table: Table, selection: Selection, tests: list[str]) -> list[tuple[Part, str]]:
-    wanted = [test for test in tests if selection.in_scope(test) and selection.text in test]
-    return [(part, test) for part in selection.parts for test in wanted if table.tier(part, test) in selection.tiers]
+    wanted = [test for test in tests if selection.in_scope(test) and selection.text in test and test.startswith(selection.prefixes)]
+    return [(part, test) for part in selection.parts for test in wanted if table.tier(part, test) in INCLUDED[selection.tier]]
 
 
 def tools_of(table: Table, chosen: list[tuple[Part, str]]) -> set[str]:
@@ -97,26 +113,25 @@ def check(table: Table, tests: list[str], ignored: set[str], is_whole: bool) -> 
         raise RunError("correct tests/parts.toml:\n  " + "\n  ".join(problems))
 
 
-def group(part: Part, tests: list[str], known: dict[str, Program], env: dict[str, str]) -> list[Job]:
+def group(table: Table, part: Part, tests: list[str], known: dict[str, Program]) -> list[Job]:
+    """A job has tests of one tier, so that a later tier can count it."""
     jobs: dict[str, Job] = {}
     for test in tests:
         job: Job
+        tier = table.tier(part, test) or "full"
         if is_command(test):
-            job = CommandJob(part, test, [], env=env)
+            job = CommandJob(part, test, [], tier=tier)
         elif program := known.get(program_of(test)):
-            job = RustJob(part, test if program.name == STORIES else program.name, [], program, env=env)
+            job = RustJob(part, test if program.name == STORIES else program.name, [], program, tier=tier)
         else:
-            job = PythonJob(part, os.path.dirname(test), [], env=env)
-        jobs.setdefault(job.title, job).tests.append(test)
+            # The few tests of other tiers share their folder's fixtures. In `full` a folder would be too long a job.
+            job = PythonJob(part, program_of(test) if tier == "full" else os.path.dirname(test), [], tier=tier)
+        jobs.setdefault(job.name, job).tests.append(test)
     return list(jobs.values())
 
 
-def mutant_jobs(table: Table, selection: Selection, broken: list[mutants.Mutant], known: dict[str, Program], planned: set[str]) -> list[Job]:
-    """Mutants have the tier of their tests, and always the fixed seeds. Each test also runs without its mutant."""
+def mutant_jobs(table: Table, broken: list[mutants.Mutant], known: dict[str, Program], planned: set[str]) -> list[Job]:
+    """Each test also runs without its mutant."""
     part = table.parts["mutants"]
-    broken = [it for it in broken if not (owner := table.owner(it.test)) or table.tier(owner, it.test) in selection.tiers]
-    jobs = group(part, sorted({it.test for it in broken} - planned), known, part.env)
-    for it in broken:
-        env = part.env | {"HOLDFAST_MUTANT": it.name, "RUST_BACKTRACE": "0"}
-        jobs.append(mutants.MutantJob(part, f"{it.name} by {it.test}", [it.test], known[program_of(it.test)], it, env=env))
-    return jobs
+    jobs = group(table, part, sorted({it.test for it in broken} - planned), known)
+    return jobs + [mutants.MutantJob(part, f"{it.name} by {it.test}", [it.test], known[program_of(it.test)], it) for it in broken]

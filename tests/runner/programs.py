@@ -9,8 +9,8 @@ from pathlib import Path
 
 from . import ROOT, TARGET, RunError, cache
 
-# Huge pages in the allocator of rustc save a fifth of its time.
-COMPILER_ENV = {"MALLOC_CONF": "thp:always"}
+# Like the paths in a `Program`, these are relative to the checkout or its copy.
+BINARY, MUTANT_BINARY = "target/debug/holdfast", "target/debug/holdfast-with-mutants"
 
 
 @dataclass
@@ -25,7 +25,7 @@ class Program:
     executable: str = ""
 
     def tests(self, *options: str) -> list[str]:
-        lines = subprocess.check_output([self.executable, "--list", "--format=terse", *options], text=True).splitlines()
+        lines = subprocess.check_output([ROOT / self.executable, "--list", "--format=terse", *options], text=True).splitlines()
         return [f"{self.name}::{line.removesuffix(': test')}" for line in lines if line.endswith(": test")]
 
 
@@ -37,7 +37,7 @@ def find() -> dict[str, Program]:
     metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=ROOT))
     programs = {}
     for package in metadata["packages"]:
-        crate, folder = package["name"].removeprefix("holdfast-"), Path(package["manifest_path"]).parent
+        crate, folder = package["name"].removeprefix("holdfast-"), Path(package["manifest_path"]).parent.relative_to(ROOT)
         # The program `model` is tests/model.
         crate = "metadata/model" if crate == "model" else crate
         for target in (it for it in package["targets"] if it["test"]):
@@ -48,34 +48,40 @@ def find() -> dict[str, Program]:
     return programs
 
 
-def build(programs: list[Program], with_binary: bool) -> None:
-    """Builds these programs and sets their `executable`."""
-    # The root package enables every feature of a dependency that any test needs, so all selections share one build.
-    packages = {"holdfast"} | {program.package for program in programs}
-    selectors = {program.selector for program in programs}
-    if with_binary:
-        # `cargo build` would use other features. Cargo builds the binary for any test of its package, and this is the smallest.
-        selectors.add(("--test", "fault_rows"))
-    if not selectors:
-        return
-    command = ["cargo", "test", "--no-run", "--features=holdfast/mutants", "--message-format=json-render-diagnostics"]
-    command += [f"--target-dir={TARGET}", *(f"--package={it}" for it in packages), *(word for it in selectors for word in it)]
-    env = os.environ | COMPILER_ENV | {"RUSTC_WORKSPACE_WRAPPER": str(ROOT / "tests/support/rustc-wrapper")}
+def cargo(*arguments: str) -> str:
     with cache.third_party_builds("test", TARGET / "debug"):
-        built = subprocess.run(command, cwd=ROOT, env=env, stdout=subprocess.PIPE, text=True, check=False)
+        built = subprocess.run(["cargo", *arguments, f"--target-dir={TARGET}"], cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False)
         if built.returncode:
             raise RunError("the build failed")
-    messages = [json.loads(line) for line in built.stdout.splitlines()]
+    return built.stdout
+
+
+def build(programs: list[Program]) -> None:
+    """Builds these programs and sets their `executable`."""
+    if not programs:
+        return
+    # The root package enables every feature of a dependency that any test needs, so all selections share one build.
+    packages = {"--package=holdfast"} | {f"--package={program.package}" for program in programs}
+    selectors = [word for it in {program.selector for program in programs} for word in it]
+    messages = map(json.loads, cargo("test", "--no-run", "--message-format=json-render-diagnostics", *packages, *selectors).splitlines())
     executables = {it["target"]["src_path"]: it["executable"] for it in messages if it.get("profile", {}).get("test")}
     for program in programs:
-        program.executable = executables[program.source]
+        program.executable = str(Path(executables[program.source]).relative_to(ROOT))
+
+
+def build_binary(with_mutants: bool) -> None:
+    if with_mutants:
+        # The feature changes only the root crate.
+        cargo("build", "--features=mutants")
+        (ROOT / BINARY).replace(ROOT / MUTANT_BINARY)
+    cargo("build")
 
 
 def clippy() -> None:
     """Has a target folder of its own, so that it can run beside a build."""
     command = ["cargo", "clippy", "-q", f"--target-dir={TARGET}/clippy", "--workspace", "--all-targets", "--", "-Dwarnings"]
     with cache.third_party_builds("clippy", TARGET / "clippy/debug"):
-        if subprocess.call(command, cwd=ROOT, env=os.environ | COMPILER_ENV | {"CARGO_PROFILE_DEV_OPT_LEVEL": "0"}):
+        if subprocess.call(command, cwd=ROOT, env=os.environ | {"CARGO_PROFILE_DEV_OPT_LEVEL": "0"}):
             raise RunError("clippy failed")
 
 

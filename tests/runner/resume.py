@@ -1,4 +1,4 @@
-"""Remembers the seed and the passed jobs of an unfinished `tests/run full`."""
+"""Remembers which jobs have passed, for a later tier or the rest of an unfinished run."""
 
 import json
 import os
@@ -13,43 +13,41 @@ from .jobs import Job, Outcome, Result
 
 
 def user_variables() -> dict[str, str]:
-    return {name: value for name, value in sorted(os.environ.items()) if name.startswith("HOLDFAST_") and name != "HOLDFAST_TEST_CACHE"}
+    return {name: value for name, value in sorted(os.environ.items()) if name.startswith(("HOLDFAST_", "PROPTEST_")) and name != "HOLDFAST_TEST_CACHE"}
 
 
 def sources() -> str:
-    """Names the commit, any uncommitted changes and the user's variables. Outside a Git checkout, no two calls agree."""
-    script = "git rev-parse --short HEAD && git diff --binary HEAD && git ls-files -oz --exclude-standard | xargs -0r cksum --"
+    """Names the commit and any uncommitted changes. Outside a Git checkout, no two calls agree."""
+    script = "git rev-parse --short HEAD && git diff --binary HEAD -- ':!tests/ledger.tsv' && git ls-files -oz --exclude-standard | xargs -0r cksum --"
     done = subprocess.run(script, shell=True, cwd=ROOT, capture_output=True, check=False)
     if done.returncode:
         return f"unknown-{random.getrandbits(32):x}"
     commit, _, changes = done.stdout.partition(b"\n")
-    return commit.decode() + (f"+{cache.key(changes, user_variables())}" if changes or user_variables() else "")
+    return commit.decode() + (f"+{cache.key(changes)}" if changes else "")
 
 
 class Progress:
-    def __init__(self, file: Path, sources: str, seed: int | None, despite_changes: bool) -> None:
-        saved = json.loads(file.read_text()) if file.exists() else None
-        is_valid = saved and (despite_changes or saved["sources"] == sources) and seed in (None, saved["seed"])
-        self.file, self.sources = file, sources
-        self.seed: int = saved["seed"] if saved and is_valid else fresh_seed() if seed is None else seed
-        self.passed: dict[str, Any] = saved["passed"] if saved and is_valid else {}
+    """The results for one subject: the sources, or the files of a release. Other variables make another subject."""
 
-    def earlier(self, job: Job) -> tuple[Result, str] | None:
-        """The job's result and the sources that gave it, if the same tests have passed."""
-        saved = self.passed.get(job.name)
-        if not saved or saved["tests"] != job.tests:
-            return None
-        outcomes = [Outcome(**it) for it in saved["result"]["outcomes"]]
-        return Result(**saved["result"] | {"outcomes": outcomes}), saved["sources"]
+    def __init__(self, folder: Path, subject: str) -> None:
+        folder.mkdir(exist_ok=True)
+        self.file = folder / f"{cache.key(subject, user_variables())}.json"
+
+    def read(self) -> dict[str, Any]:
+        return dict(json.loads(self.file.read_text())) if self.file.exists() else {}
+
+    def passed(self, jobs: list[Job]) -> dict[str, Result]:
+        """The results of the jobs that have passed with the same tests."""
+        saved = self.read()
+        found = {job.name: saved[job.name]["result"] for job in jobs if saved.get(job.name, {}).get("tests") == job.tests}
+        return {name: Result(**it | {"outcomes": [Outcome(**outcome) for outcome in it["outcomes"]]}) for name, it in found.items()}
 
     def record(self, job: Job, result: Result) -> None:
-        if not result.has("failed") and not result.has("skipped"):
-            self.passed[job.name] = {"tests": job.tests, "sources": self.sources, "result": asdict(result)}
-        draft = self.file.with_suffix(".new")
-        draft.write_text(json.dumps({"sources": self.sources, "seed": self.seed, "passed": self.passed}))
-        draft.replace(self.file)
-
-
-def fresh_seed() -> int:
-    """Above all fixed seeds."""
-    return random.randrange(10_000, 10_000_000)
+        with cache.locked("progress"):
+            saved = self.read()
+            saved.pop(job.name, None)
+            if not result.has("failed") and not result.has("skipped"):
+                saved[job.name] = {"tests": job.tests, "result": asdict(result)}
+            draft = self.file.with_suffix(".new")
+            draft.write_text(json.dumps(saved))
+            draft.replace(self.file)

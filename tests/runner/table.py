@@ -5,15 +5,20 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Self
 
-TIERS = ("default", "full", "by_hand")
+# The lists of tests that each command runs.
+INCLUDED = {"quick": ["quick"], "ci": ["quick", "ci"], "full": ["quick", "ci", "full"], "release": ["release"]}
+TIERS = tuple(INCLUDED)
+LISTS = (*TIERS, "by_hand")
 
 
 @dataclass
 class Part:
     name: str
     about: str
-    default: list[str] = field(default_factory=list)
+    quick: list[str] = field(default_factory=list)
+    ci: list[str] = field(default_factory=list)
     full: list[str] = field(default_factory=list)
+    release: list[str] = field(default_factory=list)
     by_hand: list[str] = field(default_factory=list)
     env: dict[str, str] = field(default_factory=dict)
     needs: list[str] = field(default_factory=list)
@@ -24,7 +29,7 @@ class Part:
 
     def patterns(self) -> dict[str, str]:
         """The tier of each pattern."""
-        return {pattern: tier for tier in TIERS for pattern in getattr(self, tier)}
+        return {pattern: tier for tier in LISTS for pattern in getattr(self, tier)}
 
     def longest_match(self, test: str) -> str:
         return max((it for it in self.patterns() if matches(it, test)), key=len, default="")
@@ -42,7 +47,9 @@ def matches(pattern: str, test: str) -> bool:
 class Table:
     parts: dict[str, Part]
     needs: dict[str, list[str]] = field(default_factory=dict)
-    full_env: dict[str, str] = field(default_factory=dict)
+    budget_minutes: dict[str, float] = field(default_factory=dict)
+    random: list[str] = field(default_factory=list)
+    seed_variables: list[str] = field(default_factory=list)
     may_skip: dict[str, str] = field(default_factory=dict)
 
     @classmethod
@@ -72,9 +79,9 @@ class Table:
 
     def stale(self, all_tests: list[str]) -> list[str]:
         """Entries without effect. A renamed test would otherwise change its tier unnoticed."""
-        entries = [(part, it) for part in self.parts.values() for tier in TIERS for it in getattr(part, tier)]
+        entries = [(part, it) for part in self.parts.values() for tier in LISTS for it in getattr(part, tier)]
         owned = [it for part, it in entries if not part.repeats]
-        prefixes = [it for _, it in entries] + [*self.needs, *self.may_skip]
+        prefixes = [it for _, it in entries] + [*self.needs, *self.may_skip, *self.random]
         return [f"{it} is listed twice" for it in set(owned) if owned.count(it) > 1] + [
             f"{it} matches no test" for it in prefixes if not any(test.startswith(it) for test in all_tests)
         ]

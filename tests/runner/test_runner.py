@@ -21,6 +21,7 @@ from . import (
     tools,
 )
 from .jobs import CommandJob, Outcome, PythonJob, Result, RustJob
+from .ledger import UNRECORDED
 from .programs import Program
 from .table import Part, Table
 
@@ -62,7 +63,7 @@ def program(tmp_path_factory):
 
 
 def run(job, limit_seconds=600):
-    [(_, result)] = schedule.run([job], limit_seconds)
+    [(_, result)] = schedule.run([job], lambda _: UNRECORDED, limit_seconds)
     return result
 
 
@@ -74,7 +75,7 @@ def test_a_long_diff_is_reported_by_its_differing_lines(tmp_path):
     (tmp_path / "test_diff.py").write_text("""def test_diff():
         same = {key: [*range(50)] for key in "abc"}
         assert same | {"b": [*range(25), "extra", *range(25, 50)]} == same""")
-    job = PythonJob(PART, "diff", ["test_diff.py::test_diff"], folder=tmp_path, env={"CI": "true"})
+    job = PythonJob(PART, "diff", ["test_diff.py::test_diff"], root=tmp_path, env={"CI": "true"})
     [failure] = run(job).outcomes
     shown = report.excerpt(failure.detail)
     assert re.search(r"(?s)assert same.*\{'b':.*24,\n\s+E\s+\+\s+'extra',.*test_diff.py:3: AssertionError", shown), shown
@@ -82,22 +83,22 @@ def test_a_long_diff_is_reported_by_its_differing_lines(tmp_path):
 
 
 def test_the_longest_entry_decides_and_gaps_are_named():
-    one = Part("one", "", default=["a::", "b::"], full=["a::slow", "a::renamed"])
-    two = Part("two", "", default=["a::slow_too"], full=["b::"])
+    one = Part("one", "", ci=["a::", "b::"], full=["a::slow", "a::renamed"])
+    two = Part("two", "", ci=["a::slow_too"], full=["b::"])
     again = Part("again", "", full=["a::fast", "c::"], repeats=True)
     table = Table({it.name: it for it in [one, two, again]})
     tests = ["a::fast", "a::slow", "a::slow_too", "b::x", "c::new"]
     assert [[table.tier(part, test) for part in [one, two, again]] for test in tests[:3]] == [
-        ["default", None, "full"],
+        ["ci", None, "full"],
         ["full", None, None],
-        [None, "default", None],
+        [None, "ci", None],
     ]
     assert table.unassigned(tests) == ["c::new has no tier"]
     assert table.stale(tests) == ["b:: is listed twice", "a::renamed matches no test"]
 
 
 def test_only_ignored_tests_can_be_left_out(program):
-    table = Table({"one": Part("one", "", default=["p::"], by_hand=["p::is_ignored", "p::loses"])})
+    table = Table({"one": Part("one", "", ci=["p::"], by_hand=["p::is_ignored", "p::loses"])})
     with pytest.raises(RunError, match="p::loses is listed under by_hand") as error:
         plan.check(table, program.tests(), set(program.tests("--ignored")), is_whole=False)
     assert "is_ignored" not in str(error.value)
@@ -120,7 +121,7 @@ def test_a_rust_test_passes_only_if_it_ran(program):
 
 def test_python_tests_are_counted_with_their_parameters_and_fixtures(tmp_path):
     (tmp_path / "test_it.py").write_text(PYTHON)
-    job = PythonJob(PART, "it", [f"test_it.py::test_{name}" for name in ["each", "skips", "teardown"]], folder=tmp_path)
+    job = PythonJob(PART, "it", [f"test_it.py::test_{name}" for name in ["each", "skips", "teardown"]], root=tmp_path)
     assert statuses(job) == {"test_each[a::b]": "passed", "test_each[]": "failed", "test_skips": "skipped", "test_teardown": "failed"}
     (tmp_path / "test_it.py").write_text("import nothing_of_this_name")
     assert set(statuses(job).values()) == {"failed"}
@@ -165,24 +166,24 @@ def test_a_skip_is_named_and_fails_in_ci(capsys):
 
 def test_a_job_ends_with_its_orphans_and_a_hanging_one_fails(tmp_path):
     late = f"$ {sys.executable} -c \"import time; time.sleep(0.5); open('done', 'w')\" &"
-    assert run(CommandJob(PART, late, [late], folder=tmp_path)).has("passed")
+    assert run(CommandJob(PART, late, [late], root=tmp_path)).has("passed")
     assert (tmp_path / "done").exists()
     assert run(CommandJob(PART, "$ sleep 1000", []), limit_seconds=1).outcomes[-1].detail == "stopped after 1 s"
 
 
-def test_a_full_run_resumes_only_what_passed_with_the_same_sources(tmp_path):
-    file = tmp_path / "full.json"
-    first = resume.Progress(file, "old", None, False)
+def test_a_run_counts_only_what_passed_with_the_same_sources_and_variables(tmp_path, monkeypatch):
     planned = [CommandJob(PART, status, [status]) for status in ["passed", "failed", "skipped"]]
     results = [Result("part", [Outcome(job.title, job.title)]) for job in planned]
     for job, result in zip(planned, results, strict=True):
-        first.record(job, result)
-    for progress in [resume.Progress(file, "old", None, False), resume.Progress(file, "new", None, True)]:
-        assert progress.seed == first.seed
-        assert [progress.earlier(job) for job in planned] == [(results[0], "old"), None, None]
-        assert not progress.earlier(CommandJob(PART, "passed", ["passed", "added"]))
-    assert not resume.Progress(file, "new", None, False).earlier(planned[0])
-    assert not resume.Progress(file, "old", 1, False).earlier(planned[0])
+        resume.Progress(tmp_path, "old").record(job, result)
+    progress = resume.Progress(tmp_path, "old")
+    assert progress.passed(planned) == {planned[0].name: results[0]}
+    assert not progress.passed([CommandJob(PART, "passed", ["passed", "added"])])
+    assert not resume.Progress(tmp_path, "new").passed(planned)
+    monkeypatch.setenv("HOLDFAST_SEED", "other")
+    assert not resume.Progress(tmp_path, "old").passed(planned)
+    progress.record(planned[0], results[1])
+    assert not progress.passed(planned)
 
 
 def test_the_cache_takes_no_crate_of_the_workspace(tmp_path):
@@ -195,3 +196,11 @@ def test_the_cache_takes_no_crate_of_the_workspace(tmp_path):
     cache.copy_units(tmp_path / "from", tmp_path / "to")
     copied = {str(it.relative_to(tmp_path / "to")): it.stat().st_mtime for it in (tmp_path / "to").rglob("*") if it.is_file()}
     assert copied == dict.fromkeys(theirs, 7)
+
+
+def test_the_tests_use_the_libraries_of_cargo_run():
+    def crates(*options):
+        tree = subprocess.check_output(["cargo", "tree", "--prefix=none", "--format={p} {f}", *options], cwd=ROOT, text=True)
+        return set(tree.replace(" (*)", "").splitlines())
+
+    assert not crates("--edges=no-dev") - crates("--workspace"), "add the tests' features of these crates to share-test-build in Cargo.toml"

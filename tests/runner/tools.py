@@ -5,6 +5,7 @@ Tests find a cached tool through the link `target/NAME`.
 
 import functools
 import glob
+import importlib.util
 import os
 import shutil
 import subprocess
@@ -14,8 +15,8 @@ from pathlib import Path
 
 from . import LOGS, ROOT, TARGET, RunError, cache, in_ci
 
-# The commit from which a cluster upgrades one process at a time.
-RELEASED = "c434d29"
+# The commits from which a cluster upgrades one process at a time.
+RELEASED = {"released": "c434d29", "released-8f9f6edb": "8f9f6edb"}
 
 # A program or file that shows that the tool is there, and its packages.
 DEBIAN = {
@@ -25,7 +26,6 @@ DEBIAN = {
     "cc": ("cc", "gcc libc6-dev"),
     "chromium": ("chromium-headless-shell", "chromium-headless-shell fonts-dejavu-core"),
     "curl": ("curl", "curl"),
-    "debootstrap": ("debootstrap", "debootstrap"),
     "docker-compose": ("docker-compose", "docker-compose"),
     "ext4": ("mkfs.ext4", "e2fsprogs"),
     "faketime": ("/usr/lib/*/faketime/libfaketimeMT.so.1", "libfaketime"),
@@ -49,6 +49,7 @@ DEBIAN = {
 UNPACKED = {"etcd": "etcd-server", "prometheus": "prometheus"}
 CONDA = {
     "kubernetes": "etcd=3.4.16 kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0",
+    "linters": "actionlint=1.7.12 cargo-deny=0.19.0",
     "minio": "minio-server=2025.01.20.14.49.07 minio-client=2025.08.13.08.35.41",
     "opentofu": "opentofu=1.11.5 terraform-provider-aws=6.46.0",
     "vault": "vault=2.0.1",
@@ -63,18 +64,18 @@ PYTHON = {
 }
 # It installs Python packages in a fifth of the time of pip.
 UV = "uv==0.13.15"
-# A run without one of these would show too little to pass.
+# Without one of these, a tier after `quick` would show too little to pass.
 REQUIRED = {"cc", "curl", "kill", "openssl", "postgres", "venv", "xz"}
 
 
-def provide(names: Iterable[str]) -> dict[str, str]:
+def provide(names: Iterable[str], required: set[str] = REQUIRED) -> dict[str, str]:
     """Installs these tools, and returns why each missing one is missing. In CI none may be."""
     missing = {}
     for name in sorted(set(names)):
         try:
             install(name)
         except RunError as error:
-            if in_ci() or name in REQUIRED:
+            if in_ci() or name in required:
                 raise RunError(f"{name} is required, but {error}") from error
             missing[name] = f"needs {name}, but {error}"
     return missing
@@ -89,8 +90,10 @@ def install(name: str) -> None:
         cached(name, CONDA[name], lambda folder: run("micromamba", "create", "-qy", "-p", folder, "-c", "conda-forge", *CONDA[name].split()))
     elif name in PYTHON:
         cached(name, ((ROOT / PYTHON[name]).read_text(), sys.version), lambda folder: python_packages(folder, name))
-    elif name == "released":
-        cached(name, RELEASED, build_release)
+    elif name in RELEASED:
+        cached(name, RELEASED[name], lambda folder: build_release(folder, RELEASED[name]))
+    elif name == "base-image":
+        run(ROOT / "tests/support/base-image")
     elif name == "docker":
         run("docker", "info")
     elif name == "root":
@@ -164,6 +167,8 @@ def unpack(folder: Path, package: str) -> None:
 
 
 def install_uv(folder: Path) -> None:
+    if not importlib.util.find_spec("ensurepip"):
+        debian_packages("", "python3-venv")
     run(sys.executable, "-m", "venv", folder)
     run(folder / "bin/pip", "install", "-q", UV)
 
@@ -178,10 +183,10 @@ def python_packages(folder: Path, name: str) -> None:
     run(uv, "pip", "install", "-q", "--no-cache", "--system-certs", *options, "--python", folder / "bin/python", "-r", PYTHON[name])
 
 
-def build_release(folder: Path) -> None:
+def build_release(folder: Path, commit: str) -> None:
     source = folder / "source"
     source.mkdir(parents=True)
-    run("git", "archive", "--output", source / "source.tar", RELEASED)
+    run("git", "archive", "--output", source / "source.tar", commit)
     run("tar", "-xf", "source.tar", cwd=source)
     # The profile of its own tests builds several times faster than its release profile, and keeps its assertions.
     run("cargo", "install", "--debug", "--config=build.incremental=false", "--locked", "--path", ".", "--root", folder, cwd=source)

@@ -1,5 +1,5 @@
 //! PostgreSQL as `docker/cluster` has it: three servers under Patroni, and three etcd that decide which one
-//! leads, on loopback. `tests/run cluster` installs both programs.
+//! leads, on loopback. `tests/run full cluster` installs both programs.
 //!
 //! A shell waits for its standard input to end, which happens when the test process ends in whatever way:
 //! then it kills all of them and removes their folder.
@@ -53,7 +53,7 @@ impl Patroni {
     pub fn start() -> Option<Self> {
         let (Some(etcd), Some(packages), Some(programs)) = (etcd(), packages(), programs()) else {
             println!(
-                "skipped: it needs PostgreSQL, Patroni and etcd, which `tests/run cluster` installs"
+                "skipped: it needs PostgreSQL, Patroni and etcd, which `tests/run full cluster` installs"
             );
             return None;
         };

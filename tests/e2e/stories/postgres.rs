@@ -1,5 +1,5 @@
 //! `serve` with its metadata in PostgreSQL: what is its own there. The other stories run over it too,
-//! with `HOLDFAST_TEST_METADATA=postgres` (`tests/run postgres` runs a share of them).
+//! with `HOLDFAST_TEST_METADATA=postgres` (`tests/run full postgres` runs a share of them).
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Snapshots, moments, restores, forks and the change feed on the real binary: `tests/run snapshots`.
+//! Snapshots, moments, restores, forks and the change feed on the real binary: `tests/run full snapshots`.
 //!
 //! The reference model (`tests/model`) compares their contents.
 //! [`rights`] and [`retention`] test the refusals. Regions are in `cluster::wan::snapshots`.

@@ -1,4 +1,4 @@
-//! Regions that are 40 to 80 ms apart, on the [`Lab`]: `tests/run regions`.
+//! Regions that are 40 to 80 ms apart, on the [`Lab`]: `tests/run full regions`.
 //!
 //! `HOLDFAST_CLUSTER_SEEDS` and `HOLDFAST_CLUSTER_FIRST_SEED` run more seeds, or repeat one. A seed fixes the faults
 //! and the clients' choices, but not their timing.
