@@ -1,12 +1,15 @@
 # Compiles Holdfast and builds its image: docker build -f docker/Dockerfile -t holdfast .
-FROM rust:1-bookworm AS build
+FROM rust:1.95-bookworm AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends python3
 WORKDIR /holdfast
 COPY . .
-RUN cargo build --profile dist --locked --bin holdfast && strip target/dist/holdfast
+RUN packaging/notices.py target/dist/third-party-licenses
+RUN cargo build --profile dist --locked --no-default-features --bin holdfast && strip target/dist/holdfast
 
 FROM debian:bookworm-slim
-# curl is for health checks, and the others are for docker/prepare.
-RUN apt-get update && apt-get install --yes --no-install-recommends acl curl opendoas && rm -rf /var/lib/apt/lists/*
+# ca-certificates is for HTTPS to other servers, curl is for health checks, and the others are for docker/prepare.
+RUN apt-get update && apt-get install --yes --no-install-recommends acl ca-certificates curl opendoas \
+    && rm -rf /var/lib/apt/lists/*
 RUN groupadd --gid 10001 holdfast \
     && useradd --uid 10001 --gid holdfast --home-dir /data --no-create-home --shell /usr/sbin/nologin holdfast \
     && install --directory --owner=holdfast --group=holdfast --mode=0700 /data \
@@ -20,6 +23,7 @@ COPY docker/prepare /usr/local/libexec/holdfast-prepare
 # Not in PATH: a server that skipped the entry point could still use doas.
 COPY --from=build /holdfast/target/dist/holdfast /usr/local/libexec/holdfast
 COPY LICENSE /usr/share/doc/holdfast/LICENSE
+COPY --from=build /holdfast/target/dist/third-party-licenses /usr/share/doc/holdfast/third-party-licenses
 USER holdfast
 # Loopback is not reachable from outside a container. Admin requests from outside need a signature.
 ENV HOLDFAST_DATA=/data \

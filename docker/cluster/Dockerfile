@@ -1,5 +1,10 @@
 # What a cluster needs beside Holdfast: the targets `balancer`, `prometheus`, `etcd` and `database`.
+
+# The Debian 12 image in which pip downloads Patroni. Name your own if pip needs a mirror or a private authority.
+ARG PIP_IMAGE=debian:bookworm-slim
+
 FROM debian:bookworm-slim AS base
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 # The same user everywhere, so that `setup` can give it the volumes.
 RUN groupadd --gid 10001 cluster \
     && useradd --uid 10001 --gid cluster --home-dir /data --no-create-home --shell /usr/sbin/nologin cluster \
@@ -25,7 +30,7 @@ USER cluster
 VOLUME /data
 HEALTHCHECK --interval=10s --timeout=5s CMD ["env", "ETCDCTL_API=3", "etcdctl", "endpoint", "health"]
 
-FROM base AS patroni
+FROM $PIP_IMAGE AS patroni
 RUN apt-get update && apt-get install --yes --no-install-recommends python3-venv \
     && python3 -m venv /opt/patroni \
     && /opt/patroni/bin/pip install --no-cache-dir 'patroni[etcd3,psycopg2-binary]==4.1.5'

@@ -96,4 +96,4 @@ services:
     # `up` starts no gateway once db1 is unhealthy, and a new standby must first wait for the leader and copy it.
     healthcheck: {start_period: 10m, interval: 10s, timeout: 10s}
     networks: [metadata]
-    volumes: ["./:/cluster:ro"]
+    volumes: ["./:/cluster:ro", "../../packaging/database:/database:ro"]

@@ -44,7 +44,7 @@ database)
     . /data/database.env
     export PATRONI_NAME="$name" PATRONI_RESTAPI_CONNECT_ADDRESS="$name:8008" \
         PATRONI_POSTGRESQL_CONNECT_ADDRESS="$name:5432"
-    while :; do python3 -B /cluster/holdfast_database/monitor.py /cluster/patroni.yaml || sleep 5; done &
+    while :; do PYTHONPATH=/database python3 -B -m holdfast_database.monitor /cluster/patroni.yaml || sleep 5; done &
     exec patroni /cluster/patroni.yaml
     ;;
 empty-database)

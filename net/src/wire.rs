@@ -41,8 +41,8 @@ pub enum Wire {
 pub enum TlsError {
     /// Nobody is trusted.
     #[error(
-        "this machine has no trusted CA certificates: set SSL_CERT_FILE to a file that contains \
-         them"
+        "this machine has no trusted CA certificates: install the package ca-certificates, or set \
+         SSL_CERT_FILE to a file that contains them"
     )]
     NoRoots,
     /// The file that names whom to trust names nobody.
