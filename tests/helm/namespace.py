@@ -6,11 +6,8 @@ import os
 import re
 import subprocess
 import time
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-CHART = "docker/helm/holdfast"
-BINARY = Path(os.environ["HOLDFAST_BINARY"])
+from release import ROOT, chart, image
 
 
 def run(*words, fails=False, **options):
@@ -48,8 +45,10 @@ class Namespace:
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test", "namespace": name}}],
         }
         (folder / "kubeconfig").write_text(json.dumps({"apiVersion": "v1", "kind": "Config", **config}))
-        (folder / "docker").symlink_to(ROOT / "docker")
-        (folder / "holdfast").symlink_to(BINARY)
+        # The manual's path leads to the packaged chart.
+        (folder / "docker/helm").mkdir(parents=True)
+        (folder / "docker/helm/holdfast").symlink_to(chart())
+        (folder / "holdfast").symlink_to(image().binary)
         path = f"{folder}:{os.environ['PATH']}"
         self.environment = {"KUBECONFIG": str(folder / "kubeconfig"), "HOME": str(folder), "PATH": path}
 
@@ -61,7 +60,7 @@ class Namespace:
 
     def helm(self, command, values, *options, **more):
         (self.folder / "values.yaml").write_text(json.dumps(values))
-        return self.run("helm", command, "holdfast", CHART, "-f", "values.yaml", *options, **more)
+        return self.run("helm", command, "holdfast", chart(), "-f", "values.yaml", *options, **more)
 
     def objects(self, kinds):
         """All objects of these kinds, by kind and name."""

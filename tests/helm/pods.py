@@ -1,6 +1,6 @@
 """Runs pods in place of a kubelet: a network namespace for each pod, and bubblewrap for each container.
 
-The image is the host's /usr with the binary under test, and the ENV and ENTRYPOINT of docker/Dockerfile. Commands,
+Each container has the files, the ENV and the ENTRYPOINT of the release's image. Commands,
 variables, users, volumes and probes come from the API server. A Service's name resolves to one of its pods.
 """
 
@@ -16,12 +16,10 @@ from pathlib import Path
 
 import boto3
 from botocore.config import Config
-from namespace import BINARY, ROOT, run, wait_until
+from namespace import run, wait_until
+from release import image
 
 GATEWAY = "10.99.0.1"
-IMAGE = (ROOT / "docker/Dockerfile").read_text().rpartition("\nFROM ")[2].replace("\\\n", " ")
-IMAGE_ENV = dict(pair.split("=", 1) for line in re.findall(r"^ENV (.*)", IMAGE, re.MULTILINE) for pair in line.split())
-ENTRYPOINT = json.loads(re.search(r"^ENTRYPOINT (.*)", IMAGE, re.MULTILINE)[1])
 KINDS = "deployments,statefulsets,jobs,services,configmaps,servicemonitors"
 NUMBERS = itertools.count(2)
 
@@ -90,23 +88,21 @@ class Pod:
                     r"\$\$|\$\((\w+)\)", lambda it: found[it[1]] if it[1] else "$", variable.get("value", "")
                 )
             found[variable["name"]] = value
-        return {"PATH": "/usr/local/bin:/usr/bin:/usr/sbin", **IMAGE_ENV, **found}
+        return image().variables | found
 
     def sandbox(self, container, command=None):
         """The arguments of `subprocess.Popen` for a container, or for another command in it."""
         assert container["securityContext"]["readOnlyRootFilesystem"]
         words = [*self.enter, "bwrap", "--unshare-pid", "--as-pid-1", "--unshare-uts", "--hostname", self.name]
-        words += ["--ro-bind", "/usr", "/usr", "--tmpfs", "/usr/local", "--proc", "/proc", "--dev", "/dev"]
-        for link in ["bin", "lib", "lib64"]:
-            words += ["--symlink", f"usr/{link}", f"/{link}"]
-        mounts = [(BINARY, "/usr/local/bin/holdfast", True), (self.site.hosts, "/etc/hosts", True)]
+        words += ["--bind", image().root, "/", "--proc", "/proc", "--dev", "/dev"]
+        mounts = [(self.site.hosts, "/etc/hosts", True)]
         mounts += [(self.volume(it["name"]), it["mountPath"], it.get("readOnly")) for it in container["volumeMounts"]]
         for source, target, read_only in mounts:
             words += ["--dir", Path(target).parent, "--ro-bind" if read_only else "--bind", source, target]
         user = self.spec["securityContext"]
         words += ["--remount-ro", "/", "--chdir", "/", "setpriv", "--no-new-privs", "--bounding-set=-all"]
         words += [f"--reuid={user['runAsUser']}", f"--regid={user['runAsGroup']}", f"--groups={user['fsGroup']}"]
-        words += command or container.get("command", ENTRYPOINT) + container.get("args", [])
+        words += command or container.get("command", image().entrypoint) + container.get("args", [])
         return words, self.variables(container)
 
     def execute(self, *command, container=None):

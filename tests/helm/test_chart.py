@@ -8,9 +8,10 @@ import shutil
 import pytest
 import yaml
 from botocore.exceptions import ClientError
-from namespace import CHART, ROOT, manual, run, wait_until
+from namespace import ROOT, manual, run, wait_until
 from pods import GATEWAY, Site
 from postgres import PASSWORD
+from release import chart
 
 BODY = os.urandom(300_000)
 MONITORING = {"monitoring": {"serviceMonitor": True, "alerts": True}}
@@ -244,4 +245,4 @@ def test_alerts_are_those_of_the_example_and_see_only_their_release(namespace):
     (namespace.folder / "rules.yaml").write_text(json.dumps(spec))
     (namespace.folder / "test.yaml").write_text(json.dumps({"rule_files": ["rules.yaml"], "tests": [test]}))
     namespace.run(promtool, "test", "rules", "test.yaml")
-    namespace.run("helm", "lint", CHART)
+    namespace.run("helm", "lint", chart())

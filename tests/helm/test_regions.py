@@ -4,9 +4,10 @@ import json
 
 import yaml
 from lab import prometheus
-from namespace import CHART, manual, wait_until
+from namespace import manual, wait_until
 from pods import GATEWAY, Site
 from postgres import PASSWORD
+from release import chart
 from test_chart import MONITORING, assert_stored, example, put
 
 COMMON = MONITORING | {
@@ -102,5 +103,5 @@ def test_a_release_that_could_not_join_is_refused(namespace):
         ({"apply": {"layout": "4+2"}}, "set them in the first region"),
         ({"nodes": {"domain": "west.example:9100"}}, "/nodes/domain"),
     ]:
-        command = ["helm", "install", "holdfast-west", CHART, "--dry-run=server", "-f", "-"]
+        command = ["helm", "install", "holdfast-west", chart(), "--dry-run=server", "-f", "-"]
         assert reason in namespace.run(*command, input=json.dumps(west_values() | values), fails=True)

@@ -5,7 +5,8 @@ import sys
 
 import yaml
 from conftest import SERVER
-from namespace import BINARY, manual, run, wait_until
+from namespace import manual, run, wait_until
+from release import image
 
 PROGRAM = """import boto3
 s3 = boto3.client("s3")
@@ -16,9 +17,9 @@ print(s3.list_buckets()["Buckets"][0]["Name"])"""
 def test_a_service_account_gets_credentials_with_an_unmodified_sdk(namespace, authority):
     folder = namespace.folder
     (folder / "cluster-ca.pem").write_text(authority.read_text())
-    with subprocess.Popen([BINARY, "serve"], cwd=folder, stdout=subprocess.DEVNULL) as server:
+    with subprocess.Popen([image().binary, "serve"], cwd=folder, stdout=subprocess.DEVNULL) as server:
         try:
-            wait_until("it is ready", lambda: subprocess.run([BINARY, "admin", "ready"], cwd=folder, check=False).returncode == 0)
+            wait_until("it is ready", lambda: subprocess.run([image().binary, "admin", "ready"], cwd=folder, check=False).returncode == 0)
             namespace.run("bash", "-euo", "pipefail", "-c", f"API_SERVER={SERVER}\n{manual('Kubernetes', page='roles.md')}")
             pod = yaml.safe_load(manual("Kubernetes", "yaml", "roles.md"))
             variables = {it["name"]: it["value"] for it in pod["containers"][0]["env"]}

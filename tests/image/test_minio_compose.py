@@ -5,24 +5,11 @@ import shutil
 import subprocess
 
 import pytest
-from lab import BINARY, ROOT, wait
+from lab import ROOT, wait
 
 NAME = f"holdfast-image-test-{os.getpid()}"
 PREPARE = "doas -n /usr/local/libexec/holdfast-prepare"
 PORTS = {"volume": 9000, "mkdir": 9001, "drives": 9000, "bitnami": 9000}
-
-
-@pytest.fixture(scope="module")
-def image(tmp_path_factory):
-    context = tmp_path_factory.mktemp("image")
-    subprocess.run(["bash", "-ec", f"""tests/support/base-image
-        strip -o {context}/holdfast {BINARY}
-        cp --parents LICENSE docker/entrypoint docker/prepare {context}
-        sed -n '/^FROM debian/,$p' docker/Dockerfile | sed 's,--from=build [^ ]*,holdfast,' >{context}/Dockerfile
-        docker build -q -t {NAME} {context}"""], cwd=ROOT, check=True)
-    shutil.rmtree(context)
-    yield NAME
-    subprocess.run(["docker", "rmi", NAME], check=True)
 
 
 @pytest.fixture
