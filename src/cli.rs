@@ -29,6 +29,7 @@ use crate::verify::VerifyArgs;
     name = "holdfast",
     version,
     max_term_width = 100,
+    after_help = "To start a store on this machine, run:\n  holdfast serve --bucket films",
     arg_required_else_help = true
 )]
 pub(crate) struct Cli {

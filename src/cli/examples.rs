@@ -131,7 +131,7 @@ const EXAMPLES: &[(&str, &[Example])] = &[
     (
         "holdfast admin key create",
         &[(
-            "Create a key that can only read one bucket",
+            "Create a root key that can only read one bucket",
             "--bucket films --read-only --description player",
         )],
     ),

@@ -91,7 +91,7 @@ pub enum TopicCommand {
     Link(crate::link::LinkCommand),
     /// Show the requests of all gateways as they happen.
     Trace(crate::trace::TraceArgs),
-    /// Manage access keys.
+    /// Manage root keys. For the keys of users, see `holdfast admin iam key`.
     #[command(subcommand)]
     Key(KeyCommand),
     /// Check the webhook that gets the findings.
@@ -120,7 +120,8 @@ pub enum AlertCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
-    /// Create a key or import a key pair. Prints the secret once.
+    /// Create or import a root key, which has all rights unless you limit it. For a person or an
+    /// application, use `holdfast admin iam key create`. Prints the secret once.
     Create(KeyCreateArgs),
     /// List the keys. Secrets are never shown.
     List,

@@ -138,6 +138,10 @@ impl Admin {
 
     async fn create_key(&self, args: KeyCreateArgs) -> anyhow::Result<()> {
         let is_known = args.pair.secret_key_file.is_some();
+        let rights = match args.s3_only || args.read_only || !args.bucket.is_empty() {
+            true => "limited only by the options that you gave",
+            false => "with all rights to the whole store",
+        };
         let (access_key, secret_key) = args.pair.read()?.unzip();
         let body = CreateKey {
             access_key,
@@ -148,6 +152,11 @@ impl Admin {
             buckets: args.bucket,
         };
         let answer = self.client.call(api::CreateKey.with(&body)).await?;
+        // Not on standard output, which scripts parse.
+        eprintln!(
+            "note: this is a root key, {rights}.\n\
+             For a person or an application, use `holdfast admin iam key create --user NAME`."
+        );
         if is_known {
             return self.print(&answer, |made: &NewKeyView| {
                 format!(

@@ -233,6 +233,51 @@ fn five_mounted_disks_get_no_sixth_drive() {
     assert_has(before_banner, &[r#""level":"INFO""#]);
 }
 
+#[test]
+fn the_help_names_a_first_command_that_starts_a_store() {
+    let machine = Machine::new("first-command");
+    let help = machine.shell.run("holdfast --help");
+    let server = machine.serve(help.lines().last().unwrap());
+    assert_has(&server.log(), &["films (created)"]);
+}
+
+#[test]
+fn key_create_says_that_it_makes_a_root_key() {
+    let machine = Machine::new("root-key");
+    let help = machine
+        .shell
+        .run("holdfast admin key create -h | tr '\\n' ' '");
+    assert_has(&help, &["import a root key", "iam key create"]);
+
+    let _server = machine.serve("holdfast serve");
+    let create = |options: &str, rights: &str| {
+        let command = format!("holdfast admin key create {options} 2>note");
+        let stdout = machine.shell.run(&command);
+        let note = fs::read_to_string(machine.path("note")).unwrap();
+        assert_has(&note, &["a root key", rights, "iam key create"]);
+        stdout
+    };
+    let text = create("", "all rights");
+    let words: Vec<&str> = text.split_whitespace().collect();
+    let (key, secret) = (words[2], words[5]);
+    assert_eq!(
+        text,
+        format!("access key  {key}\nsecret key  {secret}\n\nThe secret is not shown again.\n")
+    );
+    let json = create("--json --read-only", "limited");
+    let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+    assert!(json["secret_key"].is_string(), "{json}");
+
+    fs::write(machine.path("secret"), secret).unwrap();
+    assert_eq!(
+        create(
+            "--access-key IMPORTED --secret-key-file secret",
+            "all rights"
+        ),
+        "access key  IMPORTED, imported with the given secret\n"
+    );
+}
+
 struct Mounted(PathBuf);
 
 impl Drop for Mounted {
