@@ -6,7 +6,12 @@ use std::path::{Path, PathBuf};
 use crate::support::root;
 
 /// The folders of the manual. Each has an index.
-const FOLDERS: [&str; 3] = ["docs", "docs/internals", "docs/internals/adr"];
+const FOLDERS: [&str; 4] = [
+    "docs",
+    "docs/runbooks",
+    "docs/internals",
+    "docs/internals/adr",
+];
 
 fn pages_in(folder: &str) -> Vec<PathBuf> {
     let entries = fs::read_dir(root().join(folder)).unwrap();
