@@ -1,4 +1,7 @@
-"""Builds the Debian root that all machines share."""
+"""Builds the Debian roots that the machines share.
+
+"bare" has only apt, systemd, iproute2 and sudo. In "prepared", install-packages.sh has run, which saves a database machine a minute.
+"""
 
 import fcntl
 import hashlib
@@ -14,10 +17,13 @@ PREPARE = """
 export PIP_CERT=/tmp/authorities.crt REQUESTS_CA_BUNDLE=/tmp/authorities.crt
 exec >/dev/null
 bash /tmp/install-packages.sh
-apt-get install -qqy --download-only haproxy keepalived curl rsync
+apt-get install -qqy --download-only adduser ca-certificates haproxy keepalived curl rsync
 mkdir /mirror
 mv /var/cache/apt/archives/*.deb /mirror
 /opt/holdfast-patroni/bin/pip wheel -qq --use-pep517 --wheel-dir /mirror "$(cat /opt/holdfast-patroni/installed)"
+"""
+CONFIGURE = """
+apt-get update -qq
 useradd --create-home --uid 1000 --shell /bin/bash admin
 systemctl mask --quiet apt-daily.timer apt-daily-upgrade.timer console-getty.service
 """
@@ -29,10 +35,10 @@ FILES = {
 }
 
 
-def cached_image(release):
-    """Returns a Debian root in which install-packages.sh has run. It is kept until that script or this file changes."""
+def cached_images(release):
+    """Returns the folder with both roots. It is kept until install-packages.sh or this file changes."""
     cache = Path(os.environ.get("HOLDFAST_TEST_CACHE", REPOSITORY / "target"), f"machines-{release}")
-    image, stamp = cache / "root", cache / "built-from"
+    bare, prepared, stamp = cache / "bare", cache / "prepared", cache / "built-from"
     source = INSTALL_PACKAGES.read_text() + Path(__file__).read_text()
     with cache.with_suffix(".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -40,34 +46,50 @@ def cached_image(release):
             # An interrupted mmdebstrap can leave the host's /dev/shm mounted in the image.
             run("rm", "-rf", "--one-file-system", cache)
             cache.mkdir()
-            build(release, image)
-            configure(image)
+            build_prepared(release, prepared)
+            write_index(prepared / "mirror")
+            bootstrap(release, bare)
+            run("cp", "-al", prepared / "mirror", bare)
+            configure(bare)
+            configure(prepared)
             stamp.write_text(source)
-    return image
+    return cache
 
 
-def build(release, image):
+def bootstrap(release, image, *options):
     unused = "\n".join(f"path-exclude=/usr/share/{it}/*" for it in ["doc", "man", "locale"])
+    run(
+        *["mmdebstrap", "--quiet", "--variant=apt", "--include=systemd,iproute2,sudo,passwd", *options],
+        f"--dpkgopt=force-unsafe-io\n{unused}",
+        *[release, image, f"deb http://deb.debian.org/debian {release} main"],
+        stdout=subprocess.DEVNULL,
+    )
+
+
+def build_prepared(release, image):
     prepare = image.with_name("prepare.sh")
     prepare.write_text(PREPARE)
-    run(
-        *["mmdebstrap", "--quiet", "--variant=apt", "--include=systemd,adduser,iproute2,sudo", "--skip=essential/unlink"],
-        f"--dpkgopt=force-unsafe-io\n{unused}",
+    bootstrap(
+        release,
+        image,
+        "--skip=essential/unlink",
         f"--customize-hook=upload {INSTALL_PACKAGES} /tmp/install-packages.sh",
         f"--customize-hook=upload {prepare} /tmp/prepare.sh",
         # PyPI is reached with the authorities that this machine trusts.
         "--customize-hook=upload /etc/ssl/certs/ca-certificates.crt /tmp/authorities.crt",
         '--customize-hook=chroot "$1" bash -e /tmp/prepare.sh',
-        *[release, image, f"deb http://deb.debian.org/debian {release} main"],
-        stdout=subprocess.DEVNULL,
     )
 
 
 def configure(image):
     for name, text in FILES.items():
         (image / name).write_text(text)
-    with (image / "mirror/Packages").open("w") as index:
-        for package in sorted(image.glob("mirror/*.deb")):
+    run("chroot", image, "bash", "-ec", CONFIGURE)
+
+
+def write_index(mirror):
+    with (mirror / "Packages").open("w") as index:
+        for package in sorted(mirror.glob("*.deb")):
             content = package.read_bytes()
             index.write(run("dpkg-deb", "--field", package, capture_output=True, text=True).stdout)
             index.write(f"Filename: ./{package.name}\nSize: {len(content)}\nSHA256: {hashlib.sha256(content).hexdigest()}\n\n")

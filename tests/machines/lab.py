@@ -53,6 +53,11 @@ def wait_until(what, condition, pause=1):
     return result
 
 
+def print_command(commands, on, output):
+    if os.environ.get("HOLDFAST_TEST_VERBOSE"):
+        print(f"{on or ''}$ {commands}\n{output}")
+
+
 def as_ipv6(address):
     return str(ipaddress.ip_address("fd00::" + ":".join(address.split(".")[1:])))
 
@@ -71,10 +76,12 @@ def remove_cgroups(name):
 
 
 class Lab:
-    def __init__(self, work, image, ipv6):
-        self.work, self.image, self.ipv6 = work, image, ipv6
+    def __init__(self, work, debian, ipv6):
+        self.work, self.debian, self.ipv6 = work, debian, ipv6
         self.home = work / "home"
         self.containers, self.addresses = {}, {}
+        # These machines start with PostgreSQL, Patroni and etcd installed. All others start from the bare image.
+        self.prepared = set()
         self.boots = 0
         run("mount", "-t", "tmpfs", "tmpfs", "/run")
         for folder in ["home", "bin", "pids"]:
@@ -140,10 +147,15 @@ class Lab:
         run("mount", "--mkdir", "-t", "tmpfs", "tmpfs", system)
         for folder in ["upper", "work"]:
             (system / folder).mkdir()
-        layers = f"lowerdir={self.image},upperdir={system}/upper,workdir={system}/work"
+        image = (self.work / self.debian).resolve() / ("prepared" if name in self.prepared else "bare")
+        layers = f"lowerdir={image},upperdir={system}/upper,workdir={system}/work"
         run("mount", "--mkdir", "-t", "overlay", "-o", layers, "overlay", root)
         (root / "etc/hostname").write_text(f"{name}\n")
         (root / "etc/machine-id").write_text(os.urandom(16).hex() + "\n")
+
+    def empty_disk(self, name, disk):
+        run("find", self.work / name / disk, "-mindepth", "1", "-delete")
+        os.chown(self.work / name / disk, 0, 0)
 
     def root(self, name):
         return self.work / name / "root"
@@ -224,8 +236,7 @@ class Lab:
     def do(self, commands, on=None):
         result = self.attempt(commands, on)
         assert result.returncode == 0, f"{commands}\nfailed on {on or 'the computer'}:\n{result.stdout}"
-        if os.environ.get("HOLDFAST_TEST_VERBOSE"):
-            print(f"{on or ''}$ {commands}\n{result.stdout}")
+        print_command(commands, on, result.stdout)
         return result.stdout
 
     def refuses(self, commands, reason, on=None):

@@ -6,21 +6,22 @@ import re
 from lab import wait_until
 from story import BaseStory
 
+LOST_SITE = "runbooks/lost-site.md"
 NODE = '[[region]]\nname = "{1}"\n[[node]]\nname = "{0}"\nregion = "{1}"\nzone = "default"\naddress = "{2}:9100"\n'
 POLICY = '[[policy]]\nname = "default"\nlayout = "copies:2"\nprotect = "drive"\nregion_copies = ["east", "west"]\n'
 
 
 class SitesStory(BaseStory):
-    def set_up(self, **witness):
+    def set_up(self):
         lab, planned = self.lab, []
-        lab.create(e1="10.0.0.1", w1="10.0.1.1", **witness)
+        lab.prepared.update(["e1", "e2", "w1", "w2", "w3", "x"])
+        lab.create(e1="10.0.0.1", w1="10.0.1.1")
         for network, region in enumerate(["east", "west"]):
             for number in [1, 2, 3]:
                 lab.add_name(name := f"{region[0]}{number}", f"10.0.{network}.{number}")
                 planned.append(f"{name}={lab.address(name)},region={region}")
-        planned += [f"{it}={lab.address(it)},witness" for it in witness]
         lab.do(f"holdfast cluster init {' '.join(planned)} --drive /srv/disk1 --drive /srv/disk2")
-        self.install("e1", "w1", *witness)
+        self.install("e1", "w1")
 
     def start_sites(self):
         nodes = "".join(NODE.format(name, region, self.lab.host(name)) for name, region in [("e1", "east"), ("w1", "west")])

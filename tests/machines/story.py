@@ -4,11 +4,12 @@ import json
 import re
 import textwrap
 
-from lab import REPOSITORY, as_ipv6, wait_until
+from lab import REPOSITORY, as_ipv6, print_command, wait_until
 from load import Bucket, Load
 
 DOCS = REPOSITORY / "docs"
 THREE = ["m1", "m2", "m3"]
+FOUR = [*THREE, "m4"]
 FENCE_OR_HEADING = re.compile(r"^#+ (.*?)$|^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 
 
@@ -43,15 +44,12 @@ class Page:
 
 
 class BaseStory:
-    """A file in stories/ has a subclass named Story. Its `steps` run in order, on one lab."""
+    """A file in stories/ has a subclass named Story. Its `steps` run in order. `run` sets the attributes `lab` and `pages`."""
 
-    # Whether the story calls `lab.use("released")`.
-    needs_released = False
+    # The commit that `lab.use("released")` selects.
+    earlier_release = None
     # Debian releases whose images the story needs, besides that of its machines.
     other_images = ()
-
-    def __init__(self, lab):
-        self.lab, self.pages = lab, {}
 
     def page(self, name):
         return self.pages.setdefault(name, Page(name, self.lab.ipv6))
@@ -60,13 +58,25 @@ class BaseStory:
         """Runs all commands under a heading as printed, and returns their output."""
         return self.lab.do(self.page(page).section(heading), on)
 
+    def shows_symptom(self, runbook, text):
+        self.wait_for(self.page(runbook).section("Symptom"), text=text)
+
+    def follow_until_over(self, runbook):
+        """Repeats a runbook's last check until it passes."""
+        return self.wait_for(self.page(runbook).section("It is over when"))
+
     def install(self, *names):
         return self.lab.do(self.page("three-machines.md").section("2. Install each machine").replace("m1 m2 m3", " ".join(names)))
 
-    def three_machines(self, options=""):
-        """Sets up the manual's three machines, with further options for `cluster init`."""
+    def update(self, *names, option=""):
+        """Installs the current folders, without the package."""
+        for name in names:
+            self.lab.do(f"scp -r holdfast-cluster/machines/{name} {name}:; ssh {name} sudo {name}/install.sh {option}")
+
+    def three_machines(self):
+        self.lab.prepared.update(THREE)
         self.lab.create(*THREE)
-        self.lab.do(f"{self.page('three-machines.md').section('1. Plan the cluster').strip()} {options}")
+        self.follow("three-machines.md", "1. Plan the cluster")
         self.install(*THREE)
         self.start("m1")
 
@@ -100,6 +110,7 @@ class BaseStory:
         except AssertionError as error:
             error.add_note(results[-1].stdout)
             raise
+        print_command(command, on, results[-1].stdout)
         return results[-1].stdout
 
     def admin(self, command, on):
@@ -126,3 +137,23 @@ class BaseStory:
 
     def wait_for_drives(self, on):
         wait_until("all drives are online", lambda: all(it["drives_online"] == 2 for it in self.admin("node list", on)["nodes"]))
+
+    def has_packaged_programs(self, name, share="/usr/share"):
+        """The installed failover programs are those of the package, and the monitor has started since they were installed."""
+        self.lab.do(
+            f"""cd /usr/local/lib/holdfast
+            diff -r {share}/holdfast/database/holdfast_database programs/holdfast_database
+            started=$(systemctl show --timestamp=us --value --property ExecMainStartTimestamp holdfast-database-monitor)
+            for file in membership.py database/command.py database/monitor.py; do cmp {share}/holdfast/database/launcher.py $file; done
+            newer=$(find programs database/monitor.py -newermt "$started"); test -z "$newer"
+            """,
+            name,
+        )
+        self.programs_work(name)
+
+    def programs_work(self, name):
+        reports = "cd /; sudo -u postgres psql -XAtc 'SELECT application_name FROM pg_stat_activity'"
+        self.wait_for(reports, name, "holdfast-monitor etcd=3/3 patroni=ok")
+        self.wait_for("sudo holdfast-database status", name, "leader")
+        self.lab.do("sudo rm -f /run/holdfast-membership; sudo systemctl restart holdfast-membership", name)
+        self.wait_for("cmp /run/holdfast-membership /dev/null", name)

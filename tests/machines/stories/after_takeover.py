@@ -1,7 +1,7 @@
 """Two sites without a witness change their database servers while a takeover is in effect."""
 
 from lab import wait_until
-from sites import SitesStory
+from sites import LOST_SITE, SitesStory
 
 REJOIN = "sudo holdfast-database rejoin"
 
@@ -9,8 +9,7 @@ REJOIN = "sudo holdfast-database rejoin"
 class Story(SitesStory):
     def steps(self):
         return [
-            self.set_up,
-            self.start_sites,
+            self.witness_leaves,
             self.dead_server_is_replaced,
             self.replaced_server_returns,
             self.survivor_is_replaced_while_the_other_returns,
@@ -33,6 +32,13 @@ class Story(SitesStory):
             self.lab.do(f"sudo {name}/install.sh --finish", name)
         self.database_is_healthy("w1")
         self.serves("w1")
+
+    def witness_leaves(self):
+        self.lab.do("holdfast cluster init --remove x")
+        self.update("e1", "w1", "x")
+        self.finish("e1", "w1", "x")
+        self.lab.kill("x")
+        self.lab.do("sudo holdfast-database move-leader east", "e1")
 
     def dead_server_is_replaced(self):
         self.lose_east("e1", "w1")
@@ -65,20 +71,26 @@ class Story(SitesStory):
     def dead_region_is_removed(self):
         lab = self.lab
         self.lose_east("e2", "w2")
-        lab.do("holdfast cluster init --remove e1 --remove e2 --remove e3")
-        self.install("w2")
+        init, install = self.page(LOST_SITE).section("4b. Remove its machines from the plan").split("\n", 1)
+        lab.do(init)
+        lab.do(install.replace("w1 w2 w3", "w2"))
         # No standby can join yet: w1 still has the earlier list of servers.
         self.serves("w2")
         # Otherwise w1 may serve the status, from that list.
         lab.do("sudo systemctl stop holdfast-cluster", "w1")
         finding = self.finding("w2", "the takeover by w2 has not been ended")
         assert "no-database-standby" not in str(self.findings("w2"))
-        self.install("w1")
+        lab.do(install.replace("w1 w2 w3", "w1"))
         self.add("w3")
-        assert "has rejoined" in lab.do(self.advised(finding), "w3")
-        lab.do("sudo holdfast admin policy update default --region-copy west", "w1")
-        self.wait_for("sudo holdfast admin region forget east --yes", "w1")
-        self.finish("w1", "w2", "w3")
+        assert self.page(LOST_SITE).section("5b. End the takeover") == f"ssh -t w3 {self.advised(finding)}\n"
+        assert "has rejoined" in self.follow(LOST_SITE, "5b. End the takeover")
+        self.follow(LOST_SITE, "6b. Stop the copies to it")
+        self.wait_for(self.page(LOST_SITE).section("7b. Forget the region"))
+        self.follow(LOST_SITE, "8b. Bring back overwritten versions")
+        self.follow(LOST_SITE, "9b. Finish the change of servers")
+        self.database_is_healthy("w1")
+        self.serves("w1")
         assert self.wait_for_database("w1") == "w2"
         lab.kill("w2")
         self.serves("w1")
+        assert not self.page(LOST_SITE).untested()

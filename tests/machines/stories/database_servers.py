@@ -1,9 +1,7 @@
 """Adds, removes and replaces the database servers of one region, in the wrong order and with interruptions."""
 
 from lab import wait_until
-from story import THREE, BaseStory
-
-FOUR = [*THREE, "m4"]
+from story import FOUR, THREE, BaseStory
 
 
 class Story(BaseStory):
@@ -17,10 +15,6 @@ class Story(BaseStory):
             self.replaced_server_returns_and_leaves,
         ]
 
-    def update(self, *names, option=""):
-        for name in names:
-            self.lab.do(f"scp -r holdfast-cluster/machines/{name} {name}:; ssh {name} sudo {name}/install.sh {option}")
-
     def take_server_off(self, name, running):
         self.lab.do(f"holdfast cluster init {name}={self.lab.address(name)},no-database")
         self.update(*running)
@@ -33,12 +27,12 @@ class Story(BaseStory):
         return (self.lab.root(name) / "var/lib/holdfast-database" / folder).exists()
 
     def three_machines_serve(self):
-        self.three_machines()
-        self.create_bucket("m1")
+        self.wait_for_database("m1")
         self.serves("m1")
 
     def new_server_waits_for_the_others(self):
         lab = self.lab
+        lab.prepared.add("m4")
         lab.create("m4")
         lab.do(f"holdfast cluster init m4={lab.address('m4')},database --drive /srv/disk1 --drive /srv/disk2")
         self.install("m4")
@@ -78,3 +72,4 @@ class Story(BaseStory):
         wait_until("its copy is deleted", lambda: not self.has(self.dead, "etcd"))
         self.lab.kill("m4")
         self.serves(self.dead)
+        self.lab.boot("m4")

@@ -13,7 +13,7 @@ class Story(BaseStory):
 
     def steps(self):
         return [
-            self.three_machines_serve,
+            self.missing_version_is_refused,
             self.servers_restart_for_a_minor_version,
             self.debian_is_upgraded,
             self.newer_postgresql_may_not_join,
@@ -25,9 +25,7 @@ class Story(BaseStory):
     def versions(self, *names):
         return {self.ask_database(it, 8008, "patroni")["server_version"] // 10000 for it in names}
 
-    def three_machines_serve(self):
-        self.three_machines()
-        self.create_bucket("m1")
+    def missing_version_is_refused(self):
         self.wait_for_database("m1")
         self.lab.refuses(UPGRADE, "PostgreSQL 17 is not installed", "m1")
 
@@ -49,7 +47,7 @@ class Story(BaseStory):
         with self.load("m1", "m2", pause=5) as load:
             for name in ["m1", "m2"]:
                 lab.do(before.replace("m1", name))
-                lab.do(f"rm -r ../{name}/root/mirror; cp -r ../trixie/mirror ../{name}/root/")
+                lab.do(f"rm -r ../{name}/root/mirror; cp -r ../trixie/bare/mirror ../{name}/root/")
                 lab.do(f"{APT} update; {APT} full-upgrade; {APT} autoremove; grep trixie /etc/os-release", name)
                 lab.kill(name)
                 lab.boot(name)
@@ -64,7 +62,7 @@ class Story(BaseStory):
         lab = self.lab
         lab.do("sudo holdfast-database move-leader m1", "m1")
         lab.kill("m3")
-        lab.image = (lab.work / "trixie").resolve()
+        lab.debian = "trixie"
         lab.install_system("m3")
         lab.boot("m3")
         install = self.page("three-machines.md").section("2. Install each machine").replace("m1 m2 m3", "m3")
@@ -116,3 +114,4 @@ class Story(BaseStory):
             self.wait_for("sudo holdfast admin status", "m1", text)
         lab.kill(leader)
         self.serves(min(set(THREE) - {leader}))
+        lab.boot(leader)

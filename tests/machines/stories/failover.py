@@ -1,7 +1,7 @@
 """Two sites and a witness: the leader moves on purpose, the status sees etcd and Patroni, and a standby rebuilds itself."""
 
 from lab import wait_until
-from sites import SitesStory
+from sites import LOST_SITE, SitesStory
 
 DATA = "/var/lib/holdfast-database/postgresql"
 
@@ -9,8 +9,7 @@ DATA = "/var/lib/holdfast-database/postgresql"
 class Story(SitesStory):
     def steps(self):
         return [
-            self.set_up_with_witness,
-            self.start_sites,
+            self.east_leads,
             self.moves_the_leader,
             self.slow_leader_is_found,
             self.reports_etcd,
@@ -20,10 +19,12 @@ class Story(SitesStory):
             self.failed_rebuild_keeps_the_data,
             self.standby_rebuilds_itself,
             self.lagging_standby_is_elected,
+            self.old_leader_returns,
         ]
 
-    def set_up_with_witness(self):
-        self.set_up(x="10.0.2.1")
+    def east_leads(self):
+        assert "The leader is e1" in self.follow(LOST_SITE, "6a. Move the leader back")
+        self.follow_until_over(LOST_SITE)
 
     def moves_the_leader(self):
         self.wait_for_database("e1")
@@ -110,3 +111,11 @@ class Story(SitesStory):
         lab.kill("e1")
         wait_until("w1 leads", lambda: self.wait_for_database("w1", servers=2) == "w1")
         wait_until("w1 accepts writes", lambda: self.bucket.put(lab.host("w1"), 0)[0] == 200)
+
+    def old_leader_returns(self):
+        self.lab.do("sudo holdfast-patronictl edit-config --force -q -p max_slot_wal_keep_size=10GB -p wal_keep_size=128MB", "w1")
+        self.lab.boot("e1")
+        self.wait_for_database("w1")
+        self.sql("e1", "ALTER SYSTEM RESET wal_sender_timeout", "SELECT pg_reload_conf()")
+        self.east_leads()
+        self.serves("e1")

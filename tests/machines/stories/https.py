@@ -1,4 +1,4 @@
-"""Follows docs/edge.md: a running cluster gets HTTPS and one address, a new certificate and a fourth machine."""
+"""Follows docs/edge.md: a running cluster gets HTTPS and one address, a new certificate and a fifth machine."""
 
 import json
 import re
@@ -6,7 +6,7 @@ import ssl
 
 from lab import wait_until
 from load import Load
-from story import THREE, BaseStory
+from story import FOUR, BaseStory
 
 NAME = "s3.example.com"
 NEW_KEY = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90"
@@ -20,7 +20,7 @@ class Story(BaseStory):
             self.policies_and_share_links_see_the_client,
             self.holder_of_the_address_is_killed,
             self.certificate_is_replaced_while_a_machine_is_off,
-            self.fourth_machine_joins,
+            self.fifth_machine_joins,
             self.address_leaves_a_hanging_haproxy,
             self.own_balancer_takes_over,
         ]
@@ -45,8 +45,7 @@ class Story(BaseStory):
         self.bucket.read_all(NAME)
 
     def plain_cluster_serves(self):
-        self.three_machines()
-        self.create_bucket("m1")
+        self.wait_for_database("m4")
         self.serves("m1")
         self.lab.add_name(NAME, "10.0.0.50")
         self.lab.do(f"{NEW_KEY} -subj /CN=authority -addext keyUsage=keyCertSign -keyout ca.key -out ca.pem")
@@ -61,9 +60,9 @@ class Story(BaseStory):
         self.install("m1")
         status = self.wait_for("sudo holdfast admin --json status", "m2", "https-missing")
         lab.do(re.search("`(holdfast cluster init --https.*?)`", status)[1])
-        self.install("m2", "m3")
+        self.install("m2", "m3", "m4")
         self.bucket.authority, self.bucket.port = lab.home / "ca.pem", 443
-        for name in THREE:
+        for name in FOUR:
             assert self.has_current_certificate(name)
         self.address_serves()
         self.wait_for("sudo holdfast admin status --check", "m1")
@@ -77,7 +76,7 @@ class Story(BaseStory):
         lab.do(f""". holdfast-cluster/root-key.env
             aws --ca-bundle ca.pem --endpoint-url "$AWS_ENDPOINT_URL" s3api delete-public-access-block --bucket photos
             aws --ca-bundle ca.pem --endpoint-url "$AWS_ENDPOINT_URL" s3api put-bucket-policy --bucket photos --policy '{policy}'""")
-        for name in THREE:
+        for name in FOUR:
             self.wait_for(self.get)
             lab.refuses(f"ip netns exec {name} {self.get}", "403")
 
@@ -90,7 +89,7 @@ class Story(BaseStory):
         assert (lab.home / "shared").read_bytes() == self.bucket.objects[key]
 
     def holder_of_the_address_is_killed(self):
-        self.wait_for_database("m1")
+        self.wait_for_database("m4")
         self.off, self.bucket.timeout = self.holder(), 30
         with Load(self.bucket, [NAME]) as load:
             load.wait_for_write(NAME)
@@ -107,19 +106,21 @@ class Story(BaseStory):
         self.lab.do(f"scp fullchain.pem privkey.pem {holder}:")
         self.follow("edge.md", "Replace the certificate", holder)
         self.lab.boot(self.off)
-        for name in THREE:
+        for name in FOUR:
             assert self.has_current_certificate(name), name
         self.address_serves()
 
-    def fourth_machine_joins(self):
+    def fifth_machine_joins(self):
         """Its folder has the first certificate, as have those that are installed again."""
-        self.lab.create("m4")
-        self.lab.do(self.page("three-machines.md").blocks("Add a machine")[0])
-        self.install(*THREE)
-        for name in [*THREE, "m4"]:
+        # The others have Debian 13 by now, so this covers both versions of HAProxy and keepalived.
+        self.lab.debian = "bookworm"
+        self.lab.create("m5")
+        self.lab.do(self.page("three-machines.md").blocks("Add a machine")[0].replace("m4", "m5").replace(self.lab.address("m4"), self.lab.address("m5")))
+        self.install(*FOUR)
+        for name in [*FOUR, "m5"]:
             assert self.has_current_certificate(name), name
-        requests = f"curl -sgk https://{self.lab.host('m4')}:9001/metrics | grep '^holdfast.*GetObject'"
-        self.wait_for(f"{self.get}; ip netns exec m4 {requests}")
+        requests = f"curl -sgk https://{self.lab.host('m5')}:9001/metrics | grep '^holdfast.*GetObject'"
+        self.wait_for(f"{self.get}; ip netns exec m5 {requests}")
 
     def address_leaves_a_hanging_haproxy(self):
         holder = self.holder()
@@ -131,7 +132,7 @@ class Story(BaseStory):
     def own_balancer_takes_over(self):
         lab = self.lab
         lab.do(self.page("edge.md").blocks("One address")[1])
-        self.install(*THREE, "m4")
+        self.install(*FOUR, "m5")
         assert self.holders() == []
         lab.create(balancer="10.0.0.60")
         lab.do("scp holdfast-cluster/haproxy-us-east-1.cfg balancer:")

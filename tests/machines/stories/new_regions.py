@@ -38,6 +38,7 @@ class Story(BaseStory):
                 self.lab.do(loop.replace(ALL, name))
 
     def machines_boot(self):
+        self.lab.prepared.update(["e1", "e2", "w1", "x", "y"])
         self.lab.create(**NODES, x="10.0.2.1")
 
     def west_is_installed_first(self):

@@ -14,7 +14,7 @@ SITES = {EAST: THREE, WEST: ["w1", "w2", "w3"], "witness": ["x"]}
 
 
 class Story(BaseStory):
-    needs_released = True
+    earlier_release = "c434d29"
 
     def steps(self):
         return [
@@ -46,6 +46,7 @@ class Story(BaseStory):
         load.report("the upgrade")
 
     def new_machines_boot(self):
+        self.lab.prepared.update(["w1", "x"])
         self.lab.create(w1="10.0.1.1", w2="10.0.1.2", w3="10.0.1.3", x="10.0.2.1")
 
     def cluster_grows(self):
@@ -56,6 +57,7 @@ class Story(BaseStory):
     def both_regions_have_everything(self):
         self.wait_until_healthy(leader="m1")
         assert sorted(it["name"] for it in self.ask_database("m1", 8008, "cluster")["members"]) == ["m1", "w1", "x"]
+        self.has_packaged_programs("m1")
         self.serves("w2")
 
     def wait_until_healthy(self, leader):

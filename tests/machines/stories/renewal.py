@@ -17,12 +17,11 @@ class Story(BaseStory):
             self.all_machines_are_off_over_the_expiry,
             self.an_old_folder_does_no_harm,
             self.certificates_that_expired_unused_are_refused,
+            self.machines_get_usual_certificates,
         ]
 
     def machines_get_short_certificates(self):
         lab = self.lab
-        self.three_machines()
-        self.create_bucket("m1")
         self.leader = self.wait_for_database("m1")
         lab.do("cp -r m1 old", "m1")
         # Only now, so that the speed of the installation does not matter.
@@ -74,6 +73,10 @@ class Story(BaseStory):
         lab.do(f"holdfast admin certs renew && {install}")
         self.serves("m1")
         self.wait_for("sudo holdfast admin status", "m1", text="HEALTHY")
+
+    def machines_get_usual_certificates(self):
+        self.update("m2", "m3")
+        self.wait_for("sudo holdfast admin status", "m2", text="HEALTHY")
 
     def end(self, name):
         """When the renewal that a machine has saved expires; 0 before the first."""

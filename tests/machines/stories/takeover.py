@@ -1,7 +1,7 @@
 """Two sites without a witness: each takes over in turn, once with the other alive behind a partition."""
 
 from lab import wait_until
-from sites import SitesStory
+from sites import LOST_SITE, SitesStory
 
 TAKE_OVER = "sudo holdfast-database take-over"
 
@@ -46,15 +46,16 @@ class Story(SitesStory):
             lab.partition(["e1"], ["w1"])
             advised = self.advised(self.finding("w1", "take-over` on w1"))
             before = len(load.writes)
+            self.shows_symptom(LOST_SITE, "take-over")
             # Confirmed at a terminal, and killed when everything is prepared.
             interrupt = f"""echo east | script -qfc '{advised}' said >/dev/null &
                 until grep -qs 'for the leases' said; do kill -0 $!; sleep 0.2; done
                 sudo sh -c "kill -KILL $(grep -ls 'database/command[.]py' /proc/*/cmdline | cut -d/ -f3)"; wait"""
             lab.do(interrupt, "w1")
             assert len(load.writes) == before
-            assert "for the leases" in self.follow("failover.md", "Two sites without a witness")
+            assert "for the leases" in self.follow(LOST_SITE, "1. Take over if there is no witness")
             load.wait_for_write(west)
-            assert "Stopping" not in self.follow("failover.md", "Two sites without a witness")
+            assert "Stopping" not in self.follow(LOST_SITE, "1. Take over if there is no witness")
         assert {it[0] for it in load.writes[before:]} == {west}
         empty = [key for key, body in self.bucket.objects.items() if not body]
         self.bucket.read_all(west, empty)
@@ -84,7 +85,7 @@ class Story(SitesStory):
 
     def old_site_rejoins(self):
         with self.load("e1", "w1") as load:
-            assert "has rejoined" in self.follow("failover.md", "Rejoin")
+            assert "has rejoined" in self.follow(LOST_SITE, "4a. Rejoin after a takeover")
             load.wait_for_write(self.lab.host("e1"))
         self.database_is_healthy("e1")
         assert self.wait_for_database("e1", servers=2) == "w1"
@@ -99,8 +100,10 @@ class Story(SitesStory):
     def leader_takes_over_after_a_reboot(self):
         self.lab.kill("e1")
         self.lab.boot("w1")
-        self.follow("failover.md", "Two sites without a witness")
+        self.follow(LOST_SITE, "1. Take over if there is no witness")
         wait_until("w1 accepts writes", lambda: self.writes("w1"))
+        self.wait_for(self.page(LOST_SITE).section("2. See what is missing"), text="would be lost")
+        assert "east is declared down" in self.follow(LOST_SITE, "3. Let writes continue")
 
     def reinstalled_site_rejoins(self):
         self.lab.install_system("e1")
@@ -108,6 +111,7 @@ class Story(SitesStory):
         self.install("e1")
         self.lab.do(self.advised(self.finding("w1", "single-site")), "e1")
         self.database_is_healthy("e1")
+        self.wait_for(self.page(LOST_SITE).section("5a. Declare the region up"), text="no replication backlog")
 
     def moves_the_leader(self):
         # A newly installed machine of the preferred site takes the lead by itself.
@@ -122,7 +126,7 @@ class Story(SitesStory):
         lab = self.lab
         lab.create(x="10.0.2.1")
         lab.partition(["e1"], ["w1", "x"])
-        self.follow("failover.md", "Two sites without a witness")
+        self.follow(LOST_SITE, "1. Take over if there is no witness")
         lab.do(f"holdfast cluster init x={lab.address('x')},witness")
         self.install("w1", "x", "e1")
         assert "has rejoined" in lab.do("sudo holdfast-database rejoin", "x")

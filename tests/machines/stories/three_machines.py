@@ -1,4 +1,4 @@
-"""Follows docs/three-machines.md and docs/cluster.md, with the commands read from those pages."""
+"""Follows docs/three-machines.md, docs/cluster.md and three runbooks, with the commands read from those pages."""
 
 import base64
 import json
@@ -10,6 +10,7 @@ from load import Bucket
 from story import DOCS, THREE, BaseStory
 
 PAGE = "three-machines.md"
+DRIVE, MACHINE, DATABASE = (f"runbooks/{it}.md" for it in ["dead-drive", "dead-machine", "lost-database"])
 RESTORE = "Commands for three machines"
 
 
@@ -22,7 +23,10 @@ class Story(BaseStory):
             self.second_install_changes_nothing,
             self.each_machine_is_killed,
             self.lost_system_disk_is_replaced,
+            self.dead_drive_is_replaced,
+            self.dead_machine_is_replaced,
             self.metadata_is_restored,
+            self.all_system_disks_are_lost,
             self.fourth_machine_joins,
             self.certificates_are_renewed,
             self.fourth_machine_leaves,
@@ -48,6 +52,8 @@ class Story(BaseStory):
 
     def install_refuses_mistakes(self):
         lab = self.lab
+        # m3 installs the packages of the database itself.
+        lab.prepared.update(["m1", "m2", "db"])
         lab.create(*THREE)
         self.init = self.page(PAGE).section("1. Plan the cluster")
         assert self.page(PAGE).section("1. Plan the cluster", "text") in lab.do(self.init) or lab.ipv6
@@ -56,7 +62,7 @@ class Story(BaseStory):
         lab.refuses("sudo m1/install.sh --dry-run", "usage:", "m1")
         lab.refuses("sudo m2/install.sh", "this folder is for m2", "m1")
         lab.refuses("sudo m1/install.sh", "package is missing", "m1")
-        lab.do("scp -r holdfast_*.deb m1:; ssh m1 sudo dpkg -i holdfast_*.deb")
+        lab.do("scp -r holdfast_*.deb m1:; ssh m1 sudo apt-get install -y ./holdfast_*.deb")
         lab.refuses("sudo m1/install.sh", "/srv/disk3 does not exist", "m1")
         lab.refuses("sudo mkdir /srv/disk3; sudo m1/install.sh", "/srv/disk3 is on the system disk", "m1")
         lab.refuses("sudo touch /srv/disk1/mine; sudo m1/install.sh", "/srv/disk1 holds other files", "m1")
@@ -136,7 +142,7 @@ class Story(BaseStory):
                 for other in others:
                     self.serves(other)
                 if name == "m1":
-                    assert "m1" in self.follow(PAGE, "When a machine is down")
+                    assert "m1" in self.follow(MACHINE, "Symptom") + self.follow(MACHINE, "1. Check the database")
                 lab.boot(name)
         leaders.add(self.wait_until_healthy("m1"))
         assert len(leaders) > 1, "no kill hit the database leader"
@@ -152,10 +158,53 @@ class Story(BaseStory):
         self.serves(name)
         wait_until("its etcd is healthy", lambda: self.ask_database(name, 2379, "health").get("health") == "true")
 
+    def missing_drive(self, listing, path):
+        return wait_until(f"{path} is missing", lambda: re.search(rf"(\w+) +missing .* {path}\n", self.lab.do(listing)), pause=3)[1]
+
+    def wait_until_empty(self, progress, drive):
+        self.wait_for(progress, text=f"is empty: `holdfast admin drive remove {drive}")
+
+    def dead_drive_is_replaced(self):
+        lab, page = self.lab, self.page(DRIVE)
+        self.wait_until_fully_redundant(DRIVE)
+        lab.empty_disk("m2", "disk1")
+        self.shows_symptom(DRIVE, "drive /srv/disk1 on node m2 is missing")
+        self.serves("m2")
+        drive = self.missing_drive(page.section("1. Find the drive"), "m2:/srv/disk1")
+        self.follow(DRIVE, "2. Mount an empty disk")
+        assert "no object is lost" in lab.do(page.section("3. Replace the drive").replace("DRIVE", drive))
+        self.wait_until_empty(page.section("4. Follow the repair"), drive)
+        assert "is removed" in lab.do(page.section("5. Remove the old drive").replace("DRIVE", drive))
+        self.wait_until_fully_redundant(DRIVE)
+
+    def wait_until_fully_redundant(self, runbook):
+        self.wait_for(self.page(runbook).section("It is over when"), text="clean: nothing is broken, and redundancy is full")
+
+    def dead_machine_is_replaced(self):
+        lab, page = self.lab, self.page(MACHINE)
+        lab.kill("m1")
+        self.shows_symptom(MACHINE, "node m1 in zone default is offline")
+        self.wait_for_database("m2", servers=2)
+        assert "Leader" in self.follow(MACHINE, "1. Check the database")
+        assert re.search("m1 .* offline", self.follow(MACHINE, "2. Try to start the machine"))
+        self.serves("m2")
+        for disk in ["disk1", "disk2"]:
+            lab.empty_disk("m1", disk)
+        lab.install_system("m1")
+        lab.boot("m1")
+        assert "m1 was reinstalled" in self.follow(MACHINE, "3. Install it again")
+        listing, replace = page.blocks("4. Replace its drives if they are lost")
+        first, second = (self.missing_drive(listing, f"m1:/srv/{it}") for it in ["disk1", "disk2"])
+        assert lab.do(replace.replace("DRIVE1", first).replace("DRIVE2", second)).count("no object is lost") == 2
+        for drive in [first, second]:
+            self.wait_until_empty(page.section("5. Follow the repair"), drive)
+        lab.do(page.section("6. Remove the old drives").replace("DRIVE1", first).replace("DRIVE2", second))
+        self.wait_until_fully_redundant(MACHINE)
+        self.serves("m1")
+
     def metadata_is_restored(self):
         lab = self.lab
-        back_up, first, second = self.page("backup-and-restore.md").blocks(RESTORE)
-        lab.do(back_up)
+        self.follow("backup-and-restore.md", RESTORE)
         leader = self.wait_until_healthy("m1")
         lab.do("holdfast admin metadata verify monday.image")
         wait_until("the journal has all changes", lambda: "with all changes" in lab.do("sudo holdfast admin status", "m1"))
@@ -164,13 +213,33 @@ class Story(BaseStory):
         for name in THREE:
             wait_until("the log names the recovery",
                        lambda name=name: "recover-backup" in lab.do("sudo journalctl -u holdfast-cluster -n 200", name))
-        lab.do(first, leader)
-        lab.do("for m in m1 m2 m3; do ssh $m sudo systemctl stop holdfast-cluster; done")
-        lab.do(second, leader)
-        lab.do("for m in m1 m2 m3; do ssh $m sudo systemctl start holdfast-cluster; done")
+        self.restore_from_the_drives(leader)
+
+    def all_system_disks_are_lost(self):
+        lab = self.lab
+        self.wait_for("sudo holdfast admin status", "m1", "with all changes")
+        lab.do("for m in m1 m2 m3; do ssh $m sudo systemctl stop holdfast-patroni; done")
+        self.shows_symptom(DATABASE, "PostgreSQL has no reachable leader")
+        lab.kill(*THREE)
+        lab.prepared.add("m3")
+        for name in THREE:
+            lab.install_system(name)
+            lab.boot(name)
+        self.follow(DATABASE, "1. Start an empty database")
+        self.restore_from_the_drives(self.wait_for_database("m1"))
+
+    def restore_from_the_drives(self, leader):
+        assert re.search(f"{leader} .* Leader", self.follow(DATABASE, "2. Find the leader"))
+        assert "recovered the journal" in self.follow(DATABASE, "3. Read the journal", leader)
+        self.follow(DATABASE, "4. Stop Holdfast")
+        assert "restored as epoch" in self.follow(DATABASE, "5. Load the metadata", leader)
+        self.follow(DATABASE, "6. Start Holdfast")
         for name in THREE:
             self.serves(name)
         self.wait_until_healthy("m1")
+        assert "nothing is broken" in self.follow(DATABASE, "7. Compare it with the drives")
+        assert "is confirmed" in self.follow(DATABASE, "8. Accept the result")
+        self.follow_until_over(DATABASE)
 
     def fourth_machine_joins(self):
         lab = self.lab
@@ -205,7 +274,7 @@ class Story(BaseStory):
         roles = {"n1": "storage-node", "n2": "storage-node", "n3": "storage-node", "w1": "worker", "g1": "gateway"}
         lab.create(n1="10.0.0.5", n2="10.0.0.6", n3="10.0.0.7", g1="10.0.0.8", w1="10.0.0.9", db="10.0.0.10")
         for name in roles:
-            lab.do(f"scp -r holdfast_*.deb {name}:; ssh {name} sudo dpkg -i holdfast_*.deb")
+            lab.do(f"scp -r holdfast_*.deb {name}:; ssh {name} sudo apt-get install -y ./holdfast_*.deb")
             lab.do("sudo chown holdfast: /srv/disk1 /srv/disk2", name)
         lab.do(
             """version=$(ls /usr/lib/postgresql)
@@ -263,4 +332,5 @@ class Story(BaseStory):
         untested += [it for it in self.page("backup-and-restore.md").untested() if it[0] == RESTORE]
         others = "".join(it.read_text() for it in Path(__file__).parent.glob("*.py") if not it.samefile(__file__))
         untested = [it for it in untested if f'"{it[0]}"' not in others]
+        untested += [it for runbook in [DRIVE, MACHINE, DATABASE] for it in self.page(runbook).untested()]
         assert not untested, untested

@@ -13,6 +13,8 @@ class Story(BaseStory):
 
     def sites_serve(self):
         lab = self.lab
+        # c1 installs the packages of the database itself.
+        lab.prepared.update(["a1", "b1"])
         lab.create(**MACHINES)
         machines = " ".join(f"{it}={lab.address(it)},zone={it[0]}" for it in MACHINES)
         self.plan = lab.do(f"holdfast cluster init {machines} --drive /srv/disk1 --drive /srv/disk2 --protect zone --layout 3+3")
