@@ -23,7 +23,9 @@ NEW = {"Bucket": "plain", "Key": "written-later"}
 pytestmark = needs_own_server
 
 
-STORES = sorted(RELEASED.glob("store-*.tar.xz"))
+STORES = [RELEASED / f"store-{it}.tar.xz" for it in ["1a8ea65", "07bf9d8", "c434d29", "8f9f6edb"]]
+BETWEEN_RELEASES = pytest.mark.parametrize("unpacked", sorted(set(RELEASED.glob("store-*.tar.xz")) - set(STORES)),
+                                           indirect=True, ids=lambda packed: packed.name)
 # The halves of its drives were served apart, by a release whose starts could not tell which was newer.
 FORKED = [RELEASED / "forked-1a8ea65.tar.xz"]
 
@@ -181,6 +183,21 @@ def test_it_comes_back_from_its_drives(unpacked):
     store = Served(BINARY, data)
     compare(store, expected)
     assert store.stop() == 0
+
+
+@BETWEEN_RELEASES
+def test_an_unreleased_store_opens_whole(unpacked):
+    test_it_opens_whole(unpacked)
+
+
+@BETWEEN_RELEASES
+def test_an_unreleased_store_keeps_open_uploads_and_groups(unpacked, back_then):
+    test_open_uploads_and_groups_go_on(unpacked, back_then)
+
+
+@BETWEEN_RELEASES
+def test_an_unreleased_store_comes_back_from_its_drives(unpacked):
+    test_it_comes_back_from_its_drives(unpacked)
 
 
 @pytest.mark.parametrize("unpacked", FORKED, indirect=True, ids=["forked"])

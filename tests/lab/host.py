@@ -35,7 +35,7 @@ def listens(port: int) -> bool:
 
 def days_ago(days):
     """Variables that run the following shell command in the past."""
-    return f"LD_PRELOAD={next(pathlib.Path('/usr/lib').glob('*/faketime/libfaketimeMT.so.1'))} FAKETIME=-{days}d"
+    return f"LD_PRELOAD={next(pathlib.Path('/usr/lib').glob('*/faketime/libfaketimeMT.so.1'))} FAKETIME={-days:+}d"
 
 
 def wait(what, is_so, seconds=TIMEOUT_MS / 1000):

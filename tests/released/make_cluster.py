@@ -3,8 +3,8 @@
 
     target/venv/bin/python tests/released/make_cluster.py BINARY tests/released/cluster-COMMIT.tar.xz
 
-The fixture has a dump of PostgreSQL, the drives, and the `serve` at the other end of the cluster's links. Nothing in it
-expires: peer credentials are created at each start. The dump has placeholders for addresses, so any ports will do.
+The fixture has a dump of PostgreSQL, the drives with their journal, and the `serve` at the other end of the cluster's links.
+Nothing in it expires: peer credentials are created at each start. The dump has placeholders for addresses, so any ports will do.
 """
 
 import functools
@@ -44,6 +44,13 @@ class ReleasedCluster(BareCluster):
     def close(self):
         self.remote.close()
         super().close()
+
+    def dump(self, placeholders):
+        """The database as SQL, with `<NAME>` for each value of `placeholders`."""
+        dump = self.database.run("pg_dump", "--no-owner", self.database.url)
+        for name, value in placeholders.items():
+            dump = dump.replace(value, f"<{name}>")
+        return dump
 
     def put(self, bucket, key, content, **options):
         return self.s3.put_object(Bucket=bucket, Key=key, Body=content, **options).get("VersionId")
@@ -163,11 +170,12 @@ def main(binary, packed):
         for fill in [fill_kms, fill_history, fill_links]:
             fill(store)
         expected["listings"] = {bucket: store.versions(bucket) for bucket in ["plain", "versions", "past", "fork"]}
+        # The journal on the drives has no placeholders.
+        expected["placeholders"] = addresses | {"folder": str(store.folder)}
+        wait("the journal", lambda: "with all changes" in store.admin("status"))
         assert store.stop() == store.remote.stop() == 0
 
-        dump = store.database.run("pg_dump", "--no-owner", store.database.url).replace(str(store.folder), "<folder>")
-        for name, address in addresses.items():
-            dump = dump.replace(address, f"<{name}>")
+        dump = store.dump(expected["placeholders"])
         # Older versions of psql lack these two commands.
         (store.folder / "database.sql").write_text(re.sub(r"(?m)^\\(un)?restrict .*\n", "", dump))
         (store.folder / "expected.json").write_text(json.dumps(expected, indent=1))

@@ -10,19 +10,37 @@ import subprocess
 import pytest
 from botocore.exceptions import ClientError
 from lab import wait
-from make_cluster import SIZES, ReleasedCluster, body
+from make_cluster import SIZES, ZONES, ReleasedCluster, body
 
 
-@pytest.fixture(scope="module", params=["cluster-c434d29.tar.xz"])
+def dump_from_journal(store, addresses):
+    """Rebuilds the database from the drives. It is loaded as a dump, because the nodes and links have new ports."""
+    store.shell("holdfast admin certs worker recovery")
+    (store.folder / "recovery.toml").write_text('[peers]\nsecret = "holdfast-certs/worker-recovery/secret"\n')
+    nodes = " ".join(f"--node {it}={addresses[it]}" for it in ZONES)
+    store.shell(f"holdfast admin metadata recover-backup --config recovery.toml {nodes} --to image")
+    store.shell(f"holdfast admin metadata restore image --into '{store.database.url}'")
+    dump = store.dump(json.loads((store.folder / "expected.json").read_text())["placeholders"])
+    for program in ["dropdb", "createdb"]:
+        store.database.run(program, *store.database.leader(), "holdfast")
+    return dump
+
+
+@pytest.fixture(scope="module", params=[("c434d29", "dump"), ("8f9f6edb", "dump"), ("8f9f6edb", "journal")], ids="-".join)
 def store(request):
+    commit, source = request.param
     with ReleasedCluster() as store:
-        subprocess.run(["tar", "-xJf", pathlib.Path(__file__).with_name(request.param), "-C", store.folder], check=True)
-        dump = (store.folder / "database.sql").read_text()
-        for name, value in (store.start_drives() | {"folder": str(store.folder)}).items():
+        subprocess.run(["tar", "-xJf", pathlib.Path(__file__).with_name(f"cluster-{commit}.tar.xz"), "-C", store.folder], check=True)
+        addresses = store.start_drives()
+        dump = dump_from_journal(store, addresses) if source == "journal" else (store.folder / "database.sql").read_text()
+        for name, value in (addresses | {"folder": str(store.folder)}).items():
             dump = dump.replace(f"<{name}>", value)
         store.database.run("psql", "-X1", "-v", "ON_ERROR_STOP=1", "-f", "-", store.database.url, input=dump)
         store.start_worker()
         store.s3_url = store.start_gateway("g1")
+        if source == "journal":
+            store.admin("metadata reconcile")
+            store.admin("metadata reconcile --confirm")
         yield store
 
 

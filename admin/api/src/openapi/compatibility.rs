@@ -5,8 +5,8 @@
 
 use serde_json::{Value, json};
 
-fn released() -> Value {
-    let file = "../../tests/released/openapi-c434d29.json";
+fn released(commit: &str) -> Value {
+    let file = format!("../../tests/released/openapi-{commit}.json");
     serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()
 }
 
@@ -183,8 +183,10 @@ fn items(array: &Value) -> impl Iterator<Item = &Value> {
 
 #[test]
 fn nothing_released_is_removed_or_becomes_required() {
-    let changes = breaking_changes(&released(), &super::document());
-    assert!(changes.is_empty(), "{changes:#?}");
+    for commit in ["c434d29", "8f9f6edb"] {
+        let changes = breaking_changes(&released(commit), &super::document());
+        assert!(changes.is_empty(), "{commit}: {changes:#?}");
+    }
 }
 
 /// Sets the value at a JSON pointer, or removes it if `value` is null.
@@ -200,7 +202,7 @@ fn edit(document: &mut Value, pointer: &str, value: Value) {
 }
 
 fn assert_reported(pointer: &str, value: Value, expected: &str) {
-    let old = released();
+    let old = released("c434d29");
     let mut new = old.clone();
     edit(&mut new, pointer, value);
     let changes = breaking_changes(&old, &new);
@@ -278,7 +280,7 @@ fn a_breaking_change_of_a_schema_is_reported() {
 
 #[test]
 fn optional_additions_and_renamed_types_are_compatible() {
-    let old = released();
+    let old = released("c434d29");
     let renamed = old.to_string().replace("QuotaView", "Limit");
     let mut new: Value = serde_json::from_str(&renamed).unwrap();
     for (parent, pointer, value) in [
