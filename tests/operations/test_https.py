@@ -1,7 +1,6 @@
 """HTTPS certificates: their expiry, their replacement, and the options of `cluster init`."""
 
 import json
-import os
 import re
 import ssl
 import subprocess
@@ -228,7 +227,7 @@ def test_mixed_releases_forward_admin_requests(old_role):
     with BareCluster(peers="certs", environment={"SSL_CERT_FILE": "first/fullchain.pem"}) as store:
         issue(store, "first", names="IP:127.0.0.1")
         servers = {it: Server(store, it, it) for it in ["worker", "gateway"]}
-        old = servers[old_role].start(os.environ.get("HOLDFAST_OTHER_BINARY", ROOT / "target/released/bin/holdfast"))
+        old = servers[old_role].start(ROOT / "target/released/bin/holdfast")
         new = next(it for it in servers.values() if it is not old).start()
         assert "repair" in store.shell(f"{servers['gateway'].admin} worker list")
         assert f"{old.url} runs a release" in refusal(store, f"{new.admin} https set {pair('first')}")

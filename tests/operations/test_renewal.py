@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import os
 import re
 import shutil
 import ssl
@@ -18,7 +17,8 @@ from lab.store import Store
 
 DAY = 86400
 BODY = bytes(range(256)) * 1024
-RELEASED = os.environ.get("HOLDFAST_OTHER_BINARY", ROOT / "target/released/bin/holdfast")
+# Release 0.11, which has no renewal.
+RELEASED = ROOT / "target/released/bin/holdfast"
 CODES = {"certificate-expiring", "no-certificate-renewal", "authority-expiring"}
 
 

@@ -216,8 +216,15 @@ impl<'a> Run<'a> {
 
     /// Only the last versions of the hot key may be lost.
     fn destroy_database(&mut self, node: &str) {
-        // Nodes of the other release keep no journal.
-        if std::env::var_os("HOLDFAST_OTHER_BINARY").is_some() {
+        // Nodes of release 0.11 keep no journal.
+        let other = std::env::var_os("HOLDFAST_OTHER_BINARY");
+        let version = other.map(|it| {
+            std::process::Command::new(it)
+                .arg("--version")
+                .output()
+                .unwrap()
+        });
+        if version.is_some_and(|it| it.stdout.starts_with(b"holdfast 0.11.")) {
             return self.restore_database();
         }
         self.write();
