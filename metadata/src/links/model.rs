@@ -188,7 +188,7 @@ pub struct Receipt {
     /// Its retention there, if that is stronger than in `lock`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_retention: Option<Retention>,
-    /// It is not there and can't be sent, because it would hide a newer version.
+    /// It is not there: it would hide a newer version, or an operator has accepted that it is left out.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_skipped: bool,
     /// It was skipped because an operator chose the destination's object.

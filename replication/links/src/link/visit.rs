@@ -42,6 +42,8 @@ pub(super) struct Reconciler<'a> {
     pub(super) versions: &'a [Version],
     pub(super) receipts: HashMap<Uuid, Receipt>,
     pub(super) report: Report,
+    /// The versions that this visit reports as left out.
+    left_out: Vec<Uuid>,
 }
 
 impl<'a> Visit<'a> {
@@ -63,6 +65,7 @@ impl<'a> Visit<'a> {
             versions: &versions,
             receipts,
             report: Report::new(record, self.queued.sends_replicas),
+            left_out: Vec::new(),
         };
         match (route.plan.is_mirror(), &self.to.origin) {
             (true, _) => key.mirror().boxed().await?,
@@ -78,6 +81,10 @@ impl<'a> Visit<'a> {
         }
         // After the report, because the receipts of deleted versions may be the only sign of a difference.
         let reason = key.report.store(metadata, route.pair(), subject).await?;
+        // Lifecycle does not wait for a mirror, whose skipped receipts have another meaning.
+        if reason.is_none() && !route.plan.is_mirror() {
+            key.skip_accepted().await?;
+        }
         if !key.report.has_conflict() {
             key.forget_deleted().await?;
         }
@@ -127,6 +134,17 @@ impl<'a> Reconciler<'a> {
         deleted
             .map(|(uid, receipt)| (*uid, receipt.clone()))
             .collect()
+    }
+
+    /// Lifecycle keeps a version until it has a receipt, so one that is accepted as left out needs a receipt too.
+    async fn skip_accepted(&mut self) -> Result<()> {
+        let changes = self
+            .left_out
+            .iter()
+            .filter(|uid| !self.receipts.contains_key(uid))
+            .map(|uid| (*uid, Some(Receipt::skipped())))
+            .collect();
+        self.save(changes).await
     }
 
     async fn forget_deleted(&mut self) -> Result<()> {
@@ -193,6 +211,7 @@ impl<'a> Reconciler<'a> {
     }
 
     pub(super) fn leave_out(&mut self, version: &Version, reason: &str) {
+        self.left_out.push(version.uid);
         self.report.add(
             DifferenceKind::LeftOut,
             of_version(version, reason),
