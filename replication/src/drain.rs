@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use crate::crew::Crew;
 use crate::moves::{Chunks, Mover, Outcome, Targets, chunk_bytes};
 use crate::relocate::{MovePass, MovePlan, Planner, Relocator};
+use crate::repair::RepairHandle;
 use crate::status::StatusHandle;
 use crate::worker::{Advance, Progress, WorkError};
 
@@ -81,6 +82,7 @@ pub type Drainer = Relocator<DrainPlanner>;
 pub struct DrainPlanner {
     clock: Arc<dyn Clock>,
     handle: DrainHandle,
+    repair: RepairHandle,
     /// The drives of the pass under way.
     drives: BTreeSet<DriveId>,
     /// `None` before a count.
@@ -162,6 +164,7 @@ impl Drainer {
         let planner = DrainPlanner {
             clock,
             handle: handle.clone(),
+            repair: RepairHandle::default(),
             drives: BTreeSet::new(),
             pass: None,
             seen: Vec::new(),
@@ -172,6 +175,14 @@ impl Drainer {
         };
         let mover = Mover::new(metadata, blobs, store);
         (planner.into_worker(mover), handle)
+    }
+
+    /// Counts the fragments that it rebuilds for an unreadable drive in `repair`, so that the totals don't depend on
+    /// which of the two workers reaches a fragment first.
+    #[must_use]
+    pub fn with_repair_totals(mut self, repair: RepairHandle) -> Self {
+        self.planner.repair = repair;
+        self
     }
 }
 
@@ -280,6 +291,7 @@ impl DrainPlanner {
         for outcome in pass.step(crew, &mut plan).await? {
             pass.chunks.avoid(&outcome.refused);
             self.note(&outcome);
+            self.count_rebuilt(&outcome, &plan.offline);
         }
         if pass.obstacle.is_empty() {
             pass.obstacle = plan.obstacle;
@@ -308,6 +320,15 @@ impl DrainPlanner {
             true => Progress::Busy,
             false => Progress::Idle,
         })
+    }
+
+    fn count_rebuilt(&self, outcome: &Outcome, offline: &BTreeSet<DriveId>) {
+        let sources = outcome.written_from.iter().flatten();
+        let rebuilt = sources.filter(|it| offline.contains(it)).count() as u64;
+        self.repair.change(|status| {
+            status.repaired_fragments += rebuilt;
+            status.repaired_bytes += rebuilt * outcome.fragment_bytes;
+        });
     }
 
     fn note(&self, outcome: &Outcome) {

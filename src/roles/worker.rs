@@ -179,6 +179,7 @@ fn start_placing(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) 
         Arc::clone(&fragments),
         Arc::clone(clock),
     );
+    let drainer = drainer.with_repair_totals(repair.clone());
     let (rebalancer, rebalance) = Rebalancer::new(
         metadata.clone(),
         blobs.clone(),

@@ -374,6 +374,9 @@ def test_a_drive_of_another_region_is_replaced_there(regions):
     assert str(disk) in advice.run_advised("drive list", endpoint=west.admin_url)
     cluster.admin("repair resume")
     wait("the rebuilt copy", lambda: fragments(disk))
+    report = f"holdfast admin --endpoint {west.admin_url} repair status"
+    wait("the count", lambda: json.loads(cluster.shell(f"{report} --json"))["repaired_fragments"] == 1)
+    wait("the report", lambda: "nothing to repair" in cluster.shell(report))
 
 
 def test_late_copies_are_listed(regions):

@@ -13,11 +13,14 @@ import socketserver
 import threading
 import time
 
+import pytest
 from botocore.exceptions import ClientError
-from lab import ROOT, BareCluster, free_port, wait
+from lab import ROOT, BareCluster, fetch, free_port, wait
 
 ROUND_TRIP_SECONDS = 0.02
 FRAGMENT_BYTES = 1 << 20
+# A page for the header of a fragment's file, and one for its checksums.
+FILE_OVERHEAD_BYTES = 2 * 4096
 BODY = os.urandom(7 * FRAGMENT_BYTES)
 KEYS = [str(it) for it in range(8)]
 TOTAL_BYTES = len(BODY) * len(KEYS)
@@ -80,6 +83,10 @@ class Sites(BareCluster):
             line.shutdown()
             line.server_close()
 
+    def metric(self, name):
+        page = fetch(f"{self.admin_url}/metrics")[2].decode()
+        return sum(map(float, re.findall(rf"^holdfast_{name}\b.* (\S+)$", page, re.MULTILINE)))
+
     def traffic(self, work):
         """The bytes between sites for each of the bytes that `work` returns."""
         for line in self.lines:
@@ -133,6 +140,8 @@ def test_three_sites_repair_a_drive_and_survive_a_site_and_another_drive():
         # Late fragments add requests to other drives, so only the lower bounds are certain.
         assert sites.traffic(sites.upload) >= 1
         sites.await_four_fragments_in_each_site()
+        sizes = [it.stat().st_size - FILE_OVERHEAD_BYTES for it in sites.folder.glob("[abc]/disk*/fragments/*/*")]
+        assert sum(sizes) / TOTAL_BYTES == pytest.approx(1.71, abs=0.01)
         assert sites.traffic(sites.download) >= 3 / 7
         lost = sites.unplug("b")
 
@@ -142,7 +151,12 @@ def test_three_sites_repair_a_drive_and_survive_a_site_and_another_drive():
             sites.await_four_fragments_in_each_site()
             return lost["fragments"] * FRAGMENT_BYTES
 
-        assert sites.traffic(repair) >= 3.9
+        fragments, length = sites.metric("repair_repaired_fragments_total"), sites.metric("repair_repaired_bytes_total")
+        # Three distant fragments are read and one is written. A late read adds one, and a second rebuild would add four.
+        assert 3.9 <= sites.traffic(repair) < 5.5
+        wait("the count", lambda: sites.metric("repair_repaired_fragments_total") == fragments + lost["fragments"])
+        assert sites.metric("repair_repaired_bytes_total") == length + lost["fragments"] * FRAGMENT_BYTES
+        wait("the report", lambda: "nothing to repair" in sites.admin("repair status"))
 
         sites.nodes["c"].kill()
         sites.download()

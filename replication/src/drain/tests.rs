@@ -160,8 +160,14 @@ async fn a_drive_that_can_not_be_read_is_emptied_from_the_others() {
     let old = world.drive(3);
     set_duty(&world, old, DriveDuty::Draining).await;
     world.store.set_state(old, DriveState::Missing, "pulled");
-    let (mut drain, handle) = drainer(&world);
-    rounds(&mut drain).await;
+    let (lost, repaired) = (on(&world, old).await, RepairHandle::default());
+    let (drain, handle) = drainer(&world);
+    rounds(&mut drain.with_repair_totals(repaired.clone())).await;
+    let totals = repaired.status();
+    assert_eq!(
+        (totals.repaired_fragments, totals.repaired_bytes),
+        (lost, lost * 25_000)
+    );
     assert!(handle.status().remove(&old).unwrap().is_drained());
     assert_whole(&world).await;
 }

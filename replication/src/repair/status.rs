@@ -80,7 +80,7 @@ impl RepairHandle {
         self.0.changes.subscribe()
     }
 
-    pub(super) fn change(&self, change: impl FnOnce(&mut RepairStatus)) {
+    pub(crate) fn change(&self, change: impl FnOnce(&mut RepairStatus)) {
         change(&mut self.0.status.lock());
     }
 
