@@ -23,6 +23,8 @@ pub(crate) enum Feature {
     /// Temporary credentials.
     Sessions,
     Cancellations,
+    /// Several clients write at once. Every seed has this.
+    Concurrency,
     Restarts,
     /// The metadata is restored from a backup.
     Rollbacks,
@@ -59,13 +61,13 @@ impl Feature {
         Self::KeyRotations,
     ];
 
-    /// The features that a seed chooses from. The other two multiply its cost, so tests choose them.
+    /// The features that a seed chooses from. Drive faults and regions multiply its cost, so tests choose them.
     pub(crate) fn drawn() -> impl Iterator<Item = Self> {
         Self::OF_CLIENTS.into_iter().chain(Self::OF_OPERATORS)
     }
 
     pub(crate) fn all() -> impl Iterator<Item = Self> {
-        Self::drawn().chain([Self::DriveFaults, Self::Regions])
+        Self::drawn().chain([Self::Concurrency, Self::DriveFaults, Self::Regions])
     }
 }
 
@@ -97,6 +99,7 @@ impl Plan {
             steps: setting("STEPS").unwrap_or(steps),
             features: Feature::drawn()
                 .filter(|it| random.percent(percent(it)))
+                .chain([Feature::Concurrency])
                 .collect(),
             only: None,
             lost_zone: None,

@@ -133,7 +133,11 @@ impl Run {
         self.recorded(&shown, |run| run.client.post_form(bucket, fields, file))
     }
 
-    fn recorded(&mut self, call: &Call, mut send: impl FnMut(&mut Self) -> Response) -> Response {
+    pub(crate) fn recorded(
+        &mut self,
+        call: &Call,
+        mut send: impl FnMut(&mut Self) -> Response,
+    ) -> Response {
         self.note(call.shown());
         self.coverage.requests += 1;
         let (sent_ms, off_ms) = (now_ms(), self.server.clock_off_ms());

@@ -1,6 +1,8 @@
 //! Fixed sequences of the model's steps: cases that a few seeds might miss, and faults that seeds have found.
 
 use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -10,11 +12,12 @@ use crate::plan::Feature::{self, Encryption, Groups, Kms, Locks, Multipart};
 use crate::plan::Plan;
 use crate::reference::{Bucket, Versioning};
 use crate::requests::{on_bucket, with_md5};
-use crate::run::{LOCKED, Run};
+use crate::run::{DAY_S, LOCKED, Run};
 use crate::s3::expiry::Rules;
 use crate::s3::wishes::Wish;
 use crate::shrink::attempt;
 use crate::support::client::Call;
+use crate::support::server::postgres;
 use crate::support::xml::Element;
 
 const PLAIN: &str = "plain";
@@ -32,9 +35,16 @@ fn scenario(features: &[Feature], script: impl FnOnce(&mut Run)) {
 }
 
 fn put(run: &mut Run, bucket: &str, key: &str, len: usize) {
+    put_with(run, (bucket, key), len, &Wish::default());
+}
+
+fn put_with(run: &mut Run, (bucket, key): (&str, &str), len: usize, wish: &Wish) {
     let body = Arc::new(run.random.bytes(len));
-    let response = run.expect(200, &with_md5(Call::object("PUT", bucket, key), &*body));
-    run.put_was_done((bucket, key), &Wish::default(), body, None, &response);
+    let response = run.expect(
+        200,
+        &with_md5(wish.on(Call::object("PUT", bucket, key)), &*body),
+    );
+    run.put_was_done((bucket, key), wish, body, None, &response);
 }
 
 #[test]
@@ -106,6 +116,63 @@ fn reencode_everything(run: &mut Run) {
         (counts["fragments"].as_u64().unwrap() % 5 == 0)
             .then_some(())
             .ok_or(counts.to_string())
+    });
+}
+
+#[test]
+fn concurrent_puts_and_deletes_share_a_set() {
+    scenario(&[Encryption], |run| {
+        run.set_versioning(VERSIONED, Versioning::Enabled);
+        run.poll(|run| {
+            (0..3).for_each(|_| run.write_concurrently());
+            // SQLite has no sets.
+            (run.plan.backend() == "sqlite" || has_mixed_set(run))
+                .then_some(())
+                .ok_or("no PUT shared a transaction with a DELETE".to_owned())
+        });
+        run.compare_everything();
+    });
+}
+
+/// Whether one transaction wrote both a current object and a current delete marker.
+fn has_mixed_set(run: &Run) -> bool {
+    let query = "SELECT 1 FROM versions WHERE is_current = 1 GROUP BY xmin::text HAVING COUNT(DISTINCT is_marker) = 2";
+    let output = postgres()
+        .client("psql")
+        .args(["-XAtc", query, &run.server.database()])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    !output.stdout.is_empty()
+}
+
+#[test]
+fn an_sse_c_version_expires_under_a_link_once_its_difference_is_accepted() {
+    scenario(&[Encryption], |run| {
+        let wish = Wish {
+            customer_key: Some(0),
+            ..Wish::default()
+        };
+        run.link_bucket(VERSIONED.to_owned());
+        put_with(run, (VERSIONED, "a"), 1, &wish);
+        run.await_route(VERSIONED);
+        run.accept_customer_key_differences(VERSIONED);
+        run.await_report("link-status", |it| it["routes"][0]["pending"] == 0);
+        // The choice does not cover a later version.
+        put_with(run, (VERSIONED, "a"), 2, &wish);
+        put(run, VERSIONED, "a", 3);
+        let kept = run.all_versions(VERSIONED, "")[..2].to_vec();
+        run.start_expiry(VERSIONED.to_owned(), Rules::expiring("b"));
+        run.poll(|run| match run.all_versions(VERSIONED, "") {
+            listed if listed.len() < 3 => Ok(()),
+            listed => Err(format!("the accepted version is still there: {listed:?}")),
+        });
+        thread::sleep(Duration::from_secs(3 * DAY_S));
+        assert_eq!(run.all_versions(VERSIONED, ""), kept);
+        run.settle();
+        assert_eq!(run.all_versions(VERSIONED, ""), kept[..1]);
+        assert!(run.await_route(VERSIONED).is_empty());
+        run.end_link();
     });
 }
 

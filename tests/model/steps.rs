@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use self::Rate::{PerRun, Weight};
 use crate::plan::Feature::{
-    self, Cancellations, Drains, DriveFaults, Forks, Groups, Imports, KeyRotations, Lifecycle,
-    Links, Locks, Multipart, Quotas, Reencodes, Regions, Restarts, Rollbacks, Sessions, Snapshots,
-    Versions,
+    self, Cancellations, Concurrency, Drains, DriveFaults, Forks, Groups, Imports, KeyRotations,
+    Lifecycle, Links, Locks, Multipart, Quotas, Reencodes, Regions, Restarts, Rollbacks, Sessions,
+    Snapshots, Versions,
 };
 use crate::plan::Plan;
 use crate::run::Run;
@@ -59,6 +59,7 @@ const KINDS: &[Kind] = kinds! {
     fork: Weight(1), [Forks];
     session: Weight(15), [Sessions];
     cancel: Weight(20), [Cancellations];
+    write_concurrently: Weight(25), [Concurrency];
     read_expiring: Weight(10), [Lifecycle];
     share: PerRun(30), [];
     compare_bucket: PerRun(2), [];

@@ -51,7 +51,10 @@ impl Run {
         let Some(bucket) = self.some_bucket_where(Bucket::is_ordinary) else {
             return;
         };
+        self.link_bucket(bucket);
+    }
 
+    pub(crate) fn link_bucket(&mut self, bucket: String) {
         self.set_versioning(&bucket, Versioning::Enabled);
         let destination = self.new_name("replica");
         let is_remote = self.random.percent(60);
@@ -104,6 +107,23 @@ impl Run {
         let reported =
             items(&differences["differences"]).chain(items(&status["routes"][0]["failures"]));
         reported.map(|it| text(&it["key"])).collect()
+    }
+
+    /// A link can't send SSE-C versions, and lifecycle keeps them until an operator accepts that.
+    pub(crate) fn accept_customer_key_differences(&mut self, bucket: &str) {
+        let path = format!("buckets/{bucket}/differences");
+        let report = self.report(&path);
+        for open in items(&report["differences"]).filter(|it| it["keep"].is_null()) {
+            let key = text(&open["key"]);
+            let mut versions = self.buckets[bucket].keys.get(&key).into_iter().flatten();
+            if versions.any(|it| it.customer_key.is_some())
+                && let Err(error) =
+                    self.try_admin("POST", &path, json!({"keep": "both", "key": key}))
+            {
+                // The worker may have cleared it meanwhile.
+                assert!(error.contains("no such difference"), "{error}");
+            }
+        }
     }
 
     /// Once nothing is pending, the destination has every version, unless its key is reported for a documented reason.

@@ -1,6 +1,7 @@
 //! Steps of the features beyond ordinary S3. They put buckets into states in which the steps of [`crate::s3`] continue.
 
 mod cancellations;
+mod concurrency;
 mod crash;
 mod forks;
 pub(crate) mod groups;

@@ -190,23 +190,18 @@ impl Rules {
             (false, Versioning::Enabled) if self.expires(key, current) => {
                 versions.push(Version::marker(&format!("{UNKNOWN}{key}")));
             }
-            _ => return self.remove_old(key, bucket, versions),
+            _ => return self.remove_old(key, versions),
         }
         true
     }
 
-    fn remove_old(&self, key: &str, bucket: &Bucket, versions: &mut Vec<Version>) -> bool {
+    fn remove_old(&self, key: &str, versions: &mut Vec<Version>) -> bool {
         let Some((filter, keep)) = &self.noncurrent else {
             return false;
         };
         let noncurrent = versions.len() - 1;
         let goes = |(age, version): (usize, &Version)| {
-            // Rules wait until a version is sent, and a link can't send one with SSE-C.
-            let is_unsent = bucket.link.is_some() && version.customer_key.is_some();
-            noncurrent - age > *keep
-                && filter.fits(key, version)
-                && !is_kept(&version.lock)
-                && !is_unsent
+            noncurrent - age > *keep && filter.fits(key, version) && !is_kept(&version.lock)
         };
         match versions[..noncurrent].iter().enumerate().position(goes) {
             Some(at) => {

@@ -116,6 +116,9 @@ impl Run {
             if is_end(&end, &listed) && uploads == end.open_uploads() {
                 return Ok(listed);
             }
+            if end.link.is_some() {
+                run.accept_customer_key_differences(&bucket);
+            }
             let expected = end.version_listing("", "");
             let extra: Vec<_> = listed.iter().filter(|it| !expected.contains(it)).collect();
             Err(format!(

@@ -225,7 +225,7 @@ impl Run {
     }
 
     #[track_caller]
-    fn compare_listing_below(&mut self, view: &str, prefix: &str) {
+    pub(crate) fn compare_listing_below(&mut self, view: &str, prefix: &str) {
         let (found, expected) = (
             self.all_versions(view, prefix),
             self.buckets[view].version_listing(prefix, ""),

@@ -44,6 +44,33 @@ impl Condition {
     }
 }
 
+/// A PUT or DELETE that is not sent yet.
+pub(crate) struct DrawnWrite {
+    pub(crate) call: Call,
+    check: Box<Check>,
+}
+
+type Check = dyn FnOnce(&mut Run, Response);
+
+impl DrawnWrite {
+    fn new(call: Call, check: impl FnOnce(&mut Run, Response) + 'static) -> Self {
+        Self {
+            call,
+            check: Box::new(check),
+        }
+    }
+
+    /// Compares the response, and applies the write to the reference.
+    pub(crate) fn check(self, run: &mut Run, response: Response) {
+        (self.check)(run, response);
+    }
+
+    fn send(self, run: &mut Run) {
+        let response = run.call(&self.call);
+        self.check(run, response);
+    }
+}
+
 impl Run {
     /// Draws a condition for a write to `key`: none, one that holds or one that does not.
     pub(crate) fn some_condition(&mut self, bucket: &str, key: &str) -> Condition {
@@ -91,6 +118,10 @@ impl Run {
     pub(crate) fn put(&mut self) {
         let bucket = self.some_bucket();
         let key = self.some_key(&bucket);
+        self.draw_put(bucket, key).send(self);
+    }
+
+    pub(crate) fn draw_put(&mut self, bucket: String, key: String) -> DrawnWrite {
         let (body, wish) = (self.some_body(), self.some_wish(&bucket));
         let algorithm = self.some_algorithm();
         let condition = self.some_condition(&bucket, &key);
@@ -105,17 +136,19 @@ impl Run {
             false => self.with_body(call, &body, algorithm.as_ref()),
         };
         let algorithm = algorithm.filter(|_| !is_encoded);
-        let Some(answer) = self.write(&call) else {
-            return;
-        };
-        let mut refusals = self.refusals_of_object(&bucket, &key, &wish, body.len());
-        condition.add_to(&mut refusals);
         let undigested = self.needs_digest(&bucket, &wish.lock) && !has_digest(&call);
-        refusals.add_if(undigested, (400, "InvalidRequest"));
-        if refusals.done(&answer) {
-            assert_eq!(answer.status, 200, "{}", answer.shown());
-            self.put_was_done((&bucket, &key), &wish, body, algorithm, &answer);
-        }
+        DrawnWrite::new(call, move |run, answer| {
+            let Some(answer) = run.unless_excused(answer) else {
+                return;
+            };
+            let mut refusals = run.refusals_of_object(&bucket, &key, &wish, body.len());
+            condition.add_to(&mut refusals);
+            refusals.add_if(undigested, (400, "InvalidRequest"));
+            if refusals.done(&answer) {
+                assert_eq!(answer.status, 200, "{}", answer.shown());
+                run.put_was_done((&bucket, &key), &wish, body, algorithm, &answer);
+            }
+        })
     }
 
     /// What is wrong with an object of this wish and so many new bytes.
@@ -495,26 +528,32 @@ impl Run {
     pub(crate) fn delete(&mut self) {
         let bucket = self.some_bucket();
         let key = self.some_key(&bucket);
+        self.draw_delete(bucket, key).send(self);
+    }
+
+    pub(crate) fn draw_delete(&mut self, bucket: String, key: String) -> DrawnWrite {
         if let Some(id) = self.some_version(&bucket, &key) {
-            return self.delete_version(&bucket, &key, &id);
+            return self.draw_version_delete(bucket, key, id);
         }
         let mut condition = self.some_condition(&bucket, &key);
         if condition.refusal.is_some() && self.buckets[&bucket].current(&key).is_none() {
             // For a delete, `If-Match: *` without an object is 404 too.
             condition.refusal = Some((404, "NoSuchKey"));
         }
-        let answer = self.call(&condition.on(Call::object("DELETE", &bucket, &key)));
-        let mut refusals = Refusals::default();
-        condition.add_to(&mut refusals);
-        if !refusals.done(&answer) {
-            return;
-        }
-        assert_eq!(answer.status, 204, "{}", answer.shown());
-        let versioned = self.buckets[&bucket].versioning != Versioning::Unversioned;
-        let marker = versioned.then_some("true");
-        assert_eq!(answer.header("x-amz-delete-marker"), marker);
-        let id = answer.header("x-amz-version-id").map(str::to_owned);
-        self.bucket_mut(&bucket).delete(&key, id.as_deref());
+        let call = condition.on(Call::object("DELETE", &bucket, &key));
+        DrawnWrite::new(call, move |run, answer| {
+            let mut refusals = Refusals::default();
+            condition.add_to(&mut refusals);
+            if !refusals.done(&answer) {
+                return;
+            }
+            assert_eq!(answer.status, 204, "{}", answer.shown());
+            let versioned = run.buckets[&bucket].versioning != Versioning::Unversioned;
+            let marker = versioned.then_some("true");
+            assert_eq!(answer.header("x-amz-delete-marker"), marker);
+            let id = answer.header("x-amz-version-id").map(str::to_owned);
+            run.bucket_mut(&bucket).delete(&key, id.as_deref());
+        })
     }
 
     /// Deletes a version of the key that has the most, so that a long run's buckets stay small.
@@ -532,27 +571,29 @@ impl Run {
                 key.clone(),
                 self.random.pick(&versions[..versions.len() - 1]).id.clone(),
             );
-            self.delete_version(&bucket, &key, &id);
+            self.draw_version_delete(bucket, key, id).send(self);
         }
     }
 
-    fn delete_version(&mut self, bucket: &str, key: &str, id: &str) {
+    fn draw_version_delete(&mut self, bucket: String, key: String, id: String) -> DrawnWrite {
         let bypass = self.random.percent(25);
-        let call = Call::object("DELETE", bucket, key).query("versionId", id);
-        let answer = self.call(&with_bypass(call, bypass));
-        let mut refusals = Refusals::default();
-        let locked = self.is_locked(bucket, key, id, bypass);
-        refusals.add_as(locked, (403, "AccessDenied"));
-        if !refusals.done(&answer) {
-            return;
-        }
-        assert_eq!(answer.status, 204, "{}", answer.shown());
-        let was_marker = self.bucket_mut(bucket).delete_version(key, id);
-        let marker = (was_marker == Some(true)).then_some("true");
-        assert_eq!(answer.header("x-amz-delete-marker"), marker);
-        if was_marker.is_some() {
-            assert_eq!(answer.header("x-amz-version-id"), Some(id));
-        }
+        let call = Call::object("DELETE", &bucket, &key).query("versionId", &id);
+        DrawnWrite::new(with_bypass(call, bypass), move |run, answer| {
+            let (bucket, key, id) = (&*bucket, &*key, &*id);
+            let mut refusals = Refusals::default();
+            let locked = run.is_locked(bucket, key, id, bypass);
+            refusals.add_as(locked, (403, "AccessDenied"));
+            if !refusals.done(&answer) {
+                return;
+            }
+            assert_eq!(answer.status, 204, "{}", answer.shown());
+            let was_marker = run.bucket_mut(bucket).delete_version(key, id);
+            let marker = (was_marker == Some(true)).then_some("true");
+            assert_eq!(answer.header("x-amz-delete-marker"), marker);
+            if was_marker.is_some() {
+                assert_eq!(answer.header("x-amz-version-id"), Some(id));
+            }
+        })
     }
 
     /// Whether a version may not go, as of the last request.
