@@ -70,7 +70,9 @@ class Client:
         except (OSError, http.client.HTTPException) as error:
             raise Unavailable(f"{self.name} does not respond on port {connection.port}: {error}") from error
         if response.status != 200:
-            raise Unavailable(f"{self.name} responds on port {connection.port} with {response.status}: {text.strip()}")
+            # Some errors of Patroni are HTML pages.
+            cause = response.reason if text.startswith("<") else text.strip()
+            raise Unavailable(f"{self.name} responds on port {connection.port} with {response.status}: {cause}")
         return json.loads(text) if text.startswith("{") else text
 
 

@@ -5,6 +5,7 @@ Patroni, and is safe to interrupt. A server joins only when every running machin
 planned servers confirm commits. The service exits when nothing is left to do, except on a witness.
 """
 
+import os
 import re
 import sys
 import time
@@ -331,6 +332,8 @@ class Membership:
 
 
 def main() -> None:
+    # Importing Patroni makes new files private, and the status is for all users.
+    os.umask(0o022)
     membership, shown = Membership(Machine()), None
     if sys.argv[1:] == ["match-postgresql"]:
         sys.exit(membership.match_postgresql())
