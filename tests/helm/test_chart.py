@@ -105,7 +105,7 @@ def test_cloudnativepg_cluster_serves_without_a_node_and_grows(namespace, postgr
     wait_until("three drives make a gateway ready", lambda: site.pods["holdfast-gateway-0"].get("admin", "/readyz") == 200)
     node = site.pods["holdfast-node-b-0"]
     cluster_secret = site.secrets["holdfast-peers"]["secret"].split()[1]
-    readable = node.execute("sh", "-c", "env; find /etc /run /tmp /data -type f -exec cat {} +")
+    readable = node.execute("sh", "-c", "env; find /etc /run /tmp /data ! -readable -prune -o -type f -exec cat -v {} +")
     assert "node-key" in readable and cluster_secret not in readable
 
     site.stop("holdfast-node-a-0")
