@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Takes a picture of every page of the console: light, dark and narrow; empty, in use and degraded.
 
-    tests/run console && target/venv/bin/python tests/console/screenshots.py
+    tests/run full console && target/venv/bin/python tests/console/screenshots.py
 
 The pictures go to target/screenshots. With --readme, those that the README shows are also copied to docs/images.
 """
@@ -15,7 +15,7 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from lab import ROOT, Cluster
+from lab import ROOT, Cluster, ThreeServers
 from lab.browser import Tab, launch
 from playwright.sync_api import expect, sync_playwright
 
@@ -25,6 +25,24 @@ DESKTOP = {"width": 1280, "height": 900}
 LOOKS = {"light": ("light", DESKTOP), "dark": ("dark", DESKTOP), "narrow": ("light", {"width": 390, "height": 800})}
 PAGES = {name: {} for name in ["overview", "buckets", "shares", "storage", "topology", "replication", "links", "work",
                               "access", "explain"]}
+
+
+class ThreeSites(ThreeServers):
+    """Servers with names and regions, without which the console can't say whether the database survives a loss."""
+
+    def start(self):
+        super().start()
+        for standby in [1, 2]:
+            with (self.folder / f"{standby}/postgresql.auto.conf").open("a") as file:
+                file.write(f"cluster_name = 'db{standby + 1}'\n")
+            self.run("pg_ctl", "-D", standby, "-l", f"log{standby}", "-w", "restart")
+        self.run("psql", *self.leader(), "-c", "ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (db2, db3)'")
+        self.run("pg_ctl", "-D", 0, "reload")
+
+    def setting(self):
+        servers = [f'{{ name = "db{number + 1}", region = "{region}", host = "127.0.0.1:{self.ports[number]}" }}'
+                   for number, region in enumerate(["us-east-1", "west", "witness"])]
+        return f"servers = [{', '.join(servers)}]"
 
 
 def shoot(tab, name):
@@ -105,7 +123,9 @@ def shoot_dialogs(tab):
 
 
 def main():
-    with Cluster() as store, sync_playwright() as playwright:
+    store = Cluster(database=ThreeSites)
+    store.config = store.database.setting()
+    with store, sync_playwright() as playwright:
         tab = Tab(launch(playwright), store)
         tab.page.goto(store.console)
         tab.page.get_by_label("Access key").wait_for()
@@ -138,7 +158,9 @@ def main():
         doomed.rename(doomed.with_name("dead"))
         tab.open("topology")
         expect(tab.main).to_contain_text("Reduced redundancy")
-        tab.page.get_by_role("button", name="Zone a:").click()
+        tab.page.get_by_role("button", name="Region us-east-1:").click()
+        expect(tab.main).to_contain_text("objects would be lost")
+        expect(tab.main).not_to_contain_text("checked so far")
         shoot(tab, "degraded-topology")
         shoot_pages(tab, "degraded", {"overview": {}})
         assert not tab.problems, json.dumps(tab.problems)
