@@ -1,7 +1,7 @@
 //! Findings about the database's ability to fail over: etcd, Patroni, and the time after a takeover.
 //!
 //! Holdfast has no access to etcd or Patroni. A monitor beside each server reports on them through PostgreSQL: see
-//! `docker/cluster/holdfast_database/monitor.py`. A database that was set up without monitors has no such finding.
+//! `packaging/database/holdfast_database/monitor.py`. A database that was set up without monitors has no such finding.
 
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding};
