@@ -31,7 +31,7 @@ pub(crate) struct Wish {
     pub(crate) customer_key: Option<usize>,
     pub(crate) lock: Lock,
     /// A mode is said and no time, which is wrong.
-    is_halved: bool,
+    pub(crate) is_halved: bool,
 }
 
 impl Wish {
