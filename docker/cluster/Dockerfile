@@ -41,6 +41,8 @@ RUN mkdir -p /etc/postgresql-common && echo 'create_main_cluster = false' >/etc/
     && apt-get update && apt-get install --yes --no-install-recommends postgresql-15 python3 \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=patroni /opt/patroni /opt/patroni
+# A dependency of PostgreSQL generates this unused certificate, and adds it to the trusted ones.
+RUN find /etc/ssl \( -name "*snakeoil*" -o -lname "*snakeoil*" \) -delete
 ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/15/bin:$PATH
 USER cluster
 VOLUME /data
