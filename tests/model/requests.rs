@@ -141,9 +141,9 @@ impl Run {
         self.note(call.shown());
         self.coverage.requests += 1;
         let (sent_ms, off_ms) = (now_ms(), self.server.clock_off_ms());
-        // The short grace period can end during a write on a busy machine.
+        // With a short `unknown_age_seconds`, the inventory can abort a write on a busy machine.
         let response = self.poll(|run| match send(run) {
-            late if late.status == 503 && late.shown().contains("took so long") => {
+            late if late.status == 503 && late.shown().contains("write timed out") => {
                 Err(late.shown())
             }
             response => Ok(response),

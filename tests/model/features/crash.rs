@@ -156,8 +156,8 @@ impl Load {
             match self.client.try_send(call) {
                 Ok(response) if response.status < 300 => return Some(response),
                 _ if self.is_killed.load(SeqCst) => return None,
-                // The story's short grace period can expire during a write on a busy machine.
-                Ok(response) if response.shown().contains("took so long") => {}
+                // The inventory can abort a slow write on a busy machine.
+                Ok(response) if response.shown().contains("write timed out") => {}
                 other => panic!("{}: {:?}", call.shown(), other.map(|it| it.shown())),
             }
         }
