@@ -58,7 +58,9 @@ def prepare(table: Table, selection: Selection, variables: dict[str, str]) -> Pl
     plan.jobs += mutant_jobs(table, broken, known, {test for of, test in chosen if not of.repeats})
     for job in plan.jobs:
         job.env = env | unless_set({"PROPTEST_RNG_SEED": "1"} | job.part.env)
-    if not plan.jobs and not plan.skipped:
+    if not plan.jobs and plan.skipped:
+        raise RunError(f"no test can run: {plan.skipped[0].outcomes[0].test} {plan.skipped[0].outcomes[0].detail}")
+    if not plan.jobs:
         hint = f"The test programs are: {', '.join(sorted(known))}" if selection.scope else "tests/parts.toml says which tier has it"
         raise RunError(f"no test of the tier `{selection.tier}` matches. {hint}")
     return plan
@@ -74,7 +76,7 @@ def build(table: Table, selection: Selection, known: dict[str, Program], broken:
     # These two tiers list every test, so that none is left without a tier.
     lists_all = selection.is_whole and selection.tier in ("ci", "full")
     needed = [it for it in known.values() if lists_all or (selection.in_scope(it.name) if selection.scope else it.name in named)]
-    required = set() if selection.tier == "quick" else tools.REQUIRED
+    required = {"quick": {"kill"}, "release": table.all_tools()}.get(selection.tier, tools.REQUIRED)
     early = select(table, selection, tests)
     tools.provide(["cc"])
     with ThreadPoolExecutor() as pool:

@@ -17,7 +17,7 @@ DIFFERING = re.compile(r"E\s+[-+] ")
 def forbid_skips(result: Result, allowed: dict[str, str]) -> None:
     for it in result.outcomes:
         if it.status == "skipped" and not it.test.startswith(tuple(allowed)):
-            it.status, it.detail = "failed", f"CI allows no skip: {it.detail}"
+            it.status, it.detail = "failed", f"this run allows no skip: {it.detail}"
 
 
 def pytest_error(lines: list[str]) -> list[str]:

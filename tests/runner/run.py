@@ -32,6 +32,7 @@ class Run:
     def __init__(self, table: Table, selection: Selection, options: Options) -> None:
         self.table, self.selection, self.options = table, selection, options
         self.started = time.monotonic()
+        self.sources = resume.sources()
         self.ledger = Ledger(ROOT / "tests/ledger.tsv")
         self.speed = machine_speed() if options.record else 1
         self.progress: resume.Progress | None = None
@@ -65,19 +66,19 @@ class Run:
         return has_passed
 
     def is_long(self) -> bool:
-        return self.selection.tier in ("full", "release")
+        """Short runs stay in the checkout, where some tests rewrite generated files on request."""
+        return self.selection.tier in ("full", "release") and not self.selection.scope and "HOLDFAST_UPDATE" not in resume.user_variables()
 
     def prepare(self) -> list[Job]:
         files = release.load(self.options.packages or release.build()) if self.selection.tier == "release" else None
-        sources = resume.sources()
         planned = plan.prepare(self.table, self.selection, files.variables() if files else {})
         self.results += planned.skipped
         if files:
             self.note(f"The files in {files.folder}:\n{files.checksums.rstrip()}")
             self.progress = resume.Progress(LOGS / "passed", files.checksums)
-        elif sources == resume.sources():
-            self.note(f"Sources: {sources}.")
-            self.progress = resume.Progress(LOGS / "passed", sources)
+        elif self.sources == resume.sources():
+            self.note(f"Sources: {self.sources}.")
+            self.progress = resume.Progress(LOGS / "passed", self.sources)
         if self.options.seed is not None or self.options.soak_minutes:
             self.progress = None
         if self.selection.is_whole and not self.options.record:
@@ -129,21 +130,27 @@ class Run:
         failed, left, started = [], jobs.copy(), time.monotonic()
         for job, result in schedule.run(jobs, self.ledger.cost, self.limit_seconds(), deadline):
             left.remove(job)
-            is_complete = all(it.status == "passed" or (it.status == "skipped" and it.test.startswith(tuple(self.table.may_skip))) for it in result.outcomes)
-            if self.options.record and is_complete:
-                self.ledger.record(job, result, self.speed)
-            if in_ci():
+            if self.options.record:
+                self.record_cost(job, result)
+            if in_ci() or self.selection.tier == "release":
                 report.forbid_skips(result, self.table.may_skip)
             position = f"{len(jobs) - len(left)}/{len(jobs)}, {(time.monotonic() - started) / 60:.1f} min"
             if self.selection.is_whole and all(map(self.ledger.is_current, left)):
                 position += f", about {self.ledger.minutes(left):.0f} left"
             report.job_ended(job, result, position)
             self.results.append(result)
-            if self.progress:
+            # A job in the checkout may have seen later edits.
+            if self.progress and (job.root != ROOT or self.sources == resume.sources()):
                 self.progress.record(job, result)
             if result.has("failed"):
                 failed.append(job)
         return failed
+
+    def record_cost(self, job: Job, result: Result) -> None:
+        if skipped := [it for it in result.outcomes if it.status == "skipped" and not it.test.startswith(tuple(self.table.may_skip))]:
+            self.note(f"{job.name} is not recorded, because {skipped[0].test} was skipped: {skipped[0].detail}")
+        elif not result.has("failed"):
+            self.ledger.record(job, result, self.speed)
 
     def repeat_alone(self, job: Job) -> None:
         """Tells overload from a fault. The run fails either way."""

@@ -16,7 +16,7 @@ from .programs import BINARY, MUTANT_BINARY
 @contextmanager
 def moved(jobs: list[Job]) -> Iterator[None]:
     """Points the jobs to a copy. Outside a Git checkout they stay where they are."""
-    listed = subprocess.run(["git", "ls-files", "-coz", "--exclude-standard"], cwd=ROOT, capture_output=True, text=True, check=False)
+    listed = subprocess.run("git ls-files -coz --exclude-standard", shell=True, cwd=ROOT, capture_output=True, text=True, check=False)
     if not listed.stdout:
         yield
         return

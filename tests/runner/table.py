@@ -70,6 +70,9 @@ class Table:
     def tools(self, part: Part, test: str) -> list[str]:
         return part.needs + [tool for prefix, tools in self.needs.items() if test.startswith(prefix) for tool in tools]
 
+    def all_tools(self) -> set[str]:
+        return {tool.removesuffix("?") for tools in [*self.needs.values(), *(it.needs for it in self.parts.values())] for tool in tools}
+
     def unassigned(self, tests: Iterable[str]) -> list[str]:
         return [f"{test} has no tier" for test in tests if not self.owner(test)]
 

@@ -98,6 +98,22 @@ def test_a_full_run_sees_no_later_edit_or_build(project):
     assert project.run("full") == ["old"]
 
 
+def test_a_pass_after_an_edit_does_not_count_for_the_old_sources(project):
+    project.define(("quick", "touch edit; echo ran"))
+    project.run()
+    project.shell("rm edit")
+    assert project.run("ci") == ["ran"]
+
+
+def test_a_release_skips_nothing(project):
+    project.shell(PACKAGE, "any")
+    project.define(("release", "echo ran"), ("release", "echo 'skipped: no root' >&2"))
+    assert project.run("release --packages target/packages", code=1) == ["ran"]
+    project.shell("""echo '\nneeds."$ (echo ran" = ["base-image"]' >>tests/parts.toml""")
+    assert project.run("release --packages target/packages", code=2) == []
+    assert "base-image is required" in project.output
+
+
 def test_a_soak_names_the_seed_that_failed(project):
     project.define(("ci", "echo $SEED; false"))
     seeds = project.run("soak 0.01", code=1)
