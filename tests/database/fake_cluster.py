@@ -93,19 +93,20 @@ class FakeCluster:
         self.now, self.effects, self.interruption, self.on_sleep = 0, [], None, lambda: None
         self.version, self.size, self.clients = 15, 1 << 20, None
         self.patroni_reacts = self.etcd_starts = True
+        self.hanging_program = None
         self.replace_libraries(root, monkeypatch)
         self.write_files(root, planned, former, members)
         self.react()
 
     def replace_libraries(self, root, monkeypatch):
-        for module in [machine, membership, rejoin, takeover]:
+        for module in [machine, membership, move_leader, rejoin, takeover]:
             for name, value in list(vars(module).items()):
                 if isinstance(value, Path):
                     monkeypatch.setattr(module, name, root / value.relative_to("/"))
                 elif value is time:
                     monkeypatch.setattr(module, name, SimpleNamespace(monotonic=lambda: self.now, sleep=self.sleep))
                 elif value is subprocess:
-                    monkeypatch.setattr(module, name, SimpleNamespace(run=self.run, Popen=self.start_copy_of_etcd))
+                    monkeypatch.setattr(module, name, SimpleNamespace(run=self.run, Popen=self.start_copy_of_etcd, TimeoutExpired=value.TimeoutExpired))
         monkeypatch.setattr(clients.http.client, "HTTPConnection", self.http)
         monkeypatch.setattr(clients.socket, "create_connection", lambda address, timeout: nullcontext(self.reach(*address)))
         monkeypatch.setattr(server.psycopg2, "connect", self.postgresql)
@@ -213,8 +214,11 @@ class FakeCluster:
             second.rename(first)
             between.rename(second)
 
-    def run(self, command, **_):
+    def run(self, command, timeout, **_):
         words = list(map(str, command))
+        if words[0] == self.hanging_program:
+            assert timeout, "it would hang forever"
+            raise subprocess.TimeoutExpired(command, timeout)
         with self.effect(" ".join(words)):
             match words:
                 case ["systemctl", "start", *services] | ["systemctl", "enable", "--now", *services]:

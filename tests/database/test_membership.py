@@ -4,7 +4,7 @@ import json
 
 import pytest
 from fake_cluster import ETCD, PATRONI, Killed, interrupted
-from holdfast_database.machine import Machine, Refused, command_lock, programs
+from holdfast_database.machine import Machine, Refused, lock, programs
 from holdfast_database.membership import Membership
 from holdfast_database.move_leader import move_leader
 
@@ -195,10 +195,23 @@ def test_settings_of_a_move_stay_while_it_runs(cluster):
     sites = cluster("x", "e1 w1 x", leader="x")
     sites.write("moving-leader")
     sites.store.keys["config"].update(synchronous_node_count=99, holdfast_synchronous_node_count=1)
-    with command_lock():
+    with lock("move-leader"):
         assert "another holdfast-database command is running" in sites.step()
     sites.store.keys["failover"] = {"member": "e1"}
     assert sites.step() == "Patroni is moving the leader" and not sites.effects
+
+
+def test_restores_the_settings_after_an_operators_move_was_killed(cluster):
+    for sites in interrupted(lambda: cluster("w1", "e1 w1 x"), lambda _: move_leader(Machine(), "west"), Killed):
+        assert serve(sites) == "" and not (sites.state / "moving-leader").exists()
+        check_commits_need_one_standby(sites)
+
+
+@pytest.mark.parametrize("program", ["systemctl", "sync"])
+def test_reports_a_command_that_hangs(cluster, program):
+    servers = joining(cluster)
+    servers.hanging_program = program
+    assert "did not finish in 120 s" in servers.step()
 
 
 def test_leader_that_was_moved_on_purpose_stays(cluster):

@@ -4,7 +4,7 @@ import json
 
 import pytest
 from fake_cluster import ETCD, PATRONI, Killed, interrupted
-from holdfast_database.machine import Machine, Refused
+from holdfast_database.machine import Machine, Refused, lock
 from holdfast_database.rejoin import rejoin
 
 
@@ -33,6 +33,15 @@ def check_rejoined(sites):
 def test_rejoins_from_a_new_copy(cluster, options):
     sites = after_takeover(cluster, **options)
     rejoin(Machine())
+    check_rejoined(sites)
+
+
+def test_rejoins_after_this_machine_died_during_a_move_of_the_leader(cluster):
+    sites = after_takeover(cluster)
+    sites.write("moving-leader")
+    # The command holds this lock while it waits for the membership service.
+    with lock("database"):
+        rejoin(Machine())
     check_rejoined(sites)
 
 

@@ -12,8 +12,6 @@ from dataclasses import dataclass
 from typing import Any, ParamSpec, TypeVar
 from urllib.parse import urlsplit
 
-TIMEOUT_SECONDS = 5
-
 Json = dict[str, Any]
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -53,13 +51,14 @@ class Client:
     name: str
     address: str
     tls: ssl.SSLContext | None
+    timeout_seconds: int
 
     def request(self, method: str, path: str, body: Json | None = None) -> Any:
         connection: http.client.HTTPConnection
         if self.tls:
-            connection = http.client.HTTPSConnection(self.address, timeout=TIMEOUT_SECONDS, context=self.tls)
+            connection = http.client.HTTPSConnection(self.address, timeout=self.timeout_seconds, context=self.tls)
         else:
-            connection = http.client.HTTPConnection(self.address, timeout=TIMEOUT_SECONDS)
+            connection = http.client.HTTPConnection(self.address, timeout=self.timeout_seconds)
         try:
             with closing(connection):
                 connection.request(method, path, None if body is None else json.dumps(body))

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import nullcontext
 
 from .clients import Json, Unavailable, attempt
-from .machine import Machine, Refused, command_lock
+from .machine import Machine, Refused, lock
 from .monitor import Monitor
 from .move_leader import move_leader
 from .rejoin import rejoin
@@ -66,7 +66,7 @@ def main() -> None:
     # A lost terminal must not leave the services stopped.
     for number in [signal.SIGHUP, signal.SIGTERM]:
         signal.signal(number, signal.default_int_handler)
-    with nullcontext() if function == status else command_lock():
+    with nullcontext() if function == status else lock("database"):
         function(Machine(), **arguments)
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TypedDict, TypeVar
 
 from .clients import Etcd, Json, Patroni, Unavailable, attempt
-from .server import TAKEOVERS, Server
+from .server import TAKEOVERS, TIMEOUT_SECONDS, Server
 
 SETTINGS = Path("/etc/holdfast/database")
 STATE = Path("/var/lib/holdfast-database")
@@ -22,7 +22,7 @@ MEMORY = ETCD_DATA / "holdfast.json"
 JOINING = STATE / "joining"
 # What that service waits for. install.sh and `rejoin` show it.
 MEMBERSHIP_STATUS = Path("/run/holdfast-membership")
-LOCK = Path("/run/holdfast-database.lock")
+LOCKS = Path("/run")
 POSTGRESQL_VERSIONS = Path("/usr/lib/postgresql")
 SERVICES = ("holdfast-patroni", "holdfast-etcd")
 
@@ -43,8 +43,8 @@ class Refused(Exception):
 
 
 class Machine(Server):
-    def __init__(self) -> None:
-        super().__init__(str(SETTINGS / "patroni.yaml"))
+    def __init__(self, timeout_seconds: int = TIMEOUT_SECONDS) -> None:
+        super().__init__(str(SETTINGS / "patroni.yaml"), timeout_seconds)
         self.host = self.address.rpartition(":")[0]
         self.etcd = self.etcd_at(f"{self.host}:2379", self.name)
 
@@ -68,7 +68,7 @@ class Machine(Server):
         return self.etcd_at(f"{server['host']}:2379", server["name"])
 
     def patroni_of(self, server: Planned) -> Patroni:
-        return Patroni(server["name"], f"{server['host']}:8008", self.tls)
+        return Patroni(server["name"], f"{server['host']}:8008", self.tls, self.timeout_seconds)
 
     def memory(self) -> Json:
         return json.loads(MEMORY.read_text()) if MEMORY.exists() else {"takeovers": 0, "voters": []}
@@ -83,8 +83,8 @@ class Machine(Server):
 
 
 @contextmanager
-def command_lock() -> Iterator[None]:
-    with open(os.open(LOCK, os.O_CREAT, 0o600)) as file:
+def lock(name: str) -> Iterator[None]:
+    with open(os.open(LOCKS / f"holdfast-{name}.lock", os.O_CREAT, 0o600)) as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -96,17 +96,25 @@ def save(file: Path, text: str = "") -> None:
     """Writes a file atomically and durably."""
     new = file.with_suffix(".new")
     new.write_text(text)
-    run("sync", new)
+    run_briefly("sync", new)
     new.replace(file)
-    run("sync", file.parent)
+    run_briefly("sync", file.parent)
 
 
 def programs(version: int) -> Path:
     return POSTGRESQL_VERSIONS / str(version) / "bin"
 
 
-def run(*command: str | Path, env: dict[str, str] | None = None) -> str:
-    result = subprocess.run(command, check=False, capture_output=True, text=True, env=env)
+def run_briefly(*command: str | Path) -> str:
+    """For the services, where no operator would notice a command that hangs."""
+    return run(*command, timeout_seconds=120)
+
+
+def run(*command: str | Path, env: dict[str, str] | None = None, timeout_seconds: int | None = None) -> str:
+    try:
+        result = subprocess.run(command, check=False, capture_output=True, text=True, env=env, timeout=timeout_seconds)
+    except subprocess.TimeoutExpired:
+        raise Refused(f"`{' '.join(map(str, command))}` did not finish in {timeout_seconds} s") from None
     if result.returncode != 0:
         raise Refused(f"`{' '.join(map(str, command))}` failed: {result.stderr.strip()}")
     return result.stdout

@@ -10,6 +10,7 @@ import re
 import sys
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TypeVar
 
 from .clients import Disconnected, Etcd, Json, Patroni, Unavailable, listens
@@ -21,17 +22,16 @@ from .machine import (
     Machine,
     Planned,
     Refused,
-    command_lock,
+    lock,
     programs,
     run,
+    run_briefly,
     save,
 )
-from .move_leader import restore_count
+from .move_leader import MOVING, restore_count
 from .server import TAKEOVERS, remove
 
 LEAVING, HAS_LED = STATE / "leaving", STATE / "has-led"
-# Exists from the start of a move of the leader until its settings are restored.
-MOVING = STATE / "moving-leader"
 # The outdated copy of a server that returns after a takeover. It is kept until the new copy is complete.
 OLD_DATA = STATE / "postgresql.before-rejoin"
 # A former server that is silent for this long is dead, and not just restarting its services.
@@ -77,7 +77,7 @@ def set_data_aside() -> None:
         remove(data)
     elif data.exists():
         data.rename(OLD_DATA)
-    run("sync", STATE)
+    run_briefly("sync", STATE)
 
 
 class EtcdView:
@@ -121,14 +121,12 @@ class PatroniView:
         settings = self.client.get("/config")
         require(settings.get("synchronous_mode_strict"), "a takeover is in effect: run `sudo holdfast-database rejoin` on a standby")
         print(f"moving the leader from {self.leader} to {candidate}")
-        save(MOVING)
         try:
             run("/usr/local/sbin/holdfast-database", "move-leader", candidate)
         except Refused:
             # Each attempt interrupts writes.
             time.sleep(30)
             raise
-        MOVING.unlink()
 
 
 class Membership:
@@ -183,10 +181,9 @@ class Membership:
 
     def clean_up_move(self) -> None:
         """After a move that was killed, each commit would continue to wait for all standbys."""
-        with command_lock():
+        with lock("move-leader"):
             require(not self.etcd(self.me, *self.others).client.get("failover", stale=False), "Patroni is moving the leader")
             restore_count(self.patroni(self.me, *self.others).client)
-        MOVING.unlink()
 
     def check_forgotten(self, etcd: EtcdView) -> None:
         """`take-over` refuses while Patroni or the monitor lists a third server, and neither list changes in an outage."""
@@ -237,13 +234,13 @@ class Membership:
         leader = next((it for it in self.former if it["name"] == patroni.leader), None)
         if leader and leader["site"] == self.me["site"] and leader["site"] in self.sites_in_change(patroni):
             raise Refused(f"{patroni.leader} must first pass the lead to another site")
-        run("systemctl", "enable", "--now", "holdfast-patroni")
+        run_briefly("systemctl", "enable", "--now", "holdfast-patroni")
         JOINING.unlink()
         print("joined the database; Patroni now copies its data")
 
     def match_postgresql(self) -> str | None:
         """Selects the leader's major version, if a leader responds. Returns the problem if that version is missing."""
-        versions = (self.machine.patroni_of(it).version_if_leader() for it in self.others)
+        versions = (replace(self.machine.patroni_of(it), timeout_seconds=2).version_if_leader() for it in self.others)
         if not (version := next(filter(None, versions), None)):
             return None
         folder, selected = programs(version).parent, self.machine.programs.parent
@@ -253,7 +250,7 @@ class Membership:
                 f"postgresql-{version} or the other machines' release of Debian, then run install.sh again"
             )
         if selected.resolve() != folder:
-            run("ln", "-sfn", folder, selected)
+            run_briefly("ln", "-sfn", folder, selected)
         return None
 
     def check_known(self, etcd: EtcdView, patroni: PatroniView) -> None:
@@ -276,7 +273,7 @@ class Membership:
             # A member that lost its data has forgotten its votes.
             etcd.remove(self.me)
         if not etcd.member(self.me):
-            run("systemctl", "disable", "--now", "holdfast-patroni", "holdfast-etcd")
+            run_briefly("systemctl", "disable", "--now", "holdfast-patroni", "holdfast-etcd")
             remove(ETCD_DATA)
             # Also after a takeover that has ended: another server may have ended it while this one was off.
             if etcd.client.entry(TAKEOVERS):
@@ -286,7 +283,7 @@ class Membership:
         names = {url: self.name if url == peer_url(self.me) else it.get("name", it["ID"]) for url, it in etcd.members.items()}
         members = ",".join(f"{name}={url}" for url, name in names.items())
         save(STATE / "rejoin.env", f"ETCD_INITIAL_CLUSTER_STATE=existing\nETCD_INITIAL_CLUSTER={members}\n")
-        run("systemctl", "enable", "--now", "holdfast-etcd")
+        run_briefly("systemctl", "enable", "--now", "holdfast-etcd")
         if not etcd.votes(self.me):
             etcd.client.call("cluster/member/promote", ID=etcd.member(self.me)["ID"])
 
@@ -295,7 +292,7 @@ class Membership:
             if self.etcd(*self.others).votes(self.me):
                 self.check_replaced()
             save(LEAVING)
-        run("systemctl", "disable", "--now", "holdfast-patroni")
+        run_briefly("systemctl", "disable", "--now", "holdfast-patroni")
         etcd = self.etcd(*self.planned)
         # Until then, this server may have the only second copy of a commit.
         needed = f"{etcd.sync.get('leader')},{etcd.sync.get('sync_standby')}".lower().split(",")
@@ -304,18 +301,18 @@ class Membership:
             raise Refused("the leader still counts on this server")
         self.check_planned(self.patroni(*self.planned))
         etcd.remove(self.me)
-        run("systemctl", "disable", "--now", "holdfast-etcd", "holdfast-database-monitor")
+        run_briefly("systemctl", "disable", "--now", "holdfast-etcd", "holdfast-database-monitor")
         remove(STATE / "postgresql")
         remove(OLD_DATA)
         remove(ETCD_DATA)
         HAS_LED.unlink(missing_ok=True)
-        run("systemctl", "disable", "holdfast-membership")
+        run_briefly("systemctl", "disable", "holdfast-membership")
         print("left the database, and deleted this machine's copy")
 
     def return_for_election(self, etcd: EtcdView) -> None:
         """If the leader failed just now, the election needs this server."""
         if etcd.votes(self.me) and not etcd.client.entry("leader"):
-            run("systemctl", "enable", "--now", "holdfast-patroni")
+            run_briefly("systemctl", "enable", "--now", "holdfast-patroni")
             LEAVING.unlink()
 
     def check_replaced(self) -> None:
@@ -334,7 +331,7 @@ class Membership:
 def main() -> None:
     # Importing Patroni makes new files private, and the status is for all users.
     os.umask(0o022)
-    membership, shown = Membership(Machine()), None
+    membership, shown = Membership(Machine(timeout_seconds=10)), None
     if sys.argv[1:] == ["match-postgresql"]:
         sys.exit(membership.match_postgresql())
     # The status of an earlier plan must not let `install.sh --finish` continue.

@@ -13,8 +13,9 @@ from urllib.parse import urlsplit
 import psycopg2
 from patroni.config import Config
 
-from .clients import TIMEOUT_SECONDS, Etcd, Json, Patroni, Unavailable
+from .clients import Etcd, Json, Patroni, Unavailable
 
+TIMEOUT_SECONDS = 5
 # The PostgreSQL setting that names the server which may commit without a standby.
 SINGLE_SITE = "holdfast.single_site"
 # The key in etcd that counts takeovers.
@@ -22,7 +23,8 @@ TAKEOVERS = "/holdfast/takeovers"
 
 
 class Server:
-    def __init__(self, config_file: str) -> None:
+    def __init__(self, config_file: str, timeout_seconds: int = TIMEOUT_SECONDS) -> None:
+        self.timeout_seconds = timeout_seconds
         self.config = Config(config_file, validator=None)
         postgresql, etcd = self.config["postgresql"], self.config["etcd3"]
         self.name, self.address = self.config["name"], postgresql["connect_address"]
@@ -31,10 +33,10 @@ class Server:
         if etcd.get("protocol") == "https":
             self.tls = ssl.create_default_context(cafile=etcd["cacert"])
             self.tls.load_cert_chain(etcd["cert"], etcd["key"])
-        self.patroni = Patroni(self.name, self.config["restapi"]["connect_address"], self.tls)
+        self.patroni = Patroni(self.name, self.config["restapi"]["connect_address"], self.tls, self.timeout_seconds)
 
     def etcd_at(self, address: str, name: str = "") -> Etcd:
-        return Etcd(name or address.rpartition(":")[0], address, self.tls, self.config["scope"])
+        return Etcd(name or address.rpartition(":")[0], address, self.tls, self.timeout_seconds, self.config["scope"])
 
     def leader(self) -> tuple[str, str]:
         return self.patroni.cluster().leader()
@@ -48,7 +50,7 @@ class Server:
 
     def login(self, address: str, role: str) -> Json:
         login, url = dict(self.config["postgresql"]["authentication"][role]), urlsplit(f"//{address}")
-        login.update(user=login.pop("username"), host=url.hostname, port=url.port, connect_timeout=TIMEOUT_SECONDS)
+        login.update(user=login.pop("username"), host=url.hostname, port=url.port, connect_timeout=self.timeout_seconds)
         return login | {"keepalives_idle": 10, "keepalives_interval": 5, "tcp_user_timeout": 30_000}
 
     def connect(self, address: str) -> psycopg2.extensions.connection:
