@@ -143,7 +143,7 @@ class BaseStory:
         self.lab.do(
             f"""cd /usr/local/lib/holdfast
             diff -r {share}/holdfast/database/holdfast_database programs/holdfast_database
-            started=$(systemctl show --timestamp=us --value --property ExecMainStartTimestamp holdfast-database-monitor)
+            started=$(sudo systemctl show --timestamp=us --value --property ExecMainStartTimestamp holdfast-database-monitor)
             for file in membership.py database/command.py database/monitor.py; do cmp {share}/holdfast/database/launcher.py $file; done
             newer=$(find programs database/monitor.py -newermt "$started"); test -z "$newer"
             """,

@@ -22,12 +22,12 @@ class Story(BaseStory):
         ]
 
     def database_processes(self):
-        return [self.lab.do("systemctl show --property MainPID holdfast-patroni holdfast-etcd", it) for it in THREE]
+        return [self.lab.do("sudo systemctl show --property MainPID holdfast-patroni holdfast-etcd", it) for it in THREE]
 
     def all_run_the_operators_release(self):
         version = self.lab.do("holdfast --version")
         for name in THREE:
-            assert self.lab.do("sudo /proc/$(systemctl show --value --property MainPID holdfast-cluster)/exe --version", name) == version
+            assert self.lab.do("sudo /proc/$(sudo systemctl show --value --property MainPID holdfast-cluster)/exe --version", name) == version
             self.serves(name)
 
     def move_leader(self, on):

@@ -26,7 +26,7 @@ class Story(BaseStory):
             self.dead_drive_is_replaced,
             self.dead_machine_is_replaced,
             self.metadata_is_restored,
-            self.all_system_disks_are_lost,
+            self.all_database_servers_are_lost,
             self.fourth_machine_joins,
             self.certificates_are_renewed,
             self.fourth_machine_leaves,
@@ -214,18 +214,21 @@ class Story(BaseStory):
             wait_until("the log names the recovery",
                        lambda name=name: "recover-backup" in lab.do("sudo journalctl -u holdfast-cluster -n 200", name))
         self.restore_from_the_drives(leader)
+        lab.do("sudo rm metadata.image", leader)
 
-    def all_system_disks_are_lost(self):
+    def all_database_servers_are_lost(self):
         lab = self.lab
         self.wait_for("sudo holdfast admin status", "m1", "with all changes")
         lab.do("for m in m1 m2 m3; do ssh $m sudo systemctl stop holdfast-patroni; done")
         self.shows_symptom(DATABASE, "PostgreSQL has no reachable leader")
-        lab.kill(*THREE)
-        lab.prepared.add("m3")
-        for name in THREE:
+        # m3 keeps its system and its etcd.
+        lab.do("sudo rm -r /var/lib/holdfast-database/postgresql", "m3")
+        for name in ["m1", "m2"]:
+            lab.kill(name)
             lab.install_system(name)
             lab.boot(name)
-        self.follow(DATABASE, "1. Start an empty database")
+        set_aside, install = self.page(DATABASE).blocks("1. Start an empty database")
+        lab.do(set_aside.replace("m1 m2 m3", "m3") + install)
         self.restore_from_the_drives(self.wait_for_database("m1"))
 
     def restore_from_the_drives(self, leader):
