@@ -171,7 +171,7 @@ class Lab:
             ["sh", "-c", enter + 'exec "$@"', "sh", "systemd-nspawn", "--quiet", "--boot", "--console=passive"]
             # keepalived changes the addresses in the machine's own network namespace.
             + ["--capability=CAP_NET_ADMIN"]
-            + ["--register=no", "--keep-unit", "--link-journal=no", "--resolv-conf=off", f"--machine={name}"]
+            + ["--register=no", "--keep-unit", "--link-journal=no", "--resolv-conf=off", "--timezone=off", f"--machine={name}"]
             + [f"--directory={self.root(name)}", f"--network-namespace-path=/run/netns/{name}"]
             + [f"--bind-ro={self.work}/hosts:/etc/hosts"]
             + [f"--bind={self.work / name / disk}:/srv/{disk}" for disk in ["disk1", "disk2"]],
