@@ -304,6 +304,18 @@ def test_a_left_out_version_is_reported_until_it_is_accepted(store, other, name)
     assert compare(store, name) == []
 
 
+def test_a_conflict_does_not_hide_that_a_left_out_version_may_expire(store, other, name):
+    link(store, other, name, "a")
+    write(store, name, "a", b"x", **CUSTOMER_KEY)
+    write(store, name, "a", b"new")
+    assert differing(store, name) == ["a"]
+    write(other, name, "a", b"direct")
+    assert compare(store, name) == ["a"]
+    assert re.search("changed directly.*without a copy there: 1.*can expire", store.admin(f"link conflicts {name} --json"))
+    store.admin(f"link resolve {name} --all --keep both")
+    assert compare(store, name) == []
+
+
 @pytest.mark.parametrize("deletes", [ON, OFF], ids=["with deletes", "without deletes"])
 def test_the_way_back_without_a_mirror_adds_only_new_versions(store, other, name, deletes):
     new_bucket(other, name, versioned=False)

@@ -43,7 +43,7 @@ enum Keep {
     Here,
     /// The other store's.
     There,
-    /// Accept the difference until either side changes.
+    /// Accept the difference until either side changes. Lifecycle rules can then expire left-out versions.
     Both,
 }
 

@@ -10,6 +10,7 @@ use holdfast_metadata::links::{
     Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject,
 };
 use md5::{Digest, Md5};
+use uuid::Uuid;
 
 use crate::remote::Result;
 
@@ -22,6 +23,7 @@ pub(super) struct Report {
     recorded_digests: HashSet<String>,
     /// The kind, the reason and the word of the fingerprint.
     findings: BTreeSet<(DifferenceKind, String, String)>,
+    expiring: BTreeSet<Uuid>,
 }
 
 impl Report {
@@ -32,6 +34,7 @@ impl Report {
             recorded_digests: fingerprint.split([' ', ':']).map(str::to_owned).collect(),
             record,
             findings: BTreeSet::new(),
+            expiring: BTreeSet::new(),
         }
     }
 
@@ -60,6 +63,18 @@ impl Report {
             .insert((kind, reason, digests(there, here).join(":")));
     }
 
+    /// Adds a left-out version that may expire once the report is accepted. The reason then warns of that.
+    pub(super) fn add_expiring(&mut self, reason: String, uid: Uuid) {
+        self.expiring.insert(uid);
+        // Older releases wrote "left out" and kept the version, so a choice from then must not count.
+        let there = "left out, may expire";
+        self.add(DifferenceKind::LeftOut, reason, there, &uid.to_string());
+    }
+
+    pub(super) const fn expiring(&self) -> &BTreeSet<Uuid> {
+        &self.expiring
+    }
+
     /// Returns the reason, unless nothing differs or all findings are accepted.
     pub(super) async fn store(
         &self,
@@ -86,10 +101,16 @@ impl Report {
         {
             return Ok(None);
         }
-        let reason = match words.len() - 1 {
+        let mut reason = match words.len() - 1 {
             0 => first.clone(),
             more => format!("{first} (and {more} more for this key)"),
         };
+        if !self.expiring.is_empty() {
+            reason += &format!(
+                ". Versions without a copy there: {}. If you accept this, lifecycle rules can expire them",
+                self.expiring.len()
+            );
+        }
         let scope = if self.sends_replicas {
             WITH_REPLICAS
         } else {
@@ -117,4 +138,17 @@ fn digests(there: &str, here: &str) -> [String; 2] {
 
 pub(super) fn digest(text: &str) -> String {
     hex::encode(&Md5::digest(text)[..8])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_choice_from_before_versions_could_expire_does_not_count() {
+        let mut report = Report::new(None, false);
+        report.add_expiring(String::new(), Uuid::nil());
+        let released = digests("left out", &Uuid::nil().to_string()).join(":");
+        assert_ne!(report.findings.first().unwrap().2, released);
+    }
 }

@@ -42,8 +42,6 @@ pub(super) struct Reconciler<'a> {
     pub(super) versions: &'a [Version],
     pub(super) receipts: HashMap<Uuid, Receipt>,
     pub(super) report: Report,
-    /// The versions that this visit reports as left out.
-    left_out: Vec<Uuid>,
 }
 
 impl<'a> Visit<'a> {
@@ -65,7 +63,6 @@ impl<'a> Visit<'a> {
             versions: &versions,
             receipts,
             report: Report::new(record, self.queued.sends_replicas),
-            left_out: Vec::new(),
         };
         match (route.plan.is_mirror(), &self.to.origin) {
             (true, _) => key.mirror().boxed().await?,
@@ -81,8 +78,7 @@ impl<'a> Visit<'a> {
         }
         // After the report, because the receipts of deleted versions may be the only sign of a difference.
         let reason = key.report.store(metadata, route.pair(), subject).await?;
-        // Lifecycle does not wait for a mirror, whose skipped receipts have another meaning.
-        if reason.is_none() && !route.plan.is_mirror() {
+        if reason.is_none() {
             key.skip_accepted().await?;
         }
         if !key.report.has_conflict() {
@@ -139,7 +135,8 @@ impl<'a> Reconciler<'a> {
     /// Lifecycle keeps a version until it has a receipt, so one that is accepted as left out needs a receipt too.
     async fn skip_accepted(&mut self) -> Result<()> {
         let changes = self
-            .left_out
+            .report
+            .expiring()
             .iter()
             .filter(|uid| !self.receipts.contains_key(uid))
             .map(|uid| (*uid, Some(Receipt::skipped())))
@@ -211,13 +208,15 @@ impl<'a> Reconciler<'a> {
     }
 
     pub(super) fn leave_out(&mut self, version: &Version, reason: &str) {
-        self.left_out.push(version.uid);
-        self.report.add(
-            DifferenceKind::LeftOut,
-            of_version(version, reason),
-            "left out",
-            &version.uid.to_string(),
-        );
+        let reason = of_version(version, reason);
+        // Lifecycle does not wait for a mirror, whose skipped receipts have another meaning.
+        if self.visit.to.route.plan.is_mirror() {
+            let uid = version.uid.to_string();
+            self.report
+                .add(DifferenceKind::LeftOut, reason, "left out", &uid);
+        } else {
+            self.report.add_expiring(reason, version.uid);
+        }
     }
 }
 
