@@ -164,7 +164,8 @@ impl Client {
             let answer = self
                 .try_send(call)
                 .unwrap_or_else(|error| panic!("no answer to {}: {error}", call.shown()));
-            if !self.persists || answer.status != 503 || !answer.shown().contains("took so long") {
+            if !self.persists || answer.status != 503 || !answer.shown().contains("write timed out")
+            {
                 return answer;
             }
         }
