@@ -1,4 +1,8 @@
-"""Runs jobs side by side. Most tests wait more than they compute, so jobs start while their recorded shares fit the cores."""
+"""Runs jobs side by side.
+
+Many tests wait more than they compute, so further jobs start while the cores are idle and the recorded shares fit. Neither sign
+is enough alone: a cluster that awaits a timer looks idle, and a job that was recorded under load shows too small a share.
+"""
 
 import math
 import os
@@ -16,10 +20,19 @@ from .jobs import Job, Outcome, Result
 from .ledger import Cost
 
 CORES = len(os.sched_getaffinity(0))
-# Bounds the memory, ports and RAM disk that a run needs.
-MAX_JOBS = max(CORES + 1, 8)
+MIN_JOBS = CORES + 1
+MAX_JOBS = max(MIN_JOBS, 8)
+# Another job starts after the cores were idle for this share of a sample.
+IDLE_SHARE = 0.2
+SAMPLE_SECONDS = 1
 RAM_DISK = Path("/dev/shm")
 RAM_DISK_BYTES = 8 << 30
+
+
+def cpu_ticks() -> tuple[int, int]:
+    """All CPU time since boot, and the part that was idle or went to processes of low priority, such as CI's clippy."""
+    ticks = [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
+    return sum(ticks), ticks[3] + (ticks[1] if os.nice(0) <= 0 else 0)
 
 
 def has_ram_disk() -> bool:
@@ -65,20 +78,26 @@ class Running:
         subprocess.run(["rm", "-rf", "--one-file-system", self.scratch], check=False)
 
 
-def may_start(job: Job, running: list[Job], cost: Callable[[Job], Cost]) -> bool:
+def may_start(job: Job, running: list[Job], cost: Callable[[Job], Cost], is_idle: bool) -> bool:
     if any(it.part.alone for it in [job, *running]):
         return not running
     # Shares are averages, so the last job may exceed the cores.
-    return len(running) < CORES or (len(running) < MAX_JOBS and sum(cost(it).cores for it in running) < CORES)
+    return len(running) < MIN_JOBS or (is_idle and len(running) < MAX_JOBS and sum(cost(it).cores for it in running) < CORES)
 
 
 def run(jobs: list[Job], cost: Callable[[Job], Cost], limit_seconds: float, deadline: float = math.inf) -> Iterator[tuple[Job, Result]]:
     """Starts the jobs in order, but none after the deadline, and yields each when it ends."""
     waiting = jobs.copy()
     running: list[Running] = []
+    sampled, before = time.monotonic(), cpu_ticks()
     try:
         while waiting or running:
-            if waiting and may_start(waiting[0], [it.job for it in running], cost):
+            is_idle = False
+            if time.monotonic() - sampled > SAMPLE_SECONDS:
+                now = cpu_ticks()
+                is_idle = now[1] - before[1] > IDLE_SHARE * (now[0] - before[0])
+                sampled, before = time.monotonic(), now
+            if waiting and may_start(waiting[0], [it.job for it in running], cost, is_idle):
                 running.append(Running(waiting.pop(0), limit_seconds))
             if time.monotonic() > deadline:
                 waiting.clear()

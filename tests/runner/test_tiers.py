@@ -147,10 +147,14 @@ def test_records_are_scaled_and_a_job_may_grow_a_little(tmp_path):
         ledger.check("ci", [job], budget_minutes=1)
 
 
-@pytest.mark.parametrize(("cpu_seconds", "alone", "at_once"), [(200, False, 2), (50, False, 4), (1, False, 8), (1, True, 1)])
-def test_jobs_start_while_their_shares_fit(monkeypatch, cpu_seconds, alone, at_once):
+@pytest.mark.parametrize(
+    ("cpu_seconds", "is_idle", "alone", "at_once"),
+    [(200, True, False, 3), (50, True, False, 4), (1, True, False, 8), (1, False, False, 3), (1, True, True, 1)],
+)
+def test_jobs_start_while_the_cores_are_idle_and_their_shares_fit(monkeypatch, cpu_seconds, is_idle, alone, at_once):
     monkeypatch.setattr(schedule, "CORES", 2)
+    monkeypatch.setattr(schedule, "MIN_JOBS", 3)
     job, running = CommandJob(Part("part", "", alone=alone), "job", []), []
-    while schedule.may_start(job, running, lambda _: Cost(cpu_seconds, 100, 1)):
+    while schedule.may_start(job, running, lambda _: Cost(cpu_seconds, 100, 1), is_idle):
         running.append(job)
     assert len(running) == at_once
