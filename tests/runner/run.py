@@ -128,15 +128,18 @@ class Run:
     def run(self, jobs: list[Job], deadline: float = math.inf) -> list[Job]:
         """Returns the jobs that failed."""
         failed, left, started = [], jobs.copy(), time.monotonic()
+        expected_minutes = self.ledger.minutes(jobs)
         for job, result in schedule.run(jobs, self.ledger.cost, self.limit_seconds(), deadline):
             left.remove(job)
             if self.options.record:
                 self.record_cost(job, result)
             if in_ci() or self.selection.tier == "release":
                 report.forbid_skips(result, self.table.may_skip)
-            position = f"{len(jobs) - len(left)}/{len(jobs)}, {(time.monotonic() - started) / 60:.1f} min"
-            if self.selection.is_whole and all(map(self.ledger.is_current, left)):
-                position += f", about {self.ledger.minutes(left):.0f} left"
+            minutes = (time.monotonic() - started) / 60
+            position = f"{len(jobs) - len(left)}/{len(jobs)}, {minutes:.1f} min"
+            if self.selection.is_whole and minutes < expected_minutes and all(map(self.ledger.is_current, left)):
+                # The first figure counts running jobs in full, and the second is too high on a fast machine.
+                position += f", about {min(self.ledger.minutes(left), expected_minutes - minutes):.0f} left"
             report.job_ended(job, result, position)
             self.results.append(result)
             # A job in the checkout may have seen later edits.
