@@ -17,6 +17,7 @@ from types import SimpleNamespace
 
 from holdfast_database import (
     clients,
+    disk,
     machine,
     membership,
     move_leader,
@@ -77,6 +78,8 @@ class Host:
     lag: object = 0
     has_replayed: bool = True
     trusts_us: bool = True
+    # The `application_name` of each connection that has set one.
+    reports: dict = field(default_factory=dict)
 
 
 class FakeCluster:
@@ -93,13 +96,13 @@ class FakeCluster:
         self.now, self.effects, self.interruption, self.on_sleep = 0, [], None, lambda: None
         self.version, self.size, self.clients = 15, 1 << 20, None
         self.patroni_reacts = self.etcd_starts = True
-        self.hanging_program = None
+        self.hanging_program, self.disk = None, SimpleNamespace(free=1 << 30, total=8 << 30)
         self.replace_libraries(root, monkeypatch)
         self.write_files(root, planned, former, members)
         self.react()
 
     def replace_libraries(self, root, monkeypatch):
-        for module in [machine, membership, move_leader, rejoin, takeover]:
+        for module in [disk, machine, membership, move_leader, rejoin, takeover]:
             for name, value in list(vars(module).items()):
                 if isinstance(value, Path):
                     monkeypatch.setattr(module, name, root / value.relative_to("/"))
@@ -111,7 +114,7 @@ class FakeCluster:
         monkeypatch.setattr(clients.socket, "create_connection", lambda address, timeout: nullcontext(self.reach(*address)))
         monkeypatch.setattr(server.psycopg2, "connect", self.postgresql)
         monkeypatch.setattr(server, "Config", lambda file, validator: self.settings)
-        monkeypatch.setattr(server, "shutil", SimpleNamespace(rmtree=self.rmtree, disk_usage=lambda _: SimpleNamespace(free=1 << 30)))
+        monkeypatch.setattr(server, "shutil", SimpleNamespace(rmtree=self.rmtree, disk_usage=lambda _: self.disk))
         # The real one flushes the whole file system.
         monkeypatch.setattr(takeover, "exchange", self.exchange)
 
@@ -359,8 +362,16 @@ class FakeCluster:
 
     def postgresql(self, host, port, **_):
         name, rows = self.reach(host, port), []
-        cursor = SimpleNamespace(execute=lambda query, _: rows.append([self.sql(name, query)]), fetchone=rows.pop)
-        return SimpleNamespace(cursor=lambda: nullcontext(cursor), close=lambda: None)
+        reports, connection = self.hosts[name].reports, next(IDS)
+
+        def execute(query, values):
+            if "SET application_name" in query:
+                reports[connection] = values[0]
+            else:
+                rows.append([self.sql(name, query)])
+
+        cursor = SimpleNamespace(execute=execute, fetchone=rows.pop)
+        return SimpleNamespace(cursor=lambda: nullcontext(cursor), close=lambda: reports.pop(connection, None))
 
     def sql(self, name, query):
         store = self.hosts[name].store
@@ -370,6 +381,7 @@ class FakeCluster:
             "SELECT NOT pg_is_in_recovery() AND": leads and not synchronous and store.single_site() == name,
             "SELECT pg_is_in_recovery()": not leads,
             "pg_database_size": self.size,
+            "starts_with(application_name": list(self.hosts[name].reports.values()),
             "pg_stat_activity": self.clients,
             "pg_stat_progress_basebackup": None,
             "patroni.dynamic.json": json.dumps(config),

@@ -102,12 +102,16 @@ class Cluster:
     members: dict[str, Json]
     is_paused: bool
 
+    def addresses(self) -> dict[str, str]:
+        """Of PostgreSQL, by name. A member that has never started has none."""
+        known = {name: it for name, it in self.members.items() if "host" in it}
+        return {name: ("[{host}]:{port}" if ":" in it["host"] else "{host}:{port}").format_map(it) for name, it in known.items()}
+
     def leader(self) -> tuple[str, str]:
         """The name and the PostgreSQL address of the running leader."""
         for name, member in self.members.items():
             if (member["role"], member["state"]) == ("leader", "running"):
-                host = member["host"]
-                return name, f"[{host}]:{member['port']}" if ":" in host else f"{host}:{member['port']}"
+                return name, self.addresses()[name]
         raise Unavailable("the database has no leader")
 
 

@@ -1,4 +1,4 @@
-"""Reports the state of etcd and Patroni to Holdfast, and rebuilds this server if it is a standby that fell too far behind.
+"""Reports the state of etcd, Patroni and the disk to Holdfast, and rebuilds this server if it is a standby that fell too far behind.
 
 The report is the `application_name` of a connection to the local PostgreSQL server. So Holdfast needs no access to etcd, a
 standby can report too, and no report outlives its monitor. admin/src/findings/failover.rs reads it. It has at most 63 bytes.
@@ -11,12 +11,11 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-import psycopg2
-
 from .clients import Json, Unavailable, attempt
+from .disk import DiskWatch
 from .machine import Machine
 from .rebuild import Rebuilder
-from .server import Server
+from .server import Report, Server
 
 log = logging.getLogger("holdfast-monitor")
 
@@ -25,7 +24,7 @@ class Monitor:
     def __init__(self, server: Server) -> None:
         self.server, self.rebuilder = server, Rebuilder(server)
         self.voters = {it: it for it in server.config["etcd3"]["hosts"]}
-        self.connection: psycopg2.extensions.connection | None = None
+        self.published = Report(server, server.address)
         self.observed, self.report = "", "starting"
 
     def etcd_problems(self) -> dict[str, str | None]:
@@ -59,14 +58,7 @@ class Monitor:
 
     def publish(self) -> None:
         rebuild = f" rebuild={state}" if (state := self.rebuilder.state) else ""
-        try:
-            self.connection = self.connection or self.server.connect(self.server.address)
-            with self.connection.cursor() as cursor:
-                # The timeout withdraws the report of a monitor that hangs.
-                cursor.execute("SET idle_session_timeout = '1min'; SET application_name = %s", [f"holdfast-monitor {self.report}{rebuild}"])
-        except psycopg2.Error:
-            # Holdfast itself reports a server that is down.
-            self.connection = None
+        self.published.publish(f"holdfast-monitor {self.report}{rebuild}")
 
 
 def repeat(task: Callable[[], None]) -> None:
@@ -83,8 +75,8 @@ def repeat(task: Callable[[], None]) -> None:
 def main(config_file: str | None = None) -> None:
     logging.basicConfig(level=logging.INFO, format="%(name)s: %(message)s")
     server = Server(config_file) if config_file else Machine()
-    monitor = Monitor(server)
-    for task in [monitor.observe, monitor.rebuilder.check, *([server.remember] if isinstance(server, Machine) else [])]:
+    monitor, disk = Monitor(server), DiskWatch(server)
+    for task in [monitor.observe, monitor.rebuilder.check, disk.publish, disk.hand_over, *([server.remember] if isinstance(server, Machine) else [])]:
         threading.Thread(target=repeat, args=[task], daemon=True).start()
     repeat(monitor.publish)
 

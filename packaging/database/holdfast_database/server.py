@@ -67,10 +67,38 @@ class Server:
         except psycopg2.Error as error:
             raise Unavailable(f"PostgreSQL at {address}: {str(error).strip()}") from error
 
+    def disk_mib(self) -> tuple[int, int]:
+        """The free and the total space. Blocks that are reserved for root are not free."""
+        usage = shutil.disk_usage(self.data if self.data.exists() else self.data.parent)
+        return usage.free >> 20, usage.total >> 20
+
     def has_space_for_copy_of(self, address: str) -> bool:
         # The log that is written during the copy needs space too.
         size = int(self.sql(address, "SELECT SUM(pg_database_size(oid)) FROM pg_database"))
         return shutil.disk_usage(self.data.parent).free > size * 1.2 + (256 << 20)
+
+
+class Report:
+    """Up to 63 bytes that a PostgreSQL server shows as the `application_name` of a connection."""
+
+    def __init__(self, server: Server, address: str) -> None:
+        self.server, self.address = server, address
+        self.connection: psycopg2.extensions.connection | None = None
+
+    def publish(self, text: str) -> None:
+        try:
+            self.connection = self.connection or self.server.connect(self.address)
+            with self.connection.cursor() as cursor:
+                # The timeout withdraws the report of a monitor that hangs.
+                cursor.execute("SET idle_session_timeout = '1min'; SET application_name = %s", [text])
+        except psycopg2.Error:
+            # Holdfast itself reports a server that is down.
+            self.withdraw()
+
+    def withdraw(self) -> None:
+        if self.connection:
+            self.connection.close()
+        self.connection = None
 
 
 def single_site(config: Json | None) -> str | None:
