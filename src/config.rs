@@ -123,6 +123,8 @@ pub(crate) struct GatewayConfig {
     pub(crate) website_domains: Vec<String>,
     /// Where users reach S3, for the console's share links.
     pub(crate) public_url: String,
+    /// The load balancer of this region, which the gateway probes.
+    pub(crate) probe_url: String,
     /// Accept the requests of applications that were written for MinIO. It is the default of the next three.
     pub(crate) minio_compat: bool,
     /// Whether Signature Version 2 is accepted.
@@ -155,6 +157,7 @@ impl Default for GatewayConfig {
             domains: Vec::new(),
             website_domains: Vec::new(),
             public_url: String::new(),
+            probe_url: String::new(),
             minio_compat: false,
             signature_v2: None,
             any_region: None,
@@ -288,6 +291,8 @@ impl Config {
             .map_err(|reason| found(text, ["gateway", "website_domains"], reason))?;
         public_url(&self.gateway.public_url)
             .map_err(|reason| found(text, ["gateway", "public_url"], reason))?;
+        public_url(&self.gateway.probe_url)
+            .map_err(|reason| found(text, ["gateway", "probe_url"], reason))?;
         self.tls
             .files()
             .map_err(|(field, reason)| found(text, ["tls", field], reason))?;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use holdfast_admin::alerts::Alerts;
 use holdfast_admin::https::Https;
-use holdfast_admin::{Admin, AdminService, Api};
+use holdfast_admin::{Admin, AdminService, Api, RequestHealth};
 use holdfast_gateway::s3::pipeline::Pipeline;
 use holdfast_iam::oidc::Watched;
 use holdfast_metadata::Metadata;
@@ -29,7 +29,7 @@ use self::console::Addresses;
 use self::gateway::Gateway;
 use self::reads::ReadsReporter;
 use self::storage_node::StorageNode;
-use self::worker::{Ground, Worker};
+use self::worker::{Ground, Worker, this_process};
 use crate::start::{DataFolder, Prepared, Settings, journal};
 
 /// What every role works with.
@@ -47,6 +47,7 @@ pub(crate) struct Cluster {
     /// Reports the reads of this process to sweepers in other processes. `serve` has none of those.
     pub(crate) reads: Option<ReadsReporter>,
     pub(crate) https: Https,
+    pub(crate) requests: RequestHealth,
 }
 
 /// All roles, started.
@@ -78,6 +79,7 @@ impl Roles {
             metadata: prepared.metadata,
             clock: prepared.clock,
             reads: None,
+            requests: RequestHealth::new(this_process(), settings.alerts.delay()),
             https,
         };
         let (data, drives) = (prepared.data, &settings.store);
@@ -103,6 +105,8 @@ impl Roles {
                 Arc::clone(&node.store),
                 ShelfFolder::Journal,
             )),
+            journal_shelves: journal::kept_on(&node.store, &cluster.metadata),
+            data_folder: data.root(),
             host: &|workers| node.host(&cluster, drives, data.root(), workers),
             keyring: master_keys.keyring(),
             marks: marker.as_ref().map(RunningMarker::marks),
@@ -190,5 +194,7 @@ async fn start_marker(
     }
     let store = Arc::new(LocalMarks::new(Arc::clone(&node.store)));
     let marks = Marks::new(cluster.metadata.clone(), node.fragments(), store);
+    let files = ShelfFiles::Open(Arc::clone(&node.store), ShelfFolder::Journal);
+    let marks = marks.with_journal(Arc::new(files));
     Marker::of_own_drives(marks).start().await.map(Some)
 }

@@ -16,6 +16,7 @@ use holdfast_types::{Clock, ClusterId, Layout, Region};
 use crate::error::AdminError;
 use crate::https;
 use crate::open::MetricsReaders;
+use crate::outcomes::RequestHealth;
 use crate::traffic::TrafficHistory;
 
 /// What every process that serves the admin API has.
@@ -78,6 +79,8 @@ pub struct AdminFacts {
     pub metrics_readers: MetricsReaders,
     /// The handle of its HTTPS certificate.
     pub https: https::Https,
+    /// The handle of its recent results.
+    pub requests: RequestHealth,
     /// When the process began to serve.
     pub began: Instant,
     /// The same as the clock showed it.

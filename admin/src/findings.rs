@@ -6,8 +6,11 @@
 
 mod access_policies;
 mod availability;
+mod clocks;
 mod cut_off;
 mod database;
+mod database_disks;
+mod drills;
 pub(crate) mod facts;
 mod failover;
 mod gather;
@@ -16,6 +19,7 @@ mod https;
 pub(crate) mod links;
 mod maintenance;
 mod old_copies;
+mod old_transaction;
 mod passed_denies;
 mod peers;
 mod processes;
@@ -23,6 +27,10 @@ mod recovery;
 mod redundancy;
 mod regions;
 mod repair_timer;
+mod replaced_drives;
+pub(crate) mod requests;
+mod restore_points;
+mod samples;
 mod services;
 mod slow_drives;
 mod storage;
@@ -64,11 +72,13 @@ fn name_region_of_commands(finding: &mut Finding) {
 
 /// All findings, the most urgent first.
 pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
-    let mut findings = database::findings(facts);
+    let mut findings = database_disks::findings(facts);
+    findings.extend(database::findings(facts));
     // Without the database no heartbeat is recorded and all background work fails. Those are symptoms.
     let has_database = Verdict::of(&findings) != Verdict::Critical;
     findings.extend(regions::findings(facts));
     findings.extend(storage::findings(facts));
+    findings.extend(replaced_drives::findings(facts));
     old_copies::amend_advice(facts, &mut findings);
     findings.extend(slow_drives::findings(facts));
     findings.extend(redundancy::findings(facts, has_database));
@@ -76,9 +86,12 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
         findings.extend(processes::findings(facts));
         findings.extend(cut_off::findings(facts));
         findings.extend(recovery::findings(facts));
+        findings.extend(drills::findings(facts));
+        findings.extend(old_transaction::finding(facts));
         findings.extend(history::findings(facts));
         findings.extend(passed_denies::findings(facts));
         findings.extend(links::findings(facts));
+        findings.extend(samples::finding(facts));
         findings.extend(
             facts
                 .background
@@ -91,7 +104,10 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
     findings.extend(peers::findings(facts));
     findings.extend(https::findings(facts));
     findings.extend(services::findings(facts));
+    findings.extend(clocks::findings(facts));
     availability::amend(facts, &mut findings);
+    restore_points::amend(facts, &mut findings);
+    requests::amend(facts, &mut findings);
     if facts.regions().len() > 1 {
         findings.iter_mut().for_each(name_region_of_commands);
     }

@@ -7,14 +7,16 @@
 
 mod balancer;
 mod gather;
+mod peer_watch;
 mod waiting;
+mod workers;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::body::Body;
 use bytes::Bytes;
-use holdfast_admin_api::api::{GetHealth, GetMetrics, GetReadiness, TakeBackup};
+use holdfast_admin_api::api::{GetHealth, GetMetrics, GetReadiness, ListWorkers, TakeBackup};
 use holdfast_admin_api::endpoint::{Endpoint as _, WorkerChoice};
 use holdfast_admin_api::probes::{HealthView, Readiness};
 use holdfast_admin_api::route::Route;
@@ -26,6 +28,7 @@ use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
 use holdfast_net::server::RequestId;
 use holdfast_remote::RemoteStore;
 use holdfast_replication::{Leases, MOVING, Notifier};
+use holdfast_s3::sigv4::AmzDate;
 use holdfast_types::{FragmentStore as _, Layout, Region};
 use http::header::{CACHE_CONTROL, HeaderValue};
 use http::request::Parts;
@@ -34,6 +37,8 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use uuid::Uuid;
 
 pub use self::balancer::BalancerCheck;
+pub use self::peer_watch::watch_peers;
+use self::peer_watch::{PeerReport, REPORT_QUERY};
 pub use self::waiting::WaitingFront;
 use crate::auth::MAX_BODY_LEN;
 use crate::catalog::AdminFacts;
@@ -44,10 +49,11 @@ use crate::listener::AdminService;
 use crate::master_keys::keeper::MasterKeys;
 use crate::open::{Openness, has_parameter};
 use crate::origin::{FORWARDED, Origin, name_client};
+use crate::outcomes::clocks::{REFUSING_MS, clock_ms};
 use crate::peer::{LIVES_MS, Unanswered, ask_over};
-use crate::probes::{health_answer, metrics_answer, ready_answer};
-use crate::readiness::{readiness, with_audit};
-use crate::response::with_common_headers;
+use crate::probes::{health_answer, metrics_answer, ready_answer, routine};
+use crate::readiness::{readiness, with_audit, with_hold};
+use crate::response::{json, with_common_headers};
 use crate::router::needs_worker;
 use crate::server::{Api, note_request};
 use crate::workers::lease_holder;
@@ -114,6 +120,10 @@ impl GatewayFront {
             return Ok(self.catalog.handle(Request::from_parts(head, body)).await);
         }
         let own = match (head.uri.path(), openness) {
+            (GetHealth::PATH, Openness::Whole) if head.uri.query() == Some(REPORT_QUERY) => {
+                let (id, service) = (self.id, self.facts.requests.public_report());
+                routine(json(StatusCode::OK, &PeerReport { id, service }))
+            }
             (GetHealth::PATH, Openness::Whole) => match has_parameter(&head, "balancer") {
                 true => health_answer(&self.balancer.view(&head)),
                 false => health_answer(&HealthView::RUNNING),
@@ -135,7 +145,10 @@ impl GatewayFront {
                 let body = body.map_err(|error| AdminError::invalid(error.to_string()))?;
                 name_client(&self.metadata, &self.facts.root_access_key, &mut head).await?;
                 let is_probe = crate::open::is_probe(&head);
-                let mut response = self.ask_a_worker(head, body.to_bytes()).await?;
+                let mut response = self.ask_a_worker(head.clone(), body.to_bytes()).await?;
+                if head.method == Method::GET && head.uri.path() == ListWorkers::PATH {
+                    return self.with_leased_workers(&head, response).await;
+                }
                 if is_probe && !response.status().is_client_error() {
                     response
                         .extensions_mut()
@@ -190,6 +203,7 @@ impl GatewayFront {
             &drives,
             &elsewhere,
         );
+        let readiness = with_hold(readiness, self.metadata.hold());
         (with_audit(readiness, self.audit().failure()), layout)
     }
 
@@ -205,7 +219,12 @@ impl GatewayFront {
             Some(lease) => lease_holder(&self.metadata, &lease).await?,
             None => None,
         };
-        let workers = workers(self.metadata.processes().await?, own, preferred.as_deref());
+        let workers = workers(
+            self.metadata.processes().await?,
+            own,
+            preferred.as_deref(),
+            signed_ms(&head),
+        );
         let is_for_all = choice == WorkerChoice::All;
         let is_of_one = choice == WorkerChoice::Verifier;
         let (mut unreached, mut told, mut may_know) = (String::new(), None, false);
@@ -275,19 +294,28 @@ fn lease_of(choice: WorkerChoice, (own, first): (&Region, &Region)) -> Option<St
     }
 }
 
+fn signed_ms(head: &Parts) -> Option<u64> {
+    let date = head.headers.get("x-amz-date")?.to_str().ok()?;
+    Some(AmzDate::parse(date)?.unix_secs() * 1000)
+}
+
 /// The workers, in the order in which they are asked: those that live, and then those that were seen last; of
-/// those that live, the one named `preferred` first, and then the region's own.
+/// those that live, the one named `preferred` first, and then the region's own. Among equals, one whose clock would
+/// refuse a signature from `signed_ms` comes last.
 fn workers(
     mut processes: Vec<SeenProcess>,
     (own, first): (&Region, &Region),
     preferred: Option<&str>,
+    signed_ms: Option<u64>,
 ) -> Vec<SeenProcess> {
     processes.retain(|it| it.process.role == ProcessRole::Worker);
     processes.sort_by_key(|it| {
         let silent_ms = (it.seen_ms_ago > LIVES_MS).then_some(it.seen_ms_ago);
         let is_far = it.process.region.as_ref().unwrap_or(first) != own;
         let is_other = preferred != Some(it.process.name.as_str());
-        (silent_ms, is_other, is_far, it.process.id)
+        let times = clock_ms(it).zip(signed_ms);
+        let would_refuse = times.is_some_and(|(own, signed)| own.abs_diff(signed) > REFUSING_MS);
+        (silent_ms, is_other, is_far, would_refuse, it.process.id)
     });
     processes
 }
@@ -373,6 +401,7 @@ mod tests {
                 kms_failure: None,
                 provider_failures: Vec::new(),
                 slow_database: None,
+                service: Default::default(),
                 https: None,
                 storage: Default::default(),
                 master_keys: None,
@@ -391,7 +420,7 @@ mod tests {
             } else {
                 first.clone()
             };
-            let ids = workers(all, (&own, &first), preferred).into_iter();
+            let ids = workers(all, (&own, &first), preferred, None).into_iter();
             ids.map(|it| it.process.id.as_u128()).collect::<Vec<_>>()
         };
         assert_eq!(asked_first(Some("w3"), [0; 4], false), [3, 1, 2, 4]);

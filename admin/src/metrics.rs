@@ -14,6 +14,7 @@ mod history;
 mod lifecycle;
 mod links;
 mod metadata;
+mod outcomes;
 mod page;
 mod peers;
 mod process;
@@ -66,6 +67,7 @@ impl Admin {
         let nodes = self.nodes.as_ref();
         peers::show(nodes.map(|nodes| nodes.store.certificates()), &mut page);
         process::show(&self.facts, &mut page);
+        outcomes::show(&self.facts.requests, &mut page);
         Ok(page.0)
     }
 }
@@ -85,5 +87,6 @@ pub(crate) fn gateway_page(
     drives::show_states(nodes.drives(), &mut page);
     peers::show(Some(nodes.certificates()), &mut page);
     process::show(facts, &mut page);
+    outcomes::show(&facts.requests, &mut page);
     Ok(page.0)
 }

@@ -12,7 +12,7 @@ use http_body_util::Full;
 use crate::findings::evaluate;
 use crate::findings::facts::Observer;
 use crate::open::Openness;
-use crate::readiness::{readiness, with_audit};
+use crate::readiness::{readiness, with_audit, with_hold};
 use crate::response::{FullResponse, json};
 use crate::route::{Call, IntoResponseOf, Reply, handlers};
 use crate::state::Admin;
@@ -67,7 +67,7 @@ pub(crate) fn metrics_answer(page: String) -> FullResponse {
 }
 
 /// Keeps an answered probe out of the log. Refused probes are still logged.
-fn routine(mut response: FullResponse) -> FullResponse {
+pub(crate) fn routine(mut response: FullResponse) -> FullResponse {
     response.extensions_mut().insert(Routine);
     response
 }
@@ -133,6 +133,7 @@ impl Admin {
             &drives,
             &elsewhere,
         );
+        let readiness = with_hold(readiness, self.metadata.hold());
         let mut readiness = with_audit(readiness, self.audit.failure());
         let conflicts = nodes.into_iter().flat_map(|nodes| nodes.store.conflicts());
         readiness.reasons.extend(conflicts.map(|it| it.to_string()));

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 mod recovery;
+mod successors;
 
 use std::collections::BTreeMap;
 
@@ -17,9 +18,11 @@ use holdfast_replication::Risk;
 use holdfast_storage_node::disk::Space;
 use holdfast_types::DriveState;
 
+use crate::backups::restore_point_view;
 use crate::buckets::usage_view;
 use crate::clock::clock_view;
 use crate::findings::evaluate;
+use crate::findings::requests::observed;
 use crate::master_keys::secrets;
 use crate::route::{Call, Reply, handlers};
 use crate::snapshots::history::kept_view;
@@ -78,6 +81,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     let lost_versions = admin.metadata.count_lost_versions().await?;
     let online = drives.iter().filter(|it| it.state == DriveState::Online);
     let old_copies = facts.old_copies();
+    let readiness = observed(admin.readiness().await, &findings);
     let mut status = StatusView {
         drive_count: Some(DriveCount {
             total: drives.len() as u64,
@@ -99,14 +103,25 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
             count: lags.clone().map(|lag| lag.blobs).sum(),
             bytes: lags.map(|lag| lag.bytes).sum(),
         }),
+        sample_ages_seconds: facts
+            .background
+            .iter()
+            .flat_map(|it| it.sample_ages_seconds.clone())
+            .collect(),
         recovery_points: facts.recovery_points(),
+        drills: facts.drills(),
+        restore_points: facts
+            .restore_points()
+            .iter()
+            .map(restore_point_view)
+            .collect(),
         last_backup_ms: last_backup.map(|backup| backup.taken_ms),
         version: admin.facts.version.to_owned(),
         cluster: admin.facts.cluster.to_string(),
         region: admin.facts.region.as_str().to_owned(),
         layout: facts.writability.layout.to_string(),
         uptime_seconds: admin.facts.began.elapsed().as_secs(),
-        readiness: admin.readiness().await,
+        readiness,
         drives,
         space: space_view(admin.upkeep.drives.host.space(&admin.drives.drives())),
         space_forecast: admin.space_history.forecast(&admin.drives.drives()),

@@ -8,6 +8,7 @@ pub mod kms;
 pub mod listeners;
 pub mod metrics;
 pub mod ops;
+pub mod outcomes;
 pub mod rate;
 pub mod request;
 pub mod s3;

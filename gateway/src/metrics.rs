@@ -14,6 +14,7 @@ use prometheus::{
     HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, TextEncoder,
 };
 
+use crate::outcomes::{Fault, Outcomes};
 use crate::rate::Exceeded;
 
 /// The counters. Cheap to clone: clones count together.
@@ -31,6 +32,8 @@ impl Deref for Metrics {
 /// The fields of [`Metrics`], behind one reference count because each request clones them.
 #[derive(Debug)]
 pub struct Counters {
+    /// Recent results, for the status.
+    pub outcomes: Outcomes,
     requests: IntCounterVec,
     errors: IntCounterVec,
     aborted: IntCounterVec,
@@ -68,6 +71,7 @@ impl Metrics {
     #[must_use]
     pub fn new() -> Self {
         Self(Arc::new(Counters {
+            outcomes: Outcomes::default(),
             requests: counters(
                 "holdfast_s3_requests_total",
                 "Completed requests, by `operation` and `status`; `cancelled` means that the client disconnected first.",
@@ -187,6 +191,11 @@ impl Metrics {
     /// Counts a request that was refused or cut off.
     pub fn aborted(&self, reason: AbortReason) {
         self.aborted.with_label_values(&[reason.as_str()]).inc();
+        if reason == AbortReason::ServerError {
+            self.outcomes
+                .reads
+                .fail(Fault::new("the response broke off", &""));
+        }
     }
 
     /// Counts a write of object data that was not acknowledged.

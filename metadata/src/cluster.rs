@@ -71,6 +71,43 @@ pub struct ClusterProcess {
     /// `None` with plain HTTP, and before 0.14.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub https: Option<HttpsReport>,
+    /// Empty from a release that does not report it.
+    #[serde(default)]
+    pub service: ServiceReport,
+}
+
+/// How a process serves its requests.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceReport {
+    /// Its machine's clock at the time of the report. It validates signatures by that clock.
+    pub clock_ms: Option<u64>,
+    /// Set while reads keep failing.
+    pub reads: Option<RequestFailure>,
+    /// Set while writes keep failing.
+    pub writes: Option<RequestFailure>,
+    /// Set while probes of its region's shared address keep failing.
+    pub address: Option<RequestFailure>,
+    /// Whether those probes succeed.
+    pub reaches_address: bool,
+    /// Whether it fails its load balancer's check, so that clients use other gateways.
+    pub has_left_balancer: bool,
+}
+
+/// Requests of one kind that keep failing at a gateway.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RequestFailure {
+    /// Whether they are the gateway's own probes, rather than requests of clients.
+    pub is_probe: bool,
+    /// From the first failure to the latest.
+    pub seconds: u64,
+    /// The share that failed.
+    pub percent: u64,
+    /// The commonest error, as any client may see it.
+    pub error: String,
+    /// Its cause, for operators only. May be empty.
+    pub cause: String,
 }
 
 /// The HTTPS certificate that a process serves.
@@ -122,6 +159,21 @@ pub struct StorageReport {
     /// The certificate that it shows to nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateReport>,
+    /// Its data folder. Earlier releases do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_folder: Option<FolderReport>,
+}
+
+/// Tells a restarted process from a new one, whatever its address. The durations end at the heartbeat.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FolderReport {
+    /// The same after a restart.
+    pub id: String,
+    /// Since this process took the folder.
+    pub held_ms: u64,
+    /// Since the first process took it.
+    pub age_ms: u64,
 }
 
 /// The peer certificate of a gateway or worker.

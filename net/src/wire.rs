@@ -10,6 +10,7 @@ use std::sync::Arc;
 use async_recursion::async_recursion as boxed;
 use rustls::ClientConfig;
 use rustls::client::VerifierBuilderError;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::ring;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -91,11 +92,18 @@ impl Wire {
     /// # Errors
     /// See [`TlsError`].
     pub fn trusting(trust: Trust, host: &str) -> Result<Self, TlsError> {
+        Self::verified_by(Arc::new(trust), host)
+    }
+
+    pub(crate) fn verified_by(
+        verifier: Arc<dyn ServerCertVerifier>,
+        host: &str,
+    ) -> Result<Self, TlsError> {
         let name = server_name(host)?;
         let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(trust))
+            .with_custom_certificate_verifier(verifier)
             .with_no_client_auth();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self::Tls(TlsConnector::from(Arc::new(config)), name))

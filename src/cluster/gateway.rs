@@ -2,8 +2,14 @@
 
 use std::sync::Arc;
 
-use holdfast_admin::{Api, BalancerCheck, GatewayFront, LocalWorker, PolicyCache, serve_admin};
+use holdfast_admin::{
+    Api, BalancerCheck, GatewayFront, LocalWorker, PolicyCache, Prober, serve_admin,
+};
+use holdfast_codec::Vectorized;
+use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_gateway::listeners;
+use holdfast_gateway::ops::DataProbe;
+use holdfast_net::HttpUrl;
 use holdfast_net::server::{Limits, Pressure, Transport};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +34,28 @@ pub(super) struct Served<'a> {
 }
 
 impl Served<'_> {
+    fn prober(&self, s3_url: &str) -> Option<Prober> {
+        let cluster = &self.joined.cluster;
+        let listener = HttpUrl::parse(s3_url)
+            .inspect_err(|error| tracing::warn!("can't probe {s3_url}: {error}"));
+        let blobs = Blobs::new(
+            self.joined.nodes.fragments(),
+            Arc::new(Vectorized::new()),
+            &holdfast_erasure::Config::default(),
+            Arc::new(NoObserver),
+        );
+        Some(Prober {
+            health: cluster.requests.clone(),
+            cluster: cluster.id,
+            gateway: self.joined.gateway_id?,
+            metadata: cluster.metadata.for_clients(),
+            data: DataProbe::new(&self.gateway.operations, blobs),
+            listener: listener.ok()?,
+            proxies: self.settings.proxies.clone(),
+            shared: self.settings.s3.probe_url.clone(),
+        })
+    }
+
     /// Serves S3 and the admin listener until `stop`, and then until the requests in flight have ended.
     pub(super) async fn serve(
         self,
@@ -36,6 +64,11 @@ impl Served<'_> {
         stop: &CancellationToken,
     ) {
         let (settings, joined, gateway) = (self.settings, self.joined, self.gateway);
+        let s3_address = s3_listener.local_addr().unwrap_or(settings.listen);
+        let s3_url = format!("{}://{}", listeners.scheme(), reachable(s3_address));
+        if let Some(prober) = self.prober(&s3_url) {
+            tokio::spawn(stop.clone().run_until_cancelled_owned(prober.run()));
+        }
         let front = Arc::new(GatewayFront {
             id: joined.gateway_id,
             facts: joined.facts.clone(),
@@ -47,17 +80,14 @@ impl Served<'_> {
             master_keys: Arc::clone(&joined.master_keys),
             catalog: Api::of_catalog(catalog(joined.facts.clone(), &joined.cluster, gateway)),
             worker: self.worker,
-            balancer: BalancerCheck::default(),
+            balancer: BalancerCheck::new(&joined.cluster.requests),
         });
         if let Some(alerts) = &listeners.alerts {
             alerts.watch_gateway(&front);
         }
         let _checking = AbortOnDropHandle::new(Arc::clone(&front).start_balancer_check());
-        let s3_address = s3_listener.local_addr().unwrap_or(settings.listen);
         announce(&format!(
-            "Holdfast gateway serves S3 on {}://{} (region {}), health and metrics on {}",
-            listeners.scheme(),
-            reachable(s3_address),
+            "Holdfast gateway serves S3 on {s3_url} (region {}), health and metrics on {}",
             joined.cluster.region,
             listeners.admin_url()
         ));

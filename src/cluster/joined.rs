@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, anyhow, bail};
 use holdfast_admin::https::Https;
 use holdfast_admin::master_keys::MasterKeys;
-use holdfast_admin::{AdminFacts, KeyPair};
+use holdfast_admin::{AdminFacts, KeyPair, RequestHealth};
 use holdfast_erasure::Blobs;
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::cut_off::CutOff;
+use super::folder_use::FolderUse;
 use super::nodes::Nodes;
 use super::{SavedCertificate, renewal};
 use crate::config::Role;
@@ -174,7 +175,8 @@ impl Joined {
             .await
             .context("can't read the list of storage nodes")?;
         nodes.store.set_own_node(own_node);
-        let marks = Marks::new(metadata.clone(), nodes.fragments(), nodes.store.marks());
+        let marks = Marks::new(metadata.clone(), nodes.fragments(), nodes.store.marks())
+            .with_journal(nodes.store.journal());
         let marker = Marker::of_nodes(marks).start().await?;
         let row = |&role: &ProcessRole| ClusterProcess {
             id: Uuid::new_v4(),
@@ -188,6 +190,7 @@ impl Joined {
             kms_failure: None,
             provider_failures: Vec::new(),
             slow_database: None,
+            service: Default::default(),
             https: None,
             storage: StorageReport::default(),
             master_keys: None,
@@ -204,7 +207,9 @@ impl Joined {
             // Before it serves or reports a certificate that was replaced while it was off.
             https.catch_up(&metadata).await;
         }
+        let requests = RequestHealth::new(this_process(), settings.alerts.delay());
         let mut presence = Presence {
+            requests: requests.clone(),
             https: https.clone(),
             rows,
             reported: Arc::clone(&reported),
@@ -212,6 +217,7 @@ impl Joined {
             metadata: metadata.clone(),
             nodes: nodes.store.clone(),
             cut_off: CutOff::default(),
+            folder: FolderUse::begin(&data.lock_metadata()?),
             peers: peers.clone(),
             master_keys: Arc::clone(&master_keys),
         };
@@ -233,6 +239,7 @@ impl Joined {
             clock,
             reads,
             https,
+            requests,
         };
         let facts = AdminFacts {
             version: env!("CARGO_PKG_VERSION"),
@@ -243,6 +250,7 @@ impl Joined {
             root_access_key: root.access_key,
             metrics_readers: settings.metrics_readers.clone(),
             https: cluster.https.clone(),
+            requests: cluster.requests.clone(),
             began: Instant::now(),
             began_at: SystemTime::now(),
         };
@@ -344,6 +352,7 @@ type Reported = (AuditLog, RecentFailure, Arc<Issuers>, Blobs);
 
 /// Says every few seconds that this process runs and which master keys it has, and learns which are in use.
 struct Presence {
+    requests: RequestHealth,
     https: Https,
     rows: Vec<ClusterProcess>,
     reported: Arc<OnceLock<Reported>>,
@@ -351,6 +360,7 @@ struct Presence {
     metadata: Metadata,
     nodes: RemoteStore,
     cut_off: CutOff,
+    folder: FolderUse,
     peers: PeerIdentity,
     master_keys: Arc<MasterKeys>,
 }
@@ -364,8 +374,10 @@ impl Presence {
         for row in &mut self.rows {
             row.storage.cut_off_from.clone_from(&cut_off_from);
             row.storage.certificate = renewal::report(&self.peers);
+            row.storage.data_folder = Some(self.folder.report());
             row.reaches.clone_from(&reaches);
             row.https = self.https.report();
+            row.service = self.requests.report();
             row.slow_database = self.metadata.slow_database();
             row.master_keys = Some(self.master_keys.names());
             if let Some((audit, kms, issuers, blobs)) = self.reported.get() {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use holdfast_admin::alerts::Alerts;
 use holdfast_admin::https::Https;
-use holdfast_admin::{LocalWorker, serve_admin};
+use holdfast_admin::{LocalWorker, serve_admin, watch_peers};
 use holdfast_iam::oidc::Watched;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::{Limits, Tls, Transport};
 use holdfast_replication::ClockWatch;
+use holdfast_replication::journal::{JournalDrives, JournalWriter};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -21,6 +22,7 @@ use super::worker::ClusterWorker;
 use super::{announce, listen};
 use crate::config::{Role, reachable};
 use crate::roles::gateway::Gateway;
+use crate::roles::worker::flush_journal;
 use crate::start::{Settings, process, stop};
 
 /// Runs `holdfast gateway` or `holdfast worker`.
@@ -123,10 +125,16 @@ pub(super) async fn serve(
         let url = listeners.admin_url();
         announce(&format!("Holdfast worker serves the admin API on {url}"));
     }
+    let stand_by = || AbortOnDropHandle::new(tokio::spawn(journal_writer(&joined).stand_by()));
+    let standby = worker.is_none().then(stand_by);
 
     let renew = |tls: Tls| AbortOnDropHandle::new(tokio::spawn(tls.watch()));
     let renewing = https.tls().map(renew);
     let following = AbortOnDropHandle::new(tokio::spawn(https.clone().follow(metadata.clone())));
+    let watching = AbortOnDropHandle::new(tokio::spawn(watch_peers(
+        joined.facts.clone(),
+        metadata.clone(),
+    )));
     if let Some((alerts, worker)) = listeners.alerts.as_ref().zip(worker.as_ref()) {
         alerts.watch_worker(&worker.admin);
     }
@@ -147,10 +155,11 @@ pub(super) async fn serve(
         serve_admin(listener, transport, service, limits, stop.clone()).await;
         drop(listeners.alerts);
     }
-    drop((renewing, following));
+    drop((standby, renewing, following, watching));
 
-    if let Some(worker) = worker {
-        worker.stop().await;
+    match worker {
+        Some(worker) => worker.stop().await,
+        None => flush_journal(journal_writer(&joined)).await,
     }
     gateway.drain().await;
     if let Some(clock_watch) = clock_watch {
@@ -159,4 +168,16 @@ pub(super) async fn serve(
     gateway.stop().await;
     joined.leave().await?;
     forgotten.end().await
+}
+
+/// For a gateway, which writes its region's journal while no worker does.
+fn journal_writer(joined: &Joined) -> JournalWriter {
+    let store = joined.nodes.store.in_region(joined.cluster.region.clone());
+    let region = JournalDrives {
+        metadata: joined.cluster.metadata.clone(),
+        files: store.journal(),
+        drives: Arc::new(store),
+        marks: Some(joined.marker.marks()),
+    };
+    JournalWriter::new(region, joined.cluster.id)
 }

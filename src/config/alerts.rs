@@ -56,6 +56,10 @@ impl AlertsConfig {
         }
     }
 
+    pub(crate) const fn delay(&self) -> Duration {
+        Duration::from_secs(self.delay_seconds)
+    }
+
     fn url(&self) -> anyhow::Result<Option<HttpUrl>> {
         let variable = std::env::var(ALERTS_WEBHOOK).unwrap_or_default();
         let (source, text) = match given(&self.webhook_file) {
@@ -90,7 +94,7 @@ impl AlertsConfig {
         Ok(self.poster()?.map(|poster| {
             Alerts::start(AlertSettings {
                 poster,
-                delay: Duration::from_secs(self.delay_seconds),
+                delay: self.delay(),
                 host: crate::host::name().unwrap_or_else(|| "localhost".to_owned()),
                 address,
                 file: data.join("alerts.json"),

@@ -206,6 +206,11 @@ const USAGE: &[Group] = &[
         reason: "only the gateways and workers of a cluster use this",
     },
     Group {
+        names: "gateway.probe_url",
+        roles: &[Gateway, Cluster],
+        reason: "only the gateways of a cluster send probes",
+    },
+    Group {
         names: "gateway.listen gateway.domains gateway.website_domains gateway.signature_v2 gateway.any_region \
                 gateway.drop_leading_slashes HOLDFAST_DROP_LEADING_SLASHES gateway.minio_compat HOLDFAST_MINIO_COMPAT \
                 gateway.new_bucket_acls gateway.client_address gateway.trusted_proxies \

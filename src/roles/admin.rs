@@ -69,6 +69,7 @@ impl Administered<'_> {
             root_access_key: self.root_access_key,
             metrics_readers: self.metrics_readers,
             https: cluster.https.clone(),
+            requests: cluster.requests.clone(),
             began: Instant::now(),
             began_at: SystemTime::now(),
         };

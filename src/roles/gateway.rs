@@ -44,6 +44,7 @@ pub(crate) struct Gateway {
     pub(crate) credentials: Arc<MetadataCredentials>,
     pub(crate) rate_limits: Arc<RateLimitKeeper>,
     rate_reader: JoinHandle<()>,
+    outcome_reader: JoinHandle<()>,
     pub(super) has_shared_compat: Arc<AtomicBool>,
     compat_reader: JoinHandle<()>,
     debts: JoinHandle<()>,
@@ -107,6 +108,7 @@ impl Gateway {
                 .with_issuers(Arc::clone(&issuers)),
             provider_watch: tokio::spawn(Arc::clone(&issuers).watch(metadata.clone())),
             issuers,
+            outcome_reader: tokio::spawn(cluster.requests.clone().follow_clients(metrics.clone())),
             traffic: TrafficHistory::start(metrics.clone(), Arc::clone(clock)),
             metrics,
             credentials: Arc::new(MetadataCredentials::new(metadata.clone())),
@@ -174,6 +176,7 @@ impl Gateway {
     pub(crate) async fn drain(&self) {
         self.audit.close().await;
         self.rate_reader.abort();
+        self.outcome_reader.abort();
         self.compat_reader.abort();
         self.provider_watch.abort();
         if tokio::time::timeout(DRAIN_DEADLINE, self.operations.drain())

@@ -18,6 +18,8 @@ pub(crate) struct S3Settings {
     pub(crate) website_domains: Vec<String>,
     /// Where users reach S3.
     pub(crate) public_url: Option<HttpUrl>,
+    /// The load balancer of this region.
+    pub(crate) probe_url: Option<HttpUrl>,
     pub(crate) minio_compat: bool,
     pub(crate) signature_v2: bool,
     pub(crate) any_region: bool,
@@ -50,6 +52,8 @@ impl S3Settings {
             minio_compat,
             with_shared_compat: None,
             public_url: public_url(url).map_err(|reason| anyhow!("the public URL {reason}"))?,
+            probe_url: public_url(&file.probe_url)
+                .map_err(|reason| anyhow!("gateway.probe_url {reason}"))?,
             domains: domains(&args.domain, &file.domains)?,
             website_domains: domains(&args.website_domain, &file.website_domains)?,
             signature_v2: args

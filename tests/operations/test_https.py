@@ -245,6 +245,7 @@ def test_init_gives_later_machines_https_and_the_address(store):
     config = tomllib.loads((etc / "holdfast.toml").read_text())
     assert config["tls"]["cert"] == "/etc/holdfast/https.pem" and (etc / "https.pem").read_text().startswith(certificate)
     assert (config["gateway"]["public_url"], config["gateway"]["trusted_proxies"]) == (f"https://{NAME}", ["10.0.0.50"])
+    assert config["gateway"]["probe_url"] == "https://10.0.0.50:443"
     assert "server m4" in (out / "machines/m1/etc/holdfast/haproxy.cfg").read_text()
     store.shell("holdfast cluster init --address none")
     assert "prox" not in (etc / "holdfast.toml").read_text()

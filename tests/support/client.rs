@@ -149,6 +149,7 @@ impl Client {
                 let corrected = client.by_the_date_of(refused).signed(call);
                 answer = http::exchange(address, &call.method, &corrected);
             }
+            super::verdict::record(address, &call.method, answer.as_ref().ok());
             // A balancer passes over a server that takes no connections.
             let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
             if !answer.as_ref().is_err_and(is_refused) {

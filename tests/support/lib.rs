@@ -19,6 +19,7 @@ pub mod postgres;
 pub mod postgres_server;
 pub mod random;
 pub mod server;
+pub mod verdict;
 pub mod verify;
 pub mod xml;
 

@@ -64,6 +64,10 @@ pub enum Code {
     HistoryFull,
     HistoryLate,
     SnapshotCopyBehind,
+    ReadsFailing,
+    WritesFailing,
+    AddressUnreachable,
+    ClockSkewed,
     NoGateway,
     NoWorker,
     ProcessOffline,
@@ -82,6 +86,8 @@ pub enum Code {
     DatabaseStandbyBehind,
     DatabaseSettings,
     DatabaseSlow,
+    DatabaseTransactionOld,
+    DatabaseSpaceLow,
     DatabaseInOneRegion,
     NoFailover,
     FailoverAtRisk,
@@ -91,7 +97,9 @@ pub enum Code {
     JournalDegraded,
     NoRecoveryPoint,
     RecoveryPointOld,
+    DrillFailed,
     ReconcilePending,
+    DatabaseEmpty,
     BackupExpired,
     ClockUntrusted,
     MasterKeyMissing,
@@ -155,6 +163,17 @@ pub struct Subject {
     /// A background worker, as `worker list` names it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
+}
+
+impl Code {
+    /// Whether the finding comes from requests that have kept failing, rather than from the state of a part.
+    #[must_use]
+    pub const fn is_outcome(self) -> bool {
+        matches!(
+            self,
+            Self::ReadsFailing | Self::WritesFailing | Self::AddressUnreachable
+        )
+    }
 }
 
 impl Verdict {

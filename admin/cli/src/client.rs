@@ -219,6 +219,13 @@ impl<V> Answer<V> {
         )
     }
 
+    /// Whether the server failed, or refused the time of the signature.
+    pub(super) fn may_be_fault_of_server(&self) -> bool {
+        let view = serde_json::from_slice::<ErrorView>(&self.body);
+        self.status.is_server_error()
+            || view.is_ok_and(|it| it.error.code == "RequestTimeTooSkewed")
+    }
+
     /// Whether it can't be done as things are.
     pub(super) fn is_conflict(&self) -> bool {
         self.status == StatusCode::CONFLICT

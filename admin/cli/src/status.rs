@@ -5,24 +5,30 @@
 
 mod report;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::Args;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::findings::{Code, Finding, Severity, Verdict};
+use holdfast_admin_api::probes::STARTING;
 use holdfast_admin_api::status::StatusView;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
 use super::Admin;
 use super::client::{Answer, Client, Connection};
+use crate::progress::Progress;
 
 /// The full status normally arrives sooner, even if it has to wait for a database server that hangs.
 const SLOW_AFTER: Duration = Duration::from_secs(4);
 /// A server needs about 3 s for its findings if the database hangs.
 const FINDINGS_DEADLINE: Duration = Duration::from_secs(6);
+
+/// A server says for 20 s that it is starting. This limit is for one that keeps restarting.
+const START_DEADLINE: Duration = Duration::from_secs(30);
+const START_POLL: Duration = Duration::from_millis(500);
 
 const EXIT_WARNING: i32 = 3;
 const EXIT_CRITICAL: i32 = 4;
@@ -51,7 +57,7 @@ impl Admin {
         // Programs that parse the full status wait for a failover, as for any other request.
         let may_stop_early = args.check || !self.json;
         let answer = tokio::select! {
-            answer = self.client.send(api::GetStatus::new()) => answer,
+            answer = self.status_after_start() => answer,
             findings = database_outage(&unsigned), if may_stop_early => {
                 return self.partial_status(args, findings, "it did not arrive in time");
             }
@@ -64,13 +70,37 @@ impl Admin {
                 findings => return self.partial_status(args, findings, &error.to_string()),
             },
         };
-        if !answer.is_unavailable() {
+        if !answer.may_be_fault_of_server() {
             return self.full_status(args, &answer.good()?);
         }
+        let is_refused = answer.is_forbidden();
         let error = answer.good().err().map(|it| it.to_string());
         let error = error.unwrap_or_default();
         let findings = open_findings(&unsigned).await;
+        // Unless the server knows of a wrong clock, it is this machine's.
+        if is_refused
+            && !findings
+                .iter()
+                .flatten()
+                .any(|it| it.code == Code::ClockSkewed)
+        {
+            bail!(error);
+        }
         self.partial_status(args, findings, &error)
+    }
+
+    /// A server that is starting, as after an upgrade, has no verdict yet.
+    async fn status_after_start(&self) -> anyhow::Result<Answer<StatusView>> {
+        let (began, mut progress) = (Instant::now(), None);
+        loop {
+            let answer = self.client.send(api::GetStatus::new()).await?;
+            let is_starting = answer.is_unavailable() && answer.text().contains(STARTING);
+            if !is_starting || began.elapsed() > START_DEADLINE {
+                return Ok(answer);
+            }
+            progress.get_or_insert_with(|| Progress::start(self.json, "the server is starting"));
+            sleep(START_POLL).await;
+        }
     }
 
     fn full_status(&self, args: &StatusArgs, answer: &Answer<StatusView>) -> anyhow::Result<()> {
@@ -112,7 +142,10 @@ async fn database_outage(unsigned: &Client) -> Option<Vec<Finding>> {
     let is_outage = |finding: &Finding| {
         matches!(
             finding.code,
-            Code::NoDatabaseLeader | Code::NoDatabaseStandby | Code::MetadataUnavailable
+            Code::NoDatabaseLeader
+                | Code::NoDatabaseStandby
+                | Code::MetadataUnavailable
+                | Code::ReadsFailing
         )
     };
     sleep(SLOW_AFTER).await;

@@ -5,6 +5,7 @@ use holdfast_types::Region;
 
 use super::tracker::names;
 use crate::findings::facts::Facts;
+use crate::findings::requests::explains;
 
 /// Whether `old` may still be true, although it is not among the `current` findings.
 pub(super) fn is_hidden(old: &Finding, facts: &Facts, current: &[Finding]) -> bool {
@@ -35,6 +36,9 @@ fn hides(new: &Finding, old: &Finding) -> bool {
     match (new.code, old.code) {
         // The same trouble, with more or fewer drives, nodes or workers.
         (new, old) if new == old => is_related,
+        (_, Code::ReadsFailing | Code::WritesFailing) => {
+            explains(new, old.code, subject.region.as_deref())
+        }
         (_, Code::RegionOffline) | (Code::NodeOffline, Code::ZoneOffline) => false,
         (
             Code::RegionOffline,

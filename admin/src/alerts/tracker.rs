@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use holdfast_admin_api::findings::{Code, Finding, Severity, Subject};
 use serde::{Deserialize, Serialize};
 
+use crate::findings::requests::explains;
+
 pub(super) const ROUNDS_PER_DELAY: u32 = 4;
 /// A finding that returns this soon after its end is flapping.
 const FLAP_WINDOW: u32 = 60 * ROUNDS_PER_DELAY;
@@ -77,6 +79,17 @@ impl Tracker {
         })
     }
 
+    /// Requests have failed for a delay before they become a finding, so it needs no second delay. The exception is the
+    /// end of an outage that was posted, which that finding outlasts by some seconds.
+    fn is_urgent(&self, finding: &Finding) -> bool {
+        let (code, region) = (finding.code, finding.subject.region.as_deref());
+        let mut open = self
+            .all
+            .values()
+            .filter(|it| matches!(it.state, State::Present | State::Absent));
+        code.is_outcome() && !open.any(|it| explains(&it.problem.finding, code, region))
+    }
+
     /// Takes the findings of a round. `is_hidden` says whether a finding may exist although it is not among them.
     /// Rounds need not find it in a row, so one that flaps quickly begins too.
     pub(super) fn observe(
@@ -89,11 +102,16 @@ impl Tracker {
         for (id, problem) in &problems {
             self.entry(id, problem);
         }
+        let urgent = problems
+            .iter()
+            .filter(|(_, it)| self.is_urgent(&it.finding));
+        let urgent: Vec<String> = urgent.map(|(id, _)| id.clone()).collect();
         for (id, it) in &mut self.all {
             let is_open = matches!(it.state, State::Present | State::Absent);
             if let Some(problem) = problems.remove(id) {
                 (it.problem, it.found, it.absent) = (problem, it.found.saturating_add(1), 0);
-                if is_open || it.found > begin_after {
+                let lasted = u32::from(urgent.contains(id)) * ROUNDS_PER_DELAY;
+                if is_open || it.found + lasted > begin_after {
                     it.state = State::Present;
                 }
             } else if is_open {
@@ -213,6 +231,32 @@ mod tests {
             tracker.all["space-low"].state,
             State::Present | State::Absent
         )
+    }
+
+    #[test]
+    fn failing_requests_are_not_delayed_twice() {
+        let found = [Finding::new(
+            Severity::Critical,
+            Code::WritesFailing,
+            "",
+            "",
+            "",
+        )];
+        let mut tracker = Tracker::default();
+        tracker.observe(&found, ROUNDS_PER_DELAY, |_| false);
+        assert_eq!(tracker.all["writes-failing"].state, State::Present);
+
+        let outage = [Finding::new(
+            Severity::Critical,
+            Code::NoDatabaseLeader,
+            "",
+            "",
+            "",
+        )];
+        let mut tracker = Tracker::default();
+        tracker.observe(&outage, 0, |_| false);
+        tracker.observe(&found, ROUNDS_PER_DELAY, |_| false);
+        assert_eq!(tracker.all["writes-failing"].state, State::Pending);
     }
 
     #[test]

@@ -14,13 +14,16 @@ use holdfast_metadata::clock_guard::ClockStatus;
 use holdfast_metadata::cluster::{
     AuditFailure, HttpsReport, ProviderFailure, SeenProcess, SlowDatabase,
 };
+use holdfast_metadata::drill::DrillRecord;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::journal::JournalStatus;
+use holdfast_metadata::queues::OldestTransaction;
 use holdfast_metadata::regions::Lags;
 use holdfast_metadata::repair::OldCopies;
 use holdfast_metadata::row_journal::RegionJournal;
 use holdfast_metadata::{DatabaseProbe, Metadata, MetadataError};
 use holdfast_remote::RemoteStore;
+use holdfast_replication::drain::drained_drives;
 use holdfast_replication::verify::Inconsistencies;
 use holdfast_replication::{Risk, WorkerConfig};
 use holdfast_types::{Drive, DriveId, FragmentStore, Region};
@@ -30,10 +33,12 @@ use super::history::{HistoryFacts, HistorySource};
 use super::links::LinkFacts;
 use super::peers::PeerFacts;
 use super::repair_timer::RepairTimer;
+use super::restore_points::Losses;
 use crate::alerts::ledger::{Failure, recorded_failure};
 use crate::alerts::message::Webhook;
 use crate::catalog::AdminFacts;
 use crate::master_keys::keeper::MasterKeys;
+use crate::outcomes::Reports;
 use crate::sampled::{QUERY_LIMIT, Sampled};
 use crate::unreadable::{Availability, AvailabilitySource};
 use crate::writability::{PolicyCache, Writability};
@@ -65,6 +70,8 @@ pub(crate) struct Facts {
     pub(crate) slow_database: Option<SlowDatabase>,
     /// Likewise.
     pub(crate) https: Option<HttpsReport>,
+    /// Results of requests that are newer than the heartbeats.
+    pub(crate) direct_reports: Reports,
     /// Why the metadata refuses reads.
     pub(crate) read_error: Option<String>,
     /// Why the metadata refuses writes.
@@ -95,10 +102,18 @@ pub(crate) struct Records {
     pub(crate) rolled_back: BTreeSet<DriveId>,
     /// Drives that are being drained or replaced.
     pub(crate) draining: BTreeSet<DriveId>,
+    /// Those of them that hold no fragments any more.
+    pub(crate) drained: BTreeSet<DriveId>,
+    /// See [`Facts::without_replaced_drives`].
+    pub(crate) replaced: Vec<Drive>,
     /// The newest complete backup.
     pub(crate) last_backup: Option<Backup>,
     /// Empty with SQLite.
     pub(crate) journals: Vec<RegionJournal>,
+    /// By region.
+    pub(crate) drills: BTreeMap<String, DrillRecord>,
+    pub(crate) oldest_transaction: Option<OldestTransaction>,
+    pub(crate) losses: Losses,
 }
 
 /// Facts from the background work of this region.
@@ -128,6 +143,7 @@ pub(crate) struct Background {
     /// Of all regions.
     pub(crate) old_copies: HashMap<DriveId, OldCopies>,
     pub(crate) secret_warnings: Vec<String>,
+    pub(crate) sample_ages_seconds: BTreeMap<String, u64>,
     pub(crate) workers: Vec<WorkerView>,
 }
 
@@ -216,6 +232,7 @@ impl Observer<'_> {
             provider_failures: self.issuers.failures(),
             slow_database: metadata.slow_database(),
             https: self.process.https.report(),
+            direct_reports: self.process.requests.direct_reports(&self.process.region),
             read_error: metadata.healthy().err(),
             write_error: metadata.writable().err(),
             database,
@@ -225,6 +242,7 @@ impl Observer<'_> {
             records,
             background: None,
         }
+        .without_replaced_drives()
     }
 }
 
@@ -241,6 +259,9 @@ impl Records {
             inconsistencies,
             backups,
             journals,
+            drills,
+            oldest_transaction,
+            losses,
             marks,
             drives,
         ) = tokio::join!(
@@ -253,12 +274,19 @@ impl Records {
             Inconsistencies::read(metadata),
             metadata.backups(),
             metadata.region_journals(),
+            metadata.drills(),
+            metadata.oldest_transaction(),
+            Losses::read(metadata),
             metadata.mark_records(),
             metadata.drive_records(),
         );
+        let drives = drives?;
         Ok(Self {
             processes: processes?,
             journals: journals?,
+            drills: drills?,
+            oldest_transaction: oldest_transaction?,
+            losses: losses?,
             added_regions: regions?.into_iter().map(|it| it.name).collect(),
             regions_down: regions_down?,
             alert_failure: alert_failure?,
@@ -270,7 +298,9 @@ impl Records {
                 .flat_map(|it| it.behind())
                 .map(|(drive, _)| drive)
                 .collect(),
-            draining: drives?
+            drained: drained_drives(metadata, &drives).await?,
+            replaced: Vec::new(),
+            draining: drives
                 .iter()
                 .filter(|it| it.duty == DriveDuty::Draining)
                 .map(|it| it.id)

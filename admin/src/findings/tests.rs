@@ -1,6 +1,7 @@
 //! The rules, case by case: each case changes the facts of a healthy store and names the findings that follow.
 
 mod cases;
+mod requests;
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use holdfast_admin_api::status::cluster::NodeStatus;
 use holdfast_admin_api::workers::WorkerView;
 use holdfast_metadata::backup::Backup;
 use holdfast_metadata::clock_guard::ClockStatus;
-use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, SeenProcess};
+use holdfast_metadata::cluster::{ClusterProcess, FolderReport, ProcessRole, SeenProcess};
 use holdfast_metadata::regions::Lag;
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 use holdfast_replication::Risk;
@@ -88,6 +89,7 @@ fn serve() -> Facts {
         audit_failure: None,
         kms_failure: None,
         provider_failures: Vec::new(),
+        direct_reports: Default::default(),
         read_error: None,
         write_error: None,
         database: None,
@@ -176,12 +178,24 @@ impl Facts {
             kms_failure: None,
             provider_failures: Vec::new(),
             slow_database: None,
+            service: Default::default(),
             https: None,
             master_keys: None,
         };
         self.rows().processes.push(SeenProcess {
             process,
             seen_ms_ago: silent_seconds * 1000,
+        });
+    }
+
+    /// Its durations are in seconds: since its last heartbeat, since its start, and since the first use of its folder.
+    fn add_gateway(&mut self, host: &str, folder: &str, [silent, started, created]: [u64; 3]) {
+        self.add_process(ProcessRole::Gateway, "east", host, silent);
+        let row = self.rows().processes.last_mut().unwrap();
+        row.process.storage.data_folder = Some(FolderReport {
+            id: folder.to_owned(),
+            held_ms: (started - silent) * 1000,
+            age_ms: (created - silent) * 1000,
         });
     }
 
@@ -272,7 +286,7 @@ fn check(healthy: fn() -> Facts, cases: &[Case]) {
     for (name, change, expected, fragments) in cases {
         let mut facts = healthy();
         change(&mut facts);
-        let findings = evaluate(&facts);
+        let findings = evaluate(&facts.without_replaced_drives());
         let kinds: Vec<String> = findings
             .iter()
             .map(|it| format!("{} {}", it.severity, it.code))

@@ -30,6 +30,7 @@ use tokio::time::{sleep, timeout};
 use super::gather::view_of;
 use super::{GatewayFront, ask};
 use crate::https::Https;
+use crate::outcomes::RequestHealth;
 
 /// The state of a gateway's check for load balancers.
 #[derive(Debug, Default)]
@@ -72,6 +73,15 @@ impl Stage {
 }
 
 impl BalancerCheck {
+    /// A check whose state `health` reports.
+    #[must_use]
+    pub fn new(health: &RequestHealth) -> Self {
+        Self {
+            state: Mutex::default(),
+            has_left: Arc::clone(&health.has_left_balancer),
+        }
+    }
+
     pub(super) fn view(&self, head: &Parts) -> HealthView {
         let mut state = self.state.lock();
         if head.uri.query() != Some(PEER_QUERY) {
@@ -128,6 +138,9 @@ impl GatewayFront {
                     .lock()
                     .stage
                     .next(rank, better.is_some());
+                if rank == BEST_RANK && self.balancer.has_left.load(Ordering::Relaxed) {
+                    self.facts.requests.forget_probes();
+                }
                 self.balancer.publish(next, better);
             }
         })
@@ -142,6 +155,8 @@ impl GatewayFront {
         // Readiness allows time for a failover. If a peer has a leader, there is no failover to wait for.
         let has_leader = self.metadata.has_leader();
         match readiness.reads && (has_leader || self.metadata.serves_local_reads()) {
+            // It serves only clients that adopt its time.
+            true if self.facts.requests.has_wrong_clock.load(Ordering::Relaxed) => 1,
             true => 1 + u8::from(reads_all) + 2 * u8::from(readiness.writes && has_leader),
             false => 0,
         }

@@ -150,6 +150,7 @@ impl Server {
         let cluster = ClusterId::from_bytes([9; 16]);
         let layout: Layout = "4+2".parse().unwrap();
         let facts = AdminFacts {
+            requests: crate::RequestHealth::new(String::new(), std::time::Duration::MAX),
             https: crate::https::Https::default(),
             version: "0.1.0",
             cluster,

@@ -13,6 +13,11 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: "No gateway is running"}
+      - alert: RequestsFailing
+        expr: max by (code, region) (holdfast_finding{level="critical", code=~"reads-failing|writes-failing|address-unreachable"})
+        for: 30s
+        labels: {severity: page}
+        annotations: {summary: "Requests fail in {{ $labels.region }} ({{ $labels.code }}). holdfast admin status names the error and the machine"}
       - alert: NoWorker
         expr: sum(up{job="workers"}) == 0 or max by (region) (holdfast_finding{code="no-worker"})
         for: 5m
@@ -58,7 +63,7 @@ groups:
       - alert: CriticalFinding
         expr: >-
           max by (code, region, zone, node, folder, process, server, worker) (holdfast_finding{level="critical",
-          code!~"no-gateway|no-worker|no-database-leader|no-database-standby|region-offline|objects-unreadable|data-damaged|reconcile-pending"})
+          code!~"no-gateway|reads-failing|writes-failing|address-unreachable|no-worker|no-database-leader|no-database-standby|region-offline|objects-unreadable|data-damaged|reconcile-pending"})
         for: 2m
         labels: {severity: page}
         annotations: {summary: "Critical finding {{ $labels.code }}{{ with or $labels.server $labels.process $labels.worker $labels.node $labels.region }} ({{ . }}){{ end }}. Run holdfast admin status"}

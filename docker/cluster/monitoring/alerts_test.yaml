@@ -24,6 +24,17 @@ tests:
       - {eval_time: 15m, alertname: NoSynchronousStandby}
       - {eval_time: 15m, alertname: DriveNotOnline}
       - {eval_time: 15m, alertname: UnreadableObjects}
+  # Writes fail for no known reason.
+  - interval: 1m
+    input_series:
+      - {series: 'holdfast_finding{code="writes-failing", level="critical", region="west", instance="worker1:9001"}', values: 1+0x5}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: CriticalFinding}
+      - eval_time: 1m
+        alertname: RequestsFailing
+        exp_alerts:
+          - exp_labels: {severity: page, code: writes-failing, region: west}
+            exp_annotations: {summary: Requests fail in west (writes-failing). holdfast admin status names the error and the machine}
   # The database and two drives were rolled back.
   - interval: 1m
     input_series:

@@ -17,6 +17,7 @@ mod copy;
 mod copy_bytes;
 mod copy_part;
 mod cors;
+mod data_probe;
 mod debts;
 mod delete;
 mod demand;
@@ -83,6 +84,7 @@ use crate::kms::{Kms, RecentFailure};
 use crate::metrics::Metrics;
 
 pub(crate) use cors::stored_cors_rules;
+pub use data_probe::{DataFault, DataProbe};
 pub use debts::{DebtReporter, DebtWriter};
 pub(crate) use error::metadata_failure;
 pub use stream_in::NewObject;

@@ -17,6 +17,7 @@ use super::error::{Target, put_error};
 use super::plan::WritePlan;
 use super::write::Unpublished;
 use crate::metrics::PutFailure;
+use crate::outcomes::RegionFailed;
 
 impl Handler {
     /// Refuses bytes of a bucket that may not be in this region.
@@ -159,7 +160,7 @@ fn not_in(region: &Region, cause: &str) -> S3Error {
         "Region {region} is unavailable for writes, and the commit mode requires a copy there. Please retry later."
     );
     S3Error::message(ErrorCode::ServiceUnavailable, message)
-        .because(std::io::Error::other(format!("region {region}: {cause}")))
+        .because(RegionFailed(format!("region {region}: {cause}")))
 }
 
 /// How long a request waits for bytes that are being copied.

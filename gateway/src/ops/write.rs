@@ -44,7 +44,7 @@ pub(super) struct Written {
 #[derive(Debug)]
 pub(super) struct Unpublished {
     blob: BlobId,
-    fragments: Vec<(DriveId, FragmentId)>,
+    pub(super) fragments: Vec<(DriveId, FragmentId)>,
 }
 
 impl Unpublished {

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_net::server::{
-    AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Scheme,
+    AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Routine, Scheme,
 };
 use holdfast_s3::address::{Addressing, Target};
 use holdfast_s3::cors::{self, Cookies, Preflight};
@@ -34,7 +34,7 @@ use holdfast_s3::sigv4::{Verifier, claimed_access_key};
 use holdfast_types::Clock;
 use http::header::CONNECTION;
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, Version};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -46,6 +46,7 @@ use self::read_modes::ReadPlan;
 use crate::audit::{AuditLog, AuditService, AuditUnavailable, Trail};
 use crate::iam_api::{IamApi, is_iam_request};
 use crate::metrics::Metrics;
+use crate::outcomes::PROBE_HEADER;
 use crate::rate::{Metered, Meters, RateLimits};
 use crate::s3::service::S3Service;
 
@@ -167,6 +168,12 @@ impl Pipeline {
             .get::<RequestId>()
             .copied()
             .unwrap_or_else(RequestId::generate);
+        if head.method == Method::OPTIONS && head.headers.contains_key(PROBE_HEADER) {
+            let mut response = response::bare(StatusCode::NO_CONTENT);
+            response.extensions_mut().insert(Routine);
+            self.identify(&mut response, &id.to_string());
+            return response;
+        }
         let entry = self.audit.begin(AuditService::S3, &mut head, id);
         let id = id.to_string();
         let Ok(entry) = entry else {
@@ -244,6 +251,9 @@ impl Pipeline {
                     .await
             }
         };
+        self.metrics
+            .outcomes
+            .record(head, operation, answer.as_ref().err());
         let mut response = answer.unwrap_or_else(|error| {
             let error = minio::with_hint(head, error);
             line.record("code", error.code().as_str());

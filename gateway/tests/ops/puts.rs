@@ -327,6 +327,7 @@ async fn newer_checksums_are_refused_while_release_0_4_0_runs() {
         kms_failure: None,
         provider_failures: Vec::new(),
         slow_database: None,
+        service: Default::default(),
         https: None,
         master_keys: None,
     };

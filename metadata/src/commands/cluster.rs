@@ -72,6 +72,18 @@ impl Apply for ReportReads {
     }
 }
 
+/// Takes the table lock that every write of an object needs, and commits a row that is not journalled.
+pub(crate) async fn probe_write(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
+    tx.execute("LOCK TABLE versions IN ROW EXCLUSIVE MODE", values![])
+        .await?;
+    tx.execute(
+        "UPDATE processes SET seen_ms = seen_ms WHERE id = $1",
+        values![&process],
+    )
+    .await?;
+    Ok(())
+}
+
 /// Forgets a process that ends.
 pub(crate) async fn leave(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
     tx.execute("DELETE FROM processes WHERE id = $1", values![&process])

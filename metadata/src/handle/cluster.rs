@@ -7,7 +7,7 @@ use super::{Metadata, Result};
 use crate::cluster::{
     ClusterProcess, GatewayReads, MasterKeysInUse, ReadsReport, SeenProcess, StorageNode,
 };
-use crate::commands::cluster::{ReportReads, announce, leave, put_node, remove_node};
+use crate::commands::cluster::{ReportReads, announce, leave, probe_write, put_node, remove_node};
 use crate::commands::oldest_binary::{self, require};
 use crate::commands::wrapping_key::decide_wrapping_key;
 use crate::queries::cluster;
@@ -88,6 +88,24 @@ impl Metadata {
     #[boxed]
     pub async fn gateway_reads(&self) -> Result<Vec<GatewayReads>> {
         query!(self.reader, cluster::gateway_reads())
+    }
+
+    /// Checks that object versions can be read.
+    ///
+    /// # Errors
+    /// The error that a read would get.
+    #[boxed]
+    pub async fn probe_read(&self) -> Result<()> {
+        query!(self.reader, cluster::probe_read())
+    }
+
+    /// Checks that PostgreSQL commits a write of this registered process. No value changes.
+    ///
+    /// # Errors
+    /// The error that a write would get.
+    #[boxed]
+    pub async fn probe_write(&self, process: Uuid) -> Result<()> {
+        command!(self, probe_write(process))
     }
 
     /// Forgets a process that ends.

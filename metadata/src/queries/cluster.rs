@@ -20,6 +20,14 @@ pub(crate) async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>> {
     read_processes(&fetched.take(rows), now_ms)
 }
 
+/// Looks up a version that does not exist.
+pub(crate) async fn probe_read(tx: &mut Tx<'_>) -> Result<()> {
+    let uid = uuid::Uuid::nil();
+    tx.fetch("SELECT size FROM versions WHERE uid = $1", values![&uid])
+        .await?;
+    Ok(())
+}
+
 pub(crate) const PROCESSES: &str = "SELECT detail, seen_ms FROM processes ORDER BY id";
 
 /// Reads the rows of [`PROCESSES`].

@@ -382,6 +382,7 @@ fn rules_are_refused_while_a_gateway_runs_that_would_ignore_them() {
             kms_failure: None,
             provider_failures: Vec::new(),
             slow_database: None,
+            service: Default::default(),
             https: None,
             master_keys: None,
         };

@@ -262,6 +262,7 @@ async fn a_drive_keeps_its_class_whoever_reports_its_state(world: World) {
         kms_failure: None,
         provider_failures: Vec::new(),
         slow_database: None,
+        service: Default::default(),
         https: None,
         master_keys: None,
     };

@@ -156,6 +156,7 @@ fn older_gateway() -> ClusterProcess {
         kms_failure: None,
         provider_failures: Vec::new(),
         slow_database: None,
+        service: Default::default(),
         https: None,
         master_keys: None,
     }

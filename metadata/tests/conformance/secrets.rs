@@ -155,6 +155,7 @@ fn process(number: u128, role: ProcessRole, keys: &[&str]) -> ClusterProcess {
         kms_failure: None,
         provider_failures: Vec::new(),
         slow_database: None,
+        service: Default::default(),
         https: None,
         master_keys: Some(keys.iter().map(|&key| key.to_owned()).collect()),
     }

@@ -32,6 +32,7 @@ fn process(number: u128, keys: &[&str]) -> ClusterProcess {
         kms_failure: None,
         provider_failures: Vec::new(),
         slow_database: None,
+        service: Default::default(),
         https: None,
         master_keys: Some(keys.iter().map(|&key| key.to_owned()).collect()),
     }

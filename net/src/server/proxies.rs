@@ -43,7 +43,7 @@ pub struct Proxies {
 
 impl Proxies {
     /// Whether this connection begins with the PROXY protocol.
-    pub(super) fn announce(&self, address: SocketAddr) -> bool {
+    pub(crate) fn announce(&self, address: SocketAddr) -> bool {
         self.named_by == NamedBy::ProxyProtocol && self.trusted.contains(address.ip())
     }
 

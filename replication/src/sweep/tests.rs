@@ -139,6 +139,7 @@ async fn announce(world: &World, reads: Option<ReadsReport>) {
         kms_failure: None,
         provider_failures: Vec::new(),
         slow_database: None,
+        service: Default::default(),
         https: None,
         master_keys: None,
     };

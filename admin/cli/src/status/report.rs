@@ -10,6 +10,7 @@ use holdfast_admin_api::status::{CountView, Inexact, JournalView, RiskView, Room
 use holdfast_admin_api::units::{bytes, count, duration};
 use holdfast_types::DriveState;
 
+use crate::backups::kept_until;
 use crate::dates::minute;
 use crate::show::{drive_table, headed, number, on_class};
 
@@ -86,6 +87,9 @@ fn summary(view: &StatusView) -> String {
     let writes = view.readiness.writes && !is_metadata_stalled(view);
     let serves = match (view.readiness.reads, writes) {
         (true, true) => "reads and writes",
+        _ if view.findings.iter().any(|it| it.code.is_outcome()) => {
+            "requests fail: see the findings"
+        }
         (true, false) => "reads only",
         (false, _) => "nothing",
     };
@@ -107,11 +111,25 @@ fn summary(view: &StatusView) -> String {
         ),
     );
     row("serves", serves.to_owned());
-    row("drives", drive_counts(&view.drives));
+    let place = if view.regions.len() > 1 {
+        format!(" in {}", view.region)
+    } else {
+        String::new()
+    };
+    let is_elsewhere = |it: &&RegionStatus| it.name != view.region;
+    let others = view.regions.iter().filter(is_elsewhere).filter_map(|it| {
+        let drives = it.drive_count?;
+        Some(format!(
+            "; {} online of {} in {}",
+            drives.online, drives.total, it.name
+        ))
+    });
+    let (own, others) = (drive_counts(&view.drives), String::from_iter(others));
+    row("drives", format!("{own}{place}{others}"));
     row(
         "space",
         format!(
-            "{} free of {}, before redundancy",
+            "{} free of {}{place}, before redundancy",
             bytes(free),
             bytes(capacity)
         ),
@@ -128,18 +146,12 @@ fn summary(view: &StatusView) -> String {
         "open uploads",
         qualified(view, "open_uploads", &view.open_uploads.to_string()),
     );
-    let is_elsewhere = |it: &&RegionStatus| it.name != view.region;
     let elsewhere = view
         .regions
         .iter()
         .filter(is_elsewhere)
         .filter_map(|it| Some(format!("{} in {}; ", count(it.at_risk?, "blob"), it.name)));
     let elsewhere: String = elsewhere.collect();
-    let place = if view.regions.len() > 1 {
-        format!(" in {}", view.region)
-    } else {
-        String::new()
-    };
     row(
         "at risk",
         format!("{elsewhere}{}{place}", risk(view.at_risk.as_ref())),
@@ -165,12 +177,37 @@ fn summary(view: &StatusView) -> String {
         let (size, versions) = (bytes(kept.bytes), count(kept.count, "version"));
         row(
             "history",
-            format!("{size} in {versions} that were deleted or overwritten"),
+            qualified(
+                view,
+                "history",
+                &format!("{size} in {versions} that were deleted or overwritten"),
+            ),
         );
     }
     row("to delete", to_delete(view));
     if let Some(state) = &view.journal {
         row("journal", journal(state));
+    }
+    for point in &view.restore_points {
+        row(
+            "restore point",
+            format!("{}, kept until {}", point.name, kept_until(point)),
+        );
+    }
+    if !view.restore_points.is_empty() {
+        let size = bytes(view.garbage.bytes + view.old_copies.map_or(0, |it| it.bytes));
+        let field = if view.inexact.contains_key("old_copies") {
+            "old_copies"
+        } else {
+            "garbage"
+        };
+        row(
+            "held space",
+            format!(
+                "{} of deleted data, and the objects that only restore points have",
+                qualified(view, field, &size)
+            ),
+        );
     }
     for point in &view.recovery_points {
         let state = match point.age_ms {
@@ -184,6 +221,20 @@ fn summary(view: &StatusView) -> String {
         row(
             "recovery",
             format!("the drives in {} {state}", point.region),
+        );
+    }
+    for drill in &view.drills {
+        let passed = match drill.passed_ms.zip(drill.covered.as_ref()) {
+            Some((at_ms, covered)) => format!("passed {}, {covered}", minute(at_ms)),
+            None => "none has passed yet".to_owned(),
+        };
+        let failed = drill
+            .failure
+            .as_ref()
+            .map_or("", |_| "FAILED; before that: ");
+        row(
+            "last drill",
+            format!("in {}: {failed}{passed}", drill.region),
         );
     }
     if view.verdict.is_some() {
@@ -260,10 +311,14 @@ fn text(table: &Table) -> String {
     format!("{}\n", table.trim_fmt())
 }
 
-/// The text of a field, with a word in front if its number is not exact.
+/// The text of a field, with a word in front if its number is not exact, and with its age if that is noticeable.
 fn qualified(view: &StatusView, field: &str, text: &str) -> String {
+    let text = match view.sample_ages_seconds.get(field) {
+        Some(&seconds @ 5..) => format!("{text}, as of {} ago", duration(seconds)),
+        _ => text.to_owned(),
+    };
     match view.inexact.get(field) {
-        None => text.to_owned(),
+        None => text,
         Some(Inexact::About) => format!("about {text}"),
         Some(Inexact::AtLeast) => format!("at least {text}"),
     }

@@ -145,7 +145,9 @@ impl ReadPlan {
             *token = leader.catch_up(*token).await.map_err(|error| {
                 let message =
                     "No reachable metadata server has caught up with this session. Please retry.";
-                S3Error::message(ErrorCode::ServiceUnavailable, message).because(error)
+                // A client can invent a token, so `outcomes` must not take this for a failure of the metadata.
+                S3Error::message(ErrorCode::ServiceUnavailable, message)
+                    .because(std::io::Error::other(error))
             })?;
         }
         self.is_authorized = true;

@@ -1,7 +1,7 @@
 //! The S3 address of a region, and its notation on the command line.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
@@ -57,9 +57,14 @@ impl Address {
             true => format!("domains = [\"{}\"]\n", self.host),
             false => String::new(),
         };
+        // The machines may not resolve the name, or reach a balancer of the user's.
+        let probe = self.shared.map_or_else(String::new, |ip| {
+            let address = SocketAddr::new(ip, self.port(is_https));
+            format!("probe_url = \"{}://{address}\"\n", scheme(is_https))
+        });
         let url = self.url(is_https);
         format!(
-            "public_url = \"{url}\"\n{domains}client_address = \"proxy-protocol\"\ntrusted_proxies = {proxies}\n"
+            "public_url = \"{url}\"\n{probe}{domains}client_address = \"proxy-protocol\"\ntrusted_proxies = {proxies}\n"
         )
     }
 }

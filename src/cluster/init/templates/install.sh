@@ -67,6 +67,13 @@ check_machine() {
     check_database_ports
 }
 
+# Not an error: a virtual machine or a container may get its time from its host.
+check_clock() {
+    [ "$(timedatectl show --property=NTPSynchronized --value 2>/dev/null)" = yes ] ||
+        echo "warning: the clock of $name is not synchronised, and shows $(date -u '+%F %T') UTC. Requests fail when it is" \
+            "15 minutes wrong. Install systemd-timesyncd or chrony, then check with 'timedatectl'." >&2
+}
+
 check_database_ports() { [ "$is_server" = false ] || check_ports 2379 2380 5432 8008; }
 
 check_ports() {
@@ -224,6 +231,7 @@ was_serving() {
 }
 
 check_machine
+check_clock
 check_revision
 find_database_programs
 find_leaving_servers

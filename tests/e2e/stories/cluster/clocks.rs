@@ -13,6 +13,7 @@ use crate::support::cluster::{Cluster, Role};
 use crate::support::digest::md5_base64;
 use crate::support::postgres::{self, new_folder};
 use crate::support::server::{ACCESS_KEY, SECRET_KEY, Server};
+use crate::support::verdict::VerdictWatch;
 use crate::support::xml::Element;
 
 /// By how many minutes clocks are wrong.
@@ -177,6 +178,7 @@ fn f27_clocks_jump_in_a_cluster_and_nothing_goes_early_or_is_lost() {
 
     let client = server.client().correcting_its_clock();
     let mut kept = Kept::new(&client);
+    let verdict = VerdictWatch::of(&mut server);
     let load = Load::new(client.clone(), seeds().start).at_ease();
     load.during(|load| {
         for (round, minutes) in SHIFTS.into_iter().enumerate() {
@@ -213,6 +215,7 @@ fn f27_clocks_jump_in_a_cluster_and_nothing_goes_early_or_is_lost() {
     // For some seconds after a jump gateways may take the worker that verifies for a dead one, and ask another.
     server.admin = server.cluster().process("w1").admin;
     server.wait_until_whole(DEADLINE);
+    verdict.end();
     assert!(server.stop(), "it stops well:\n{}", server.log_end());
 }
 

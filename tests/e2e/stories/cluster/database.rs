@@ -12,6 +12,7 @@ use crate::support::http;
 use crate::support::postgres::Pair;
 use crate::support::random::Random;
 use crate::support::server::Server;
+use crate::support::verdict::VerdictWatch;
 
 #[test]
 fn f28_f31_the_database_fails_over_and_waits_for_its_standby() {
@@ -22,6 +23,7 @@ fn f28_f31_the_database_fails_over_and_waits_for_its_standby() {
         let server = Server::prepare("database").in_cluster().on_pair(&pair);
         let mut server = server.with_config(CONFIG);
         server.restart();
+        let verdict = VerdictWatch::of(&mut server);
         let load = Load::new(server.client(), seed);
         load.during(|load| {
             for when in ["first", "second"] {
@@ -40,6 +42,7 @@ fn f28_f31_the_database_fails_over_and_waits_for_its_standby() {
         });
         load.check();
         assert_outages_are_reported(&mut server, &pair);
+        verdict.end();
         server.end_whole(DEADLINE);
     }
 }

@@ -10,6 +10,7 @@ use super::{CONFIG, DEADLINE, mend, seeds};
 use crate::support::drives::{ROOMY, damage, empty, fill, mount, remount};
 use crate::support::random::Random;
 use crate::support::server::Server;
+use crate::support::verdict::VerdictWatch;
 
 /// A file system of its own for a drive, where this machine allows it.
 struct Mounted(PathBuf);
@@ -72,6 +73,7 @@ fn rotten_wiped_and_full_drives_of_nodes_are_found_and_made_good() {
     let mounted = Mounted::at(full.clone());
     server = server.with_config(CONFIG);
     server.restart();
+    let verdict = VerdictWatch::of(&mut server);
     let load = Load::new(server.client(), seed);
 
     load.during(|load| {
@@ -119,5 +121,6 @@ fn rotten_wiped_and_full_drives_of_nodes_are_found_and_made_good() {
         });
     }
     load.check();
+    verdict.end();
     server.end_whole(DEADLINE);
 }

@@ -26,6 +26,7 @@ mod regions;
 mod released;
 mod revocation;
 mod unattended;
+mod unexplained;
 mod wan;
 mod workers;
 mod zones;

@@ -11,6 +11,7 @@ use crate::support::cluster::{Cluster, ZONES};
 use crate::support::links::Cut;
 use crate::support::random::Random;
 use crate::support::server::Server;
+use crate::support::verdict::VerdictWatch;
 
 /// Where a process no longer gets to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,6 +61,7 @@ fn story(name: &str, faults: &[Fault]) {
         server.client().create_bucket(impatient::BUCKET);
         let mut impatient =
             Impatient::new(vec![server.client_of("g1"), server.client_of("g2")], seed);
+        let verdict = VerdictWatch::of(&mut server);
         let load = Load::new(server.client(), seed);
         let (mut random, mut left) = (Random::new(seed), faults.to_vec());
         impatient.during(|| {
@@ -74,6 +76,7 @@ fn story(name: &str, faults: &[Fault]) {
         });
         load.check();
         impatient.check();
+        verdict.end();
         server.end_whole(DEADLINE);
     }
 }

@@ -10,6 +10,7 @@ use crate::support::admin;
 use crate::support::client::Call;
 use crate::support::patroni::Patroni;
 use crate::support::server::Server;
+use crate::support::verdict::VerdictWatch;
 
 /// Longer than a leader's key in etcd lasts.
 const TTL: Duration = Duration::from_secs(22);
@@ -24,6 +25,7 @@ fn f34_f38_patroni_and_etcd_fail_in_turn() {
     let mut server = server.with_config(CONFIG);
     server.restart();
     let seed = seeds().start;
+    let verdict = VerdictWatch::of(&mut server);
     let load = Load::new(server.client(), seed).at_ease();
     load.during(|load| {
         load.await_each_kind("before");
@@ -79,5 +81,6 @@ fn f34_f38_patroni_and_etcd_fail_in_turn() {
         patroni.start_again();
     });
     load.check();
+    verdict.end();
     server.end_whole(DEADLINE);
 }

@@ -9,6 +9,7 @@ use super::{DEADLINE, seeds, start};
 use crate::support::cluster::Role;
 use crate::support::random::Random;
 use crate::support::server::Server;
+use crate::support::verdict::VerdictWatch;
 
 /// What happens to a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +34,7 @@ fn one_process_after_another_dies_stops_and_freezes() {
 /// Each kind of process under load.
 pub(super) fn fail_in_turn(server: &mut Server, seed: u64) {
     let mut random = Random::new(seed);
+    let verdict = VerdictWatch::of(server);
     let load = Load::new(server.client(), seed);
     let mut done: BTreeMap<(Role, Fault), u32> = BTreeMap::new();
     load.during(|load| {
@@ -74,4 +76,5 @@ pub(super) fn fail_in_turn(server: &mut Server, seed: u64) {
     });
     println!("seed {seed}: {done:?}");
     load.check();
+    verdict.end();
 }

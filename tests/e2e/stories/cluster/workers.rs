@@ -11,6 +11,7 @@ use crate::support::findings::await_findings;
 use crate::support::lab::{eventually, try_admin};
 use crate::support::random::Random;
 use crate::support::server::Server;
+use crate::support::verdict::VerdictWatch;
 
 /// Operators are answered through each gateway.
 fn assert_answered(server: &mut Server, when: &str) {
@@ -96,6 +97,7 @@ fn either_worker_dies_or_stands_still_and_the_other_does_its_work() {
         client.put("films", &format!("film {number}"), &body);
     }
 
+    let verdict = VerdictWatch::of(&mut server);
     // No bucket sends events to it.
     let url = "http://127.0.0.1:9/hook";
     server.admin_does(&[
@@ -140,5 +142,6 @@ fn either_worker_dies_or_stands_still_and_the_other_does_its_work() {
             list["webhooks"][0]["delivery"].is_null() && list["delivered_by"].is_string();
         is_right.then_some(()).ok_or(list.to_string())
     });
+    verdict.end();
     server.end_whole(DEADLINE);
 }

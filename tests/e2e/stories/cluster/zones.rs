@@ -12,12 +12,14 @@ use crate::support::findings::await_findings;
 use crate::support::http;
 use crate::support::random::Random;
 use crate::support::server::Server;
+use crate::support::verdict::VerdictWatch;
 
 #[test]
 fn f19_a_zone_goes_under_load_and_comes_back() {
     for seed in seeds() {
         let zone = ZONES[(seed % 3) as usize];
         let mut server = start("zone");
+        let verdict = VerdictWatch::of(&mut server);
         let load = Load::new(server.client(), seed);
         load.during(|load| {
             load.await_each_kind("before");
@@ -55,6 +57,7 @@ fn f19_a_zone_goes_under_load_and_comes_back() {
         load.check();
         assert_one_finding_names(&mut server, other);
         server.cluster().zone(other).for_each(Process::restart);
+        verdict.end();
         server.end_whole(DEADLINE);
     }
 }

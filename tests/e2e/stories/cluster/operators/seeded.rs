@@ -24,6 +24,7 @@ use crate::support::cluster::{Process, WEST};
 use crate::support::lab::{eventually, try_admin, wait_until};
 use crate::support::random::Random;
 use crate::support::server::Server;
+use crate::support::verdict::VerdictWatch;
 
 const REGIONS: [&str; 2] = ["us-east-1", WEST];
 const GATEWAYS: [&str; 2] = ["g1", "g2"];
@@ -101,8 +102,10 @@ fn story(positions: std::ops::Range<usize>) {
                 let region = run.below(2);
                 run.when = format!("seed {seed}: {action:?} in {}", REGIONS[region]);
                 println!("{}", run.when);
+                let verdict = VerdictWatch::of(&mut run.server);
                 run.act(action, region);
                 run.heal();
+                verdict.end();
             }
         });
         run.when = format!("seed {seed}: the west is forgotten");
@@ -256,6 +259,7 @@ impl<'a> Run<'a> {
             }
             try_admin(admin, &["metadata", "reconcile", "--confirm"])
         });
+        self.server.release_restore_points();
     }
 
     /// A drain may be refused. One that is accepted must leave the region writable.

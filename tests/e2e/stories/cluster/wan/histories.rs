@@ -14,6 +14,7 @@ use crate::support::cluster::Role;
 use crate::support::lab::network::Quality;
 use crate::support::lab::{Lab, Site, THREE_REGIONS, TWO_REGIONS, wait_until};
 use crate::support::random::Random;
+use crate::support::verdict::VerdictWatch;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
@@ -74,6 +75,7 @@ fn story(regions: &'static [Site], faults: &[Fault]) {
         let (clients, mut auditor) = (Clients::new(&lab, seed), Auditor::new(&lab));
         await_copies(&lab);
         lab.network.heal();
+        let verdict = VerdictWatch::of_lab(&lab);
         auditor.during(&clients, || {
             clients.during(|| impatient.during(|| inject_all(&mut lab, &clients, faults, seed)))
         });
@@ -81,6 +83,7 @@ fn story(regions: &'static [Site], faults: &[Fault]) {
         clients.check(regions);
         every_debt_is_settled(&lab, &clients);
         impatient.check();
+        verdict.end();
     }
 }
 

@@ -17,6 +17,7 @@ use crate::support::client::{Call, Client};
 use crate::support::lab::network::Quality;
 use crate::support::lab::{ALL_ROLES, Lab, Site, TWO_REGIONS, eventually};
 use crate::support::random::Random;
+use crate::support::verdict::VerdictWatch;
 use crate::support::xml::Element;
 
 /// The regions die in turn. The first comes back; the next that takes anything with it is given up.
@@ -31,6 +32,7 @@ fn the_loss_list_of_a_killed_region_is_exactly_what_can_not_be_read() {
         for round in 0.. {
             assert!(round < 10, "no kill has hit an asynchronous copy");
             let [victim, survivor] = [0, 1].map(|it| TWO_REGIONS[(seed as usize + round + it) % 2]);
+            let verdict = VerdictWatch::of_lab(&lab);
             kill_under_load(&mut lab, &clients, victim, &mut random);
             clients.check(&[survivor]);
             for bucket in &replicated {
@@ -48,6 +50,7 @@ fn the_loss_list_of_a_killed_region_is_exactly_what_can_not_be_read() {
                 break;
             }
             bring_back(&mut lab, victim, survivor);
+            verdict.end();
         }
     }
 }

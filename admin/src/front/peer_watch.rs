@@ -1,0 +1,101 @@
+//! Watches the heartbeats of the other processes: compares this machine's clock with theirs, and requests the reports
+//! of gateways whose heartbeats have stopped. Those are the gateways that can't write to the database.
+
+use std::sync::atomic::Ordering;
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use futures::future::join_all;
+use holdfast_admin_api::api::GetHealth;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, SeenProcess, ServiceReport};
+use holdfast_types::Region;
+use http::Request;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+use super::ask;
+use super::gather::view_of;
+use crate::catalog::AdminFacts;
+use crate::outcomes::clocks::skews;
+use crate::peer::LIVES_MS;
+use crate::sampled::QUERY_LIMIT;
+
+/// The query of `/healthz` that returns a [`PeerReport`]. It needs no signature, which would need the database.
+pub(super) const REPORT_QUERY: &str = "report=peer";
+/// Bounds the requests while a failure affects all gateways.
+const MAX_FETCHED: usize = 16;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct PeerReport {
+    /// Another process may have taken over the address.
+    pub(super) id: Option<Uuid>,
+    pub(super) service: ServiceReport,
+}
+
+/// Keeps `facts.requests` up to date. Never returns.
+#[boxed]
+pub async fn watch_peers(facts: AdminFacts, metadata: Metadata) {
+    let health = &facts.requests;
+    let mut gateways: Vec<SeenProcess> = Vec::new();
+    loop {
+        sleep(health.probe_interval()).await;
+        let rows = timeout(QUERY_LIMIT, metadata.processes()).await;
+        let rows = rows.ok().and_then(Result::ok);
+        let is_current = rows.is_some();
+        if let Some(rows) = rows {
+            check_own_clock(&facts, &rows, metadata.now_ms());
+            gateways = other_gateways(&facts, rows);
+        }
+        let mut requests = Vec::new();
+        for row in &gateways {
+            if (!is_current || row.seen_ms_ago > LIVES_MS / 2) && requests.len() < MAX_FETCHED {
+                requests.push(timeout(QUERY_LIMIT, fetch(&facts, &row.process)));
+            }
+        }
+        let reports = join_all(requests).await;
+        *health.fetched.lock() = reports.into_iter().flatten().flatten().collect();
+    }
+}
+
+fn check_own_clock(facts: &AdminFacts, rows: &[SeenProcess], database_ms: u64) {
+    let health = &facts.requests;
+    let mut skews = skews(rows, database_ms).into_iter();
+    let is_wrong = skews.any(|it| it.process.name == health.name && it.should_leave());
+    if is_wrong && !health.has_wrong_clock.load(Ordering::Relaxed) {
+        tracing::warn!(
+            "this machine's clock is far from those of the other machines: synchronise it"
+        );
+    }
+    health.has_wrong_clock.store(is_wrong, Ordering::Relaxed);
+}
+
+/// Only those that sent a heartbeat while this process ran: a restored database lists the addresses of another cluster.
+fn other_gateways(facts: &AdminFacts, mut rows: Vec<SeenProcess>) -> Vec<SeenProcess> {
+    rows.retain(|it| {
+        it.process.role == ProcessRole::Gateway
+// Older releases have no report.
+&& it.process.service.clock_ms.is_some()
+            && it.process.name != facts.requests.name
+            && u128::from(it.seen_ms_ago) < facts.began.elapsed().as_millis()
+    });
+    rows.sort_by_key(|it| it.seen_ms_ago);
+    rows
+}
+
+async fn fetch(
+    facts: &AdminFacts,
+    gateway: &ClusterProcess,
+) -> Option<(String, (Region, ServiceReport))> {
+    let target = format!("{}?{REPORT_QUERY}", GetHealth::PATH);
+    let (head, ()) = Request::get(target).body(()).ok()?.into_parts();
+    let response = ask(&facts.https, &gateway.admin_address, &head, Bytes::new())
+        .await
+        .ok()?;
+    let report: PeerReport = view_of(response).await?;
+    let region = gateway.region.as_ref().unwrap_or(&facts.first_region);
+    (report.id == Some(gateway.id))
+        .then(|| (gateway.name.clone(), (region.clone(), report.service)))
+}

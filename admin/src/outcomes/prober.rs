@@ -1,0 +1,135 @@
+//! A gateway's probes, which find failures without clients, and requests that hang or never arrive.
+//!
+//! They take the steps of a request one by one: the S3 listener, the database over the clients' connections, and the
+//! drives. No bucket or object exists for them.
+
+use std::time::{Duration, Instant};
+
+use async_recursion::async_recursion as boxed;
+use holdfast_gateway::ops::{DataFault, DataProbe};
+use holdfast_gateway::outcomes::{Fault, PROBE_HEADER};
+use holdfast_metadata::Metadata;
+use holdfast_net::server::Proxies;
+use holdfast_net::{HttpUrl, probe_listener};
+use holdfast_s3::header::HOST_ID;
+use holdfast_types::ClusterId;
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+use super::RequestHealth;
+
+/// An overloaded gateway refuses clients before its queues are this long.
+const LIMIT: Duration = Duration::from_secs(15);
+const DATA_NOT_WRITTEN: &str = "the drives can't be written";
+
+/// See the module.
+pub struct Prober {
+    /// Receives the results.
+    pub health: RequestHealth,
+    /// The cluster that must respond.
+    pub cluster: ClusterId,
+    /// The gateway's id in the table of processes.
+    pub gateway: Uuid,
+    /// A handle for clients.
+    pub metadata: Metadata,
+    /// The probe of the drives.
+    pub data: DataProbe,
+    /// The gateway's own S3 listener.
+    pub listener: HttpUrl,
+    /// The proxies that this listener trusts.
+    pub proxies: Proxies,
+    /// The address that the gateways of its region share.
+    pub shared: Option<HttpUrl>,
+}
+
+impl Prober {
+    /// Never returns.
+    #[boxed]
+    pub async fn run(self) {
+        tokio::join!(self.follow_gateway(), self.follow_address());
+    }
+
+    async fn follow_gateway(&self) {
+        let window = self.health.window;
+        let (mut data_probed, mut is_failing) = (Instant::now(), false);
+        loop {
+            sleep(self.health.probe_interval()).await;
+            let began = Instant::now();
+            let (listener, read, write) = tokio::join!(
+                step(
+                    "the S3 listener does not respond",
+                    self.request(&self.listener, &self.proxies)
+                ),
+                step("the metadata can't be read", self.metadata.probe_read()),
+                step(
+                    "the metadata can't be written",
+                    self.metadata.probe_write(self.gateway)
+                ),
+            );
+            let (mut read, mut write) = (listener.clone().and(read), listener.and(write));
+            // It costs syncs on several drives, so it is rare while all is well.
+            if write.is_ok() && (is_failing || data_probed.elapsed() >= window) {
+                data_probed = Instant::now();
+                match timeout(LIMIT, self.data.run()).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(DataFault::Read(cause))) => {
+                        read = Err(Fault::new("the drives can't be read", &cause))
+                    }
+                    Ok(Err(DataFault::Write(cause))) => {
+                        write = Err(Fault::new(DATA_NOT_WRITTEN, &cause))
+                    }
+                    Err(_) => write = Err(timed_out(DATA_NOT_WRITTEN)),
+                }
+            }
+            let mut state = self.health.state.lock();
+            state.reads.add_probe(read, began, window);
+            state.writes.add_probe(write, began, window);
+            is_failing = state.reads.probes.is_open() || state.writes.probes.is_open();
+        }
+    }
+
+    async fn follow_address(&self) {
+        let Some(url) = &self.shared else {
+            return;
+        };
+        loop {
+            sleep(self.health.probe_interval()).await;
+            let began = Instant::now();
+            let result = step(
+                "no gateway responds",
+                self.request(url, &Proxies::default()),
+            )
+            .await;
+            let result = result
+                .map_err(|it| Fault::new(it.error, &format!("{}: {}", url.authority(), it.cause)));
+            let mut state = self.health.state.lock();
+            let streak = state.address.get_or_insert_default();
+            streak.add(result.into(), began..Instant::now(), self.health.window);
+        }
+    }
+
+    /// Any response of this cluster counts, also `SlowDown` and an older release's refusal.
+    async fn request(&self, url: &HttpUrl, proxies: &Proxies) -> Result<(), String> {
+        let response = probe_listener(url, proxies, PROBE_HEADER).await;
+        let response = response.map_err(|it| it.to_string())?;
+        let status = response.status();
+        match response.headers().get(HOST_ID) {
+            Some(id) if *id == self.cluster.to_string() => Ok(()),
+            _ => Err(format!(
+                "a server that is not of this cluster responded with {status}"
+            )),
+        }
+    }
+}
+
+async fn step<E: std::fmt::Display>(
+    error: &str,
+    work: impl Future<Output = Result<(), E>>,
+) -> Result<(), Fault> {
+    let result = timeout(LIMIT, work).await.map_err(|_| timed_out(error))?;
+    result.map_err(|cause| Fault::new(error, &cause))
+}
+
+fn timed_out(error: &str) -> Fault {
+    Fault::new(error, &format!("no response in {} s", LIMIT.as_secs()))
+}

@@ -1,0 +1,134 @@
+//! Writes a small blob by the default policy, reads it back and deletes it.
+//!
+//! The metadata never learns of the blob, so it is in no listing, quota, event or journal. If the process crashes
+//! before the deletion, the inventory finds the fragments like those of any interrupted write.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use futures::{TryStreamExt as _, stream};
+use holdfast_erasure::{Blobs, PutError, PutSpec, Receipt};
+use holdfast_metadata::Metadata;
+use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio_util::task::TaskTracker;
+
+use super::Gateway;
+use super::write::Unpublished;
+
+const CONTENT: &[u8] = b"A gateway wrote this to check that the drives work.";
+const LEN: u64 = CONTENT.len() as u64;
+/// A stopping process waits for the deletion.
+const DELETE_LIMIT: Duration = Duration::from_secs(3);
+const MAX_LEFTOVERS: usize = 32;
+
+/// See the module.
+#[derive(Clone)]
+pub struct DataProbe {
+    metadata: Metadata,
+    policy: Arc<str>,
+    blobs: Blobs,
+    tasks: TaskTracker,
+    /// The next probe deletes these again: a slow drive may commit a fragment after its first deletion.
+    leftovers: Arc<Mutex<Vec<(DriveId, FragmentId)>>>,
+}
+
+/// The step of a [`DataProbe`] that failed, with the cause.
+#[derive(Debug)]
+pub enum DataFault {
+    /// The blob was not stored.
+    Write(String),
+    /// It was stored, but not read back.
+    Read(String),
+}
+
+impl DataProbe {
+    /// `blobs` must not be the gateway's own, whose counters and memory belong to its clients.
+    #[must_use]
+    pub fn new(gateway: &Gateway, blobs: Blobs) -> Self {
+        Self {
+            metadata: gateway.metadata.clone(),
+            policy: Arc::clone(&gateway.default_policy),
+            blobs,
+            tasks: gateway.tasks.clone(),
+            leftovers: Arc::default(),
+        }
+    }
+
+    /// Does nothing in a region without drives. The blob is deleted even if this future is dropped.
+    ///
+    /// # Errors
+    /// See [`DataFault`].
+    #[boxed]
+    pub async fn run(&self) -> Result<(), DataFault> {
+        let region = self.metadata.region();
+        let has_drives = self
+            .blobs
+            .known_drives()
+            .iter()
+            .any(|it| it.region == *region);
+        let policy = self.metadata.policy(&self.policy).await;
+        let policy = policy.map_err(|it| DataFault::Write(it.to_string()))?;
+        let Some(policy) = policy.filter(|_| has_drives) else {
+            return Ok(());
+        };
+        let spec = PutSpec::new(BlobId::generate(), LEN, policy.scheme_in(region, LEN));
+        let (probe, (sender, result)) = (self.clone(), oneshot::channel());
+        self.tasks.spawn(async move {
+            let (written, result) = probe.write_and_read(spec).await;
+            sender.send(result).ok();
+            probe
+                .delete(written.map(|it| it.fragments).unwrap_or_default())
+                .await;
+        });
+        result
+            .await
+            .map_err(|it| DataFault::Write(it.to_string()))?
+    }
+
+    async fn write_and_read(&self, spec: PutSpec) -> (Option<Unpublished>, Result<(), DataFault>) {
+        let body = stream::iter([Ok::<_, Infallible>(Bytes::from_static(CONTENT))]);
+        match self.blobs.put(spec, body).await {
+            Ok(receipt) => (
+                Some(Unpublished::of(&receipt)),
+                self.read(receipt).await.map_err(DataFault::Read),
+            ),
+            Err(PutError::Quorum(lost)) => (
+                Unpublished::left_by(&lost),
+                Err(DataFault::Write(lost.to_string())),
+            ),
+            Err(error) => (None, Err(DataFault::Write(error.to_string()))),
+        }
+    }
+
+    async fn read(&self, receipt: Receipt) -> Result<(), String> {
+        let location = BlobLocation {
+            blob: receipt.blob,
+            len: receipt.len,
+            placement: receipt.placement,
+        };
+        let pieces = self
+            .blobs
+            .get(location, 0..LEN)
+            .try_collect::<Vec<Bytes>>()
+            .await;
+        match pieces.map_err(|it| it.to_string())?.concat() == CONTENT {
+            true => Ok(()),
+            false => Err("the bytes differ from those written".to_owned()),
+        }
+    }
+
+    async fn delete(&self, written: Vec<(DriveId, FragmentId)>) {
+        let mut all = written.clone();
+        all.append(&mut self.leftovers.lock());
+        let deletion = tokio::time::timeout(DELETE_LIMIT, self.blobs.delete(all.clone())).await;
+        let gone = deletion.unwrap_or_default().gone;
+        all.retain(|it| written.contains(it) || !gone.contains(it));
+        all.truncate(MAX_LEFTOVERS);
+        self.leftovers.lock().extend(all);
+    }
+}

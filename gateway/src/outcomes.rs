@@ -1,0 +1,169 @@
+//! Counts the S3 requests that succeeded, and those that failed through the store's own fault.
+//!
+//! An error that a client can provoke in a healthy store counts as neither: every 4xx, `SlowDown`, and a 503 for its
+//! choice of KMS key, session token, storage class, object size or commit mode. So bad requests can't raise an alarm,
+//! and can't hide one.
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use holdfast_erasure::{GetError, QuorumLost};
+use holdfast_metadata::MetadataError;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::header;
+use holdfast_s3::op::OperationKind;
+use holdfast_types::Drive;
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, Method};
+use parking_lot::Mutex;
+
+/// Marks the `OPTIONS` request by which a gateway probes an S3 listener.
+pub const PROBE_HEADER: HeaderName = HeaderName::from_static("x-holdfast-probe");
+
+const MAX_DISTINCT_ERRORS: usize = 32;
+
+/// The results of a gateway's requests.
+#[derive(Debug, Default)]
+pub struct Outcomes {
+    /// GET, HEAD and GetObjects.
+    pub reads: Counter,
+    /// All others.
+    pub writes: Counter,
+}
+
+impl Outcomes {
+    pub(crate) fn record(&self, head: &Parts, operation: &str, error: Option<&S3Error>) {
+        let counter = match head.method {
+            Method::OPTIONS => return,
+            Method::GET | Method::HEAD => &self.reads,
+            _ if operation == OperationKind::GetObjects.name() => &self.reads,
+            _ => &self.writes,
+        };
+        match error {
+            None => {
+                counter.succeeded.fetch_add(1, Ordering::Relaxed);
+            }
+            Some(error) if is_fault_of_store(error, &head.headers) => {
+                let cause = error.source().map(ToString::to_string);
+                counter.fail(Fault::new(error.to_string(), &cause.unwrap_or_default()));
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+fn is_fault_of_store(error: &S3Error, headers: &HeaderMap) -> bool {
+    let (ErrorCode::ServiceUnavailable, Some(cause)) = (error.code(), error.source()) else {
+        return error.code() == ErrorCode::InternalError;
+    };
+    if let Some(cause) = cause.downcast_ref::<MetadataError>() {
+        return !matches!(
+            cause,
+            MetadataError::Abandoned | MetadataError::StaleContext | MetadataError::Secret(_)
+        );
+    }
+    if let Some(lost) = cause.downcast_ref::<QuorumLost>() {
+        return !lost
+            .reasons
+            .iter()
+            .any(|it| it.reason.contains(Drive::FULL));
+    }
+    cause.is::<GetError>() || (cause.is::<RegionFailed>() && !headers.contains_key(header::COMMIT))
+}
+
+/// Another region did not store its synchronous copy.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct RegionFailed(pub(crate) String);
+
+/// Collects a [`Tally`]. A success takes no lock.
+#[derive(Debug, Default)]
+pub struct Counter {
+    succeeded: AtomicU64,
+    failures: Mutex<Tally>,
+}
+
+impl Counter {
+    pub(crate) fn fail(&self, fault: Fault) {
+        self.failures.lock().add(Err(fault).into());
+    }
+
+    /// The results since the previous call.
+    pub fn take(&self) -> Tally {
+        let mut tally = std::mem::take(&mut *self.failures.lock());
+        tally.succeeded = self.succeeded.swap(0, Ordering::Relaxed);
+        tally
+    }
+}
+
+/// Why a request or a probe failed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Fault {
+    /// Any client may see it.
+    pub error: String,
+    /// It may name drives and hosts.
+    pub cause: String,
+}
+
+impl Fault {
+    /// Shortens the cause, because heartbeats carry it.
+    pub fn new(error: impl Into<String>, cause: &dyn std::fmt::Display) -> Self {
+        Self {
+            error: error.into(),
+            cause: cause.to_string().chars().take(300).collect(),
+        }
+    }
+}
+
+/// The results of some requests.
+#[derive(Debug, Clone, Default)]
+pub struct Tally {
+    /// How many succeeded.
+    pub succeeded: u64,
+    /// How many failed.
+    pub failed: u64,
+    /// The count and the latest cause of each error.
+    errors: BTreeMap<String, (u64, String)>,
+}
+
+impl Tally {
+    /// Adds later results.
+    pub fn add(&mut self, later: Self) {
+        self.succeeded += later.succeeded;
+        self.failed += later.failed;
+        for (error, (count, cause)) in later.errors {
+            if self.errors.len() < MAX_DISTINCT_ERRORS || self.errors.contains_key(&error) {
+                let entry = self.errors.entry(error).or_default();
+                *entry = (entry.0 + count, cause);
+            }
+        }
+    }
+
+    /// 0 without any result.
+    #[must_use]
+    pub fn failed_percent(&self) -> u64 {
+        self.failed * 100 / (self.failed + self.succeeded).max(1)
+    }
+
+    /// The commonest error, with its latest cause.
+    #[must_use]
+    pub fn commonest(&self) -> Option<Fault> {
+        let (error, (_, cause)) = self.errors.iter().max_by_key(|(_, it)| it.0)?;
+        Some(Fault::new(error, cause))
+    }
+}
+
+impl From<Result<(), Fault>> for Tally {
+    fn from(result: Result<(), Fault>) -> Self {
+        Self {
+            succeeded: result.is_ok().into(),
+            failed: result.is_err().into(),
+            errors: result
+                .err()
+                .map(|it| (it.error, (1, it.cause)))
+                .into_iter()
+                .collect(),
+        }
+    }
+}
