@@ -1,4 +1,4 @@
-//! Backups of the metadata, and the end of the wait after a restore.
+//! Backups of the metadata, restore points, and the end of the wait after a restore.
 //!
 //! [`Backups`] takes them; what is said of them is here.
 
@@ -9,9 +9,13 @@ pub(crate) mod keeper;
 use std::time::Duration;
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::backups::{BackupView, BackupsView, TakeBackup};
+use holdfast_admin_api::backups::{
+    BackupView, BackupsView, ExtendRestorePoint, RestorePointView, RestorePointsView, TakeBackup,
+};
 use holdfast_admin_api::route::DoneView;
 use holdfast_metadata::backup::BACKUP_KEPT;
+use holdfast_metadata::restore_points::RestorePoint;
+use holdfast_metadata::row_journal::rfc3339;
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::{BucketName, ObjectKey};
 use uuid::Uuid;
@@ -22,7 +26,7 @@ use crate::error::AdminError;
 use crate::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
-handlers!(Admin: list, take, forget, confirm);
+handlers!(Admin: list, take, forget, confirm, list_points, extend_point, release_point);
 
 fn backup_target(request: &TakeBackup) -> Result<BackupTarget, AdminError> {
     let invalid = |error: S3Error| AdminError::invalid(error.text().to_owned());
@@ -62,10 +66,83 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetBackup>) -> Reply<DoneView
 }
 
 /// Takes a restored metadata for compared with the drives.
-async fn confirm(admin: &Admin, _: &Call<api::ConfirmRestore>) -> Reply<DoneView> {
-    if !admin.backups.confirm().await? {
+async fn confirm(admin: &Admin, call: &Call<api::ConfirmRestore>) -> Reply<DoneView> {
+    let named = Vec::from_iter(
+        call.params
+            .discard
+            .iter()
+            .flat_map(|it| it.split(','))
+            .map(str::to_owned),
+    );
+    let Some(discarded) = admin.backups.confirm(&named).await? else {
         return done("there is no restore to reconcile");
+    };
+    let kept = admin.metadata.restore_points().await?;
+    publish(admin, &kept).await;
+    let mut text = "the restored metadata is confirmed: garbage collection resumes".to_owned();
+    if let Some(end_ms) = kept.iter().map(|it| it.expires_ms).max() {
+        text += &format!(
+            " when the restore points end, at {} or with `holdfast admin metadata restore-point release NAME`",
+            rfc3339(end_ms)
+        );
     }
-    tracing::warn!("an operator confirmed the restored metadata: garbage collection resumes");
-    done("the restored metadata is confirmed: garbage collection resumes")
+    for point in discarded {
+        text += &format!(
+            ". That discards the objects and changes up to {} that only {} has",
+            rfc3339(point.taken_ms),
+            point.name()
+        );
+    }
+    tracing::warn!("{text}");
+    done(text)
+}
+
+async fn list_points(admin: &Admin, _: &Call<api::ListRestorePoints>) -> Reply<RestorePointsView> {
+    let points = admin.metadata.restore_points().await?;
+    Ok(RestorePointsView {
+        restore_points: points.iter().map(restore_point_view).collect(),
+    })
+}
+
+async fn extend_point(
+    admin: &Admin,
+    call: &Call<api::ExtendRestorePoint>,
+) -> Reply<RestorePointView> {
+    let ExtendRestorePoint { keep_days } = call.body()?;
+    let keep_ms = u64::from(keep_days) * 24 * 3_600_000;
+    let point = admin
+        .metadata
+        .extend_restore_point(&call.params.name, keep_ms)
+        .await?;
+    publish(admin, &[point]).await;
+    Ok(restore_point_view(&point))
+}
+
+async fn release_point(admin: &Admin, call: &Call<api::ReleaseRestorePoint>) -> Reply<DoneView> {
+    let point = admin
+        .metadata
+        .release_restore_point(&call.params.name)
+        .await?;
+    tracing::warn!("an operator released restore point {}", point.name());
+    publish(admin, &[point]).await;
+    done("the restore point is released: data that only it referred to may now be deleted")
+}
+
+async fn publish(admin: &Admin, points: &[RestorePoint]) {
+    if let Some(journal) = &admin.upkeep.drives.journal
+        && let Err(error) = journal.publish(points).await
+    {
+        tracing::warn!("{error}: the worker journal-upkeep tries again");
+    }
+}
+
+/// A restore point as the API and the commands show it.
+#[must_use]
+pub fn restore_point_view(point: &RestorePoint) -> RestorePointView {
+    RestorePointView {
+        name: point.name(),
+        cause: point.cause.text().to_owned(),
+        taken_ms: point.taken_ms,
+        expires_ms: (!point.is_open).then_some(point.expires_ms),
+    }
 }

@@ -3,6 +3,7 @@
 use holdfast_admin_api::probes::Readiness;
 use holdfast_metadata::cluster::AuditFailure;
 use holdfast_metadata::journal::{JournalState, JournalStatus};
+use holdfast_metadata::restore_points::Hold;
 use holdfast_types::{Drive, DriveState};
 
 use crate::writability::Writability;
@@ -15,6 +16,17 @@ pub(crate) fn with_audit(mut readiness: Readiness, failure: Option<AuditFailure>
         readiness
             .reasons
             .push(format!("the audit log can't be written: {cause}"));
+    }
+    readiness
+}
+
+/// An empty database has no drives, so only writes need this.
+pub(crate) fn with_hold(mut readiness: Readiness, hold: Option<Hold>) -> Readiness {
+    if let Some(hold @ Hold::Outdated) = hold {
+        readiness.writes = false;
+        readiness
+            .reasons
+            .push(format!("writes are refused: {}", hold.reason()));
     }
     readiness
 }

@@ -32,6 +32,8 @@ use crate::lease::Fence;
 use crate::model::Upload;
 use crate::pin::Pin;
 use crate::queries::found::ReplicationHint;
+use crate::queues::floors::FloorTracker;
+use crate::restore_points::Hold;
 use crate::rule_cache::RuleCache;
 use crate::servers::DatabaseProbe;
 use crate::sql::Tx;
@@ -91,6 +93,8 @@ struct Inner {
     secrets: Arc<Secrets>,
     contexts: Arc<ContextCache>,
     replication_hint: ReplicationHint,
+    hold: parking_lot::RwLock<Option<Hold>>,
+    floors: parking_lot::Mutex<FloorTracker>,
     /// Held while a short page of a snapshot is completed in the background.
     storing_ranges: Arc<tokio::sync::Mutex<()>>,
 }
@@ -174,6 +178,8 @@ impl Metadata {
                 secrets: Arc::default(),
                 contexts: Arc::new(ContextCache::new(config.postgres_connections)),
                 replication_hint: ReplicationHint::default(),
+                floors: parking_lot::Mutex::default(),
+                hold: parking_lot::RwLock::default(),
                 storing_ranges: Arc::default(),
             }),
             fence: None,
@@ -363,6 +369,7 @@ mod console;
 mod copying;
 mod dead_letters;
 mod demand;
+mod drills;
 mod duty;
 mod find_many;
 mod groups;
@@ -388,6 +395,7 @@ mod read_modes;
 mod reencode;
 mod regions;
 mod repair;
+mod restore_points;
 mod row_journal;
 mod samples;
 mod sealing;

@@ -7,6 +7,8 @@ use holdfast_types::mark::Epoch;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
+use crate::restore_points::Hold;
+
 /// Whether the drives belong to this database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claim {
@@ -29,6 +31,8 @@ pub struct MarkRecords {
     pub claim: Claim,
     /// See [`crate::Metadata::reconcile_pending`].
     pub reconcile_pending_since_ms: Option<u64>,
+    /// Why S3 requests are refused.
+    pub hold: Option<Hold>,
     /// The drives that were ever marked.
     pub drives: BTreeMap<DriveId, MarkRecord>,
 }

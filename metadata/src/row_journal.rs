@@ -8,12 +8,18 @@
 //! the last one. An unconfirmed segment is a side branch, and its rows are sent again.
 //! `docs/internals/adr/0028-a-journal-of-postgresql.md` has the reasons.
 
-mod catalog;
-mod file;
+pub(crate) mod catalog;
+mod conflicts;
+pub(crate) mod drill;
+pub(crate) mod file;
+mod merge;
 mod rebuild;
+mod replay;
 pub(crate) mod segment;
+pub(crate) mod staging;
 pub(crate) mod state;
 mod survey;
+mod truncation;
 
 use std::io;
 
@@ -21,6 +27,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 pub use self::file::{FileName, SegmentId};
+pub use self::merge::{MergedFile, Run};
 pub use self::rebuild::{RebuildProgress, rebuild};
 pub use self::segment::{FileSink, SegmentWriter};
 pub use self::state::{Confirmation, RecoveryPoint, RegionJournal};

@@ -3,6 +3,8 @@
 //! `writer` stores a segment every two seconds, `upkeep` repairs and trims the files, and `holders` chooses their drives.
 
 mod holders;
+mod merging;
+mod points;
 mod upkeep;
 mod writer;
 
@@ -27,6 +29,8 @@ pub struct JournalDrives {
     pub drives: Arc<dyn FragmentStore>,
     /// Their journal files.
     pub files: Arc<dyn JournalStore>,
+    /// Their marks, which show a database that went back.
+    pub marks: Option<crate::Marks>,
 }
 
 impl JournalDrives {
@@ -52,15 +56,18 @@ impl JournalDrives {
                     .filter(|it| holders.contains(&it.id));
                 holders.contains(&leaving) && !is_enough(&Vec::from_iter(others), &drives)
             };
+            let mut points = survey.restore_points();
+            points.retain(|it| it.is_kept(self.metadata.trusted_ms()));
+            let plans = points
+                .iter()
+                .map(|it| it.taken_ms)
+                .chain([u64::MAX])
+                .filter_map(|it| survey.plan(it).ok());
             // A region that gives up all its drives gives up its journal too.
-            let plan = survey.plan(u64::MAX).ok().filter(|_| !staying.is_empty());
-            let left = plan.map_or(0, |plan| {
-                plan.files
-                    .iter()
-                    .map(|it| &survey.files[it])
-                    .filter(is_left)
-                    .count()
-            });
+            let needed = plans
+                .filter(|_| !staying.is_empty())
+                .flat_map(|it| it.files);
+            let left = needed.map(|it| &survey.files[&it]).filter(is_left).count();
             if left == 0 || Instant::now() > end {
                 return left;
             }

@@ -11,10 +11,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use holdfast_metadata::marks::MarkRecords;
+use futures::future::select_ok;
+use holdfast_metadata::marks::{Claim, MarkRecords};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::mark::{Mark, MarkStore};
-use holdfast_types::{DriveId, FragmentStore};
+use holdfast_types::{DriveId, FragmentStore, JournalStore};
 use parking_lot::Mutex;
 
 pub use self::marker::{MarkError, Marker, RunningMarker};
@@ -25,6 +26,7 @@ pub struct Marks {
     metadata: Metadata,
     fragments: Arc<dyn FragmentStore>,
     store: Arc<dyn MarkStore>,
+    journal: Option<Arc<dyn JournalStore>>,
     status: Arc<Mutex<MarkStatus>>,
 }
 
@@ -48,8 +50,35 @@ impl Marks {
             metadata,
             fragments,
             store,
+            journal: None,
             status: Arc::default(),
         }
+    }
+
+    /// With the drives' journal, a new epoch keeps the state that the database has lost as a restore point.
+    #[must_use]
+    pub fn with_journal(mut self, files: Arc<dyn JournalStore>) -> Self {
+        self.journal = Some(files);
+        self
+    }
+
+    /// Whether the database holds the drives and has not gone back, judged by the first of `drives` to respond.
+    pub(crate) async fn is_database_current(&self, drives: Vec<DriveId>) -> io::Result<bool> {
+        if drives.is_empty() {
+            return Err(io::Error::other("no drive is online"));
+        }
+        let mut reads = Vec::new();
+        for drive in drives {
+            reads.push(Box::pin(async move {
+                self.of(drive).await.map(|mark| (drive, mark))
+            }));
+        }
+        let (drive, mark) = select_ok(reads).await?.0;
+        // After the mark: its counter was committed before it was written.
+        let records = self.records().await.map_err(io::Error::other)?;
+        let is_known =
+            |mark: Mark| records.epoch.may_use(mark.epoch) && !is_ahead(&records, drive, mark);
+        Ok(records.claim == Claim::Held && mark.is_none_or(is_known))
     }
 
     pub(crate) fn status(&self) -> MarkStatus {
@@ -104,6 +133,11 @@ impl Marks {
         };
         Ok(records)
     }
+}
+
+/// Whether a drive has a counter of this epoch that the database has not issued.
+fn is_ahead(records: &MarkRecords, drive: DriveId, mark: Mark) -> bool {
+    mark.epoch.id == records.epoch.id && mark.counter > records.of(drive).issued
 }
 
 fn counter(mark: Option<Mark>) -> u64 {

@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use holdfast_admin_api::units::bytes;
-use holdfast_admin_cli::backups::{BackupArgs, BackupsCommand, ReconcileArgs};
+use holdfast_admin_cli::backups::{BackupArgs, BackupsCommand, ReconcileArgs, RestorePointCommand};
 use holdfast_admin_cli::progress::Progress;
 use holdfast_admin_cli::show::headed;
 use holdfast_admin_cli::{Admin, out};
@@ -37,6 +37,9 @@ pub(crate) enum MetadataCommand {
     /// List and forget backups.
     #[command(subcommand)]
     Backups(BackupsCommand),
+    /// List, extend and release the states that PostgreSQL has lost and the drives keep.
+    #[command(subcommand)]
+    RestorePoint(RestorePointCommand),
     /// Recover lost metadata from the journal of PostgreSQL, or from a backup that was stored in a bucket. Reads the
     /// drives of a stopped store or storage nodes. Without --to, lists what they have.
     RecoverBackup(RecoverArgs),
@@ -82,6 +85,9 @@ pub(super) async fn run(
     match command {
         MetadataCommand::Backup(args) => Admin::new(connection)?.backup(args).await,
         MetadataCommand::Backups(command) => Admin::new(connection)?.backups(command).await,
+        MetadataCommand::RestorePoint(command) => {
+            Admin::new(connection)?.restore_point(command).await
+        }
         MetadataCommand::Reconcile(args) => Admin::new(connection)?.reconcile(args).await,
         MetadataCommand::Verify(FileArgs { file }) => {
             let info = tokio::task::spawn_blocking(move || read(&file, as_json)).await??;

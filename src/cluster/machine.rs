@@ -81,7 +81,8 @@ async fn serve(
     let interim = TcpListener::from_std(admin.try_clone()?)?;
     listeners.admin = TcpListener::from_std(admin)?;
     let (opened, transport) = (stop.child_token(), listeners.admin_transport());
-    let (front, limits) = (Arc::new(WaitingFront), listeners.limits.clone());
+    let since = Instant::now();
+    let (front, limits) = (Arc::new(WaitingFront { since }), listeners.limits.clone());
     tokio::spawn(serve_admin(
         interim,
         transport,
@@ -103,7 +104,12 @@ async fn serve(
     let Some(metadata) = metadata.transpose()? else {
         return Ok(());
     };
-    if has_used_drives && metadata.nodes().await.is_ok_and(|nodes| nodes.is_empty()) {
+    let node = &settings.storage_node.node;
+    let is_empty = metadata.nodes().await.is_ok_and(|nodes| nodes.is_empty());
+    if is_empty && !has_used_drives {
+        metadata.forget_used_node(node).await?;
+    } else if is_empty {
+        metadata.note_used_node(node).await?;
         tracing::error!(
             "this machine's drives have been used, but the database has no storage nodes: check its URL. If the database \
              was lost, rebuild it from the drives with `holdfast admin metadata recover-backup` and `metadata restore`"

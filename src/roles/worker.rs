@@ -1,5 +1,6 @@
 //! The worker: all background work, and what is seen of it.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,9 @@ use holdfast_admin::drives::{DriveHost, DriveSet, RetireDrives};
 use holdfast_admin::upkeep::{Upkeep, remember_orders};
 use holdfast_erasure::Blobs;
 use holdfast_links::workers::{ImportWorker, LinkWorker};
+use holdfast_metadata::drill::DrillJournal;
 use holdfast_metadata::drives::DriveDuty;
+use holdfast_replication::drill::DrillWorker;
 use holdfast_replication::journal::{JournalDrives, JournalUpkeep, JournalWriter};
 use holdfast_replication::{
     Census, Chore, DrainHandle, Drainer, EventFacts, Haste, HistoryCuts, HistoryJobs, Inventory,
@@ -17,7 +20,7 @@ use holdfast_replication::{
     Spreader, Sweeper, WebhookBoard, WorkerConfig, Workers,
 };
 use holdfast_sealing::Keyring;
-use holdfast_types::{FragmentStore, JournalStore};
+use holdfast_types::{FragmentStore, JournalStore, Shelf};
 use tokio::sync::watch;
 
 use super::Cluster;
@@ -46,6 +49,10 @@ pub(crate) struct Ground<'a> {
     pub(crate) fragments: Arc<dyn FragmentStore>,
     /// Their files of PostgreSQL's journal.
     pub(crate) journal_files: Arc<dyn JournalStore>,
+    /// Their files of SQLite's journal.
+    pub(crate) journal_shelves: Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + Send + Sync>,
+    /// For temporary files.
+    pub(crate) data_folder: &'a Path,
     /// Starts what looks after them, and says who has them.
     pub(crate) host: &'a (dyn Fn(&Workers) -> Arc<dyn DriveHost> + Send + Sync),
     /// The master keys.
@@ -106,6 +113,7 @@ impl Worker {
             ground.cluster.first_region.clone(),
         ));
         start_chores(&workers, &ground, config);
+        start_drills(&workers, &ground);
         let webhooks = start_webhooks(&workers, &ground, config);
         let drives = start_drive_set(&workers, &ground, config, &placing.drain, host);
         let upkeep = Arc::new(Upkeep {
@@ -119,7 +127,7 @@ impl Worker {
         Ok(Self {
             journal: ground
                 .journal()
-                .map(|region| start_journal(&workers, &ground, region)),
+                .map(|region| start_journal(&workers, &ground, config, region)),
             workers,
             upkeep,
             placing,
@@ -132,13 +140,8 @@ impl Worker {
 
     /// Ends all of them after the step that each is in.
     pub(crate) async fn stop(self) {
-        if let Some(journal) = self.journal
-            && !matches!(
-                tokio::time::timeout(FLUSH_DEADLINE, journal.flush()).await,
-                Ok(Ok(()))
-            )
-        {
-            tracing::warn!("the last changes are not in the metadata journal until a worker runs");
+        if let Some(journal) = self.journal {
+            flush_journal(journal).await;
         }
         if !self.workers.stop(DEADLINE).await {
             tracing::warn!("background work was interrupted; it continues at the next start");
@@ -153,14 +156,46 @@ impl Ground<'_> {
             metadata: self.cluster.metadata.clone(),
             drives: Arc::clone(&self.fragments),
             files: Arc::clone(&self.journal_files),
+            marks: self.marks.clone(),
         })
     }
 }
 
-fn start_journal(workers: &Workers, ground: &Ground<'_>, region: JournalDrives) -> JournalWriter {
+fn start_journal(
+    workers: &Workers,
+    ground: &Ground<'_>,
+    config: &WorkerConfig,
+    region: JournalDrives,
+) -> JournalWriter {
     workers.start(JournalWriter::new(region.clone(), ground.cluster.id));
-    workers.start(JournalUpkeep::new(region.clone()));
+    workers.start(JournalUpkeep::new(region.clone(), config));
     JournalWriter::new(region, ground.cluster.id)
+}
+
+/// Stores the waiting changes at the stop of a process.
+pub(crate) async fn flush_journal(journal: JournalWriter) {
+    let flushed = tokio::time::timeout(FLUSH_DEADLINE, journal.flush()).await;
+    if !matches!(flushed, Ok(Ok(()))) {
+        tracing::warn!(
+            "the last changes are not in the metadata journal until a worker or gateway runs"
+        );
+    }
+}
+
+fn start_drills(workers: &Workers, ground: &Ground<'_>) {
+    let (region, shelves) = (ground.journal(), Arc::clone(&ground.journal_shelves));
+    let journal = move || match &region {
+        Some(region) => {
+            let drives = region.drives.drives().iter().map(|it| it.id).collect();
+            DrillJournal::Postgres(Arc::clone(&region.files), drives)
+        }
+        None => DrillJournal::Sqlite(shelves()),
+    };
+    let (metadata, folder) = (
+        ground.cluster.metadata.clone(),
+        ground.data_folder.to_owned(),
+    );
+    workers.start(DrillWorker::new(metadata, Box::new(journal), folder));
 }
 
 fn start_placing(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) -> Placing {

@@ -47,6 +47,15 @@ impl Server {
         String::from_utf8(output.stdout).expect("it says text")
     }
 
+    /// Lets the store free space again after a confirmed restore. An older release has no restore points.
+    pub fn release_restore_points(&self) {
+        let status = self.admin_json(&["status"]);
+        for point in status["restore_points"].as_array().into_iter().flatten() {
+            let name = point["name"].as_str().expect("it has a name");
+            self.admin_does(&["metadata", "restore-point", "release", name]);
+        }
+    }
+
     /// The same where it must be refused; why.
     pub fn admin_refuses(&self, words: &[&str]) -> String {
         let output = self.admin(words);

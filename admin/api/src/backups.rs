@@ -16,8 +16,18 @@ endpoints! {
     /// the bucket.
     ForgetBackup(id): DELETE "/admin/v1/metadata/backups/{id}",
         () => DoneView, all_rights();
-    /// Confirms that restored metadata was compared with the drives.
-    ConfirmRestore: POST "/admin/v1/metadata/reconciled",
+    /// Confirms that restored metadata was compared with the drives. `discard` names restore points, separated by
+    /// commas. It is required after a truncated table, and after a rollback by over five minutes.
+    ConfirmRestore(; discard): POST "/admin/v1/metadata/reconciled",
+        () => DoneView, all_rights();
+    /// Lists the states that PostgreSQL has lost and the drives keep.
+    ListRestorePoints: GET "/admin/v1/metadata/restore-points",
+        () => RestorePointsView;
+    /// Keeps a restore point longer.
+    ExtendRestorePoint(name): POST "/admin/v1/metadata/restore-points/{name}/extend",
+        ExtendRestorePoint => RestorePointView, all_rights();
+    /// Ends a restore point, so that its data may be deleted.
+    ReleaseRestorePoint(name): DELETE "/admin/v1/metadata/restore-points/{name}",
         () => DoneView, all_rights();
 }
 
@@ -69,4 +79,35 @@ pub struct TakeBackup {
     /// How long to keep the data that the backup refers to. The default is seven days.
     #[serde(default)]
     pub keep_seconds: Option<u64>,
+}
+
+/// `GET /admin/v1/metadata/restore-points`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RestorePointsView {
+    /// Oldest first.
+    pub restore_points: Vec<RestorePointView>,
+}
+
+/// A state that the database has lost. No data is deleted from the drives while it is kept.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RestorePointView {
+    /// Its name.
+    pub name: String,
+    /// How the database lost it.
+    pub cause: String,
+    /// It contains everything committed before this time, in milliseconds since 1970.
+    pub taken_ms: u64,
+    /// When it ends; `null` until an operator has restored it or confirmed the database.
+    pub expires_ms: Option<u64>,
+}
+
+/// The body of `POST /admin/v1/metadata/restore-points/{name}/extend`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ExtendRestorePoint {
+    /// Keep it for at least this many days from now.
+    pub keep_days: u16,
 }

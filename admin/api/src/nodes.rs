@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::endpoint::endpoints;
 use crate::route::DoneView;
 
+/// The phrase by which `apply` recognises that a node was refused for its used drives. All releases send it.
+pub const FOREIGN_DRIVES: &str = "has drives of another cluster";
+
 endpoints! {
     /// Lists the storage nodes.
     ListNodes: GET "/admin/v1/nodes",

@@ -7,7 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_types::DriveClass;
 use serde::{Deserialize, Serialize};
 
-use self::cluster::{DatabaseStatus, NodeStatus, ProcessStatus, RecoveryPointView, RegionStatus};
+use self::cluster::{
+    DatabaseStatus, DrillView, NodeStatus, ProcessStatus, RecoveryPointView, RegionStatus,
+};
+use crate::backups::RestorePointView;
 use crate::clock::ClockView;
 use crate::drives::DriveView;
 use crate::endpoint::endpoints;
@@ -89,6 +92,12 @@ pub struct StatusView {
     /// How much of PostgreSQL each region's drives can rebuild; empty with SQLite.
     #[serde(default)]
     pub recovery_points: Vec<RecoveryPointView>,
+    /// The recovery drills of each region that has drives.
+    #[serde(default)]
+    pub drills: Vec<DrillView>,
+    /// States that the database has lost. While there is one, it holds all of `garbage` and `old_copies` on the drives.
+    #[serde(default)]
+    pub restore_points: Vec<RestorePointView>,
     /// When the metadata was restored, if it has not been reconciled since. No data is deleted until then.
     #[serde(default)]
     pub reconcile_pending_since_ms: Option<u64>,
@@ -124,6 +133,9 @@ pub struct StatusView {
     /// The fields whose numbers are too large to count exactly. All others are exact.
     #[serde(default)]
     pub inexact: BTreeMap<String, Inexact>,
+    /// The ages of the parts that may come from an earlier query, such as `replication_backlog`.
+    #[serde(default)]
+    pub sample_ages_seconds: BTreeMap<String, u64>,
 }
 
 /// The number of drives in a region.

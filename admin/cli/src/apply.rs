@@ -1,7 +1,7 @@
 //! `holdfast admin apply`: brings a cluster to what a file says, over the admin API.
 //!
 //! It plans from what is there ([`plan`]), does one kind of change, looks again and plans anew, so a run
-//! that was cut is finished by the next. What failed keeps nothing else from being done.
+//! that was cut is finished by the next. What failed keeps nothing else from being done, unless the database may be lost.
 
 mod access;
 mod file;
@@ -18,7 +18,7 @@ use clap::Args;
 use holdfast_admin_api::api;
 use holdfast_admin_api::applied::AppliedChange;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
-use holdfast_admin_api::nodes::NodeView;
+use holdfast_admin_api::nodes::{FOREIGN_DRIVES, NodeView};
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -162,7 +162,7 @@ impl Run<'_> {
                 return Ok(plan);
             };
             let next = untried.into_iter().filter(|it| it.stage == stage);
-            self.make(next.collect(), report).await?;
+            self.make(next.collect(), &cluster, report).await?;
             zones_are_fresh |= stage == Stage::Node;
         }
     }
@@ -179,11 +179,22 @@ impl Run<'_> {
 
     /// Makes changes that don't need each other. Those that may work later are planned again, as long as
     /// there is time.
-    async fn make(&mut self, changes: Vec<Change>, report: &mut Report) -> anyhow::Result<()> {
+    async fn make(
+        &mut self,
+        changes: Vec<Change>,
+        cluster: &Cluster,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
         let mut later = Vec::new();
         for change in changes {
             match self.make_one(&change).await {
                 Outcome::Unavailable(reason) => later.push((change, reason)),
+                // The file's buckets would be created again, and look empty to their clients.
+                Outcome::Failed(reason)
+                    if cluster.buckets.is_empty() && reason.contains(FOREIGN_DRIVES) =>
+                {
+                    anyhow::bail!("stopped, because the cluster's database may be lost: {reason}")
+                }
                 outcome => report.add(change, outcome)?,
             }
         }

@@ -7,7 +7,9 @@ use async_recursion::async_recursion as boxed;
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use holdfast_admin_api::api;
-use holdfast_admin_api::backups::{BackupView, BackupsView, TakeBackup};
+use holdfast_admin_api::backups::{
+    BackupView, BackupsView, ExtendRestorePoint, RestorePointView, RestorePointsView, TakeBackup,
+};
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::units::bytes;
 
@@ -25,6 +27,27 @@ pub enum BackupsCommand {
         /// The backup's id, as `backups list` shows it.
         #[arg(value_name = "ID")]
         id: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum RestorePointCommand {
+    /// List the restore points. `recover-backup --point NAME` recovers one.
+    List,
+    /// Keep a restore point longer. No space is freed meanwhile.
+    Extend {
+        /// The restore point.
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Keep it for at least this many days from now.
+        #[arg(long, value_name = "DAYS")]
+        keep_days: u16,
+    },
+    /// End a restore point, so that space is freed again. Objects that only it has are lost.
+    Release {
+        /// The restore point.
+        #[arg(value_name = "NAME")]
+        name: String,
     },
 }
 
@@ -47,9 +70,36 @@ pub struct ReconcileArgs {
     /// Accept the result of the last comparison. Unknown fragments may be deleted from then on.
     #[arg(long)]
     confirm: bool,
+    /// Continue without the changes in this restore point. Required after a truncated table or a
+    /// rollback by over five minutes. Can be repeated.
+    #[arg(long, value_name = "POINT", requires = "confirm")]
+    discard: Vec<String>,
 }
 
 impl Admin {
+    #[boxed(?Send)]
+    pub async fn restore_point(&self, command: RestorePointCommand) -> anyhow::Result<()> {
+        match command {
+            RestorePointCommand::List => {
+                let table = |view: &RestorePointsView| restore_points_table(&view.restore_points);
+                self.show(api::ListRestorePoints, table).await
+            }
+            RestorePointCommand::Extend { name, keep_days } => {
+                let request =
+                    api::ExtendRestorePoint::new(name).with(&ExtendRestorePoint { keep_days });
+                self.print(
+                    &self.client.call(request).await?,
+                    |point: &RestorePointView| {
+                        format!("{} is kept until {}\n", point.name, kept_until(point))
+                    },
+                )
+            }
+            RestorePointCommand::Release { name } => {
+                self.show(api::ReleaseRestorePoint::new(name), done).await
+            }
+        }
+    }
+
     #[boxed(?Send)]
     pub async fn backups(&self, command: BackupsCommand) -> anyhow::Result<()> {
         match command {
@@ -89,7 +139,10 @@ impl Admin {
     #[boxed(?Send)]
     pub async fn reconcile(&self, args: ReconcileArgs) -> anyhow::Result<()> {
         if args.confirm {
-            return self.show(api::ConfirmRestore, done).await;
+            let named = (!args.discard.is_empty()).then(|| args.discard.join(","));
+            return self
+                .show(api::ConfirmRestore::new().discard(named), done)
+                .await;
         }
         let view = self.fetch(api::ListBackups).await?;
         if view.reconcile_pending_since_ms.is_none() {
@@ -103,8 +156,46 @@ impl Admin {
              refers to but the drives lack. Fragments that are unknown to the restored metadata \
              belong to newer or deleted objects, and are deleted some time after `--confirm`."
         );
+        // An older server has no restore points.
+        let points = self
+            .fetch(api::ListRestorePoints)
+            .await
+            .map(|it| it.restore_points)
+            .unwrap_or_default();
+        for point in points.iter().filter(|it| it.expires_ms.is_none()) {
+            eprintln!(
+                "! {}: the drives hold a state of {} that this database lacks. `recover-backup --point {name}` recovers it, and \
+                 `reconcile --confirm --discard {name}` gives it up.",
+                point.cause,
+                dates::minute(point.taken_ms),
+                name = point.name
+            );
+        }
         self.verify(&AdminVerifyArgs::default()).await
     }
+}
+
+pub(crate) fn kept_until(point: &RestorePointView) -> String {
+    point.expires_ms.map_or_else(
+        || "at least 8 days after your choice".to_owned(),
+        dates::minute,
+    )
+}
+
+pub fn restore_points_table(points: &[RestorePointView]) -> String {
+    if points.is_empty() {
+        return "there are no restore points\n".to_owned();
+    }
+    let mut table = headed(&["restore point", "state of", "kept until", "cause"]);
+    for point in points {
+        table.add_row([
+            point.name.clone(),
+            dates::minute(point.taken_ms),
+            kept_until(point),
+            point.cause.clone(),
+        ]);
+    }
+    format!("{table}\n")
 }
 
 pub fn backups_table(view: &BackupsView) -> String {

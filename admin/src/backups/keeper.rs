@@ -11,6 +11,7 @@ use holdfast_admin_api::verification::{VerifyState, VerifyView};
 use holdfast_gateway::ops::{Gateway, NewObject};
 use holdfast_identity::KeyPolicy;
 use holdfast_metadata::backup::Backup;
+use holdfast_metadata::restore_points::RestorePoint;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_s3::name::{BucketName, ObjectKey};
 use holdfast_storage_node::ShelfFolder;
@@ -84,11 +85,14 @@ impl Backups {
         Ok(())
     }
 
-    /// Takes a restored metadata for compared with the drives. Whether it was waiting for that.
-    pub(super) async fn confirm(&self) -> Result<bool, NotDone> {
+    /// Like [`Metadata::confirm_discarding`], but requires a comparison with the drives.
+    pub(super) async fn confirm(
+        &self,
+        named: &[String],
+    ) -> Result<Option<Vec<RestorePoint>>, NotDone> {
         let pending = self.metadata.reconcile_pending().await.map_err(not_done)?;
         let Some(since_ms) = pending else {
-            return Ok(false);
+            return Ok(None);
         };
         let look = self.verification.look();
         let is_compared =
@@ -100,7 +104,11 @@ impl Backups {
                     .to_owned(),
             ));
         }
-        let confirmed = self.metadata.confirm_reconciled().await.map_err(not_done)?;
+        let confirmed = self
+            .metadata
+            .confirm_discarding(named)
+            .await
+            .map_err(not_done)?;
         // What nothing needs is noted now rather than at the inventory's next time.
         if let Err(error) = self.upkeep.order("inventory", WorkerOrder::Run).await {
             tracing::debug!("can't start the inventory now, so it runs on its schedule: {error}");
@@ -191,6 +199,7 @@ pub(super) fn not_done(error: MetadataError) -> NotDone {
                  admin metadata backups forget`"
                 .to_owned(),
         ),
+        MetadataError::Conflict(text) => NotDone::Conflict(text),
         error => NotDone::Failed(error.to_string()),
     }
 }

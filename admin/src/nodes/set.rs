@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_admin_api::drives::AddDrive;
-use holdfast_admin_api::nodes::{AddNode, AddedNodeView, NodeView};
+use holdfast_admin_api::nodes::{AddNode, AddedNodeView, FOREIGN_DRIVES, NodeView};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::StorageNode;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
@@ -116,10 +116,23 @@ impl NodeSet {
             )));
         }
         if let Some(cluster) = found.cluster.filter(|cluster| *cluster != self.cluster) {
+            self.metadata
+                .note_used_node(&found.node)
+                .await
+                .map_err(failed)?;
             return Err(NotDone::Conflict(format!(
-                "node {} has drives of another cluster, {cluster}. If the database of that cluster was lost, rebuild it from \
+                "node {} {FOREIGN_DRIVES}, {cluster}. If the database of that cluster was lost, rebuild it from \
                  the drives with `holdfast admin metadata recover-backup` and `metadata restore`",
                 found.node
+            )));
+        }
+        // A first node would let clients in, and its drives would be formatted for the wrong cluster.
+        let used = self.metadata.used_node().await.map_err(failed)?;
+        if let Some(used) = used.filter(|it| *it != found.node) {
+            return Err(NotDone::Conflict(format!(
+                "the database is empty, and node {used} {FOREIGN_DRIVES}. If its database was lost, rebuild it with `holdfast \
+                 admin metadata recover-backup` and `metadata restore`. For a new cluster, add {used} first with other drives, \
+                 or create the database again and leave {used} out"
             )));
         }
         let known = self.metadata.nodes().await.map_err(failed)?;

@@ -77,7 +77,7 @@ function tile(title, value, ...details) {
 function figures(status) {
   const { capacity_bytes, free_bytes } = status.space;
   const share = 1 - free_bytes / capacity_bytes;
-  const drives = current(status.drive_count);
+  const place = status.regions.length > 1 ? ` in ${status.region}` : "";
   const backup = status.last_backup_ms
     ? `Last metadata backup: ${date(status.last_backup_ms)}`
     : "No metadata backup yet";
@@ -101,24 +101,46 @@ function figures(status) {
         "Free on the drives",
         bytes(free_bytes),
         bar(share, "Used space", fillTone(share)),
-        h("small.muted", `of ${bytes(capacity_bytes)}`),
+        h("small.muted", `of ${bytes(capacity_bytes)}${place}`),
       ),
-      forecast(status.space_forecast),
-      tile("Drives online", `${number(drives.online)} of ${number(drives.total)}`, h("small.muted", backup)),
+      forecast(status.space_forecast, place),
+      drivesTile(status, h("small.muted", backup)),
     ),
-    card("Space for new objects", null, table(room, status.room)),
+    card(`Space for new objects${place}`, null, table(room, status.room)),
+    ...status.restore_points?.length ? [restorePoints(status)] : [],
   ];
+}
+
+function restorePoints(status) {
+  const columns = [
+    ["Name", (it) => it.name],
+    ["Cause", (it) => it.cause],
+    ["Kept until", (it) => it.expires_ms ? date(it.expires_ms) : "At least 8 days after your choice"],
+  ];
+  const held = bytes(status.garbage.bytes + (status.old_copies?.bytes ?? 0));
+  const text = `They hold their own objects and about ${held} of deleted data. No space is freed until they end. ` +
+    "`holdfast admin metadata restore-point` extends or releases them.";
+  return card("Restore points", null, h("p", prose(text)), table(columns, status.restore_points));
+}
+
+function drivesTile({ region, regions, drive_count }, detail) {
+  // An older worker counts only its own region.
+  const counted = regions.some((it) => it.drive_count) ? regions : [{ name: region, drive_count }];
+  const sum = (list, field) => number(list.reduce((all, it) => all + current(it.drive_count)[field], 0));
+  const online = (list) => `${sum(list, "online")} of ${sum(list, "total")}`;
+  const byRegion = counted.map((it) => `${online([it])} in ${it.name}`).join(", ");
+  return tile("Drives online", online(counted), regions.length > 1 && h("small.muted", byRegion), detail);
 }
 
 export function fillTone(share) {
   return share > 0.95 ? "critical" : share > 0.85 ? "warning" : "good";
 }
 
-function forecast(estimate) {
+function forecast(estimate, place) {
   if (!estimate) {
     return tile("Full in", "Measuring", h("small.muted", "An estimate needs ten minutes without a change of drives."));
   }
-  const basis = `the last ${duration(estimate.measured_seconds)}`;
+  const basis = `the last ${duration(estimate.measured_seconds)}${place}`;
   return estimate.full_in_seconds === null
     ? tile("Full in", "Not growing", h("small.muted", `Free space has not shrunk in ${basis}.`))
     : tile("Full in", `about ${duration(estimate.full_in_seconds)}`, h("small.muted", `At the rate of ${basis}.`));

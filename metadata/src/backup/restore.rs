@@ -18,6 +18,7 @@ use crate::journal::{
     Position, Shelf, create_unsynced, newest_epoch, put_in_place, remove_database,
 };
 use crate::marks::{Claim, EPOCH_ROW};
+use crate::restore_points::rows::RESTORED_ROW;
 use crate::schema;
 use crate::transfer::IS_USED;
 
@@ -129,7 +130,7 @@ fn new_epoch(info: &ImageInfo, above: u64) -> u64 {
 }
 
 /// What a restored metadata says beside the backup's rows.
-fn marks(info: &ImageInfo, group: u64, above: u64, now_ms: u64) -> [(&'static str, String); 4] {
+fn marks(info: &ImageInfo, group: u64, above: u64, now_ms: u64) -> [(&'static str, String); 5] {
     let position = Position {
         epoch: new_epoch(info, above),
         group: group + 1,
@@ -140,6 +141,7 @@ fn marks(info: &ImageInfo, group: u64, above: u64, now_ms: u64) -> [(&'static st
         ("last_group", position.text()),
         (EPOCH_ROW, Claim::Waiting.row(Uuid::new_v4())),
         ("reconcile_pending", now_ms.to_string()),
+        (RESTORED_ROW, info.taken_ms.to_string()),
     ]
 }
 

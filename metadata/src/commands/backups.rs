@@ -1,4 +1,4 @@
-//! Backups come and go, and a restored metadata is taken for reconciled.
+//! Records and forgets backups.
 
 use uuid::Uuid;
 
@@ -6,6 +6,7 @@ use crate::backup::Backup;
 use crate::error::{MetadataError, Result};
 use crate::identity::backup_objects;
 use crate::queries::horizon;
+use crate::restore_points::rows::PIN;
 use crate::sql::{Tx, values};
 
 /// Backups that are remembered at most: each is pinned to its end, so nobody needs more.
@@ -64,6 +65,9 @@ pub(crate) async fn finish_backup(tx: &mut Tx<'_>, id: Uuid, bytes: u64) -> Resu
 
 /// Forgets a backup: what it pinned may go.
 pub(crate) async fn forget_backup(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
+    if id == PIN {
+        return Err(MetadataError::NotFound("backup"));
+    }
     match forget(tx, &id).await? {
         0 => Err(MetadataError::NotFound("backup")),
         _ => Ok(()),
@@ -74,15 +78,4 @@ async fn forget(tx: &mut Tx<'_>, id: &Uuid) -> Result<u64> {
     backup_objects::keep_protected(tx, id).await?;
     tx.execute("DELETE FROM backups WHERE backup_id = $1", values![id])
         .await
-}
-
-/// Takes a restored metadata for compared with the drives. Whether it was waiting for that.
-pub(crate) async fn confirm_reconciled(tx: &mut Tx<'_>) -> Result<bool> {
-    let waited = tx
-        .execute(
-            "DELETE FROM meta WHERE name = 'reconcile_pending'",
-            values![],
-        )
-        .await?;
-    Ok(waited > 0)
 }

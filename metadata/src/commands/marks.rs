@@ -176,17 +176,17 @@ pub(crate) async fn note_compared(
 }
 
 /// Locks the epoch's row if it still says this; whether it does.
-async fn lock_if(tx: &mut Tx<'_>, epoch: Epoch, claim: Claim) -> Result<bool> {
+pub(crate) async fn lock_if(tx: &mut Tx<'_>, epoch: Epoch, claim: Claim) -> Result<bool> {
     let row = claim.row(epoch.id);
     tx.exists(LOCK_EPOCH, values![EPOCH_ROW, &row]).await
 }
 
-async fn await_reconcile(tx: &mut Tx<'_>) -> Result<()> {
+pub(crate) async fn await_reconcile(tx: &mut Tx<'_>) -> Result<()> {
     let now_ms = tx.now_ms().to_string();
     set(tx, "reconcile_pending", &now_ms).await
 }
 
-async fn set(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<()> {
+pub(crate) async fn set(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<()> {
     tx.execute(
         "INSERT INTO meta (name, value) VALUES ($1, $2) \
          ON CONFLICT (name) DO UPDATE SET value = excluded.value",

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{Metadata, Result};
 use crate::backup::Backup;
-use crate::commands::backups::{begin_backup, confirm_reconciled, finish_backup, forget_backup};
+use crate::commands::backups::{begin_backup, finish_backup, forget_backup};
 use crate::queries::horizon;
 
 /// Backups.
@@ -88,6 +88,6 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn confirm_reconciled(&self) -> Result<bool> {
-        command!(self, confirm_reconciled())
+        Ok(self.confirm_discarding(&[]).await?.is_some())
     }
 }

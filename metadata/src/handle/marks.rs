@@ -20,7 +20,9 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn mark_records(&self) -> Result<Option<MarkRecords>> {
-        query!(self.reader, marks::records())
+        let records = query!(self.reader, marks::records())?;
+        *self.inner.hold.write() = records.as_ref().and_then(|it| it.hold);
+        Ok(records)
     }
 
     /// Gives the epoch an id if it has none.

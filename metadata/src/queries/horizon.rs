@@ -9,6 +9,7 @@ use holdfast_types::mutant::{self, Mutant};
 
 use crate::backup::Backup;
 use crate::error::{MetadataError, Result};
+use crate::restore_points::rows::PIN;
 use crate::row_journal::state::{pending_ms, source};
 use crate::sql::{Row, Tx, values};
 
@@ -96,8 +97,8 @@ pub(crate) async fn backups(tx: &mut Tx<'_>) -> Result<Vec<Backup>> {
     let rows = tx
         .fetch(
             "SELECT backup_id, taken_ms, expires_ms, place, bytes FROM backups \
-             ORDER BY taken_ms DESC, backup_id",
-            values![],
+             WHERE backup_id <> $1 ORDER BY taken_ms DESC, backup_id",
+            values![&PIN],
         )
         .await?;
     rows.iter().map(read_backup).collect()

@@ -7,13 +7,20 @@ use holdfast_types::{BlobId, DriveId, Region};
 use crate::error::{MetadataError, Result};
 use crate::journal::FIRST_EPOCH;
 use crate::marks::{Claim, EPOCH_ROW, MarkRecord, MarkRecords};
+use crate::restore_points::Hold;
+use crate::restore_points::rows::is_empty;
 use crate::sql::{Row, Tx, values};
 
 /// The columns of [`read_epoch`], from the epoch's row.
 macro_rules! epoch_columns {
     () => {
-        "value, (SELECT value FROM meta WHERE name = 'cluster_epoch'), \
-         (SELECT value FROM meta WHERE name = 'reconcile_pending')"
+        concat!(
+            "value, (SELECT value FROM meta WHERE name = 'cluster_epoch'), \
+         (SELECT value FROM meta WHERE name = 'reconcile_pending'), \
+         (SELECT value FROM meta WHERE name = 'holds_writes'), CAST(CASE WHEN ",
+            is_empty!(),
+            " THEN 1 ELSE 0 END AS BIGINT)"
+        )
     };
 }
 
@@ -32,7 +39,12 @@ fn read_epoch(row: &Row) -> Result<MarkRecords> {
         parsed.transpose()
     };
     let (id, claim) = Claim::parse_row(&row.text(0)?).ok_or_else(corrupt)?;
+    let is_outdated = number(2)?.is_some() && row.optional_text(3)?.as_deref() == Some("true");
     Ok(MarkRecords {
+        hold: match row.truth(4)? {
+            true => Some(Hold::Empty),
+            false => is_outdated.then_some(Hold::Outdated),
+        },
         epoch: Epoch {
             number: number(1)?.unwrap_or(FIRST_EPOCH),
             id,
@@ -48,7 +60,7 @@ pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>> {
     let sql = concat!(
         "SELECT drive_id, issued, acknowledged, issued_ms, CASE WHEN behind_ms = 0 THEN 0 \
          WHEN (SELECT duty FROM drives WHERE drives.drive_id = marks.drive_id) = 'removed' THEN 0 \
-         ELSE behind_ms END, NULL, NULL, NULL FROM drive_marks AS marks \
+         ELSE behind_ms END, NULL, NULL, NULL, NULL, NULL FROM drive_marks AS marks \
          UNION ALL SELECT NULL, NULL, NULL, NULL, NULL, ",
         epoch_columns!(),
         " FROM meta WHERE name = $1"

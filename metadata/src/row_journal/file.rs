@@ -18,6 +18,8 @@ const VERSION: u16 = 1;
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const TRAILER: u8 = 3;
+/// The number of a row that a walk has read.
+pub(crate) const WALKED: u64 = u64::MAX >> 1;
 
 /// Identifies a segment. Later segments compare as greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -49,8 +51,8 @@ pub struct FileName {
 
 /// The end of a segment: what an image of its snapshot needs besides the rows.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Trailer {
-    pub(super) header: Header,
+pub(crate) struct Trailer {
+    pub(crate) header: Header,
     pub(super) counters: Vec<(String, i64)>,
     /// By `table.column`, for rows that were journalled before the column was added.
     pub(super) defaults: BTreeMap<String, Cell>,
@@ -69,7 +71,7 @@ pub(super) enum Entry<'a> {
 }
 
 impl FileName {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let fields = text.split('-').map(|it| u64::from_str_radix(it, 16).ok());
         let [
             epoch,
@@ -205,7 +207,7 @@ fn sized<'a>(reader: &mut CellReader<'a>) -> Result<&'a [u8], Malformed> {
     reader.take(len)
 }
 
-pub(super) fn encode_cells(cells: &[Cell]) -> Vec<u8> {
+pub(crate) fn encode_cells(cells: &[Cell]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(256);
     cells.iter().for_each(|cell| put_cell(&mut bytes, cell));
     bytes

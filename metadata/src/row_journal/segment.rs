@@ -14,19 +14,20 @@ use sqlx::PgConnection;
 use uuid::Uuid;
 
 use super::catalog::{Catalog, decode_record, key_of, table_of};
-use super::file::{Entry, Trailer, encode_cells};
-use super::state::{self, BeginChain, MAX_LAG_ROWS, Snapshot, Walk};
-use super::{Confirmation, FileName, JournalError, RegionJournal, SegmentId};
+use super::file::{Entry, Trailer, WALKED, encode_cells};
+use super::state::{self, BeginChain, MAX_LAG_ROWS, Snapshot, Walk, server_run};
+use super::{Confirmation, FileName, JournalError, RegionJournal, SegmentId, truncation};
 use crate::Metadata;
 use crate::engine::Reader;
 use crate::error::{MetadataError, Result};
 use crate::image::{Cell, Header, Malformed, Source, checksum};
 use crate::journal::Position;
+use crate::restore_points::Truncation;
 use crate::sql::{Row, Tx, values};
 
 const PAGE_ROWS: usize = 4000;
 /// A file is closed at this size before compression.
-const PART_BYTES: usize = 4 << 20;
+pub(super) const PART_BYTES: usize = 4 << 20;
 /// The least space that a file takes on a drive.
 const BLOCK_BYTES: u64 = 4096;
 /// A segment takes no further page of a walk after this time, because the next changes wait for it.
@@ -104,8 +105,9 @@ impl SegmentWriter {
             let segment = Segment {
                 reader,
                 catalog,
-                sink,
+                sink: &mut *sink,
                 name,
+                before: None,
                 entries: Vec::new(),
                 stored_bytes: 0,
             };
@@ -120,6 +122,7 @@ impl SegmentWriter {
         } else {
             drop(reader);
         }
+        self.keep_state_before_truncation(sink).await?;
         let (region, writer) = (self.region.clone(), self.id);
         self.metadata
             .begin_chain(BeginChain {
@@ -129,6 +132,50 @@ impl SegmentWriter {
             })
             .await?;
         Ok(None)
+    }
+
+    /// If the chain ends because a table was truncated, stores the changes until then and makes them a restore point.
+    async fn keep_state_before_truncation(
+        &self,
+        sink: &mut dyn FileSink,
+    ) -> Result<(), JournalError> {
+        let mut reader = self.metadata.journal_snapshot().await?;
+        let (mut moment, all) = read_state(&mut reader).await?;
+        let own = all.into_iter().find(|it| it.region == self.region);
+        let Some((mut end, last)) = own.and_then(|it| Some((it.head()?, it))) else {
+            return Ok(());
+        };
+        let Some(trace) = truncation::first_after(&mut reader, &last.snapshot).await? else {
+            return Ok(());
+        };
+        if let Some(catalog) = self.catalog.as_ref().filter(|_| last.is_current) {
+            moment.taken_ms = trace.began_ms.max(last.stamp + 1).min(moment.taken_ms);
+            let name = self.name(&last, &moment, last.stamp);
+            let segment = Segment {
+                reader,
+                catalog,
+                sink,
+                name,
+                before: Some(trace.change_number),
+                entries: Vec::new(),
+                stored_bytes: 0,
+            };
+            match segment.write(last, moment, self.cluster, 0).await {
+                Ok(_never_confirmed) => end = name.segment,
+                Err(JournalError::Interrupted(_)) => {}
+                Err(error) => return Err(error),
+            }
+        } else {
+            drop(reader);
+        }
+        // The last segments of other regions have the same stamp.
+        end.random = u64::MAX;
+        let truncation = Truncation {
+            table: trace.table,
+            began_ms: trace.began_ms,
+            last: end,
+        };
+        Ok(self.metadata.note_truncation(truncation).await?)
     }
 
     /// A lost database may return empty, and be set up as a new cluster by the first process that starts. A running
@@ -182,13 +229,16 @@ async fn read_state(reader: &mut Reader) -> Result<(Moment, Vec<RegionJournal>)>
 }
 
 async fn read_moment(tx: &mut Tx<'_>) -> Result<Moment> {
-    let sql = "SELECT CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT), \
+    let sql = concat!(
+        "SELECT CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT), \
         CAST(ARRAY(SELECT pg_snapshot_xip(pg_current_snapshot())) AS TEXT), (SELECT last_value FROM journal_numbers), \
-        CAST(date_part('epoch', clock_timestamp()) * 1000 AS BIGINT), CAST(pg_postmaster_start_time() AS TEXT), \
-        (SELECT CAST(value AS BIGINT) FROM meta WHERE name = 'schema_version'), \
+        CAST(date_part('epoch', clock_timestamp()) * 1000 AS BIGINT), ",
+        server_run!(),
+        ", (SELECT CAST(value AS BIGINT) FROM meta WHERE name = 'schema_version'), \
         (SELECT value FROM meta WHERE name = 'cluster_epoch'), (SELECT value FROM meta WHERE name = 'last_group'), \
         (SELECT value FROM settings WHERE name = 'cluster') \
-        WHERE NOT EXISTS (SELECT 1 FROM meta WHERE name = 'drive_epoch' AND value NOT LIKE '% held')";
+        WHERE NOT EXISTS (SELECT 1 FROM meta WHERE name = 'drive_epoch' AND value NOT LIKE '% held')"
+    );
     let row = tx.fetch_one(sql, values![]).await?;
     let row = row.ok_or_else(|| {
         MetadataError::Unavailable("the drives are not assigned to this database".to_owned())
@@ -208,7 +258,7 @@ async fn read_moment(tx: &mut Tx<'_>) -> Result<Moment> {
 }
 
 /// Runs generated statements within the reader's time limit, which also ends with a failover.
-async fn ask<A: Send + Sync, T>(
+pub(super) async fn ask<A: Send + Sync, T>(
     reader: &mut Reader,
     arguments: A,
     query: for<'c> fn(&'c mut PgConnection, &'c A) -> BoxFuture<'c, Result<T, sqlx::Error>>,
@@ -229,6 +279,8 @@ struct Segment<'a> {
     sink: &'a mut dyn FileSink,
     /// Of the next file.
     name: FileName,
+    /// Takes only transactions whose changes all have lower numbers. None of those depends on one of the others.
+    before: Option<u64>,
     entries: Vec<u8>,
     stored_bytes: u64,
 }
@@ -256,7 +308,7 @@ impl Segment<'_> {
             self.add_changes(&last.snapshot).await?;
         }
         let (progress, mut is_walk_finished) = (&mut next.progress, false);
-        progress.head = Some(id);
+        (progress.head, progress.queue_file) = (Some(id), Some(last.queue_file));
         progress.walk.take_if(|walk| walk.start.stamp < last.gap);
         if walk_rows > 0 && last.needs_walk(moment.now_ms) {
             let walk = progress.walk.get_or_insert_with(|| Walk {
@@ -264,6 +316,7 @@ impl Segment<'_> {
                 ..Walk::default()
             });
             is_walk_finished = self.add_pages(walk, walk_rows).await?;
+            truncation::refuse_since_snapshot(&mut self.reader).await?;
             if is_walk_finished {
                 next.base = walk.start.stamp;
             }
@@ -285,10 +338,18 @@ impl Segment<'_> {
 
     /// Neither transaction ids nor change numbers are in commit order, so only the last snapshot says which rows are new.
     async fn add_changes(&mut self, last: &Snapshot) -> Result<(), JournalError> {
-        let sql = "(SELECT transaction_id, change_number, table_name, old_row, new_row FROM journal_queue \
+        macro_rules! page { () => { "(SELECT transaction_id, change_number, table_name, old_row, new_row FROM journal_queue \
             WHERE transaction_id = ANY (CAST($1 AS BIGINT[])) AND (transaction_id, change_number) > ($2, $3) ORDER BY 1, 2 LIMIT $6) \
             UNION ALL (SELECT transaction_id, change_number, table_name, old_row, new_row FROM journal_queue \
-            WHERE (transaction_id, change_number) > ($4, $5) ORDER BY 1, 2 LIMIT $6) ORDER BY 1, 2 LIMIT $6";
+            WHERE (transaction_id, change_number) > ($4, $5) ORDER BY 1, 2 LIMIT $6) ORDER BY 1, 2 LIMIT $6" }; }
+        let sql = match self.before {
+            None => page!(),
+            Some(_) => concat!(
+                "SELECT *, (SELECT MAX(change_number) FROM journal_queue WHERE transaction_id = page.transaction_id) FROM (",
+                page!(),
+                ") AS page ORDER BY 1, 2"
+            ),
+        };
         let running = match mutant::active(Mutant::JournalSkipsRunning) {
             true => "{}",
             false => &last.running,
@@ -303,6 +364,11 @@ impl Segment<'_> {
                 .await?;
             for row in &rows {
                 after = (row.number(0)?, row.number(1)?);
+                if let Some(before) = self.before
+                    && row.number(5)? >= before
+                {
+                    continue;
+                }
                 // A walk reads the row again, so a change that can't be decoded does not block the journal.
                 self.add_change(row).map_err(|error| match error {
                     JournalError::Damaged(why) => JournalError::Interrupted(why),
@@ -357,7 +423,7 @@ impl Segment<'_> {
             let rows = page.await?;
             for (table, record) in &rows {
                 // It is the row as of this snapshot, and so after all its changes in this segment.
-                self.add(table, u64::MAX >> 1, false, &decode_record(record)?);
+                self.add(table, WALKED, false, &decode_record(record)?);
                 self.store_if_full().await?;
             }
             let Some((table, record)) = rows.get(limit - 1) else {

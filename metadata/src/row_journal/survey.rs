@@ -1,7 +1,8 @@
 //! Which journal files the drives have, and which states of the database they give.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
+use std::ops::Range;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
@@ -10,9 +11,11 @@ use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{DriveId, JournalStore};
 
 use super::{FileName, JournalError, SegmentId};
+use crate::restore_points::{RestorePoint, newest_records};
 
 /// Drives that are listed at once.
 const AT_ONCE: usize = 16;
+const DAY_MS: u64 = 24 * 3_600_000;
 
 /// The journal files of some drives.
 #[derive(Debug, Default)]
@@ -21,6 +24,10 @@ pub struct Survey {
     pub files: BTreeMap<FileName, Vec<DriveId>>,
     /// The drives that could not be listed.
     pub failures: Vec<(DriveId, io::Error)>,
+    /// The records of restore points on each drive, outdated ones included.
+    pub point_records: Vec<(DriveId, RestorePoint)>,
+    /// The newest epoch of the files that [`Self::end_at`] has removed.
+    pub hidden_epoch: u64,
 }
 
 /// A state that can be recovered.
@@ -30,6 +37,8 @@ pub struct Plan {
     pub taken_ms: u64,
     /// The time of a newer segment that can't be used: of another region, or of a chain without a finished walk.
     pub unusable_ms: Option<u64>,
+    /// The newest epoch in the journal. The drives refuse a restored database unless it begins a later one.
+    pub epoch: u64,
     /// Newest first.
     pub files: Vec<FileName>,
 }
@@ -39,6 +48,8 @@ struct Whole {
     last: FileName,
     /// The stamp of its oldest ancestor that can be reached without a gap.
     reaches: u64,
+    /// `u64::MAX` if the parent is missing.
+    parent_stamp: u64,
 }
 
 impl Survey {
@@ -51,6 +62,10 @@ impl Survey {
         while let Some((drive, names)) = lists.next().await {
             match names {
                 Ok(names) => {
+                    let points = names
+                        .iter()
+                        .filter_map(|it| RestorePoint::parse_file_name(it));
+                    survey.point_records.extend(points.map(|it| (drive, it)));
                     for name in names.iter().filter_map(|it| FileName::parse(it)) {
                         survey.files.entry(name).or_default().push(drive);
                     }
@@ -134,8 +149,98 @@ impl Survey {
         Ok(Plan {
             taken_ms: best.taken_ms,
             unusable_ms,
+            epoch: self.newest_epoch(),
             files,
         })
+    }
+
+    /// The restore points, oldest first. Some may have ended.
+    #[must_use]
+    pub fn restore_points(&self) -> Vec<RestorePoint> {
+        newest_records(self.point_records.iter().map(|it| it.1))
+    }
+
+    /// Leaves out all later segments.
+    pub fn end_at(&mut self, last: SegmentId) {
+        self.hidden_epoch = self.newest_epoch();
+        self.files.retain(|name, _| name.segment <= last);
+    }
+
+    /// The files of one region that are needed for the `points`, and for the last state before each midnight (UTC) in
+    /// `daily_ms`. They are chosen by their names, so a gap from an offline drive makes no other file obsolete.
+    #[must_use]
+    pub fn retained(&self, points: &[RestorePoint], daily_ms: Range<u64>) -> BTreeSet<FileName> {
+        let mut files = BTreeSet::new();
+        for state in self.retained_states(points, daily_ms) {
+            let earlier = self
+                .files
+                .keys()
+                .rev()
+                .skip_while(|it| it.segment > state.segment);
+            files.extend(earlier.take_while(|it| {
+                it.segment.epoch == state.segment.epoch && it.segment.stamp >= state.base
+            }));
+        }
+        files
+    }
+
+    /// The last files of those states. If one has a gap, the last complete state before it stays too.
+    #[must_use]
+    pub fn retained_states(
+        &self,
+        points: &[RestorePoint],
+        daily_ms: Range<u64>,
+    ) -> BTreeSet<FileName> {
+        let (mut complete, mut states) = (self.recovery_points(), BTreeSet::new());
+        complete.sort_unstable();
+        let first_ms = self
+            .states()
+            .map(|it| it.taken_ms)
+            .min()
+            .unwrap_or(daily_ms.end);
+        let days = daily_ms.start.max(first_ms).div_ceil(DAY_MS)..daily_ms.end.div_ceil(DAY_MS);
+        for all in [Vec::from_iter(self.states().copied()), complete] {
+            for point in points {
+                states.extend(all.iter().rfind(|it| it.segment <= point.last));
+            }
+            for day in days.clone() {
+                states.extend(all.iter().rfind(|it| it.taken_ms < day * DAY_MS));
+            }
+        }
+        states
+    }
+
+    /// The newest state before `epoch` that a database of the time `state_ms` lacks, and its time. The database has the
+    /// segments up to its `heads`.
+    pub(crate) fn lost_state(
+        &self,
+        epoch: u64,
+        state_ms: u64,
+        heads: &[SegmentId],
+    ) -> Option<(SegmentId, u64)> {
+        let known = heads
+            .iter()
+            .flat_map(|it| self.chain(*it))
+            .map(|it| it.segment);
+        let known = BTreeSet::from_iter(known);
+        self.states()
+            .rfind(|it| {
+                it.segment.epoch < epoch && it.taken_ms > state_ms && !known.contains(&it.segment)
+            })
+            .map(|it| (it.segment, it.taken_ms))
+    }
+
+    /// The last files of the segments that could be recovered when they were written.
+    fn states(&self) -> impl DoubleEndedIterator<Item = &FileName> {
+        self.files.keys().filter(|it| it.base > 0)
+    }
+
+    fn newest_epoch(&self) -> u64 {
+        let listed = self
+            .files
+            .last_key_value()
+            .map_or(0, |it| it.0.segment.epoch);
+        listed.max(self.hidden_epoch)
     }
 
     /// The last files of the segments whose chains reach the start of a finished walk.
@@ -152,10 +257,21 @@ impl Survey {
         let mut whole: HashMap<u64, Whole> = HashMap::new();
         for &last in self.files.keys().filter(|it| it.is_last) {
             if self.parts(&last).map(|it| it.part).eq(0..=last.part) {
-                let reaches = whole
-                    .get(&last.parent)
-                    .map_or(last.segment.stamp, |it| it.reaches);
-                whole.insert(last.segment.random, Whole { last, reaches });
+                let parent = whole.get(&last.parent);
+                let reaches = parent.map_or(last.segment.stamp, |it| it.reaches);
+                let parent_stamp = parent.map_or(u64::MAX, |it| it.last.segment.stamp);
+                // A merged file has the id of the last segment that it replaces, and an earlier parent.
+                let other = whole.get(&last.segment.random);
+                if other.is_none_or(|it| (reaches, parent_stamp) < (it.reaches, it.parent_stamp)) {
+                    whole.insert(
+                        last.segment.random,
+                        Whole {
+                            last,
+                            reaches,
+                            parent_stamp,
+                        },
+                    );
+                }
             }
         }
         whole
@@ -168,7 +284,7 @@ impl Survey {
         };
         self.files
             .range(first..=*last)
-            .filter(|it| !it.1.is_empty())
+            .filter(|it| !it.1.is_empty() && it.0.parent == last.parent)
             .map(|it| *it.0)
     }
 }
@@ -201,7 +317,7 @@ mod tests {
             .collect();
         let plan = Survey {
             files,
-            failures: Vec::new(),
+            ..Survey::default()
         }
         .plan(until_ms)?;
         Ok(plan.files.iter().map(|it| it.segment.stamp).collect())

@@ -18,8 +18,8 @@ use super::journal::{CLUSTER, info};
 use super::world::{HOUR_MS, World, on_postgres, on_postgres_unjournalled};
 
 /// One drive in memory.
-#[derive(Default)]
-struct Files(BTreeMap<String, Bytes>);
+#[derive(Default, Clone)]
+pub(crate) struct Files(pub(crate) BTreeMap<String, Bytes>);
 
 #[async_trait]
 impl FileSink for Files {
@@ -36,7 +36,10 @@ impl JournalStore for Files {
     }
 
     async fn read(&self, _: DriveId, name: &str) -> io::Result<Bytes> {
-        Ok(self.0[name].clone())
+        self.0
+            .get(name)
+            .cloned()
+            .ok_or(io::ErrorKind::NotFound.into())
     }
 
     async fn write(&self, _: DriveId, _: &str, _: Bytes) -> io::Result<()> {
@@ -53,7 +56,7 @@ pub(crate) struct Chain {
     metadata: Metadata,
     region: Region,
     writer: SegmentWriter,
-    files: Files,
+    pub(crate) files: Files,
 }
 
 impl Chain {
@@ -84,12 +87,12 @@ impl Chain {
         }
     }
 
-    async fn write(&mut self, walk_rows: usize) -> Option<Confirmation> {
+    pub(crate) async fn write(&mut self, walk_rows: usize) -> Option<Confirmation> {
         self.writer.write(&mut self.files, walk_rows).await.unwrap()
     }
 
     /// Writes and confirms a segment. Returns whether it is a recovery point.
-    async fn step(&mut self, walk_rows: usize) -> bool {
+    pub(crate) async fn step(&mut self, walk_rows: usize) -> bool {
         let Some(segment) = self.write(walk_rows).await else {
             return false;
         };
@@ -99,7 +102,7 @@ impl Chain {
         point.age_ms.is_some()
     }
 
-    async fn rebuilt(&self, until_ms: u64) -> Result<ImageInfo, JournalError> {
+    pub(crate) async fn rebuilt(&self, until_ms: u64) -> Result<ImageInfo, JournalError> {
         let survey = Survey::take(&self.files, vec![DriveId::generate()]).await;
         let (folder, mut image) = (tempfile::tempdir().unwrap(), tempfile::tempfile().unwrap());
         let (staging, file) = (folder.path().join("staging"), image.try_clone().unwrap());
@@ -143,13 +146,13 @@ impl Chain {
     }
 }
 
-async fn connect(world: &World) -> PgConnection {
+pub(crate) async fn connect(world: &World) -> PgConnection {
     PgConnection::connect(&world.place.config("by-hand").url)
         .await
         .unwrap()
 }
 
-async fn run(connection: &mut PgConnection, sql: &'static str) {
+pub(crate) async fn run(connection: &mut PgConnection, sql: &'static str) {
     sqlx::raw_sql(sql).execute(connection).await.unwrap();
 }
 
@@ -292,7 +295,12 @@ fn lost_changes_begin_a_new_chain_and_the_old_one_stays_usable() {
             INSERT INTO settings VALUES ('kept', '')";
         let logical_copy = "INSERT INTO journal_queue VALUES (1e15, 1, 1, 'settings', NULL, NULL); \
             UPDATE meta SET value = 'other' WHERE name = 'change_log_checked'";
-        for loss in [overflow, "TRUNCATE settings", logical_copy] {
+        for (loss, points) in [
+            (overflow, 0),
+            (logical_copy, 0),
+            ("UPDATE journal_regions SET source = ''", 0),
+            ("TRUNCATE settings", 1),
+        ] {
             let before = chain.assert_rebuilds().await;
             run(&mut sql, loss).await;
             assert!(chain.write(0).await.is_none(), "{loss}");
@@ -301,7 +309,12 @@ fn lost_changes_begin_a_new_chain_and_the_old_one_stays_usable() {
                 world.metadata.recovery_points().await.unwrap()[0].age_ms,
                 None
             );
-            assert_eq!(chain.rebuilt(u64::MAX).await.unwrap(), before);
+            assert_eq!(chain.rebuilt(u64::MAX).await.unwrap().tables, before.tables);
+            assert_eq!(
+                world.metadata.restore_points().await.unwrap().len(),
+                points,
+                "{loss}"
+            );
             assert!(chain.step(usize::MAX).await);
         }
         assert_eq!(
@@ -311,6 +324,59 @@ fn lost_changes_begin_a_new_chain_and_the_old_one_stays_usable() {
             0
         );
         chain.assert_rebuilds().await;
+    });
+}
+
+#[test]
+fn a_truncation_is_one_restore_point_with_all_earlier_changes_in_each_region() {
+    on_postgres_unjournalled(|world| async move {
+        let (metadata, mut sql) = (&world.metadata, connect(&world).await);
+        let chains = [
+            Chain::begin(metadata, "west").await,
+            Chain::begin(metadata, "east").await,
+        ];
+        run(
+            &mut sql,
+            "INSERT INTO settings VALUES ('in no segment yet', '')",
+        )
+        .await;
+        let before = info(metadata).await;
+        run(
+            &mut sql,
+            "INSERT INTO settings VALUES ('same transaction', ''); TRUNCATE settings",
+        )
+        .await;
+        run(&mut sql, "INSERT INTO settings VALUES ('later', '')").await;
+        for mut chain in chains {
+            while !chain.step(usize::MAX).await {}
+            let points = metadata.restore_points().await.unwrap();
+            assert_eq!(points.len(), 1);
+            assert_eq!(
+                chain.rebuilt(points[0].taken_ms).await.unwrap().tables,
+                before.tables
+            );
+        }
+        assert!(metadata.confirm_reconciled().await.is_err());
+        assert_eq!(metadata.backups().await.unwrap(), []);
+    });
+}
+
+#[test]
+fn a_walk_does_not_store_a_table_that_was_truncated_after_its_snapshot() {
+    on_postgres_unjournalled(|world| async move {
+        let (mut chain, mut sql) = (
+            Chain::begin(&world.metadata, "west").await,
+            connect(&world).await,
+        );
+        run(&mut sql, "UPDATE journal_regions SET gap = stamp + 1").await;
+        run(&mut sql, "BEGIN; TRUNCATE versions").await;
+        let commit_when_awaited = "DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted \
+            AND pg_backend_pid() = ANY (pg_blocking_pids(pid))) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$; COMMIT";
+        let (walk, ()) = tokio::join!(
+            chain.writer.write(&mut chain.files, usize::MAX),
+            run(&mut sql, commit_when_awaited)
+        );
+        assert!(walk.is_err(), "the walk has stored an empty table");
     });
 }
 

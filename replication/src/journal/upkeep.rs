@@ -1,4 +1,4 @@
-//! The worker that verifies the journal's files, adds missing copies, and deletes obsolete ones.
+//! The worker that verifies the journal's files, adds missing copies, merges small files, and deletes obsolete ones.
 //!
 //! A round lists all drives of the region. It begins when a drive changes its state, or after a pause.
 
@@ -9,13 +9,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use holdfast_metadata::Metadata;
-use holdfast_metadata::row_journal::{FileName, RegionJournal, SegmentId, Survey};
+use holdfast_metadata::row_journal::{FileName, RegionJournal, Run, SegmentId, Survey};
 use holdfast_types::{Drive, DriveId};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::JournalDrives;
 use super::holders::{choose, may_hold};
+use super::merging::MERGE_AGE_MS;
+use crate::WorkerConfig;
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(60);
@@ -26,10 +28,14 @@ const VERIFY_PERIOD: Duration = Duration::from_secs(24 * 3600);
 const MIN_VERIFIED_FILES: usize = 16;
 const TASKS_PER_STEP: usize = 64;
 const TASKS_AT_ONCE: usize = 4;
+/// A backlog of merges must not delay the next check of the copies for long.
+const RUNS_PER_ROUND: usize = 256;
 
 /// Maintains the journal files of one region.
 pub struct JournalUpkeep {
     region: JournalDrives,
+    /// One state a day is kept this long.
+    daily_ms: u64,
     round: Round,
     /// The position in the chain at which verification continues.
     next_verified: usize,
@@ -41,6 +47,8 @@ pub struct JournalUpkeep {
     /// The drives changed before this round. The writer may still store a segment on the former ones, which the
     /// round does not see, so another follows soon.
     follows_change: bool,
+    /// Runs up to here are not read again: their files are too large to merge.
+    merged_up_to: Option<SegmentId>,
 }
 
 #[derive(Default)]
@@ -50,6 +58,8 @@ struct Round {
     /// The next one is last.
     tasks: Vec<Task>,
     total: usize,
+    /// To merge after the tasks. The next one is last.
+    runs: Vec<Run>,
     failure: Option<String>,
 }
 
@@ -65,10 +75,14 @@ enum Trouble {
 }
 
 impl JournalUpkeep {
-    /// For the files of one region.
+    /// For the files of one region. It keeps one state a day for as long as the inventory keeps unknown fragments.
     #[must_use]
-    pub fn new(region: JournalDrives) -> Self {
+    pub fn new(region: JournalDrives, config: &WorkerConfig) -> Self {
+        let seconds = config
+            .unknown_age_seconds
+            .saturating_add(config.quarantine_seconds);
         Self {
+            daily_ms: seconds.saturating_mul(1000),
             region,
             round: Round::default(),
             // Random, so that restarts don't verify the same files again and again.
@@ -77,6 +91,7 @@ impl JournalUpkeep {
             refusing: BTreeSet::new(),
             failed_rounds: 0,
             follows_change: false,
+            merged_up_to: None,
         }
     }
 
@@ -98,6 +113,15 @@ impl JournalUpkeep {
             .map(|it| it.id)
             .collect();
         let mut survey = Survey::take(&*self.region.files, readable).await;
+        // To a database that went back, the files of its lost changes look like a side branch.
+        let is_current = matches!(self.region.is_database_current().await, Ok(true));
+        let points = match is_current {
+            true => self.region.exchange_points(&survey).await?,
+            false => Vec::new(),
+        };
+        let now_ms = self.region.metadata.trusted_ms();
+        let daily_ms = now_ms.saturating_sub(self.daily_ms)..now_ms;
+        let retained = survey.retained(&points, daily_ms.clone());
         self.unreadable.retain(|it| {
             survey.files.contains_key(it) && it.segment.stamp >= journal.needed_from()
         });
@@ -116,43 +140,91 @@ impl JournalUpkeep {
         if gap != journal.gap {
             self.region.metadata.record_journal_gap(gap).await?;
         }
+        let copies = self.region.wanted_copies().await?;
         let mut tasks = Vec::new();
         let is_complete = gap == 0 && journal.recovery_point().age_ms.is_some();
         // Until a restore is confirmed, the operator may want another state from the same files.
-        if is_complete && self.region.metadata.reconcile_pending().await?.is_none() {
+        if is_complete && is_current && self.region.metadata.reconcile_pending().await?.is_none() {
             tasks.extend(
-                self.obsolete(&journal, head, &chain)
+                self.obsolete(&journal, head, &chain, &retained, copies)
                     .into_iter()
                     .map(Task::Delete),
             );
+            if journal.walk_position().is_none() && self.round.survey.failures.is_empty() {
+                let states = self.round.survey.retained_states(&points, daily_ms);
+                let pinned = Vec::from_iter(states.iter().map(|it| it.segment).chain([head]));
+                self.plan_merges(head, &pinned, &tasks);
+            }
         }
-        chain.retain(|it| it.segment >= journal.kept_from());
+        let first = chain.last().map_or(head, |it| it.segment);
+        chain.retain(|it| it.segment >= journal.kept_from() || retained.contains(it));
+        chain.extend(
+            retained
+                .iter()
+                .filter(|it| it.segment < first && !self.unreadable.contains(*it)),
+        );
         // Until a walk has finished, an earlier chain is all there is.
         if !is_complete && let Ok(earlier) = self.round.survey.plan(u64::MAX) {
             chain.extend(earlier.files);
         }
         chain.sort_unstable();
         chain.dedup();
-        let copies = self.region.wanted_copies().await?;
         tasks.extend(self.keep(&chain, copies));
         (self.round.total, self.round.tasks) = (tasks.len(), tasks);
         Ok(())
     }
 
-    /// Files from before the last two walks, and side branches. `chain` has the newest first.
+    fn plan_merges(&mut self, head: SegmentId, pinned: &[SegmentId], deletions: &[Task]) {
+        let before_ms = self
+            .region
+            .metadata
+            .trusted_ms()
+            .saturating_sub(MERGE_AGE_MS);
+        let deleted = BTreeSet::from_iter(deletions.iter().filter_map(|task| match task {
+            Task::Delete(name) => Some(name.segment),
+            Task::Keep(..) => None,
+        }));
+        let mut runs = Run::all(&self.round.survey, head, before_ms, pinned);
+        runs.retain(|run| run.end().filter(|it| !deleted.contains(it)) > self.merged_up_to);
+        self.round.runs = runs.into_iter().take(RUNS_PER_ROUND).rev().collect();
+    }
+
+    /// A failure costs only space, and the next round tries again.
+    async fn merge(&mut self, run: Run) {
+        let end = run.end();
+        match self.region.merge(run, &self.round.survey).await {
+            Ok(()) => self.merged_up_to = end,
+            Err(error) => {
+                tracing::warn!("can't merge small journal files: {error}");
+                self.round.runs.clear();
+            }
+        }
+    }
+
+    /// Side branches, and files from before the last two walks unless they are `retained`. `chain` has the newest first.
     fn obsolete(
         &self,
         journal: &RegionJournal,
         head: SegmentId,
         chain: &[FileName],
+        retained: &BTreeSet<FileName>,
+        wanted_copies: usize,
     ) -> Vec<FileName> {
         let covered = chain.last().map_or(head, |it| it.segment)..head;
+        // After an interrupted merge, the originals stay until the file that replaces them has as many copies.
+        let copies = |name: &FileName| self.round.survey.files[name].len().min(wanted_copies);
+        let successor =
+            |name: &FileName| &chain[chain.partition_point(|it| it.segment >= name.segment) - 1];
         let is_side_branch = |name: &FileName| {
-            covered.contains(&name.segment) && chain.binary_search_by(|it| name.cmp(it)).is_err()
+            covered.contains(&name.segment)
+                && copies(successor(name)) >= copies(name)
+                && chain.binary_search_by(|it| name.cmp(it)).is_err()
         };
         let names = self.round.survey.files.keys().copied();
         names
-            .filter(|it| it.segment < journal.kept_from() || is_side_branch(it))
+            .filter(|it| {
+                (it.segment < journal.kept_from() && !retained.contains(it)) || is_side_branch(it)
+            })
             .collect()
     }
 
@@ -274,8 +346,9 @@ impl Worker for JournalUpkeep {
             self.follows_change = true;
             self.unreadable.clear();
             self.round.tasks.clear();
+            self.round.runs.clear();
         }
-        if self.round.tasks.is_empty() {
+        if self.round.tasks.is_empty() && self.round.runs.is_empty() {
             self.begin_round().await?;
         }
         let rest = self.round.tasks.len().saturating_sub(TASKS_PER_STEP);
@@ -296,7 +369,12 @@ impl Worker for JournalUpkeep {
                 }
             });
         }
-        if rest > 0 {
+        if rest == 0
+            && let Some(run) = self.round.runs.pop()
+        {
+            self.merge(run).await;
+        }
+        if rest > 0 || !self.round.runs.is_empty() {
             return Ok(Progress::Busy);
         }
         self.failed_rounds = self

@@ -2,6 +2,7 @@
 //!
 //! It takes no lease, because a lease outlives its dead holder by more than the journal may lag. The process that wrote
 //! the last segment continues, and another steps in when the chain stands still. Both at once only waste work.
+//! Gateways wait longer before each segment, so they write only while no worker does.
 
 use std::time::Duration;
 
@@ -19,6 +20,10 @@ use crate::worker::{Progress, WorkError, Worker};
 const PERIOD: Duration = Duration::from_secs(2);
 /// How long a chain with waiting changes stands still before another process continues it.
 const TAKEOVER: Duration = Duration::from_secs(3);
+/// How often a gateway checks the chain.
+const STANDBY_PERIOD: Duration = Duration::from_secs(3);
+/// [`TAKEOVER`] for a gateway. It takes two checks, which leaves a worker the time to step in first.
+const STANDBY_TAKEOVER: Duration = Duration::from_secs(5);
 /// How often the policies are read for the number of copies.
 const POLICY_PERIOD: Duration = Duration::from_secs(30);
 /// Rows of a walk in one segment. A slow step takes fewer next time, or another process would overtake each one.
@@ -36,6 +41,10 @@ pub struct JournalWriter {
     stalled: Option<(u64, Instant)>,
     /// This process has not tried to write a segment yet.
     is_new: bool,
+    /// It runs in a gateway.
+    is_standby: bool,
+    /// The stamp of the last segment that this process confirmed, while the chain is current and ends with it.
+    own_stamp: Option<u64>,
     walk_rows: usize,
     /// Attempts since the last confirmed segment.
     unconfirmed: u32,
@@ -56,10 +65,22 @@ impl JournalWriter {
             policies_read: None,
             stalled: None,
             is_new: true,
+            is_standby: false,
+            own_stamp: None,
             walk_rows: MAX_WALK_ROWS,
             unconfirmed: 0,
             is_failing: false,
             doing: "waiting for drives".to_owned(),
+        }
+    }
+
+    /// For a process without a worker: writes a segment whenever the chain stands still. Never returns.
+    #[boxed]
+    pub async fn stand_by(mut self) {
+        self.is_standby = true;
+        loop {
+            sleep_until(self.step_began + STANDBY_PERIOD).await;
+            let _never_fails = self.work().await;
         }
     }
 
@@ -87,7 +108,24 @@ impl JournalWriter {
         }
         // A walk must not use up the reserves of full drives.
         let has_room = self.holders.have_room(&drives);
-        if let Some(journal) = self.region.journal().await? {
+        let journal = self.region.journal().await?;
+        let current = journal.as_ref().filter(|it| it.is_current);
+        self.own_stamp
+            .take_if(|own| current.is_none_or(|it| it.stamp != *own));
+        // Only a worker deletes old walks, so a gateway adds none to a complete chain.
+        let is_complete = journal
+            .as_ref()
+            .is_some_and(|it| it.recovery_point().age_ms.is_some());
+        let may_walk = has_room && !(self.is_standby && is_complete);
+        if self.is_standby {
+            let is_due = may_walk
+                || journal
+                    .as_ref()
+                    .is_some_and(|it| it.is_current && it.has_changes());
+            if !is_due || !self.steps_in(journal.map_or(0, |it| it.stamp)).await? {
+                return Ok(Progress::Idle);
+            }
+        } else if let Some(journal) = journal {
             self.doing = describe(&journal, has_room);
             let walks = has_room && journal.needs_walk(self.region.metadata.now_ms());
             let is_due = walks || (journal.is_current && journal.has_changes());
@@ -100,7 +138,7 @@ impl JournalWriter {
             return Ok(Progress::Idle);
         }
         // Changes go first after a failure, because the walk may be its cause.
-        let walks = has_room && self.unconfirmed == 0;
+        let walks = may_walk && self.unconfirmed == 0;
         let progress = self.write(if walks { self.walk_rows } else { 0 }).await;
         if walks {
             let is_prompt = self.unconfirmed == 0 && self.step_began.elapsed() < TAKEOVER;
@@ -120,9 +158,30 @@ impl JournalWriter {
         if self.is_new && age.is_some_and(|it| it >= TAKEOVER) {
             return true;
         }
-        self.stalled.take_if(|it| it.0 != journal.stamp);
-        let (_, since) = self.stalled.get_or_insert((journal.stamp, Instant::now()));
-        !journal.is_current || self.segments.wrote_last(journal) || since.elapsed() >= TAKEOVER
+        self.stalled_for(journal.stamp) >= TAKEOVER
+            || !journal.is_current
+            || self.segments.wrote_last(journal)
+    }
+
+    /// Whether a gateway writes the segment after `stamp` now.
+    async fn steps_in(&mut self, stamp: u64) -> Result<bool, JournalError> {
+        if self.stalled_for(stamp) < STANDBY_TAKEOVER {
+            return Ok(false);
+        }
+        self.stalled = None;
+        let (metadata, name) = (&self.region.metadata, self.name());
+        // The poll raises the floor from which the queue is trimmed.
+        metadata.pending_queues().await?;
+        let orders = metadata.worker_orders().await?;
+        Ok(!orders.iter().any(|it| it.name == name && it.paused))
+    }
+
+    fn stalled_for(&mut self, stamp: u64) -> Duration {
+        self.stalled.take_if(|it| it.0 != stamp);
+        self.stalled
+            .get_or_insert((stamp, Instant::now()))
+            .1
+            .elapsed()
     }
 
     async fn write(&mut self, walk_rows: usize) -> Result<Progress, JournalError> {
@@ -133,6 +192,9 @@ impl JournalWriter {
             self.holders.copies = self.region.wanted_copies().await?;
             self.policies_read = Some(Instant::now());
         }
+        if self.own_stamp.take().is_none() {
+            self.region.prepare_to_write().await?;
+        }
         self.is_new = false;
         self.unconfirmed += 1;
         let Some(segment) = self.store(walk_rows).await? else {
@@ -140,9 +202,11 @@ impl JournalWriter {
             return Ok(Progress::Busy);
         };
         let is_walking = walk_rows > 0 && segment.journal().walk_position().is_some();
+        let stamp = segment.journal().stamp;
         if !self.confirm(segment).await? {
             return Ok(Progress::Idle);
         }
+        self.own_stamp = Some(stamp);
         self.unconfirmed = 0;
         // A backlog is deleted over several steps, so that it does not delay new changes.
         let (metadata, end) = (self.region.metadata.clone(), Instant::now() + PERIOD);

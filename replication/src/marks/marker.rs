@@ -10,6 +10,8 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::marks::{Claim, MarkRecords, MarkRequest};
+use holdfast_metadata::restore_points::NewEpoch;
+use holdfast_metadata::row_journal::Survey;
 use holdfast_types::mark::{Mark, MarkChange};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{Drive, DriveId};
@@ -18,7 +20,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{Marks, counter};
+use super::{Marks, counter, is_ahead};
 
 /// Why a process must not serve.
 #[derive(Debug, thiserror::Error)]
@@ -187,12 +189,9 @@ impl Marker {
         if let Some(why) = superseded(records, &found) {
             return self.refuse(records, &why).await;
         }
-        let is_ahead = |drive: DriveId, mark: Mark| {
-            mark.epoch.id == records.epoch.id
-                && mark.counter > records.of(drive).issued
-                && !mutant::active(Mutant::IgnoreDatabaseRollback)
-        };
-        let ahead = marked(&found).find(|(drive, mark)| is_ahead(*drive, *mark));
+        let ahead = marked(&found).find(|(drive, mark)| {
+            is_ahead(records, *drive, *mark) && !mutant::active(Mutant::IgnoreDatabaseRollback)
+        });
         if let Some((drive, mark)) = ahead {
             // Usually another process has just issued it. Either way `records` are too old to mark by.
             if !metadata.note_rollback(drive, mark).await? {
@@ -204,7 +203,7 @@ impl Marker {
                 in_database = records.of(drive).issued,
                 "the database was rolled back: it was restored from a base backup, or a standby \
                  that missed commits was promoted. Objects written since then are not in it. \
-                 Nothing is deleted until `holdfast admin metadata reconcile --confirm`"
+                 Nothing is deleted: `holdfast admin status` shows the next step"
             );
             return Ok(Claim::Waiting);
         }
@@ -265,7 +264,13 @@ impl Marker {
             self.observation = None;
             return Ok(records.claim);
         }
+        let above = marked(&found).map(|(_, mark)| mark.epoch.number.saturating_add(1));
+        let number = above.fold(records.epoch.number, u64::max);
         if records.claim == Claim::Waiting {
+            // Running gateways serve during the observation, so they must learn now whether writes wait.
+            if self.observation.is_none() && superseded(records, &found).is_none() {
+                self.keep_lost_state(records, &found, number).await?;
+            }
             let observation = self.observation.get_or_insert_with(|| {
                 tracing::info!("checking that no other database is using the drives");
                 Observation {
@@ -282,8 +287,7 @@ impl Marker {
                 return Ok(Claim::Waiting);
             }
         }
-        let above = marked(&found).map(|(_, mark)| mark.epoch.number.saturating_add(1));
-        let number = above.fold(records.epoch.number, u64::max);
+        self.keep_lost_state(records, &found, number).await?;
         if self.marks.metadata.grant_claim(records, number).await? {
             tracing::warn!("the drives now belong to this database, in epoch {number}");
         }
@@ -298,6 +302,35 @@ impl Marker {
         found.retain(|_, mark| mark.is_none_or(|it| it.epoch.number < records.epoch.number));
         self.mark(&records, &found).await?;
         Ok(Claim::Held)
+    }
+
+    /// Records a restore point if the journal has a state that this database lacks. It writes to no drive.
+    async fn keep_lost_state(
+        &self,
+        records: &MarkRecords,
+        found: &Found,
+        number: u64,
+    ) -> Result<(), MetadataError> {
+        let (Some(files), metadata) = (&self.marks.journal, &self.marks.metadata) else {
+            return Ok(());
+        };
+        // Other drives may have been marked after the rollback. A restore or take-over changes the epoch's id.
+        let rollback_ms = marked(found)
+            .filter(|(drive, mark)| is_ahead(records, *drive, *mark))
+            .map(|(drive, _)| records.of(drive).issued_ms)
+            .max();
+        let newest_ms = records.drives.values().map(|it| it.issued_ms).max();
+        let new = NewEpoch {
+            epoch: records.epoch,
+            claim: records.claim,
+            number,
+            is_rollback: marked(found).any(|(_, mark)| mark.epoch.id == records.epoch.id),
+            marked_ms: rollback_ms.or(newest_ms).unwrap_or(0),
+        };
+        metadata.note_new_epoch(new).await?;
+        // The journal's upkeep repeats this for the drives that don't respond now.
+        let survey = Survey::take(&**files, found.keys().copied().collect()).await;
+        metadata.update_restore_points(&survey).await.map(drop)
     }
 
     async fn refuse(&self, records: &MarkRecords, why: &str) -> Result<Claim, MetadataError> {

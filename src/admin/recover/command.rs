@@ -6,14 +6,16 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use holdfast_admin::backups::restore_point_view;
 use holdfast_admin_api::backups::{BackupView, BackupsView};
-use holdfast_admin_cli::backups::backups_table;
+use holdfast_admin_cli::backups::{backups_table, restore_points_table};
 use holdfast_admin_cli::out;
 use holdfast_admin_cli::progress::{Position, Progress};
 use holdfast_metadata::backup::{Slip, Slips};
 use holdfast_metadata::image::ImageInfo;
+use holdfast_metadata::restore_points::RestorePoint;
 use holdfast_metadata::row_journal::{RebuildProgress, Survey, rebuild, rfc3339};
-use holdfast_types::JournalStore;
+use holdfast_types::{Clock as _, JournalStore, SystemClock};
 use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::{Iso8601, Rfc3339};
@@ -34,6 +36,12 @@ pub(crate) struct RecoverArgs {
     /// Recover the last state before this time, such as 2026-12-26T09:15:00Z.
     #[arg(long, value_name = "TIME", requires = "to", conflicts_with = "id", value_parser = time_ms)]
     until: Option<u64>,
+    /// Recover this restore point: the last state before the database lost rows.
+    #[arg(long, value_name = "NAME", requires = "to", conflicts_with_all = ["id", "until"])]
+    point: Option<String>,
+    /// Recover the newest state, although it lacks the rows of an unconfirmed restore point.
+    #[arg(long, requires = "to", conflicts_with_all = ["id", "until", "point"])]
+    latest: bool,
     #[command(flatten)]
     nodes: NodesArgs,
 }
@@ -57,20 +65,30 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
         Some(nodes) => Drives::OnNodes(nodes),
         None => Drives::below(data).await?,
     };
-    let (slips, (files, survey)) = (drives.slips().await?, drives.journal().await?);
+    let (slips, (files, mut survey)) = (drives.slips().await?, drives.journal().await?);
     for why in &slips.bad {
         eprintln!("! {why}");
     }
     for (drive, error) in &survey.failures {
         eprintln!("! can't list the journal on drive {drive}: {error}");
     }
-    let Some(to) = args.to else {
-        return list(&slips, &survey, as_json);
+    let mut points = survey.restore_points();
+    points.retain(|it| it.is_kept(SystemClock.now_ms()));
+    let Some(to) = args.to.clone() else {
+        return list(&slips, &survey, &points, as_json);
     };
+    let point = choose_point(&args, &points)?;
+    if let Some(point) = point {
+        survey.end_at(point.last);
+    }
     let until_ms = args.until.unwrap_or(u64::MAX);
     let is_wanted =
         |slip: &&Slip| args.id.is_none_or(|id| id == slip.backup) && slip.taken_ms <= until_ms;
-    let slip = slips.found.iter().find(is_wanted);
+    let slip = slips
+        .found
+        .iter()
+        .find(is_wanted)
+        .filter(|_| point.is_none());
     let journal_ms = survey.newest_ms(until_ms).filter(|_| args.id.is_none());
     let source = match slip {
         Some(slip) if journal_ms <= Some(slip.taken_ms) => {
@@ -96,6 +114,23 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
     let info = tokio::task::spawn_blocking(move || read(&file, as_json)).await??;
     tell(&info, as_json)?;
     warn_of_unread_nodes(&drives, &info);
+    if let Some(point) = point.filter(|it| it.taken_ms > info.taken_ms) {
+        eprintln!(
+            "! {} continues until {}, but its last files are not on the reachable drives",
+            point.name(),
+            rfc3339(point.taken_ms)
+        );
+    }
+    for other in points
+        .iter()
+        .filter(|it| Some(*it) != point && it.taken_ms < info.taken_ms)
+    {
+        eprintln!(
+            "! this state may lack earlier objects, because {}: `--point {}` recovers the state before that",
+            other.cause.text(),
+            other.name()
+        );
+    }
     eprintln!(
         "recovered {source} from the drives, with everything up to {}. To restore it, run `holdfast admin metadata \
          restore {}`, for PostgreSQL with `--into URL`.",
@@ -103,6 +138,37 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
         to.display()
     );
     Ok(())
+}
+
+/// Each side of a break may have objects that the other lacks, so only the operator can choose.
+fn choose_point<'p>(
+    args: &RecoverArgs,
+    points: &'p [RestorePoint],
+) -> anyhow::Result<Option<&'p RestorePoint>> {
+    if let Some(name) = &args.point {
+        return points.iter().find(|it| it.name() == *name).map(Some).with_context(|| {
+            format!(
+                "the reachable drives have no restore point {name}. A new one reaches them within seconds. Without --to and --point, \
+                 this command lists what they have"
+            )
+        });
+    }
+    let has_chosen = args.latest || args.id.is_some() || args.until.is_some();
+    if has_chosen || points.iter().all(|it| !it.is_open) {
+        return Ok(None);
+    }
+    let offers = points.iter().map(|it| {
+        format!(
+            "  --point {}  everything up to {}, before {}\n",
+            it.name(),
+            rfc3339(it.taken_ms),
+            it.cause.text()
+        )
+    });
+    bail!(
+        "the database has lost rows, so its newest state may not be the best. Add one of:\n{}  --latest  the newest state, without the lost rows",
+        String::from_iter(offers)
+    )
 }
 
 async fn from_journal(
@@ -134,10 +200,13 @@ async fn from_journal(
         until_ms,
         &staging,
         new.file.try_clone()?,
-        counts,
+        Arc::clone(&counts),
     )
     .await?;
     progress.stop();
+    for warning in counts.warnings() {
+        eprintln!("! {warning}");
+    }
     if let Some(newer_ms) = plan.unusable_ms {
         eprintln!(
             "! another journal continues until {}, but it is incomplete on the reachable drives",
@@ -169,7 +238,12 @@ fn place_of(slip: &Slip) -> String {
     format!("s3://{}/{}", slip.bucket, slip.key)
 }
 
-fn list(slips: &Slips, survey: &Survey, as_json: bool) -> anyhow::Result<()> {
+fn list(
+    slips: &Slips,
+    survey: &Survey,
+    points: &[RestorePoint],
+    as_json: bool,
+) -> anyhow::Result<()> {
     let backups = slips.found.iter().map(|slip| BackupView {
         id: slip.backup.simple().to_string(),
         taken_ms: slip.taken_ms,
@@ -183,8 +257,10 @@ fn list(slips: &Slips, survey: &Survey, as_json: bool) -> anyhow::Result<()> {
         reconcile_pending_since_ms: None,
     };
     let span = survey.span_ms();
+    let points = Vec::from_iter(points.iter().map(restore_point_view));
     if as_json {
         let mut view = serde_json::to_value(&view)?;
+        view["restore_points"] = serde_json::to_value(&points)?;
         view["journal"] = span
             .map(|(from, until)| json!({"from_ms": from, "until_ms": until}))
             .into();
@@ -197,7 +273,7 @@ fn list(slips: &Slips, survey: &Survey, as_json: bool) -> anyhow::Result<()> {
             rfc3339(until)
         )
     });
-    out(&(backups_table(&view) + &journal.unwrap_or_default()))
+    out(&(backups_table(&view) + &journal.unwrap_or_default() + &restore_points_table(&points)))
 }
 
 #[cfg(test)]

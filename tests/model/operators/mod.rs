@@ -59,6 +59,7 @@ impl Run {
             self.poll(|_| try_admin(admin, &["metadata", "reconcile"]));
         }
         self.admin("POST", "metadata/reconciled", Value::Null);
+        self.server.release_restore_points();
         self.admin(
             "DELETE",
             &format!("metadata/backups/{}", text(&backup["id"])),

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use holdfast_metadata::restore_points::Hold;
 use holdfast_metadata::{CacheUse, ContextStatus, Metadata, MetadataError};
 use holdfast_net::server::AbortReason;
 use holdfast_s3::address::Addressing;
@@ -78,6 +79,29 @@ struct Attempt<'p> {
     copy: SemaphorePermit<'p>,
 }
 
+fn is_read(head: &Parts, kind: Option<OperationKind>) -> bool {
+    head.method.is_safe() || kind == Some(OperationKind::GetObjects)
+}
+
+/// Reads a hold again before it refuses a request, so that the hold ends at once on all gateways.
+async fn check_hold(metadata: &Metadata, is_read: bool) -> Result<(), S3Error> {
+    let applies = |hold: &Hold| *hold == Hold::Empty || !is_read;
+    if metadata.hold().filter(applies).is_some()
+        && let Some(hold) = metadata
+            .current_hold()
+            .await
+            .map_err(metadata_failure)?
+            .filter(applies)
+    {
+        let message = format!(
+            "The request was refused: {}. `holdfast admin status` shows the next step.",
+            hold.reason()
+        );
+        return Err(S3Error::message(ErrorCode::ServiceUnavailable, message));
+    }
+    Ok(())
+}
+
 impl Pipeline {
     /// [`Pipeline::answer`] by the leader, on a cached context where the operation allows it.
     pub(super) async fn answer_strongly(
@@ -91,6 +115,11 @@ impl Pipeline {
     ) -> Result<Response<ResponseBody>, S3Error> {
         let kind = route.as_ref().ok().map(|route| route.kind);
         self.check_database_load(head, kind)?;
+        if let Some(store) = &self.local_store
+            && store.leader().hold().is_some()
+        {
+            Box::pin(check_hold(store.leader(), is_read(head, kind))).await?;
+        }
         let Some(attempt) = kind.and_then(|kind| self.attempt(kind, body.size_hint().upper()))
         else {
             return self.answer(head, addressing, route, body, id, plan).await;
@@ -130,7 +159,7 @@ impl Pipeline {
         head: &Parts,
         kind: Option<OperationKind>,
     ) -> Result<(), S3Error> {
-        let is_read = head.method.is_safe() || kind == Some(OperationKind::GetObjects);
+        let is_read = is_read(head, kind);
         let is_admitted = self.local_store.as_ref().is_none_or(|store| match is_read {
             true => store.leader().admits_read(),
             false => store.leader().admits_write(),

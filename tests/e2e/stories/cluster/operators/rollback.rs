@@ -262,6 +262,7 @@ fn f61_f62_a_database_that_went_back_deletes_nothing_and_finds_drained_fragments
 
     server.admin_does(&["metadata", "reconcile"]);
     server.admin_does(&["metadata", "reconcile", "--confirm"]);
+    server.release_restore_points();
     server.wait_until("the newer objects' fragments are deleted", DEADLINE, |_| {
         fragments(&all).len() == 12 * 6
     });

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::stories::cluster::operators::rollback::database;
 use crate::stories::cluster::regions::{self, copy_to_both, is_all_there};
-use crate::stories::cluster::{DEADLINE, start};
+use crate::stories::cluster::{CONFIG, DEADLINE, start};
 use crate::support::client::Call;
 use crate::support::cluster::{Process, Role};
 use crate::support::lab::{eventually, try_admin, wait_until};
@@ -179,6 +179,31 @@ fn the_drives_rebuild_a_destroyed_database_without_one_node() {
     server.end_whole(DEADLINE);
 }
 
+#[test]
+fn gateways_write_the_journal_while_all_workers_are_dead() {
+    let mut server = start("journal-gateways");
+    let client = server.client();
+    client.create_bucket(BUCKET);
+    await_journal(&server);
+    for name in ["w1", "w2"] {
+        server.cluster().process(name).kill();
+    }
+    let keys = Vec::from_iter((0..30).map(|it| it.to_string()));
+    for key in &keys {
+        client.put(BUCKET, key, key.as_bytes());
+    }
+    let is_empty = "DO $$ BEGIN ASSERT NOT EXISTS (SELECT FROM journal_queue); END $$";
+    wait_until("a gateway has stored the queue", || {
+        postgres().run("psql", &["-d", &database(&server), "-c", is_empty])
+    });
+    destroy_database(&mut server);
+    rebuild(&mut server, &[]);
+    server.restart();
+    for key in &keys {
+        assert!(client.get(BUCKET, key).body == key.as_bytes(), "{key}");
+    }
+}
+
 /// No worker lives for the four seconds in which it could see the chain stand still.
 #[test]
 fn a_worker_that_is_killed_repeatedly_continues_the_journal() {
@@ -193,6 +218,10 @@ fn a_worker_that_is_killed_repeatedly_continues_the_journal() {
     let keys = ["first", "second"];
     for key in keys {
         client.put(BUCKET, key, b"bytes");
+        // They would write the journal in the worker's place.
+        for name in ["g1", "g2"] {
+            server.cluster().process(name).kill();
+        }
         let written = SystemTime::now();
         eventually("the drives have the write", || {
             server.cluster().process("w1").restart();
@@ -203,6 +232,9 @@ fn a_worker_that_is_killed_repeatedly_continues_the_journal() {
             let recovered = humantime::parse_rfc3339(rest.split_once(". ").unwrap().0).unwrap();
             (recovered > written).then_some(()).ok_or(said)
         });
+        for name in ["g1", "g2"] {
+            server.cluster().process(name).restart();
+        }
     }
     destroy_database(&mut server);
     rebuild(&mut server, &[]);
@@ -319,7 +351,12 @@ fn the_journal_continues_after_a_failover_and_without_either_worker() {
 
 #[test]
 fn damaged_and_lost_files_are_replaced_and_obsolete_ones_deleted() {
-    let mut server = start("journal-upkeep");
+    // Otherwise a run across midnight keeps the first file for the daily state.
+    let config = format!("{CONFIG}unknown_age_seconds = 1\nquarantine_seconds = 1\n");
+    let mut server = Server::prepare("journal-upkeep")
+        .in_cluster()
+        .with_config(&config);
+    server.restart();
     server.client().create_bucket(BUCKET);
     await_journal(&server);
     let first = eventually("the first file is on three nodes", || {

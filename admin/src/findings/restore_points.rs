@@ -1,0 +1,108 @@
+//! Findings about a database that has less than the drives. They replace advice that would lose the better state.
+
+use holdfast_admin_api::findings::Severity::Critical;
+use holdfast_admin_api::findings::{Code, Finding};
+use holdfast_metadata::restore_points::{Cause, Hold, RestorePoint};
+use holdfast_metadata::row_journal::rfc3339;
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::Drive;
+
+use super::facts::Facts;
+
+const RUNBOOK: &str = "The runbook \"A lost database\" has the command's other options, and the steps to restore its file.";
+
+/// What the database is known to have lost.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Losses {
+    points: Vec<RestorePoint>,
+    hold: Option<Hold>,
+    used_node: Option<String>,
+}
+
+impl Losses {
+    pub(super) async fn read(metadata: &Metadata) -> Result<Self, MetadataError> {
+        let mut losses = Self {
+            points: metadata.restore_points().await?,
+            ..Self::default()
+        };
+        if metadata.hold().is_some() || losses.points.iter().any(|it| it.is_open) {
+            (losses.hold, losses.used_node) =
+                tokio::try_join!(metadata.current_hold(), metadata.used_node())?;
+        }
+        Ok(losses)
+    }
+}
+
+impl Facts {
+    pub(crate) fn restore_points(&self) -> &[RestorePoint] {
+        self.records.as_ref().map_or(&[], |it| &it.losses.points)
+    }
+}
+
+pub(super) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
+    let Ok(losses) = facts.records.as_ref().map(|it| &it.losses) else {
+        return;
+    };
+    let is_unwritable = |code| matches!(code, Code::WritesUnavailable | Code::PolicyUnwritable);
+    if let Some(node) = &losses.used_node {
+        findings.retain(|it| !is_unwritable(it.code));
+        findings.insert(0, empty_database(node));
+    }
+    let is_full = facts.drives.iter().any(Drive::is_full);
+    for finding in findings {
+        if finding.code == Code::ReconcilePending {
+            offer_point(losses, finding);
+        } else if !losses.points.is_empty()
+            && (finding.code == Code::SpaceLow || is_full && is_unwritable(finding.code))
+        {
+            finding.next_step += " Deleting objects frees no space until all restore points have expired or been released: \
+                                  `holdfast admin metadata restore-point list` shows them.";
+        }
+    }
+}
+
+fn empty_database(node: &str) -> Finding {
+    Finding::new(
+        Critical,
+        Code::DatabaseEmpty,
+        format!("the database is empty, but the drives of node {node} have been used"),
+        "All S3 requests get 503, so that no client takes the store for empty. The data on the drives is not affected.",
+        format!(
+            "Do not empty any drive. Check the database's URL. If the database was lost, rebuild it with `holdfast admin \
+             metadata recover-backup --to FILE`. {RUNBOOK}"
+        ),
+    )
+}
+
+fn offer_point(losses: &Losses, finding: &mut Finding) {
+    let open = losses.points.iter().filter(|it| it.is_open);
+    let Some(point) = open.min_by_key(|it| (it.cause == Cause::Replaced, !it.cause.needs_naming()))
+    else {
+        return;
+    };
+    let (name, time) = (point.name(), rfc3339(point.taken_ms));
+    let state = match point.cause {
+        Cause::Replaced => {
+            finding.risk +=
+                &format!(" The replaced state of {time} is kept as restore point {name}.");
+            return;
+        }
+        Cause::Truncated => "the state before that",
+        Cause::Rollback | Cause::OldDatabase => "a newer state",
+    };
+    let writes = match losses.hold {
+        Some(_) => "Writes get 503 until you choose a state.",
+        None => "Writes continue, and are not part of the restore point.",
+    };
+    finding.cause = format!(
+        "{}, and the drives hold {state}: restore point {name}, with everything up to {time}",
+        point.cause.text()
+    );
+    finding.risk = format!(
+        "Objects may be missing from reads and listings, so stop clients that mirror deletions. {writes} No data is deleted from the drives."
+    );
+    finding.next_step = format!(
+        "Recover that state with `holdfast admin metadata recover-backup --point {name} --to FILE`. {RUNBOOK} To give it up \
+         instead, run `holdfast admin metadata reconcile` and read its report. `holdfast admin metadata restore-point list` shows all points."
+    );
+}

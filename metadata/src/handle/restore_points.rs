@@ -1,0 +1,130 @@
+//! Restore points, and the holds on S3 requests: see [`crate::restore_points`].
+
+use async_recursion::async_recursion as boxed;
+
+use super::{Metadata, Result};
+use crate::queries::marks;
+use crate::restore_points::rows::{
+    self, confirm, extend, forget_used_node, note_new_epoch, note_truncation, note_used_node,
+    release, update,
+};
+use crate::restore_points::{Hold, NewEpoch, RestorePoint, Truncation};
+use crate::row_journal::Survey;
+
+impl Metadata {
+    /// As of the last [`Self::mark_records`], which each process reads every second.
+    #[must_use]
+    pub fn hold(&self) -> Option<Hold> {
+        *self.inner.hold.read()
+    }
+
+    /// Reads the hold from the database.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn current_hold(&self) -> Result<Option<Hold>> {
+        Ok(query!(self.reader, marks::epoch())?.and_then(|it| it.hold))
+    }
+
+    /// The points that are kept, oldest first.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn restore_points(&self) -> Result<Vec<RestorePoint>> {
+        Ok(query!(self.reader, rows::read())?.kept())
+    }
+
+    /// Records the database's state for [`Self::update_restore_points`], unless its claim has changed. Only for PostgreSQL.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn note_new_epoch(&self, new: NewEpoch) -> Result<()> {
+        command!(self, note_new_epoch(new))
+    }
+
+    /// Learns of points and of a lost state from the drives. Returns the records that the drives should have, which include
+    /// points that ended recently.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn update_restore_points(&self, survey: &Survey) -> Result<Vec<RestorePoint>> {
+        let stored = query!(self.reader, rows::read())?;
+        let (evidence, mut updated) = (stored.evidence(survey), stored.clone());
+        updated.update(&evidence);
+        // The pin of kept points is written again, because an older release lets an operator forget it.
+        if updated == stored && stored.kept().is_empty() {
+            return Ok(stored.points);
+        }
+        command!(self, update(evidence))
+    }
+
+    /// Ends the wait after a restore, and accepts the loss of the `named` points. Returns the points that were open, or
+    /// `None` if the database was not waiting.
+    ///
+    /// # Errors
+    /// `Conflict` if a point must be named; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn confirm_discarding(&self, named: &[String]) -> Result<Option<Vec<RestorePoint>>> {
+        command!(self, confirm(named))
+    }
+
+    /// Keeps a point for at least `keep_ms` from now.
+    ///
+    /// # Errors
+    /// `NotFound`, `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn extend_restore_point(&self, name: &str, keep_ms: u64) -> Result<RestorePoint> {
+        command!(self, extend(name, keep_ms))
+    }
+
+    /// Ends a point, so that its data may be deleted.
+    ///
+    /// # Errors
+    /// `Conflict` while it is open; `NotFound`, `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn release_restore_point(&self, name: &str) -> Result<RestorePoint> {
+        command!(self, release(name))
+    }
+
+    /// While the database is empty: the first node that was found with drives of another cluster.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn used_node(&self) -> Result<Option<String>> {
+        query!(self.reader, rows::used_node())
+    }
+
+    /// Sets [`Self::used_node`].
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn note_used_node(&self, node: &str) -> Result<()> {
+        command!(self, note_used_node(node))
+    }
+
+    /// Clears [`Self::used_node`] if it is this node.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn forget_used_node(&self, node: &str) -> Result<()> {
+        command!(self, forget_used_node(node))
+    }
+
+    /// Makes the state before a truncation a restore point, and stops all deletion.
+    pub(crate) async fn note_truncation(&self, truncation: Truncation) -> Result<()> {
+        if command!(self, note_truncation(truncation))? {
+            tracing::error!(
+                table = truncation.table,
+                "a table of the database was truncated. The drives keep the earlier state: `holdfast admin status` shows how to recover it"
+            );
+        }
+        Ok(())
+    }
+}

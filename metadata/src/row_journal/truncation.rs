@@ -1,0 +1,74 @@
+//! Finds out whether a table was truncated. That is the only end of a chain at which the database loses rows.
+
+use std::pin::pin;
+
+use super::QUEUE_LIMIT_ROWS;
+use super::state::Snapshot;
+use crate::engine::Reader;
+use crate::error::{MetadataError, Result};
+use crate::sql::values;
+
+const PAGE_ROWS: u64 = 50_000;
+
+/// The row that a truncation leaves in the queue.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Trace {
+    pub(super) change_number: u64,
+    pub(super) table: String,
+    pub(super) began_ms: u64,
+}
+
+/// The first truncation that `last` does not cover. An overflow leaves the same row, but only after a change with a round
+/// number beyond the limit.
+pub(super) async fn first_after(reader: &mut Reader, last: &Snapshot) -> Result<Option<Trace>> {
+    let sql = "SELECT transaction_id, change_number, table_name, began_ms, place, CAST(CAST(is_blank \
+        AND (transaction_id >= $3 OR transaction_id = ANY (CAST($4 AS BIGINT[]))) \
+        AND transaction_id < CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT) \
+        AND (SELECT change_number % 1000 = 0 AND change_number > $5 AND table_name = page.table_name FROM journal_queue \
+        WHERE transaction_id = page.transaction_id AND change_number < page.change_number \
+        ORDER BY change_number DESC LIMIT 1) IS NOT TRUE AS INTEGER) AS BIGINT) \
+        FROM (SELECT transaction_id, change_number, table_name, began_ms, old_row IS NULL AND new_row IS NULL AS is_blank, \
+        row_number() OVER (ORDER BY transaction_id, change_number) AS place FROM journal_queue \
+        WHERE (transaction_id, change_number) > ($1, $2) ORDER BY 1, 2 LIMIT $6) AS page WHERE is_blank OR place = $6";
+    let (mut next, mut traces) = (Some((0_u64, 0_u64)), Vec::new());
+    while let Some(after) = next.take() {
+        let values = values![
+            after.0,
+            after.1,
+            last.next_transaction,
+            &last.running,
+            QUEUE_LIMIT_ROWS,
+            PAGE_ROWS
+        ];
+        let bounds = reader.bounds();
+        let rows = bounds.keep(reader.tx().fetch(sql, values).as_mut()).await?;
+        for row in rows {
+            if row.truth(5)? {
+                traces.push(Trace {
+                    change_number: row.number(1)?,
+                    table: row.text(2)?,
+                    began_ms: row.number(3)?,
+                });
+            }
+            if row.number(4)? == PAGE_ROWS {
+                next = Some((row.number(0)?, row.number(1)?));
+            }
+        }
+    }
+    Ok(traces.into_iter().min())
+}
+
+/// A truncated table looks empty even to an older snapshot, so a walk would spoil the last state before the truncation.
+/// The catalog's column follows the snapshot, and the function does not.
+pub(super) async fn refuse_since_snapshot(reader: &mut Reader) -> Result<()> {
+    let sql = "SELECT 1 FROM pg_trigger JOIN pg_class ON pg_class.oid = tgrelid WHERE tgname = 'journal_truncate' \
+               AND pg_table_is_visible(tgrelid) AND relfilenode <> pg_relation_filenode(tgrelid)";
+    let (bounds, mut tx) = (reader.bounds(), reader.tx());
+    let is_rewritten = pin!(async { tx.exists(sql, values![]).await });
+    match bounds.keep(is_rewritten).await? {
+        true => Err(MetadataError::Unavailable(
+            "a table was truncated or rewritten while it was copied".to_owned(),
+        )),
+        false => Ok(()),
+    }
+}
