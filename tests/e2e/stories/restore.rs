@@ -146,7 +146,6 @@ fn tell(server: &mut Server, round: u64, from: From, writes: u64) {
         let id = backup["id"].as_str().unwrap();
         server.admin_does(&["metadata", "backups", "forget", id]);
     }
-    server.release_restore_points();
     server.wait_until("what nothing knows is gone", DEADLINE, |server| {
         before.difference(&fragments(server)).next().is_some()
     });
