@@ -9,6 +9,7 @@ use holdfast_admin_api::drives::{AddDrive, AddedView, DrainView, RemovedView};
 use holdfast_admin_api::workers::{LeaseView, OwedView, ProgressView, RepairView, WorkerView};
 use holdfast_metadata::drives::{DriveDuty, DriveRecord, OrdersChange, WorkerOrders};
 use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_replication::drill::DRILL;
 use holdfast_replication::runner::WorkerTable;
 use holdfast_replication::{
     DrainHandle, Draining, Orders, RepairHandle, WorkerStatus, told_draining,
@@ -120,6 +121,12 @@ impl Upkeep {
         let unknown = || NotDone::NotFound(format!("there is no worker {worker}"));
         let (pace_percent, paused) = match order {
             WorkerOrder::Run if worker == SCRUB => return self.drives.host.request_scrub().await,
+            WorkerOrder::Run if worker == DRILL => {
+                let saved = self.metadata.request_drill().await;
+                saved
+                    .map_err(|error| NotDone::Failed(format!("can't request a drill: {error}")))?;
+                return self.workers.wake(worker).then_some(()).ok_or_else(unknown);
+            }
             WorkerOrder::Run => return self.workers.wake(worker).then_some(()).ok_or_else(unknown),
             WorkerOrder::Pace(percent) => (Some(percent), None),
             WorkerOrder::Pause => (None, Some(true)),

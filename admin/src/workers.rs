@@ -4,6 +4,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::route::DoneView;
 use holdfast_admin_api::workers::{RepairView, SetPace, WorkersView};
 use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_replication::drill::DRILL;
 
 use crate::error::AdminError;
 use crate::orders::WorkerOrder;
@@ -54,6 +55,9 @@ async fn run(admin: &Admin, call: &Call<api::RunWorker>) -> Reply<DoneView> {
     let message = match admin.upkeep.workers.orders(name).paused {
         true => {
             format!("is paused, so no pass starts: run `holdfast admin worker resume {name}` first")
+        }
+        false if name == DRILL => {
+            "starts now: `holdfast admin status` will show its result".to_owned()
         }
         false => "starts a pass now".to_owned(),
     };

@@ -16,6 +16,7 @@
 mod base;
 mod capture;
 mod check;
+pub(crate) mod drill;
 mod end;
 mod holder_checks;
 mod keeper;

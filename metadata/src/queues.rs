@@ -3,14 +3,19 @@
 //! A condition may hold although its worker finds nothing to do. It must hold whenever the worker would find
 //! something, or that work starts up to a minute late. Large tables are read by `MIN` over an index.
 
+pub(crate) mod floors;
+pub(crate) mod old_transaction;
+
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use holdfast_types::Region;
 
+use self::floors::{Floors, Observation};
+pub use self::old_transaction::OldestTransaction;
 use crate::command::{COMPLETED_UPLOAD_KEPT, UPLOAD_EXPIRY};
 use crate::error::{MetadataError, Result};
-use crate::sql::{Row, Tx, values};
+use crate::sql::{Dialect, Row, Tx, values};
 
 /// Rows that give a worker something to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,6 +24,8 @@ pub enum Queue {
     Changes,
     /// Other regions, or copies and backfills that are left from them.
     Copies,
+    /// A request for a recovery drill.
+    Drills,
     /// Fallbacks that are due for a review.
     Fallbacks,
     /// Garbage whose grace period has ended.
@@ -54,11 +61,12 @@ pub enum Queue {
 /// A queue has work if any of its conditions holds. The parameters are the columns of [`GIVEN`].
 #[rustfmt::skip]
 const CONDITIONS: &[(Queue, &str)] = &[
-    (Queue::Changes, "(SELECT MIN(change_number) FROM changes) IS NOT NULL"),
+    (Queue::Changes, "(SELECT MIN(transaction_id) FROM changes WHERE transaction_id >= changes_floor) IS NOT NULL"),
     (Queue::Copies, "EXISTS (SELECT 1 FROM regions)"),
     (Queue::Copies, "EXISTS (SELECT 1 FROM demand_totals)"),
     (Queue::Copies, "(SELECT MIN(region) FROM owed_copies) IS NOT NULL"),
     (Queue::Copies, "(SELECT MIN(region) FROM region_searches) IS NOT NULL"),
+    (Queue::Drills, "EXISTS (SELECT 1 FROM settings WHERE name = 'drill-request/' || own_region AND value <> '')"),
     (Queue::Fallbacks, "(SELECT MIN(due_ms) FROM fallbacks) <= now_ms"),
     (Queue::Garbage, "(SELECT MIN(not_before_ms) FROM garbage) <= trusted_ms"),
     (Queue::Histories, "(SELECT MIN(bucket_id) FROM histories) IS NOT NULL"),
@@ -75,7 +83,7 @@ const CONDITIONS: &[(Queue, &str)] = &[
     (Queue::Links, "EXISTS (SELECT 1 FROM link_routes)"),
     (Queue::Links, "EXISTS (SELECT 1 FROM regions_down)"),
     (Queue::MoveTasks, "EXISTS (SELECT 1 FROM move_tasks)"),
-    (Queue::PlacementIndex, "(SELECT MIN(change_number) FROM changed_blobs) IS NOT NULL"),
+    (Queue::PlacementIndex, "(SELECT MIN(change_number) FROM changed_blobs WHERE change_number >= blobs_floor) IS NOT NULL"),
     (Queue::PlacementIndex, "EXISTS (SELECT 1 FROM placement_index WHERE backfill_after IS NOT NULL)"),
     (Queue::Reencodes, "EXISTS (SELECT 1 FROM reencode_jobs WHERE state = 'running')"),
     (Queue::Reencodes, "(SELECT MIN(due_ms) FROM layout_checks WHERE region = own_region) IS NOT NULL"),
@@ -85,40 +93,67 @@ const CONDITIONS: &[(Queue, &str)] = &[
     (Queue::Uploads, "(SELECT MIN(since_ms) FROM uploads WHERE state = 'open') <= expired_ms"),
     (Queue::Uploads, "(SELECT MIN(since_ms) FROM uploads WHERE state = 'aborted') <= expired_ms"),
     (Queue::Uploads, "(SELECT MIN(since_ms) FROM uploads WHERE state = 'completed') <= expired_ms"),
-    (Queue::UsageDeltas, "(SELECT MIN(delta_number) FROM usage_deltas) IS NOT NULL"),
+    (Queue::UsageDeltas, "(SELECT MIN(delta_number) FROM usage_deltas WHERE delta_number >= deltas_floor) IS NOT NULL"),
     (Queue::Webhooks, "EXISTS (SELECT 1 FROM webhooks)"),
 ];
 
 /// Hides the values from the planner, so that PostgreSQL keeps one plan. Planning costs far more than running.
 const GIVEN: &str = "WITH given AS MATERIALIZED \
-    (SELECT $1 AS now_ms, $2 AS trusted_ms, $3 AS expired_ms, $4 AS own_region)";
+    (SELECT $1 AS now_ms, $2 AS trusted_ms, $3 AS expired_ms, $4 AS own_region, \
+    $5 AS changes_floor, $6 AS journal_floor, $7 AS blobs_floor, $8 AS deltas_floor)";
 
-static STATEMENT: LazyLock<String> = LazyLock::new(|| {
-    let column =
-        |(_, holds): &(Queue, &str)| format!("CAST(CASE WHEN {holds} THEN 1 ELSE 0 END AS BIGINT)");
-    let columns: Vec<String> = CONDITIONS.iter().map(column).collect();
-    format!("{GIVEN} SELECT {} FROM given", columns.join(", "))
-});
+static ON_SQLITE: LazyLock<String> = LazyLock::new(|| statement("NULL"));
+static ON_POSTGRES: LazyLock<String> = LazyLock::new(|| statement(floors::COLUMNS));
 
-/// The queues in which the workers of `region` may find work.
-pub(crate) async fn pending(tx: &mut Tx<'_>, region: &Region) -> Result<BTreeSet<Queue>> {
+fn by_queue() -> impl Iterator<Item = &'static [(Queue, &'static str)]> {
+    CONDITIONS.chunk_by(|a, b| a.0 == b.0)
+}
+
+/// One column for each queue, which is evaluated up to the first condition that holds.
+fn statement(last_columns: &str) -> String {
+    let column = |conditions: &[(Queue, &str)]| {
+        let holds = Vec::from_iter(conditions.iter().map(|it| it.1)).join(" OR ");
+        format!("CAST(CASE WHEN {holds} THEN 1 ELSE 0 END AS BIGINT)")
+    };
+    let columns = Vec::from_iter(by_queue().map(column)).join(", ");
+    format!("{GIVEN} SELECT {columns}, {last_columns} FROM given")
+}
+
+/// The queues in which the workers of `region` may find work. On PostgreSQL also the facts for the next floors.
+pub(crate) async fn pending(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    floors: Floors,
+) -> Result<(BTreeSet<Queue>, Option<Observation>)> {
     let (now_ms, trusted_ms) = (tx.now_ms(), tx.trusted_ms());
     let expired_ms =
         trusted_ms.saturating_sub(UPLOAD_EXPIRY.min(COMPLETED_UPLOAD_KEPT).as_millis() as u64);
-    let row = tx
-        .fetch_one(
-            STATEMENT.as_str(),
-            values![now_ms, trusted_ms, expired_ms, region.as_str()],
-        )
-        .await?;
-    read(&row.ok_or(MetadataError::NotFound("queues"))?)
+    let sql = tx.dialect().pick(ON_SQLITE.as_str(), ON_POSTGRES.as_str());
+    let values = values![
+        now_ms,
+        trusted_ms,
+        expired_ms,
+        region.as_str(),
+        floors.changes,
+        floors.journal_queue,
+        floors.changed_blobs,
+        floors.usage_deltas
+    ];
+    let row = tx.fetch_one(sql, values).await?;
+    let row = row.ok_or(MetadataError::NotFound("queues"))?;
+    let pending = read(&row)?;
+    let seen = match tx.dialect() {
+        Dialect::Sqlite => None,
+        Dialect::Postgres => Some(Observation::read(&row.without(by_queue().count()))?),
+    };
+    Ok((pending, seen))
 }
 
 fn read(row: &Row) -> Result<BTreeSet<Queue>> {
     let mut pending = BTreeSet::new();
-    for (column, (queue, _)) in CONDITIONS.iter().enumerate() {
+    for (column, conditions) in by_queue().enumerate() {
         if row.truth(column)? {
-            pending.insert(*queue);
+            pending.insert(conditions[0].0);
         }
     }
     Ok(pending)

@@ -15,6 +15,7 @@ mod crew;
 #[cfg(test)]
 mod cuts;
 pub mod drain;
+pub mod drill;
 mod file_check;
 mod history;
 pub mod inventory;

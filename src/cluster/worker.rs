@@ -33,6 +33,8 @@ impl ClusterWorker {
             links: &gateway.links,
             fragments: Arc::new(store.clone()),
             journal_files: store.journal(),
+            journal_shelves: Arc::new(Vec::new),
+            data_folder: &settings.data,
             host: &|workers| {
                 let metadata = cluster.metadata.clone();
                 workers.start(NodeWatch::new(metadata.clone(), store.clone(), workers));

@@ -4,6 +4,7 @@ import datetime
 import glob
 import json
 import os
+import pathlib
 import shutil
 import subprocess
 import tempfile
@@ -106,6 +107,17 @@ def check_reader(store, key, secret):
         s3.put_object(Bucket="plain", Key="refused")
     with pytest.raises(ClientError, match="AccessDenied"):
         s3.get_object(Bucket="copies", Key="c")
+
+
+def test_it_passes_a_drill_after_the_upgrade(unpacked: pathlib.Path) -> None:
+    store = Served(BINARY, unpacked / "data")
+    store.admin("worker", "run", "drill")
+    deadline = time.monotonic() + 120
+    while "none has passed" in (status := store.admin("status")):
+        assert "FAILED" not in status and time.monotonic() < deadline, status
+        time.sleep(0.3)
+    assert "rows in all tables" in status
+    store.stop()
 
 
 def test_it_opens_whole(unpacked):

@@ -5,7 +5,8 @@ import random
 import re
 
 import pytest
-from lab import ROOT, fetch, free_port, wait
+from lab import ROOT, Store, fetch, free_port, wait
+from lab.browser import Tab
 from playwright.sync_api import expect
 
 on_cluster = pytest.mark.parametrize("store", ["cluster"], indirect=True)
@@ -175,6 +176,13 @@ def test_the_backlog_and_the_cost_of_each_loss_are_shown(store, tab, bucket):
 
 
 @on_cluster
+def test_the_topology_shows_the_last_drill(store: Store, tab: Tab) -> None:
+    store.admin("worker run drill")
+    wait("the drill passes", lambda: json.loads(store.admin("status --json"))["drills"][0]["passed_ms"])
+    tab.open("topology")
+    expect(tab.main).to_contain_text(re.compile("Last passed .* rows in all tables"))
+
+
 def test_a_topology_larger_than_a_page_loads_only_the_drives_of_the_selected_node(new_tab):
     # With pages of 2 instead of 100, the shared cluster is a large one. scale.py runs 1,000 drives.
     script = (ROOT / "console/web/operations/topology.js").read_text()

@@ -40,7 +40,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
                 Critical,
                 Code::NoWorker,
                 format!("no worker is running in region {region}"),
-                "Nothing is repaired, copied, journalled or deleted there. Most admin commands need a worker too.",
+                "Nothing is repaired, copied or deleted there. Most admin commands need a worker too.",
                 format!("Start a worker in {region}. If it exits, its log gives the reason."),
             );
             findings.push(finding.about(Subject::region(region)));
@@ -70,8 +70,8 @@ fn offline(process: &ProcessStatus) -> Finding {
             duration(process.last_seen_seconds)
         ),
         risks.collect::<Vec<_>>().join(" "),
-        "Start it again, or restore its network. If it is gone for good, this finding ends a day after \
-         its last heartbeat.",
+        "Start it again, or restore its network. If it is gone for good, this finding ends when a new process \
+         replaces it, or a day after its last heartbeat.",
     );
     finding.about(Subject {
         process: Some(process.name.clone()),

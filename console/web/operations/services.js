@@ -1,14 +1,14 @@
 // The gateways, workers and database servers of the topology page.
 
 import { h, name } from "../lib/dom.js";
-import { bytes, duration, number } from "../lib/format.js";
+import { bytes, date, duration, number } from "../lib/format.js";
 import { badge, card, table } from "../lib/ui.js";
 
 const SHOWN = 50;
 const DATABASE_TONES = { leader: "good", standby: "good", disconnected: "warning" };
 
 export function services(status) {
-  return [processes(status), database(status)];
+  return [processes(status), database(status), drills(status)];
 }
 
 function titled(title, ...details) {
@@ -58,5 +58,21 @@ function database({ database_servers: servers, journal }) {
       ["Region", (it) => it.region ?? "Unknown", "wide"],
       ["State", (it) => badge(it.role, DATABASE_TONES[it.role] ?? "critical")],
     ], servers),
+  );
+}
+
+function drills({ drills = [] }) {
+  const passed = (it) => it.passed_ms !== null && `Last passed ${date(it.passed_ms)}: ${it.covered}`;
+  const state = (it) => {
+    if (it.failure) return badge("failed", "warning");
+    return it.passed_ms === null ? badge("not run yet") : badge("passed", "good");
+  };
+  return drills.length > 0 && card(
+    "Recovery drills",
+    null,
+    table([
+      ["Region", (it) => titled(it.region, it.failure, passed(it)), "main"],
+      ["State", state],
+    ], drills),
   );
 }

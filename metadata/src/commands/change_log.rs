@@ -38,6 +38,8 @@ impl Apply for PassChanges {
 pub(crate) struct TrimChanges {
     pub(crate) bounds: LogBounds,
     pub(crate) limit: usize,
+    /// No row has a lower transaction id.
+    pub(crate) floor: u64,
 }
 
 /// A row of the log, as far as trimming looks at it.
@@ -87,11 +89,17 @@ impl TrimChanges {
         );
         let row = tx.fetch_one(sql, values![]).await?;
         let row = row.ok_or_else(|| MetadataError::Corrupt("no floor of changes".to_owned()))?;
-        tx.execute(
+        // With a join, PostgreSQL may scan the whole primary key.
+        let sql = tx.dialect().pick(
             "DELETE FROM changes WHERE change_number IN (SELECT change_number FROM changes \
-             WHERE (transaction_id, change_number) <= ($1, $2) \
+             WHERE transaction_id >= $4 AND (transaction_id, change_number) <= ($1, $2) \
              ORDER BY transaction_id, change_number LIMIT $3)",
-            values![row.number(0)?, row.number(1)?, self.limit],
+            "DELETE FROM changes WHERE change_number = ANY (ARRAY(SELECT change_number FROM changes \
+             WHERE transaction_id >= $4 AND (transaction_id, change_number) <= ($1, $2) \
+             ORDER BY transaction_id, change_number LIMIT $3))");
+        tx.execute(
+            sql,
+            values![row.number(0)?, row.number(1)?, self.limit, self.floor],
         )
         .await
     }
@@ -100,9 +108,9 @@ impl TrimChanges {
     async fn cut(&self, tx: &mut Tx<'_>) -> Result<(u64, Vec<ChangeConsumer>)> {
         let newest = tx
             .fetch_one(
-                "SELECT change_number FROM changes \
+                "SELECT change_number FROM changes WHERE transaction_id >= $1 \
                  ORDER BY transaction_id DESC, change_number DESC LIMIT 1",
-                values![],
+                values![self.floor],
             )
             .await?;
         let Some(newest) = newest else {
@@ -111,15 +119,15 @@ impl TrimChanges {
         let keep_from = newest.number(0)?.saturating_sub(self.bounds.rows);
         let keep_since_ms = tx.trusted_ms().saturating_sub(self.bounds.age_ms);
         let sql = tx.dialect().pick(
-            "SELECT transaction_id, change_number, at_ms FROM changes \
+            "SELECT transaction_id, change_number, at_ms FROM changes WHERE transaction_id >= $2 \
              ORDER BY transaction_id, change_number LIMIT $1",
             concat!(
-                "SELECT transaction_id, change_number, at_ms FROM changes WHERE transaction_id < ",
+                "SELECT transaction_id, change_number, at_ms FROM changes WHERE transaction_id >= $2 AND transaction_id < ",
                 oldest_running!(),
                 " ORDER BY transaction_id, change_number LIMIT $1"
             ),
         );
-        let rows = tx.fetch(sql, values![self.limit]).await?;
+        let rows = tx.fetch(sql, values![self.limit, self.floor]).await?;
         let rows: Vec<Aged> = rows.iter().map(read_aged).collect::<Result<_, _>>()?;
         let too_much = |row: &&Aged| row.cursor.number < keep_from || row.at_ms < keep_since_ms;
         let Some(last) = rows.iter().take_while(too_much).last() else {

@@ -6,14 +6,14 @@ use crate::error::Result;
 use crate::sql::{Tx, values};
 
 /// Folds up to `limit` deltas; how many there were.
-pub(crate) async fn fold_usage(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
+pub(crate) async fn fold_usage(tx: &mut Tx<'_>, floor: u64, limit: usize) -> Result<u64> {
     // What is folded is what was deleted: a row that commits late is simply folded later.
     let deltas = tx
         .fetch(
-            "DELETE FROM usage_deltas WHERE delta_number IN \
-             (SELECT delta_number FROM usage_deltas ORDER BY delta_number LIMIT $1) \
+            "DELETE FROM usage_deltas WHERE delta_number >= $2 AND delta_number IN \
+             (SELECT delta_number FROM usage_deltas WHERE delta_number >= $2 ORDER BY delta_number LIMIT $1) \
              RETURNING bucket_id, versions, bytes, part_bytes",
-            values![limit],
+            values![limit, floor],
         )
         .await?;
     let mut sums: BTreeMap<i64, [i64; 3]> = BTreeMap::new();

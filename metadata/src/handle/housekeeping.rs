@@ -219,7 +219,8 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn fold_usage(&self, limit: usize) -> Result<u64> {
-        command!(self, fold_usage(limit))
+        let floor = self.queue_floors().usage_deltas;
+        command!(self, fold_usage(floor, limit))
     }
 
     /// The totals, with each queue counted up to [`MOST_COUNTED`].

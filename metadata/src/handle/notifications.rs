@@ -158,6 +158,12 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn trim_changes(&self, bounds: LogBounds, limit: usize) -> Result<Trimmed> {
-        self.run(TrimChanges { bounds, limit }).await
+        let floor = self.queue_floors().changes;
+        self.run(TrimChanges {
+            bounds,
+            limit,
+            floor,
+        })
+        .await
     }
 }

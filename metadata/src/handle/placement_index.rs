@@ -36,7 +36,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn update_placement_index(&self) -> Result<bool> {
-        let state = query!(self.reader, read::state())?;
+        let state = self.index_state().await?;
         if state.queue.is_none() && state.backfill_after.is_none() {
             return Ok(false);
         }
@@ -44,7 +44,8 @@ impl Metadata {
             true => UPDATE_SQLITE,
             false => UPDATE_POSTGRES,
         };
-        self.run(UpdateIndex { limit }).await
+        let floor = self.queue_floors().changed_blobs;
+        self.run(UpdateIndex { limit, floor }).await
     }
 
     /// The last blob from before the index that was added to it; `None` once all were. Walks read all placements
@@ -54,7 +55,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn placement_index_built_up_to(&self) -> Result<Option<BlobId>> {
-        Ok(query!(self.reader, read::state())?.backfill_after)
+        Ok(self.index_state().await?.backfill_after)
     }
 
     /// The next sets of a walk, which may be none although it is not [at its end](SetWalk::is_at_end).
@@ -71,7 +72,7 @@ impl Metadata {
                 Stage::Sets { after } => self.read_sets(walk, after).await?,
                 Stage::Scan { after } => self.scan(walk, after).await?,
                 Stage::Check => {
-                    walk.is_exact = query!(self.reader, read::state())?.updates == walk.updates;
+                    walk.is_exact = self.index_state().await?.updates == walk.updates;
                     Stage::End
                 }
                 Stage::End => Stage::End,
@@ -83,12 +84,17 @@ impl Metadata {
         }
     }
 
+    async fn index_state(&self) -> Result<read::IndexState> {
+        let floors = self.queue_floors();
+        query!(self.reader, read::state(floors))
+    }
+
     fn region_of(&self, walk: &SetWalk) -> Region {
         walk.region.as_ref().unwrap_or(&self.inner.region).clone()
     }
 
     async fn start(&self, walk: &mut SetWalk) -> Result<Stage> {
-        let state = query!(self.reader, read::state())?;
+        let state = self.index_state().await?;
         walk.updates = state.updates;
         Ok(match state.queue {
             _ if state.backfill_after.is_some() => Stage::Scan { after: None },

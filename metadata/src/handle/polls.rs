@@ -6,7 +6,8 @@ use async_recursion::async_recursion as boxed;
 
 use super::{Metadata, Result};
 use crate::membership::{self, Membership};
-use crate::queues::{self, Queue};
+use crate::queues::floors::Floors;
+use crate::queues::{self, OldestTransaction, Queue, old_transaction};
 
 /// Polls.
 impl Metadata {
@@ -16,7 +17,28 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn pending_queues(&self) -> Result<BTreeSet<Queue>> {
-        query!(self.reader, queues::pending(&self.inner.region))
+        let floors = self.queue_floors();
+        let (pending, seen) = query!(self.reader, queues::pending(&self.inner.region, floors))?;
+        if let Some(seen) = seen {
+            self.inner.floors.lock().advance(&seen);
+        }
+        Ok(pending)
+    }
+
+    pub(super) fn queue_floors(&self) -> Floors {
+        self.inner.floors.lock().floors
+    }
+
+    /// The oldest open transaction on PostgreSQL's leader. `None` with SQLite.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn oldest_transaction(&self) -> Result<Option<OldestTransaction>> {
+        if self.is_embedded() {
+            return Ok(None);
+        }
+        query!(self.reader, old_transaction::oldest())
     }
 
     /// Brings `members` up to date.

@@ -4,7 +4,7 @@ use async_recursion::async_recursion as boxed;
 
 use super::{Metadata, Result};
 use crate::engine::{Extent, Reader};
-use crate::row_journal::state::{self, BeginChain, record_gap, trim_queue};
+use crate::row_journal::state::{self, BeginChain, end_chain, record_gap, trim_queue};
 use crate::row_journal::{Confirmation, RecoveryPoint, RegionJournal};
 
 impl Metadata {
@@ -45,7 +45,8 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn trim_journal_queue(&self) -> Result<bool> {
-        command!(self, trim_queue())
+        let floor = self.queue_floors().journal_queue;
+        command!(self, trim_queue(floor))
     }
 
     /// Sets [`RegionJournal::gap`] of this region. A gap starts a walk.
@@ -56,6 +57,12 @@ impl Metadata {
     pub async fn record_journal_gap(&self, gap: u64) -> Result<()> {
         let region = self.region();
         command!(self, record_gap(region, gap))
+    }
+
+    /// Ends this region's chain, so that all tables are copied again.
+    pub(crate) async fn end_chain(&self) -> Result<()> {
+        let region = self.region();
+        command!(self, end_chain(region))
     }
 
     pub(crate) async fn begin_chain(&self, begin: BeginChain) -> Result<()> {

@@ -12,7 +12,7 @@ use sqlx::sqlite::SqliteRow;
 use sqlx::{Row as _, TypeInfo as _, ValueRef as _};
 
 /// A value of a column.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Cell {
     /// No value.
     Null,
@@ -129,7 +129,7 @@ impl<'b> Reader<'b> {
 }
 
 /// The value in `column` of a row of SQLite.
-pub(super) fn of_sqlite(row: &SqliteRow, column: usize) -> Result<Cell, sqlx::Error> {
+pub(crate) fn of_sqlite(row: &SqliteRow, column: usize) -> Result<Cell, sqlx::Error> {
     let value = row.try_get_raw(column)?;
     if value.is_null() {
         return Ok(Cell::Null);

@@ -164,6 +164,7 @@ impl Keeper {
                 status,
                 damaged: BTreeMap::new(),
                 leaving: None,
+                wants_image: false,
             })),
         };
         keeper.open_segments(&current).await;
@@ -395,9 +396,12 @@ impl Keeper {
             self.new_term().await;
         }
         if self.imaging.is_none() {
+            let wants_image = std::mem::take(&mut self.board.lock().wants_image);
             if self.seats.len() < self.holders_wanted() {
                 self.join(Pace::Half, self.term).await;
-            } else if self.record_bytes > self.config.rebase_bytes.max(self.image_bytes) {
+            } else if wants_image
+                || self.record_bytes > self.config.rebase_bytes.max(self.image_bytes)
+            {
                 self.rebase().await;
             } else {
                 self.begin_hand_over().await;

@@ -51,6 +51,8 @@ pub(crate) struct JournalBoard {
     pub(super) damaged: BTreeMap<DriveId, String>,
     /// A holder that is about to be removed, until the keeper has moved the journal off it or has no drive to move it to.
     pub(crate) leaving: Option<DriveId>,
+    /// A drill needs an image with the current schema.
+    pub(crate) wants_image: bool,
 }
 
 impl JournalBoard {

@@ -305,7 +305,7 @@ impl Survey {
             .find_map(|(_, end)| self.chain_to(end).ok())
     }
 
-    fn chain_to(&self, end: Position) -> Result<Chain, String> {
+    pub(super) fn chain_to(&self, end: Position) -> Result<Chain, String> {
         let (mut bases, mut marks) = (Vec::new(), Vec::new());
         let mut mark = end.mark;
         loop {

@@ -3,6 +3,7 @@
 use holdfast_types::{BlobId, Region};
 
 use crate::error::{MetadataError, Result};
+use crate::queues::floors::{Floors, history};
 use crate::sql::Column::{Bytes, Number};
 use crate::sql::{Dialect, ListSql, Row, Tx, list, values};
 use crate::tables::{BLOB, blob_list};
@@ -16,10 +17,21 @@ pub(crate) struct IndexState {
     pub(crate) queue: Option<(i64, i64)>,
 }
 
-pub(crate) async fn state(tx: &mut Tx<'_>) -> Result<IndexState> {
-    let sql = "SELECT updates, backfill_after, (SELECT MIN(change_number) FROM changed_blobs), \
-               (SELECT MAX(change_number) FROM changed_blobs) FROM placement_index";
-    let row = tx.fetch_one(sql, values![]).await?;
+/// A walk must miss no queued blob, so this statement checks that the floor still holds.
+pub(crate) async fn state(tx: &mut Tx<'_>, floors: Floors) -> Result<IndexState> {
+    macro_rules! select {
+        ($history:expr) => {
+            concat!(
+                "WITH given AS MATERIALIZED (SELECT CASE WHEN $2 = ", $history, " THEN $1 ELSE 0 END AS lowest) \
+                 SELECT updates, backfill_after, (SELECT MIN(change_number) FROM changed_blobs WHERE change_number >= lowest), \
+                 (SELECT MAX(change_number) FROM changed_blobs WHERE change_number >= lowest) FROM placement_index, given"
+            )
+        };
+    }
+    let sql = tx.dialect().pick(select!("0"), select!(history!()));
+    let row = tx
+        .fetch_one(sql, values![floors.changed_blobs, floors.history])
+        .await?;
     let row = row.ok_or(MetadataError::NotFound("placement index"))?;
     Ok(IndexState {
         updates: row.number(0)?,

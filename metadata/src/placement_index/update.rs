@@ -26,6 +26,8 @@ const BEYOND_PARITY: i64 = 1000;
 /// Indexes up to `limit` blobs; whether more are waiting.
 pub(crate) struct UpdateIndex {
     pub(crate) limit: usize,
+    /// No queued row has a lower number.
+    pub(crate) floor: u64,
 }
 
 /// What the members of a set have in common.
@@ -65,7 +67,7 @@ impl Apply for UpdateIndex {
             "UPDATE placement_index SET updates = updates + 1 RETURNING updates, backfill_after";
         let state = tx.fetch_one(sql, values![]).await?;
         let state = state.ok_or(MetadataError::NotFound("placement index"))?;
-        let mut blobs = take_queued(tx, self.limit).await?;
+        let mut blobs = take_queued(tx, self.floor, self.limit).await?;
         let mut has_more = blobs.len() == self.limit;
         if let (false, Some(after)) = (has_more, state.optional_bytes(1)?) {
             let room = self.limit - blobs.len();
@@ -84,14 +86,14 @@ impl Apply for UpdateIndex {
 }
 
 /// `None` stands for a damaged id, which must not stop the index.
-async fn take_queued(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<Option<BlobId>>> {
+async fn take_queued(tx: &mut Tx<'_>, floor: u64, limit: usize) -> Result<Vec<Option<BlobId>>> {
     let sql = tx.dialect().pick(
         "DELETE FROM changed_blobs WHERE change_number IN \
-         (SELECT change_number FROM changed_blobs ORDER BY change_number LIMIT $1) RETURNING blob_id",
+         (SELECT change_number FROM changed_blobs WHERE change_number >= $2 ORDER BY change_number LIMIT $1) RETURNING blob_id",
         "DELETE FROM changed_blobs WHERE change_number = ANY(ARRAY(\
-         SELECT change_number FROM changed_blobs ORDER BY change_number LIMIT $1)) RETURNING blob_id",
+         SELECT change_number FROM changed_blobs WHERE change_number >= $2 ORDER BY change_number LIMIT $1)) RETURNING blob_id",
     );
-    let rows = tx.fetch(sql, values![limit]).await?;
+    let rows = tx.fetch(sql, values![limit, floor]).await?;
     Ok(rows.iter().map(|row| row.blob(0).ok()).collect())
 }
 

@@ -112,7 +112,7 @@ pub(super) fn table_of<'s>(
     Ok((at, &schema.tables[at]))
 }
 
-pub(super) fn key_of(table: &Table, row: &[Cell]) -> Result<Vec<Cell>, Malformed> {
+pub(crate) fn key_of(table: &Table, row: &[Cell]) -> Result<Vec<Cell>, Malformed> {
     let cells = table
         .key
         .iter()

@@ -30,7 +30,16 @@ macro_rules! pending_ms {
          ORDER BY transaction_id, change_number LIMIT 1)) AS pending)"
     };
 }
-pub(crate) use {pending_ms, source};
+
+/// Changes with a failover, a restart and a crash, after which the ids of aborted transactions may be given out again.
+/// The postmaster survives a backend's crash, but no session does. If the oldest session merely ends, one segment is
+/// written twice.
+macro_rules! server_run {
+    () => {
+        "concat(pg_postmaster_start_time(), (SELECT MIN(backend_start) FROM pg_stat_get_activity(NULL)))"
+    };
+}
+pub(crate) use {pending_ms, server_run, source};
 
 /// A region that is further behind gets a new chain.
 pub(super) const MAX_LAG_ROWS: u64 = QUEUE_LIMIT_ROWS / 2;
@@ -66,6 +75,8 @@ pub struct RegionJournal {
     pub(super) pending_ms: Option<u64>,
     pub(super) snapshot: Snapshot,
     pub(super) progress: Progress,
+    /// The file that holds the queue now. TRUNCATE replaces it, and the queue has no trigger that would report that.
+    pub(super) queue_file: u64,
 }
 
 /// The transactions that a segment and its ancestors cover.
@@ -82,6 +93,8 @@ pub(super) struct Snapshot {
 #[serde(default)]
 pub(super) struct Progress {
     pub(super) head: Option<SegmentId>,
+    /// The queue's file when `head` was read. Older releases record none.
+    pub(super) queue_file: Option<u64>,
     pub(super) writer: Uuid,
     pub(super) walk: Option<Walk>,
     /// The first segments of the last two walks that finished an hour or more apart, perhaps in earlier chains.
@@ -180,19 +193,21 @@ pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<RegionJournal>> {
         source!(),
         " AS INTEGER) AS BIGINT), stamp, base, gap, since_ms, progress, ",
         pending_ms!(),
-        " FROM journal_regions ORDER BY region"
+        ", CAST(pg_relation_filenode('journal_queue') AS BIGINT) FROM journal_regions ORDER BY region"
     );
     let read = |row: &Row| {
+        let (progress, queue_file): (Progress, u64) = (row.json(9)?, row.number(11)?);
         Ok(RegionJournal {
             snapshot: Snapshot::read(row)?,
             region: Region::parse(row.str(3)?)
                 .map_err(|it| MetadataError::Corrupt(it.to_string()))?,
-            is_current: row.truth(4)?,
+            is_current: row.truth(4)? && progress.queue_file.is_none_or(|it| it == queue_file),
             stamp: row.number(5)?,
             base: row.number(6)?,
             gap: row.number(7)?,
             since_ms: row.number(8)?,
-            progress: row.json(9)?,
+            progress,
+            queue_file,
             pending_ms: row.optional_signed(10)?.map(i64::unsigned_abs),
         })
     };
@@ -230,6 +245,7 @@ impl Apply for BeginChain {
         let earlier = seen.map(|it| it.progress.clone()).unwrap_or_default();
         let progress = json(&Progress {
             head: None,
+            queue_file: None,
             walk: None,
             writer: self.writer,
             ..earlier
@@ -253,7 +269,7 @@ impl Apply for BeginChain {
 #[derive(Debug)]
 pub struct Confirmation {
     pub(super) parent_stamp: u64,
-    /// The start time of the server that the segment was read from.
+    /// The value of `server_run!` when the segment was read.
     pub(super) server: String,
     pub(super) next: RegionJournal,
 }
@@ -281,10 +297,11 @@ impl Apply for Confirmation {
             ..
         } = &self.next;
         let progress = json(progress)?;
-        // A server that was promoted since the segment was read may give out the ids of aborted transactions again.
         let sql = concat!(
             "UPDATE journal_regions SET stamp = $3, base = $4, progress = $5, next_transaction = $6, running = $7, \
-             change_number = $8 WHERE region = $1 AND stamp = $2 AND $9 = CAST(pg_postmaster_start_time() AS TEXT) AND source = ",
+             change_number = $8 WHERE region = $1 AND stamp = $2 AND $9 = ",
+            server_run!(),
+            " AND source = ",
             source!()
         );
         let values = values![
@@ -305,7 +322,7 @@ impl Apply for Confirmation {
 /// Deletes rows that all regions have stored. It stops waiting for a region that is far behind, before the triggers'
 /// limit would end the chains of all regions.
 /// Returns whether more may be left.
-pub(crate) async fn trim_queue(tx: &mut Tx<'_>) -> Result<bool> {
+pub(crate) async fn trim_queue(tx: &mut Tx<'_>, floor: u64) -> Result<bool> {
     let give_up = "UPDATE journal_regions SET source = '' WHERE source <> '' \
                    AND change_number < (SELECT last_value FROM journal_numbers) - $1";
     tx.execute(give_up, values![MAX_LAG_ROWS]).await?;
@@ -314,13 +331,13 @@ pub(crate) async fn trim_queue(tx: &mut Tx<'_>) -> Result<bool> {
         source!(),
         " ORDER BY stamp DESC LIMIT $3) \
          DELETE FROM journal_queue WHERE (SELECT pg_try_advisory_xact_lock($1)) AND ctid = ANY (ARRAY(\
-         SELECT ctid FROM journal_queue WHERE transaction_id < (SELECT MIN(next_transaction) FROM readers) \
+         SELECT ctid FROM journal_queue WHERE transaction_id >= $4 AND transaction_id < (SELECT MIN(next_transaction) FROM readers) \
          AND transaction_id <> ALL (ARRAY(SELECT unnest(CAST(running AS BIGINT[])) FROM readers)) \
          ORDER BY transaction_id, change_number LIMIT $2))"
     );
     let readers = mutant::active(Mutant::JournalTrimsUnread).then_some(1_u64);
     Ok(tx
-        .execute(sql, values![TRIM_LOCK, TRIM_ROWS, readers])
+        .execute(sql, values![TRIM_LOCK, TRIM_ROWS, readers, floor])
         .await?
         == TRIM_ROWS)
 }
@@ -332,5 +349,13 @@ pub(crate) async fn record_gap(tx: &mut Tx<'_>, region: Region, gap: u64) -> Res
     let now_ms = tx.now_ms();
     tx.execute(sql, values![region.as_str(), gap, now_ms])
         .await?;
+    Ok(())
+}
+
+/// Makes the region's writer begin a new chain.
+pub(crate) async fn end_chain(tx: &mut Tx<'_>, region: Region) -> Result<()> {
+    let sql = "UPDATE journal_regions SET source = '', since_ms = $2 WHERE region = $1";
+    let now_ms = tx.now_ms();
+    tx.execute(sql, values![region.as_str(), now_ms]).await?;
     Ok(())
 }

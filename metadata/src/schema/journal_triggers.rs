@@ -9,7 +9,7 @@ const FIRST_VERSION: u64 = 19;
 
 /// The only column whose updates are captured, for tables that are updated every few seconds in an idle cluster.
 /// A restore does not rely on their other columns being recent.
-const WATCHED_COLUMNS: [(&str, &str); 2] = [
+pub(crate) const WATCHED_COLUMNS: [(&str, &str); 2] = [
     ("drive_marks", "behind_ms"),
     ("worker_leases", "generation"),
 ];

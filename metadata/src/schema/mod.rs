@@ -6,7 +6,7 @@
 
 mod generation;
 mod index_triggers;
-mod journal_triggers;
+pub(crate) mod journal_triggers;
 pub(crate) mod own_tables;
 
 use sqlx::AssertSqlSafe;

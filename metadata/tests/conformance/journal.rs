@@ -207,7 +207,7 @@ pub(crate) fn config(shelves: &[Arc<FolderShelf>], may_lose: usize) -> JournalCo
     }
 }
 
-fn handles(shelves: &[Arc<FolderShelf>]) -> Vec<Arc<dyn Shelf>> {
+pub(crate) fn handles(shelves: &[Arc<FolderShelf>]) -> Vec<Arc<dyn Shelf>> {
     shelves
         .iter()
         .map(|shelf| Arc::new(Handle(Arc::clone(shelf))) as Arc<dyn Shelf>)

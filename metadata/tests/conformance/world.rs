@@ -121,6 +121,25 @@ pub(crate) fn alone_on_postgres<F: Future<Output = ()>>(story: impl FnOnce(World
     }
 }
 
+/// The same on a new server. The story also gets its URL.
+pub(crate) fn on_own_postgres<F: Future<Output = ()>>(story: impl FnOnce(World, String) -> F) {
+    let Some(server) = holdfast_test_support::postgres::Server::start() else {
+        return postgres_server::skipped();
+    };
+    runtime().block_on(async {
+        let config = MetadataConfig::new(server.url("postgres", "story"));
+        let metadata = Metadata::open(&config, region(), Arc::new(ManualClock::new(START_MS)))
+            .await
+            .unwrap();
+        metadata.put_policy(policy("standard")).await.unwrap();
+        story(
+            World::around(metadata).await,
+            server.url("postgres", "by-hand"),
+        )
+        .await;
+    });
+}
+
 /// What holds back readers of change logs: the transactions with the lowest ids, in any database.
 async fn oldest_transactions() -> Vec<String> {
     let Some(server) = postgres_server::server() else {

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::DriveCount;
 use crate::findings::RegionState;
 
 /// A region.
@@ -17,6 +18,9 @@ pub struct RegionStatus {
     /// With several regions: its blobs with missing or unreachable fragments; `null` if none was found.
     #[serde(default)]
     pub at_risk: Option<u64>,
+    /// Its drives; `null` from an older server.
+    #[serde(default)]
+    pub drive_count: Option<DriveCount>,
 }
 
 /// A storage node.
@@ -96,6 +100,22 @@ impl std::fmt::Display for DatabaseRole {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.serialize(f)
     }
+}
+
+/// The drills of one region. A drill replays the journal on its drives, and compares the result with the database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct DrillView {
+    /// The region.
+    pub region: String,
+    /// When a drill last passed.
+    pub passed_ms: Option<u64>,
+    /// The rows and tables that it covered, in words.
+    pub covered: Option<String>,
+    /// When the drills last reached the end of the database. A large one takes several.
+    pub completed_ms: Option<u64>,
+    /// The cause, if the last drill failed.
+    pub failure: Option<String>,
 }
 
 /// How much of the database one region's drives can rebuild.

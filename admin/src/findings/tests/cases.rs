@@ -4,6 +4,7 @@ use holdfast_metadata::clock_guard::ClockDoubt;
 use holdfast_metadata::cluster::ProcessRole::{Gateway, Worker};
 use holdfast_metadata::cluster::{AuditFailure, SlowDatabase};
 use holdfast_metadata::journal::{JournalState, JournalStatus, Position};
+use holdfast_metadata::queues::OldestTransaction;
 use holdfast_metadata::repair::OldCopies;
 use holdfast_metadata::snapshots::History;
 use holdfast_types::{Drive, DriveState};
@@ -36,6 +37,10 @@ fn storage_failures_are_reported_once_at_their_widest_extent() {
          &["warning drive-offline"], &["drive /disk1 on node n2 is missing", "PATH --node n2"]),
         ("replaced drive", |it| { it.drives[3].state = DriveState::Missing; it.rows().draining = [it.drives[3].id].into(); },
          &["warning drive-offline"], &["being rebuilt", "!drive replace", "!Repair starts"]),
+        ("rebuilt drive", |it| { it.drives[3].state = DriveState::Missing; it.rows().drained = [it.drives[3].id].into(); },
+         &["info drive-draining"], &["/disk1 on node n2 is empty", "!being rebuilt"]),
+        ("rebuilt drive, other damage", |it| { it.drives[3].state = DriveState::Missing; it.rows().drained = [it.drives[3].id].into(); it.count(1, 7); },
+         &["warning redundancy-reduced", "info drive-draining"], &[]),
         ("both drives of a node", |it| it.drives[..2].iter_mut().for_each(|it| it.state = DriveState::Faulty),
          &["warning drive-offline"], &["drives /disk0, /disk1 on node n1 are faulty"]),
         ("broken rows", |it| it.rows().inconsistencies.count = 2, &["critical data-damaged"], &["2 broken items"]),
@@ -148,6 +153,25 @@ fn processes_and_database_servers() {
         ("dead worker", |it| it.rows().processes[2].seen_ms_ago = 90_000,
          &["warning process-offline"], &["the worker at http://w2:9001", "1 min"]),
         ("restarted worker", |it| it.add_process(Worker, "east", "w2", 90), &[], &[]),
+        ("died at a common start", |it| { it.add_gateway("g2", "a", [90, 90, 90]); it.add_gateway("g3", "b", [0, 89, 89]); },
+         &["warning process-offline"], &["on g2"]),
+        ("dead clone", |it| { it.add_gateway("g2", "a", [90, 500, 900]); it.add_gateway("g3", "a", [0, 400, 900]); },
+         &["warning process-offline"], &["on g2"]),
+        ("two dead pods, one new", |it| for (pod, ages) in [("p1", [90, 900, 900]), ("p2", [80, 900, 900]), ("p3", [0, 9, 9])] { it.add_gateway(pod, pod, ages) },
+         &["warning process-offline"], &[]),
+        ("a pod crashes twice", |it| for (pod, ages) in [("p1", [90, 900, 900]), ("p2", [50, 80, 80]), ("p3", [0, 9, 9])] { it.add_gateway(pod, pod, ages) },
+         &[], &[]),
+        ("two dead, one reinstalled", |it| {
+            it.add_gateway("g2", "a", [90, 900, 900]);
+            it.add_gateway("g3", "b", [80, 900, 900]);
+            it.add_gateway("g2", "c", [0, 9, 9]);
+        }, &["warning process-offline"], &["on g3"]),
+        ("full database disk", |it| for server in it.servers() { server.monitor_report = Some("holdfast-disk=0/8192/m1 etcd=2/3".to_owned()) },
+         &["warning database-space-low"], &["disk on m1 is full", "!etcd"]),
+        ("low space does not stop etcd", |it| it.servers()[1].monitor_report = Some("holdfast-disk=800/8192/m1 etcd=2/3".to_owned()),
+         &["warning database-space-low", "warning failover-at-risk"], &["nearly full"]),
+        ("outdated sample", |it| it.work().sample_ages_seconds = [("links".to_owned(), 60), ("old_copies".to_owned(), 240)].into(),
+         &["warning status-incomplete"], &["old copies (4 min", "!links"]),
         ("one process, two roles", |it| { it.add_process(Worker, "east", "m1", 91); it.add_process(Gateway, "east", "m1", 90); },
          &["warning process-offline"], &["gateway and worker at"]),
         ("loopback listeners of two hosts", |it| {
@@ -225,5 +249,24 @@ fn one_machine() {
             it.add_worker("sweep", "failing", Some("disk"));
             it.add_worker("repair", "paused", None);
         }, &["warning worker-failing", "warning worker-paused"], &["workers scrub, sweep failed: disk", "worker resume repair"]),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_very_old_transaction_and_a_failed_drill_are_named() {
+    fn dump(age_ms: Option<u64>, later_transactions: u64) -> Option<OldestTransaction> {
+        Some(OldestTransaction { pid: 42, user: "ann".into(), application: "pg_dump".into(), age_ms, later_transactions })
+    }
+    check(cluster, &[
+        ("young", |it| it.rows().oldest_transaction = dump(Some(600_000), 2_000_000), &[], &[]),
+        ("old", |it| it.rows().oldest_transaction = dump(Some(7_200_000), 9),
+         &["warning database-transaction-old"], &["for 2 h", "process 42", "pg_dump"]),
+        ("of another role", |it| it.rows().oldest_transaction = dump(None, 2_000_000),
+         &["warning database-transaction-old"], &["user ann"]),
+        ("drill", |it| {
+            let region = it.region.to_string();
+            it.rows().drills.entry(region).or_default().add(Err("rows differ".into()), NOW_MS);
+        }, &["warning drill-failed"], &["rows differ", "worker run drill"]),
     ]);
 }

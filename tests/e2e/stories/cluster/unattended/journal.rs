@@ -192,9 +192,11 @@ fn gateways_write_the_journal_while_all_workers_are_dead() {
     for key in &keys {
         client.put(BUCKET, key, key.as_bytes());
     }
-    let is_empty = "DO $$ BEGIN ASSERT NOT EXISTS (SELECT FROM journal_queue); END $$";
+    let count = "SELECT COUNT(*) FROM journal_queue";
     wait_until("a gateway has stored the queue", || {
-        postgres().run("psql", &["-d", &database(&server), "-c", is_empty])
+        let mut psql = postgres().client("psql");
+        psql.args(["-d", &database(&server), "-XAtc", count]);
+        psql.output().unwrap().stdout == b"0\n"
     });
     destroy_database(&mut server);
     rebuild(&mut server, &[]);
