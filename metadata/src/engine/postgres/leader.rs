@@ -283,7 +283,12 @@ impl Seen {
             .and_then(|end| Instant::now().checked_duration_since(end))
         {
             Some(since) if since < CHOOSING => return Advice::Wait(UNLEASED),
-            Some(_) => return Advice::Refuse(UNLEASED.to_owned()),
+            Some(_) => {
+                return Advice::Refuse(match &view.trouble {
+                    Some(trouble) => format!("{UNLEASED}: {trouble}"),
+                    None => UNLEASED.to_owned(),
+                });
+            }
             None => {}
         }
         match &view.leader {
@@ -632,7 +637,7 @@ impl Seen {
         });
     }
 
-    /// Replaces the warnings, and logs those that are new.
+    /// Replaces the warnings, logs those that are new, and sets the pool's share.
     pub(super) fn warn(&self, checked: Checked) {
         let warnings = checked.warnings;
         self.view.send_modify(|view| {
@@ -641,6 +646,9 @@ impl Seen {
             }
             view.warnings = warnings;
             view.lacks_standby = checked.lacks_standby;
+            if let Some(leader) = &view.leader {
+                leader.pool.set_share(checked.pool_share);
+            }
         });
     }
 

@@ -3,9 +3,15 @@
 //! A timeout can't tell a silent connection from a statement that waits for a lock or a standby. The server can: the backend
 //! of a silent connection is gone, or it waits for its client while the client waits for it. Time is counted in checks, one
 //! a second, so a pause of this process or of the whole server condemns no connection.
+//!
+//! A backend waits to read the next statement, or to write a response that has filled the buffers. On a slow line it does
+//! both while the response is still arriving. Those bytes wake the borrower, which counts against the suspicion.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use sqlx::{PgConnection, Row as _};
 use tokio_util::sync::CancellationToken;
@@ -48,13 +54,20 @@ pub(crate) struct Silence {
     token: CancellationToken,
     /// Has another reference while [`Self::found`] is awaited.
     waiters: Arc<()>,
+    /// Whether [`Self::found`] was polled since the last check, as it is whenever its statement receives bytes.
+    was_woken: AtomicBool,
 }
 
 impl Silence {
     /// Await it beside a statement. A borrower that does other work between statements is not suspected meanwhile.
     pub(super) async fn found(&self) {
         let _waiting = Arc::clone(&self.waiters);
-        self.token.cancelled().await;
+        let mut cancelled = pin!(self.token.cancelled());
+        poll_fn(|context| {
+            self.was_woken.store(true, Ordering::Relaxed);
+            cancelled.as_mut().poll(context)
+        })
+        .await;
     }
 
     pub(super) fn is_found(&self) -> bool {
@@ -103,7 +116,13 @@ impl Loans {
         for loan in self.open.values_mut().filter(|loan| loan.checks > 1) {
             let since_us = activity.get(&loan.pid).copied().unwrap_or(Some(GONE));
             let is_unchanged = since_us.is_some() && since_us == loan.waiting_since_us;
-            loan.sightings = if is_unchanged { loan.sightings + 1 } else { 1 };
+            let was_woken = loan.silent.was_woken.swap(false, Ordering::Relaxed);
+            loan.sightings = match (is_unchanged, was_woken) {
+                (false, _) => 1,
+                // Not a reset, because a timer in the borrower's task may have woken it.
+                (true, true) => loan.sightings.saturating_sub(1).max(1),
+                (true, false) => loan.sightings + 1,
+            };
             loan.waiting_since_us = since_us;
             if loan.sightings == SIGHTINGS {
                 loan.silent.token.cancel();
@@ -162,7 +181,7 @@ const GONE: i64 = -1;
 const OWN_BACKEND: &str = "SELECT pid, COALESCE(CAST(EXTRACT(EPOCH FROM backend_start) * 1000000 AS BIGINT), 0) \
      FROM pg_stat_get_activity(pg_backend_pid())";
 
-const ACTIVITY: &str = "SELECT pid, CASE WHEN wait_event = 'ClientRead' \
+const ACTIVITY: &str = "SELECT pid, CASE WHEN wait_event IN ('ClientRead', 'ClientWrite') \
      THEN CAST(EXTRACT(EPOCH FROM state_change) * 1000000 AS BIGINT) END \
      FROM pg_stat_activity WHERE pid = ANY($1)";
 

@@ -3,6 +3,8 @@
 //! sqlx's pool pings every connection that it gets back. That doubles the messages of a request with one statement, and on a
 //! silent connection it never ends. Here a connection whose work ended well is reused without a ping, the newest first,
 //! because its backend is still in the processor's cache. Silent connections are found by [`Pool::check`].
+//!
+//! If the server has too few connections for all pools, each shrinks to its [share](Pool::set_share).
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -14,9 +16,10 @@ use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::BEGIN_SNAPSHOT;
 use super::hosts::PATIENCE;
@@ -32,6 +35,7 @@ type Setup =
 pub(super) struct Pool {
     options: PgConnectOptions,
     setup: Box<Setup>,
+    size: u32,
     slots: Arc<Semaphore>,
     state: Mutex<State>,
     closed: CancellationToken,
@@ -44,6 +48,10 @@ struct State {
     orphans: Vec<Orphan>,
     /// Checks since a connection was requested, while no connection has completed its work.
     unanswered_checks: Option<u32>,
+    /// By how many connections the pool's size exceeds its share.
+    excess: u32,
+    /// Each of these tasks takes a slot out of use until its handle is dropped.
+    withheld: Vec<AbortOnDropHandle<Result<OwnedSemaphorePermit, AcquireError>>>,
 }
 
 struct Open {
@@ -84,6 +92,7 @@ impl Pool {
         Arc::new(Self {
             options: options.clone(),
             setup,
+            size,
             slots: Arc::new(Semaphore::new(size as usize)),
             state: Mutex::default(),
             closed: CancellationToken::new(),
@@ -181,6 +190,7 @@ impl Pool {
     pub(super) async fn check(self: &Arc<Self>, monitor: &mut PgConnection) {
         self.expire();
         self.probe_if_unanswered();
+        self.withhold_excess();
         // The monitor's own next statement finds out whether its connection broke.
         if let Err(error) = self.replace_silent(monitor).await {
             tracing::debug!(%error, "can't check for silent connections to PostgreSQL");
@@ -208,9 +218,30 @@ impl Pool {
         Ok(())
     }
 
+    /// Limits the pool to `share` connections. Borrowed ones beyond it are closed soon after they return.
+    pub(super) fn set_share(&self, share: u32) {
+        self.state.lock().excess = self.size.saturating_sub(share);
+        self.withhold_excess();
+    }
+
+    /// Long loans, such as a backup's, can take a whole share. So the pool grows with each check that finds no progress.
+    fn withhold_excess(&self) {
+        let mut state = self.state.lock();
+        let stalled_checks = state.unanswered_checks.unwrap_or(0).saturating_sub(1);
+        let count = state.excess.saturating_sub(stalled_checks);
+        state.withheld.resize_with(count as usize, || {
+            AbortOnDropHandle::new(tokio::spawn(Arc::clone(&self.slots).acquire_owned()))
+        });
+    }
+
     fn expire(&self) {
-        let is_old = |open: &mut Open| open.used.elapsed() > MAX_IDLE;
-        for open in self.state.lock().idle.extract_if(.., is_old) {
+        let mut state = self.state.lock();
+        let max_idle = match state.excess {
+            0 => MAX_IDLE,
+            _ => MAX_IDLE_WHEN_SCARCE,
+        };
+        let is_old = |open: &mut Open| open.used.elapsed() > max_idle;
+        for open in state.idle.extract_if(.., is_old) {
             tokio::spawn(open.close());
         }
     }
@@ -422,6 +453,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Backoff = Backoff::from_millis(10, 1000);
 
 const MAX_IDLE: Duration = Duration::from_secs(10 * 60);
+const MAX_IDLE_WHEN_SCARCE: Duration = Duration::from_secs(3);
 /// A backend's caches only grow.
 const MAX_AGE: Duration = Duration::from_secs(30 * 60);
 

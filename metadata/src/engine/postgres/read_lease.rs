@@ -4,7 +4,11 @@
 //! in several regions, each process commits a barrier every second. A standby in another region confirms it, and
 //! so still followed this leader when the barrier was sent. The leader is used for [`TERM`] from then on. Whatever
 //! promotes a standby must wait for longer: Patroni waits its `ttl` less its `loop_wait`, 15 s in `docker/regions`.
+//!
+//! A commit succeeds without a warning if `synchronous_standby_names` is empty, or is emptied while it waits. So a barrier
+//! counts only if the setting required another region both before and after it.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::leader::{SHARE, Seen, pin};
 use super::notices::hearing;
+use super::settings::Look;
+use super::standby_rule::StandbyRule;
 use crate::commands::outcomes::BARRIER;
 
 const TERM: Duration = Duration::from_secs(12);
@@ -24,16 +30,22 @@ const TAKE_SLOT: &str =
     "SELECT CASE WHEN pg_try_advisory_lock($1) THEN true ELSE pg_try_advisory_lock($1 # 1) END";
 
 /// Renews the lease on the server that has `marker`, until it is dropped. `slot` is a number of this process's own.
-pub(super) async fn keep(seen: Arc<Seen>, options: PgConnectOptions, marker: i64, slot: i64) {
-    if !seen.needs_lease() {
+pub(super) async fn keep(
+    seen: Arc<Seen>,
+    options: PgConnectOptions,
+    rule: Option<StandbyRule>,
+    marker: i64,
+    slot: i64,
+) {
+    let Some(rule) = rule.filter(|_| seen.needs_lease()) else {
         return;
-    }
+    };
     loop {
         if let Ok(Ok(Some(mut connection))) = timeout(TERM, connect(&options, marker, slot)).await {
-            while let Some(until) = renew(&mut connection).await {
-                seen.extend_lease(marker, until);
-                sleep(RENEW_EVERY).await;
-            }
+            renew(&mut connection, &rule, |until| {
+                seen.extend_lease(marker, until)
+            })
+            .await;
             tracing::warn!(
                 "no standby has confirmed that the PostgreSQL leader is still the leader"
             );
@@ -61,8 +73,32 @@ async fn connect(
     Ok(Some(connection))
 }
 
+/// Reports each new end of the lease, until the connection fails.
+async fn renew(
+    connection: &mut PgConnection,
+    rule: &StandbyRule,
+    extend: impl Fn(Instant),
+) -> Option<Infallible> {
+    let mut was_safe = is_setting_safe(connection, rule).await?;
+    loop {
+        let until = commit_barrier(connection).await?;
+        let is_safe = is_setting_safe(connection, rule).await?;
+        if was_safe && is_safe {
+            extend(until);
+        }
+        was_safe = is_safe;
+        sleep(RENEW_EVERY).await;
+    }
+}
+
+/// A statement of its own, because a backend applies a reload only between the client's messages.
+async fn is_setting_safe(connection: &mut PgConnection, rule: &StandbyRule) -> Option<bool> {
+    let look = timeout(TERM, Look::at(connection)).await.ok()?.ok()?;
+    Some(rule.is_waived(look.single_site()) || rule.violation(look.standbys()).is_none())
+}
+
 /// The new end of the lease. A commit that came with a warning has waited for no standby.
-async fn renew(connection: &mut PgConnection) -> Option<Instant> {
+async fn commit_barrier(connection: &mut PgConnection) -> Option<Instant> {
     let sent = Instant::now();
     let committing = hearing(sqlx::query(BARRIER).execute(connection));
     matches!(timeout(TERM, committing).await, Ok((Ok(_), None))).then(|| sent + TERM)

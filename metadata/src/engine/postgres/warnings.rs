@@ -1,5 +1,5 @@
-//! Settings of PostgreSQL that an operator should correct, although they do not stop writes, and whether a
-//! standby confirms commits.
+//! Settings of PostgreSQL that an operator should correct, although they do not stop writes; whether a
+//! standby confirms commits; and this process's share of the connections.
 
 use sqlx::PgConnection;
 
@@ -11,6 +11,12 @@ const LIMIT_LOCK: i32 = 0x6866_636e;
 
 /// Connections of a process beside its pool: the watch, and a barrier or read lease.
 const BESIDE_POOL: u32 = 2;
+
+/// Left free for the probes of the status, and for a process that starts.
+const SPARE: i64 = 2;
+
+/// A snapshot, a command and a query can run together.
+const MIN_SHARE: u32 = 3;
 
 /// Every role may read these. Logical replication has a database, and backups can't be promoted.
 /// After a takeover, asynchronous standbys are expected.
@@ -24,7 +30,8 @@ const FACTS: &str = "SELECT (SELECT COUNT(*) FROM pg_stat_replication JOIN pg_st
      - COALESCE(CAST(current_setting('reserved_connections', true) AS BIGINT), 0) AS allowed, \
      EXISTS (SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' \
      AND query_start < clock_timestamp() - INTERVAL '5 seconds') AS is_commit_waiting, \
-     btrim(current_setting('synchronous_standby_names')) <> '' AS commits_wait \
+     btrim(current_setting('synchronous_standby_names')) <> '' AS commits_wait, \
+     (SELECT COUNT(*) FROM pg_stat_activity WHERE datid IS NOT NULL AND usename <> session_user) AS of_other_roles \
      FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2 AND CAST(classid AS BIGINT) = $1";
 
 /// The result of [`check`].
@@ -32,6 +39,8 @@ pub(super) struct Checked {
     pub(super) warnings: Vec<String>,
     /// No standby is connected, or a commit has waited for one for seconds: a frozen standby stays connected.
     pub(super) lacks_standby: bool,
+    /// How many connections this process's pool may have.
+    pub(super) pool_share: u32,
 }
 
 /// Shows other processes how many connections this one may open, for as long as `connection` lasts.
@@ -49,11 +58,20 @@ pub(super) async fn announce_limit(
 pub(super) async fn check(
     connection: &mut PgConnection,
     failover: Option<Failover>,
+    pool_size: u32,
 ) -> Result<Checked, sqlx::Error> {
     let facts = sqlx::query_as(FACTS).bind(i64::from(LIMIT_LOCK));
-    let row: (i64, bool, i64, i64, i64, bool, bool) = facts.fetch_one(connection).await?;
-    let (standbys, are_synchronous, processes, wanted, allowed, is_commit_waiting, commits_wait) =
-        row;
+    let row: (i64, bool, i64, i64, i64, bool, bool, i64) = facts.fetch_one(connection).await?;
+    let (
+        standbys,
+        are_synchronous,
+        processes,
+        wanted,
+        allowed,
+        is_commit_waiting,
+        commits_wait,
+        of_other_roles,
+    ) = row;
     let mut warnings = Vec::new();
     if standbys > 0 && !are_synchronous {
         warnings.push(
@@ -71,12 +89,23 @@ pub(super) async fn check(
     if wanted > allowed {
         warnings.push(format!(
             "Holdfast's processes ({processes}) may open {wanted} connections, but PostgreSQL accepts \
-             {allowed}: requests may fail under load. Raise max_connections, or lower [metadata] connections"
+             {allowed}: each uses fewer, so requests may be slow or fail under load. Raise max_connections, or lower [metadata] connections"
         ));
     }
     Ok(Checked {
         warnings,
+        pool_share: pool_share(pool_size, wanted, allowed - of_other_roles),
         lacks_standby: is_commit_waiting
             || (commits_wait && standbys == 0 && failover == Some(Failover::Standbys)),
     })
+}
+
+/// If the processes together want more connections than are `available`, each gets the same fraction of its limit.
+fn pool_share(pool_size: u32, wanted: i64, available: i64) -> u32 {
+    if wanted <= available {
+        return pool_size;
+    }
+    let beside = i64::from(BESIDE_POOL);
+    let share = (i64::from(pool_size) + beside) * (available - SPARE) / wanted.max(1) - beside;
+    u32::try_from(share).unwrap_or(0).max(MIN_SHARE)
 }

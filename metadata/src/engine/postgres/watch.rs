@@ -139,7 +139,14 @@ impl Watch {
         }
         let mut barrier = self.barrier(&options, marker, leads, is_new);
         // A task of its own: it must go on while this one waits for the leader.
-        let lease = read_lease::keep(Arc::clone(&self.seen), options.clone(), marker, lease_slot);
+        let rule = self.hosts.standby_rule(&options);
+        let lease = read_lease::keep(
+            Arc::clone(&self.seen),
+            options.clone(),
+            rule,
+            marker,
+            lease_slot,
+        );
         let _lease = AbortOnDropHandle::new(tokio::spawn(lease));
         let (mut ticks, mut warning_ticks) = (interval(EVERY), interval(WARN_EVERY));
         warning_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -185,7 +192,7 @@ impl Watch {
                     pool_ticks.reset();
                 }
                 _ = warning_ticks.tick() => {
-                    let check = warnings::check(&mut connection, self.hosts.failover());
+                    let check = warnings::check(&mut connection, self.hosts.failover(), self.seen.pool_size());
                     match timeout(PATIENCE, check).await {
                         Ok(Ok(checked)) => self.seen.warn(checked),
                         // The next look finds out whether the connection broke.
