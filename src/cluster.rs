@@ -4,6 +4,7 @@
 //! nodes have the drives. What each role does is the same code as in `serve`.
 
 mod cut_off;
+mod folder_use;
 mod forgotten;
 mod gateway;
 mod init;

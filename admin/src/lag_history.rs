@@ -11,7 +11,7 @@ use holdfast_remote::RemoteStore;
 use holdfast_types::FragmentStore as _;
 use parking_lot::Mutex;
 
-use crate::sampled::PAUSE_FACTOR;
+use crate::sampled::Throttle;
 use crate::traffic::MAX_MINUTES;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(30);
@@ -65,7 +65,7 @@ pub(crate) fn complete_until_ms(lag: &Lag) -> Option<u64> {
 
 /// A cluster with one region sends no query.
 async fn sample(history: Weak<LagHistory>, metadata: Metadata, nodes: RemoteStore) {
-    let mut pause = SAMPLE_EVERY;
+    let (mut pause, mut throttle) = (SAMPLE_EVERY, Throttle::default());
     loop {
         tokio::time::sleep(pause).await;
         let Some(history) = history.upgrade() else {
@@ -82,7 +82,7 @@ async fn sample(history: Weak<LagHistory>, metadata: Metadata, nodes: RemoteStor
         match metadata.lags().await {
             Ok(lags) => {
                 history.record(&lags);
-                pause = SAMPLE_EVERY.max(began.elapsed() * PAUSE_FACTOR);
+                pause = SAMPLE_EVERY.max(throttle.pause_after(began.elapsed()));
             }
             Err(error) => tracing::debug!("can't read the replication lag: {error}"),
         }

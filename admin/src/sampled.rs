@@ -1,4 +1,6 @@
 //! The last result of a query that may be slow, for callers that must not wait long.
+//!
+//! A result is reused for at most [`MAX_PAUSE`]. It grows older only while its query fails or hangs, so callers show its age.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -7,20 +9,50 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// The pause after a query, as a multiple of its duration.
-pub(crate) const PAUSE_FACTOR: u32 = 20;
+const PAUSE_FACTOR: u32 = 20;
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+/// An older result is reported as outdated. It allows for a pause between two queries of a minute each.
+pub(crate) const MAX_AGE: Duration = Duration::from_secs(180);
+
+/// Chooses the pauses between the runs of a query.
+#[derive(Debug, Default)]
+pub(crate) struct Throttle {
+    previous: Duration,
+}
+
+impl Throttle {
+    /// Only a query that is slow twice is expensive. Once, it may have waited for a failover or a lock.
+    pub(crate) fn pause_after(&mut self, duration: Duration) -> Duration {
+        let previous = std::mem::replace(&mut self.previous, duration);
+        MAX_PAUSE.min(duration.min(previous) * PAUSE_FACTOR)
+    }
+}
 
 /// Runs at most one query at a time, and a slow one seldom.
 #[derive(Debug, Default)]
 pub struct Sampled<T> {
-    last: Arc<Mutex<T>>,
-    /// When the next query is due. Locked while one runs.
-    due: Arc<tokio::sync::Mutex<Option<Instant>>>,
+    /// With the start of its query. Before the first result, with the time of the first request.
+    last: Arc<Mutex<(T, Option<Instant>)>>,
+    /// Locked while a query runs.
+    schedule: Arc<tokio::sync::Mutex<Schedule>>,
+}
+
+#[derive(Debug, Default)]
+struct Schedule {
+    due: Option<Instant>,
+    throttle: Throttle,
 }
 
 impl<T: Clone + Send + 'static> Sampled<T> {
     /// Makes the next query due at once. Returns false, and does nothing, while one runs.
     pub(crate) fn expire(&self) -> bool {
-        self.due.try_lock().map(|mut due| *due = None).is_ok()
+        self.schedule.try_lock().map(|mut it| it.due = None).is_ok()
+    }
+
+    /// `None` if no result was ever requested.
+    pub(crate) fn age(&self) -> Option<Duration> {
+        self.last.lock().1.map(|it| it.elapsed())
     }
 
     /// Starts `query` if one is due. Returns its result if that arrives within `limit`, and else the previous one.
@@ -29,9 +61,10 @@ impl<T: Clone + Send + 'static> Sampled<T> {
         limit: Duration,
         query: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> T {
+        self.last.lock().1.get_or_insert_with(Instant::now);
         let refresh = async {
-            let mut due = Arc::clone(&self.due).lock_owned().await;
-            if due.is_some_and(|due| Instant::now() < due) {
+            let mut schedule = Arc::clone(&self.schedule).lock_owned().await;
+            if schedule.due.is_some_and(|due| Instant::now() < due) {
                 return;
             }
             let last = Arc::clone(&self.last);
@@ -39,8 +72,9 @@ impl<T: Clone + Send + 'static> Sampled<T> {
                 let began = Instant::now();
                 match query.await {
                     Ok(value) => {
-                        *last.lock() = value;
-                        *due = Some(Instant::now() + began.elapsed() * PAUSE_FACTOR);
+                        *last.lock() = (value, Some(began));
+                        let pause = schedule.throttle.pause_after(began.elapsed());
+                        schedule.due = Some(Instant::now() + pause);
                     }
                     Err(error) => tracing::debug!("keeping the previous result: {error}"),
                 }
@@ -49,7 +83,7 @@ impl<T: Clone + Send + 'static> Sampled<T> {
         };
         let _in_time = tokio::time::timeout(limit, refresh).await;
         let last = self.last.lock();
-        last.clone()
+        last.0.clone()
     }
 }
 
@@ -59,6 +93,14 @@ pub(crate) const QUERY_LIMIT: Duration = Duration::from_secs(3);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_slow_query_causes_no_long_pause_and_every_pause_is_bounded() {
+        let mut throttle = Throttle::default();
+        let pauses = [10, 10, 25_000, 10, 1000, 1000, 25_000, 25_000]
+            .map(|ms| throttle.pause_after(Duration::from_millis(ms)).as_millis());
+        assert_eq!(pauses, [0, 200, 200, 200, 200, 20_000, 20_000, 60_000]);
+    }
 
     #[tokio::test]
     async fn a_query_outlives_its_caller_and_is_not_started_twice() {

@@ -96,7 +96,7 @@ pub struct ServerProbe {
     pub state: ServerState,
     /// Its setting `holdfast.single_site`.
     pub single_site: Option<String>,
-    /// The state of etcd and Patroni as `KEY=VALUE` words, if a monitor runs beside the server.
+    /// The state of etcd, Patroni and the database machines' disks as `KEY=VALUE` words, if a monitor runs beside the server.
     pub monitor_report: Option<String>,
 }
 

@@ -21,7 +21,7 @@ use holdfast_metadata::drives::{DriveDuty, DriveRecord, PlacedOn};
 use holdfast_metadata::placement_index::{PlacementSet, SetFilter, SetWalk};
 use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::{BlobLocation, Clock, Drive, DriveId, FragmentIndex, FragmentStore};
+use holdfast_types::{BlobLocation, Clock, Drive, DriveId, FragmentIndex, FragmentStore, Region};
 
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +67,40 @@ pub type DrainHandle = StatusHandle<BTreeMap<DriveId, Draining>>;
 pub async fn told_draining(
     metadata: &Metadata,
 ) -> Result<BTreeMap<DriveId, Draining>, MetadataError> {
-    let Some(text) = metadata.setting(&told_in(metadata)).await? else {
+    draining_in(metadata, metadata.region()).await
+}
+
+/// The draining drives among `records`, of any region, that were empty at their last count.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[boxed]
+pub async fn drained_drives(
+    metadata: &Metadata,
+    records: &[DriveRecord],
+) -> Result<BTreeSet<DriveId>, MetadataError> {
+    let mut by_region: BTreeMap<&Region, Vec<DriveId>> = BTreeMap::new();
+    for record in records.iter().filter(|it| it.duty == DriveDuty::Draining) {
+        let region = record
+            .drive
+            .as_ref()
+            .map_or(metadata.region(), |it| &it.region);
+        by_region.entry(region).or_default().push(record.id);
+    }
+    let mut drained = BTreeSet::new();
+    for (region, mut drives) in by_region {
+        let counts = draining_in(metadata, region).await?;
+        drives.retain(|id| counts.get(id).is_some_and(Draining::is_drained));
+        drained.extend(drives);
+    }
+    Ok(drained)
+}
+
+async fn draining_in(
+    metadata: &Metadata,
+    region: &Region,
+) -> Result<BTreeMap<DriveId, Draining>, MetadataError> {
+    let Some(text) = metadata.setting(&told_in(region)).await? else {
         return Ok(BTreeMap::new());
     };
     let told: Vec<(DriveId, Draining)> =
@@ -210,7 +243,9 @@ impl DrainPlanner {
         let text = serde_json::to_string(&all)
             .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
         if self.told.as_ref().is_none_or(|(told, _)| *told != text) {
-            metadata.put_setting(&told_in(metadata), &text).await?;
+            metadata
+                .put_setting(&told_in(metadata.region()), &text)
+                .await?;
             self.told = Some((text, Instant::now()));
         }
         Ok(())
@@ -452,9 +487,9 @@ impl Planner for DrainPlanner {
     }
 }
 
-/// The setting that says how far it is in this region.
-fn told_in(metadata: &Metadata) -> String {
-    format!("draining@{}", metadata.region())
+/// The setting that says how far it is in a region.
+fn told_in(region: &Region) -> String {
+    format!("draining@{region}")
 }
 
 /// How old the progress in the metadata may be while there is work.

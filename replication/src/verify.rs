@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::audit::{OwnerName, VersionAudit, VersionCursor};
+use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::journal::Shelf;
 use holdfast_metadata::model::{Attributes, BucketId, VersionId, VersionSelector};
 use holdfast_metadata::{Metadata, MetadataError};
@@ -112,6 +113,7 @@ impl Verifier {
         let size = self.metadata.audit_size().await?;
         watch.change(|progress| progress.is_total_estimated = size.is_estimate);
         run.drives();
+        run.scope().await?;
         run.database().await?;
         run.journal().await?;
         let of_versions = match depth {
@@ -169,6 +171,18 @@ impl Run<'_> {
                 },
             })
             .collect();
+    }
+
+    async fn scope(&mut self) -> Result<(), VerifyError> {
+        let records = self.of.metadata.drive_records().await?.into_iter();
+        self.report.region = self.of.region.to_string();
+        self.report.other_regions = records
+            .filter(|it| it.duty != DriveDuty::Removed)
+            .filter_map(|it| it.drive)
+            .filter(|it| it.region != self.of.region)
+            .map(|it| it.region.to_string())
+            .collect();
+        Ok(())
     }
 
     async fn database(&mut self) -> Result<(), VerifyError> {

@@ -57,6 +57,10 @@ impl DataFolder {
         &self.root
     }
 
+    pub(crate) fn lock_metadata(&self) -> io::Result<fs::Metadata> {
+        self.lock.metadata()
+    }
+
     /// The folder of the drives.
     pub(crate) fn drives(&self) -> PathBuf {
         self.root.join(DRIVES)

@@ -138,3 +138,20 @@ def test_writes_are_not_ready_while_no_standby_confirms_commits():
         finally:
             os.kill(sender, signal.SIGCONT)
         await_writes(200)
+
+
+def test_reports_count_the_drives_of_all_regions_or_name_their_region(regions):
+    cluster, west, _ = regions
+    west.kill()
+    wait("the count", lambda: "3 online of 3 in us-east-1; 0 online of 3 in west" in cluster.admin("status"))
+    # `metadata reconcile` prints the same report.
+    *_, skipped, verdict = cluster.admin("verify").splitlines()
+    assert skipped.startswith("not checked: the drives of region west") and verdict.startswith("clean in region us-east-1:")
+    cluster.console = f"{cluster.admin_url}/console/"
+    with sync_playwright() as playwright:
+        tab = Tab(launch(playwright), cluster).sign_in()
+        tab.open("overview")
+        drives = tab.main.get_by_label("Drives online")
+        expect(drives.locator(".figure")).to_have_text("3 of 6")
+        expect(drives).to_contain_text("3 of 3 in us-east-1, 0 of 3 in west")
+        expect(tab.main.get_by_label("Free on the drives")).to_contain_text("in us-east-1")

@@ -61,3 +61,6 @@ pub struct Readiness {
     /// Everything that is not as it should be, in words for an operator.
     pub reasons: Vec<String>,
 }
+
+/// Begins the refusals of a process during the first seconds of its start. Such a request can be repeated.
+pub const STARTING: &str = "this process is starting";

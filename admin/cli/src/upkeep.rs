@@ -322,28 +322,28 @@ fn workers(view: &WorkersView) -> String {
             Cell::new(doing(worker)),
         ];
         if names_runners {
-            row.insert(5, Cell::new(run_by(worker)));
+            row.insert(5, Cell::new(run_by(worker, None)));
         }
         table.add_row(row);
     }
     let mut leased = view.workers.iter().filter(|it| it.lease.is_some());
     match leased.next().filter(|_| !names_runners) {
-        Some(worker) => format!("{}\nrun by {}\n", table.trim_fmt(), run_by(worker)),
+        Some(worker) => format!(
+            "{}\nrun by {}\n",
+            table.trim_fmt(),
+            run_by(worker, Some("this process"))
+        ),
         None => format!("{}\n", table.trim_fmt()),
     }
 }
 
 /// Which process runs it, and for how long; nothing where every process may.
-fn run_by(worker: &WorkerView) -> String {
+fn run_by(worker: &WorkerView, alias: Option<&str>) -> String {
     match &worker.lease {
         Some(lease) => {
             let now = crate::dates::now_ms() / 1000;
             let seconds = now.saturating_sub(lease.since_ms / 1000);
-            let who = if lease.here {
-                "this process"
-            } else {
-                &lease.holder
-            };
+            let who = alias.unwrap_or(&lease.holder);
             format!("{who}, for {}", duration(seconds))
         }
         None => String::new(),
@@ -462,6 +462,10 @@ pub(super) fn advice(drives: &[DriveView]) -> String {
     let mut text = String::new();
     for drive in drives {
         let id = &drive.id;
+        let node = match drive.node.as_str() {
+            NODE_OF_SERVE => String::new(),
+            node => format!(" --node {}", crate::snapshots::text::shell_quoted(node)),
+        };
         match (&drive.draining, drive.state) {
             (Some(draining), _) if draining.drained => text.push_str(&format!(
                 "drive {} is empty: `holdfast admin drive remove {}`\n",
@@ -483,18 +487,18 @@ pub(super) fn advice(drives: &[DriveView]) -> String {
             }
             (None, DriveState::Missing) => text.push_str(&format!(
                 "! drive {} is missing: mount it again; if it is lost or was wiped, replace it \
-                 with an empty one: `holdfast admin drive replace {} PATH`\n",
+                 with an empty one: `holdfast admin drive replace {} PATH{node}`\n",
                 id, id
             )),
             (None, DriveState::NotResponding) => text.push_str(&format!(
                 "! drive {} is not responding: check its disk, cable and mount. It is used again \
                  as soon as it responds; to replace it, run `holdfast admin drive replace {} \
-                 PATH`\n",
+                 PATH{node}`\n",
                 id, id
             )),
             (None, DriveState::Faulty) => text.push_str(&format!(
                 "! drive {} is faulty: if it does not come back, `holdfast admin drive replace {} \
-                 PATH`\n",
+                 PATH{node}`\n",
                 id, id
             )),
             _ => {}
@@ -521,6 +525,9 @@ fn bar(progress: &ProgressView) -> String {
     };
     format!("[{}{}]", "#".repeat(full), "-".repeat(BAR_LEN - full))
 }
+
+/// The drives of `holdfast serve` have this node, which commands do not name.
+const NODE_OF_SERVE: &str = "local";
 
 /// Characters of a bar.
 const BAR_LEN: usize = 30;

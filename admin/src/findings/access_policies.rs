@@ -27,7 +27,7 @@ const MAX_SINGLE: usize = 10;
 /// Checks all policies again only after a change of the records that requests are authorized by.
 #[derive(Default)]
 pub(super) struct PolicySource {
-    sampled: Sampled<Vec<Finding>>,
+    pub(super) sampled: Sampled<Vec<Finding>>,
     last: Arc<Mutex<(Generation, Vec<Finding>)>>,
 }
 

@@ -7,6 +7,7 @@ use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 
+use super::database_disks;
 use super::facts::Facts;
 use super::text::listed;
 
@@ -46,7 +47,9 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
 
     if let Some((working, members)) = online.iter().filter_map(|it| etcd_members(it)).max() {
         is_possible = 2 * working > members;
-        if !is_possible || working + offline < members {
+        // A full disk stops etcd too, and has its own finding. Its server may be among the offline ones.
+        let explained = offline.max(database_disks::count_full(probe));
+        if !is_possible || working + explained < members {
             causes.push(format!("etcd has {working} of its {members} members"));
             steps.push(
                 "Start etcd on each database machine: `sudo systemctl start holdfast-etcd`, or start its container. \

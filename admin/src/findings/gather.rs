@@ -115,6 +115,7 @@ impl Admin {
             passed_denies,
             old_copies,
             secret_warnings,
+            sample_ages_seconds: self.sample_ages_seconds(),
             workers: self.upkeep.workers(),
         }
     }

@@ -60,9 +60,9 @@ pub(crate) struct PendingCopy {
 /// Reads [`HistoryFacts`].
 #[derive(Default)]
 pub(super) struct HistorySource {
-    histories: Sampled<HistoryFacts>,
+    pub(super) histories: Sampled<HistoryFacts>,
     /// Sampled apart, because its queries may be slow enough to be run seldom.
-    copies: Sampled<Vec<PendingCopy>>,
+    pub(super) copies: Sampled<Vec<PendingCopy>>,
     /// By bucket and the time of its last cut.
     due_cuts: Arc<Waits<(String, Option<u64>)>>,
     /// By bucket, region and the cut of the newest snapshot that is complete there.

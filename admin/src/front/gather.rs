@@ -23,7 +23,7 @@ use crate::response::json;
 use crate::route::Reply;
 
 /// A chart or a trace does not wait for a process that hangs.
-const LIVE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const LIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A search reads the end of a file.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// An event with 5,000 keys fits.

@@ -1,10 +1,12 @@
 //! The admin listener of a process that serves its drives and waits for the metadata database.
 
+use std::time::{Duration, Instant};
+
 use async_trait::async_trait;
 use axum::body::Body;
 use holdfast_admin_api::api::{GetHealth, GetReadiness};
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::probes::{HealthView, Readiness};
+use holdfast_admin_api::probes::{HealthView, Readiness, STARTING};
 use holdfast_net::server::RequestId;
 use http::{Request, Response, StatusCode};
 
@@ -15,7 +17,19 @@ use crate::probes::{health_answer, ready_answer};
 use crate::response::with_common_headers;
 
 /// Alive but not ready. Without the database no client can be authenticated, so the details are only in the log.
-pub struct WaitingFront;
+pub struct WaitingFront {
+    /// When the process began to wait.
+    pub since: Instant,
+}
+
+impl WaitingFront {
+    fn reason(&self) -> String {
+        match self.since.elapsed() < NORMAL_START {
+            true => format!("{STARTING}, and is waiting for the metadata database"),
+            false => WAITING.to_owned(),
+        }
+    }
+}
 
 #[async_trait]
 impl AdminService for WaitingFront {
@@ -33,18 +47,21 @@ impl AdminService for WaitingFront {
                 let readiness = Readiness {
                     reads: false,
                     writes: false,
-                    reasons: vec![WAITING.to_owned()],
+                    reasons: vec![self.reason()],
                 };
                 ready_answer(readiness, Openness::Whole, false, None).await
             }
             _ => {
                 let status = StatusCode::SERVICE_UNAVAILABLE;
-                AdminError::new(status, "ServiceUnavailable", WAITING).response(id)
+                AdminError::new(status, "ServiceUnavailable", self.reason()).response(id)
             }
         };
         with_common_headers(response.map(Body::new), id)
     }
 }
+
+/// Enough to connect to a distant leader and to migrate its schema.
+const NORMAL_START: Duration = Duration::from_secs(20);
 
 const WAITING: &str = "this process is waiting for the metadata database: check that PostgreSQL \
                        runs and has a leader. The process's log has the connection error";

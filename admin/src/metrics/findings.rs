@@ -87,6 +87,12 @@ const RECOVERY: [Row<Option<u64>>; 2] = [
     ),
 ];
 
+const SAMPLES: [Row<u64>; 1] = [gauge(
+    "holdfast_status_sample_age_seconds",
+    "Age of the query result behind a group of metrics and findings, by `sample`.",
+    |seconds| *seconds,
+)];
+
 pub(super) fn show(facts: &Facts, page: &mut Page) {
     let findings = evaluate(facts);
     page.show(&VERDICT, Verdict::of(&findings));
@@ -114,6 +120,14 @@ pub(super) fn show(facts: &Facts, page: &mut Page) {
     page.show_each(
         &RECOVERY,
         points.map(|it| (label("region", &it.region), it.age_ms)),
+    );
+    let ages = facts
+        .background
+        .iter()
+        .flat_map(|it| &it.sample_ages_seconds);
+    page.show_each(
+        &SAMPLES,
+        ages.map(|(name, age)| (label("sample", name), *age)),
     );
     let backups = facts.records.iter().flat_map(|it| &it.last_backup);
     page.show_each(&BACKUP, backups.map(|it| (String::new(), it.taken_ms)));

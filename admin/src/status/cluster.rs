@@ -1,17 +1,19 @@
 //! The parts of a cluster in `GET /admin/v1/status`: regions, nodes, processes and database servers.
 
 use holdfast_admin_api::findings::RegionState;
+use holdfast_admin_api::status::DriveCount;
 use holdfast_admin_api::status::cluster::{
     DatabaseRole, DatabaseStatus, ProcessStatus, RegionStatus,
 };
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, SeenProcess};
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
-use holdfast_types::Region;
+use holdfast_types::{DriveState, Region};
 
+use super::successors::{replaces, without_replaced};
 use crate::findings::facts::Facts;
 
 /// A process that has sent no heartbeat for this long has missed at least three.
-const HEARTBEAT_LIMIT_MS: u64 = 20_000;
+pub(super) const HEARTBEAT_LIMIT_MS: u64 = 20_000;
 
 impl Facts {
     pub(crate) fn region_statuses(&self) -> Vec<RegionStatus> {
@@ -19,6 +21,7 @@ impl Facts {
             name: region.to_string(),
             state: RegionState::of(region, &self.drives),
             declared_down: self.declared_down_ms(region).is_some(),
+            drive_count: Some(self.drive_count(region)),
             at_risk: self
                 .availability()
                 .and_then(|it| it.at_risk.get(region).copied()),
@@ -26,12 +29,19 @@ impl Facts {
         self.regions().into_iter().map(status).collect()
     }
 
+    fn drive_count(&self, region: &Region) -> DriveCount {
+        let drives = || self.drives.iter().filter(|it| it.region == *region);
+        DriveCount {
+            total: drives().count() as u64,
+            online: drives().filter(|it| it.state == DriveState::Online).count() as u64,
+        }
+    }
+
     /// One entry for each process, although one with two roles has two rows.
     pub(crate) fn process_statuses(&self) -> Vec<ProcessStatus> {
         let rows = self.records.as_ref().map_or(&[][..], |it| &it.processes);
-        let is_replaced = |old: &SeenProcess| rows.iter().any(|new| replaces(new, old));
         let mut all: Vec<ProcessStatus> = Vec::new();
-        for row in rows.iter().filter(|row| !is_replaced(row)) {
+        for row in without_replaced(rows) {
             let one = process_status(row, &self.first_region);
             let same = all.iter_mut().find(|it| {
                 (&it.name, &it.address, it.online) == (&one.name, &one.address, one.online)
@@ -84,18 +94,6 @@ fn process_status(row: &SeenProcess, first_region: &Region) -> ProcessStatus {
         online: row.seen_ms_ago <= HEARTBEAT_LIMIT_MS,
         last_seen_seconds: row.seen_ms_ago / 1000,
     }
-}
-
-/// Whether `new` is a later start of `old`: two processes can't have one listener at the same time.
-fn replaces(new: &SeenProcess, old: &SeenProcess) -> bool {
-    // The name is `process PID on HOST`.
-    let host = |it: &SeenProcess| it.process.name.rsplit(' ').next().map(str::to_owned);
-    let address = &old.process.admin_address;
-    let is_loopback = address.contains("//127.") || address.contains("//[::1]");
-    new.seen_ms_ago < old.seen_ms_ago
-        && new.process.role == old.process.role
-        && new.process.admin_address == *address
-        && (!is_loopback || host(new) == host(old))
 }
 
 pub(crate) fn database_status(server: &ServerProbe, probe: &DatabaseProbe) -> DatabaseStatus {

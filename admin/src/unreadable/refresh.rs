@@ -2,7 +2,7 @@
 
 use super::search::Search;
 use super::{Availability, readable_ids};
-use crate::sampled::QUERY_LIMIT;
+use crate::sampled::{MAX_AGE, QUERY_LIMIT};
 use crate::state::Admin;
 
 impl Admin {
@@ -27,7 +27,9 @@ impl Admin {
                 .map(Some)
         };
         let last = source.last.get(QUERY_LIMIT, query).await;
-        last.filter(|it| it.readable == readable)
+        // An old count may still raise the alarm, but it can't show that all objects are readable.
+        let is_recent = source.last.age() <= Some(MAX_AGE);
+        last.filter(|it| it.readable == readable && (is_recent || it.unreadable.objects > 0))
             .inspect(|it| self.update_search(it))
     }
 

@@ -1,7 +1,7 @@
 //! What a verification says: what breaks which invariant, what is only thin, and what it could not
 //! look at.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -262,6 +262,12 @@ pub struct Report {
     pub degraded: Findings,
     /// What was not looked at.
     pub not_checked: Vec<NotChecked>,
+    /// The region whose drives were checked. Empty from an older server.
+    #[serde(default)]
+    pub region: String,
+    /// The regions whose drives were not checked.
+    #[serde(default)]
+    pub other_regions: BTreeSet<String>,
 }
 
 impl Report {
@@ -276,6 +282,8 @@ impl Report {
             broken: Findings::default(),
             degraded: Findings::default(),
             not_checked: Vec::new(),
+            region: String::new(),
+            other_regions: BTreeSet::new(),
         }
     }
 

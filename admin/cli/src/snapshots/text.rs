@@ -22,7 +22,7 @@ pub(crate) fn printable(key: &str) -> String {
 }
 
 /// `word` as one argument of a shell command.
-pub(super) fn shell_quoted(word: &str) -> String {
+pub(crate) fn shell_quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();

@@ -77,10 +77,22 @@ pub(super) fn report(report: &Report) -> String {
     for skipped in &report.not_checked {
         let _ = writeln!(text, "not checked: {} ({})", skipped.invariant, skipped.why);
     }
+    for region in &report.other_regions {
+        let _ = writeln!(
+            text,
+            "not checked: the drives of region {region} (repeat this command there)"
+        );
+    }
+    let scope = match report.other_regions.is_empty() {
+        true => String::new(),
+        false => format!(" in region {}", report.region),
+    };
     let verdict = match (report.is_clean(), report.is_whole()) {
-        (_, true) => "clean: nothing is broken, and redundancy is full",
-        (true, _) => "clean: nothing is broken; degraded objects are readable and need repair",
-        _ => "NOT clean",
+        (_, true) => format!("clean{scope}: nothing is broken, and redundancy is full"),
+        (true, _) => format!(
+            "clean{scope}: nothing is broken; degraded objects are readable and need repair"
+        ),
+        _ => format!("NOT clean{scope}"),
     };
     let _ = writeln!(text, "{verdict}");
     text

@@ -20,10 +20,12 @@ const ROLE: &str = "SELECT pg_is_in_recovery(), EXISTS (SELECT 1 FROM pg_stat_wa
      ARRAY(SELECT CAST(r.application_name AS TEXT) FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) \
      WHERE a.datid IS NULL AND r.application_name NOT IN ('pg_basebackup', 'pg_receivewal') ORDER BY 1), \
      NULLIF(current_setting('holdfast.single_site', true), ''), \
+     NULLIF(concat_ws(' ', (SELECT string_agg(application_name, ' ') FROM pg_stat_activity \
+     WHERE usename = 'postgres' AND application_name LIKE 'holdfast-disk=%'), \
      COALESCE((SELECT MAX(application_name) FROM pg_stat_activity \
      WHERE usename = 'postgres' AND application_name LIKE 'holdfast-monitor %'), \
      CASE WHEN current_setting('holdfast.monitored', true) = 'on' \
-     AND pg_postmaster_start_time() < now() - INTERVAL '30 s' THEN 'monitor=down' END)";
+     AND pg_postmaster_start_time() < now() - INTERVAL '30 s' THEN 'monitor=down' END)), '')";
 
 /// The columns of [`ROLE`].
 type Role = (

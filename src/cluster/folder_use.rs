@@ -1,0 +1,41 @@
+//! Describes a process's data folder for its heartbeats, so that the status recognises the successor of a dead process.
+
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use holdfast_metadata::cluster::FolderReport;
+
+pub(super) struct FolderUse {
+    id: String,
+    taken: Instant,
+    /// `None` if the file system keeps no times of creation. The folder then never counts as new.
+    age_when_taken: Option<Duration>,
+}
+
+impl FolderUse {
+    /// The first process in a folder creates its `lock` file, and no process replaces it.
+    pub(super) fn begin(lock: &Metadata) -> Self {
+        let created = lock.created().ok();
+        let origin = match created.and_then(|it| it.duration_since(UNIX_EPOCH).ok()) {
+            Some(time) => time.as_nanos().to_string(),
+            None => crate::host::name().unwrap_or_default(),
+        };
+        Self {
+            id: format!("{origin}-{}", lock.ino()),
+            taken: Instant::now(),
+            age_when_taken: created.and_then(|it| it.elapsed().ok()),
+        }
+    }
+
+    pub(super) fn report(&self) -> FolderReport {
+        let held = self.taken.elapsed();
+        FolderReport {
+            id: self.id.clone(),
+            held_ms: held.as_millis() as u64,
+            age_ms: self
+                .age_when_taken
+                .map_or(u64::MAX, |age| (age + held).as_millis() as u64),
+        }
+    }
+}
