@@ -221,6 +221,7 @@ impl<'a> Run<'a> {
     fn destroy_database(&mut self, node: &str) {
         // Nodes of release 0.11 keep no journal.
         let other = std::env::var_os("HOLDFAST_OTHER_BINARY");
+        let is_mixed = other.is_some();
         let version = other.map(|it| {
             std::process::Command::new(it)
                 .arg("--version")
@@ -234,7 +235,8 @@ impl<'a> Run<'a> {
         journal::await_journal(&self.server);
         journal::destroy_database(&mut self.server);
         self.server.cluster().process(node).kill();
-        journal::rebuild(&mut self.server, &[]);
+        // An older worker does not record its confirmation of an earlier rollback on the drives.
+        journal::rebuild(&mut self.server, if is_mixed { &["--latest"] } else { &[] });
         self.server.restart();
         self.accept_restore();
     }
