@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_gateway::metrics::Metrics;
 use holdfast_gateway::outcomes::{Fault, Tally};
 use holdfast_metadata::cluster::{RequestFailure, ServiceReport};
@@ -155,6 +156,21 @@ impl Results {
         self.clients
             .failure(window)
             .or_else(|| self.probes.failure(window).map(of_probe))
+    }
+}
+
+/// Whether `finding` already says why probes of this kind fail in `region`.
+pub(crate) fn explains(finding: &Finding, code: Code, region: Option<&str>) -> bool {
+    let is_there = finding
+        .subject
+        .region
+        .as_deref()
+        .is_none_or(|it| Some(it) == region);
+    match finding.code {
+        Code::NoDatabaseLeader | Code::NoDatabaseStandby => true,
+        Code::RegionOffline => is_there,
+        Code::WritesUnavailable => is_there && code == Code::WritesFailing,
+        _ => false,
     }
 }
 

@@ -5,7 +5,7 @@ use holdfast_types::Region;
 
 use super::tracker::names;
 use crate::findings::facts::Facts;
-use crate::findings::requests::explains;
+use crate::outcomes::explains;
 
 /// Whether `old` may still be true, although it is not among the `current` findings.
 pub(super) fn is_hidden(old: &Finding, facts: &Facts, current: &[Finding]) -> bool {

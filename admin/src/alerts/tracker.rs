@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_admin_api::findings::{Code, Finding, Severity, Subject};
 use serde::{Deserialize, Serialize};
 
-use crate::findings::requests::explains;
+use crate::outcomes::explains;
 
 pub(super) const ROUNDS_PER_DELAY: u32 = 4;
 /// A finding that returns this soon after its end is flapping.

@@ -9,7 +9,7 @@ use holdfast_types::Region;
 
 use super::facts::Facts;
 use super::text::listed;
-use crate::outcomes::Reports;
+use crate::outcomes::{Reports, explains};
 
 /// A process's name and report.
 type Reporter<'a> = (&'a str, &'a ServiceReport);
@@ -44,21 +44,6 @@ pub(crate) fn observed(mut readiness: Readiness, findings: &[Finding]) -> Readin
         }
     }
     readiness
-}
-
-/// Whether `finding` already says why probes of this kind fail in `region`.
-pub(crate) fn explains(finding: &Finding, code: Code, region: Option<&str>) -> bool {
-    let is_there = finding
-        .subject
-        .region
-        .as_deref()
-        .is_none_or(|it| Some(it) == region);
-    match finding.code {
-        Code::NoDatabaseLeader | Code::NoDatabaseStandby => true,
-        Code::RegionOffline => is_there,
-        Code::WritesUnavailable => is_there && code == Code::WritesFailing,
-        _ => false,
-    }
 }
 
 fn reports(facts: &Facts) -> Reports {
