@@ -1,5 +1,6 @@
 """Provides the files that `tests/run release` tests."""
 
+import os
 import subprocess
 import tarfile
 from dataclasses import dataclass
@@ -42,10 +43,12 @@ def load(folder: Path) -> Release:
         raise RunError(f"{folder} has no archive with the binary: build it with `packaging/build all`")
     binary = TARGET / "unpacked" / cache.key(checksums) / "holdfast"
     binary.parent.mkdir(parents=True, exist_ok=True)
+    # Another run may be using the binary.
+    draft = binary.with_suffix(f".{os.getpid()}")
     with tarfile.open(folder / archive) as files:
         packed = files.extractfile(f"{archive.removesuffix('.tar.gz')}/holdfast")
         assert packed, "the binary is a regular file"
-        binary.unlink(missing_ok=True)
-        binary.write_bytes(packed.read())
-    binary.chmod(0o755)
+        draft.write_bytes(packed.read())
+    draft.chmod(0o755)
+    draft.replace(binary)
     return Release(folder, checksums, binary)
