@@ -183,6 +183,7 @@ def test_the_topology_shows_the_last_drill(store: Store, tab: Tab) -> None:
     expect(tab.main).to_contain_text(re.compile("Last passed .* rows in all tables"))
 
 
+@on_cluster
 def test_a_topology_larger_than_a_page_loads_only_the_drives_of_the_selected_node(new_tab):
     # With pages of 2 instead of 100, the shared cluster is a large one. scale.py runs 1,000 drives.
     script = (ROOT / "console/web/operations/topology.js").read_text()
