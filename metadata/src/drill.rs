@@ -85,6 +85,9 @@ pub enum DrillError {
     /// A recovery would fail, or give other rows than the database has.
     #[error("{0}")]
     Failed(String),
+    /// Likewise, and the journal has rows or values that the database lacks.
+    #[error("{0}")]
+    LostRows(String),
     /// The journal can't be checked yet: begin again later.
     #[error("{0}")]
     NotReady(&'static str),

@@ -1,6 +1,6 @@
 //! Restore points: states of PostgreSQL that the database has lost, and that the journal on the drives still has.
 //!
-//! A point names the last segment before a *break*: a rollback, a restore or a truncated table. While a point is kept, its
+//! A point names the last segment before a *break*: a rollback, a restore, a truncated table or a failed drill. While a point is kept, its
 //! journal files stay and no data is deleted. The database may go back again, so the drives record each point too, and
 //! the newer record wins. `docs/internals/adr/0028-a-journal-of-postgresql.md` has the reasons.
 
@@ -49,6 +49,8 @@ pub enum Cause {
     Replaced = 3,
     /// A table was truncated.
     Truncated = 4,
+    /// A drill found rows that were removed or changed without the journal's triggers.
+    Drill = 5,
 }
 
 /// A database that is about to get the drives in a new epoch.
@@ -79,8 +81,10 @@ pub(crate) struct Truncation {
 /// Why S3 requests are refused although the database works.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hold {
-    /// All requests: the database has never had a node or a drive. It may replace a lost one, and a mirroring client
-    /// that gets an empty listing erases its copy.
+    /// Listings and objects: the database has never had a drive. It may replace a lost one, and a mirroring client
+    /// that gets an empty listing erases its copy. A new cluster's buckets can be set up meanwhile.
+    NoDrives,
+    /// All requests: the database has never had a drive, and a node has used ones.
     Empty,
     /// Writes: they would be lost if the operator returns to the newer state on the drives.
     Outdated,
@@ -91,8 +95,8 @@ impl Hold {
     #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
-            Self::Empty => {
-                "the database has no storage nodes, because the cluster is new or its database was lost"
+            Self::NoDrives | Self::Empty => {
+                "the database has no storage nodes with drives, because the cluster is new or its database was lost"
             }
             Self::Outdated => {
                 "the database is older than the drives, and an operator must choose between them"
@@ -110,13 +114,19 @@ impl Cause {
             Self::OldDatabase => "the database was rolled back by over five minutes",
             Self::Replaced => "the database was replaced by a restore or take-over",
             Self::Truncated => "a table was truncated",
+            Self::Drill => "a drill found rows that the database lacks",
         }
     }
 
-    /// Whether a confirmation must name the point, because the loss is large and probably a mistake.
+    /// Whether the database began a new epoch, so that all of the former epoch belongs to the lost state.
+    const fn ends_epoch(self) -> bool {
+        matches!(self, Self::Rollback | Self::OldDatabase | Self::Replaced)
+    }
+
+    /// Whether a confirmation must name the point, because the loss may be large and was probably not intended.
     #[must_use]
     pub const fn needs_naming(self) -> bool {
-        matches!(self, Self::OldDatabase | Self::Truncated)
+        matches!(self, Self::OldDatabase | Self::Truncated | Self::Drill)
     }
 }
 
@@ -129,6 +139,20 @@ impl RestorePoint {
             "before-{}",
             time.replace(['-', ':', 'Z'], "").replace('T', "-")
         )
+    }
+
+    /// The last segment that a recovery may use. It can be after `last`, because an old database does not know the
+    /// drives that were added later, and the journal may have moved to them.
+    #[must_use]
+    pub const fn end(&self) -> SegmentId {
+        match self.cause.ends_epoch() {
+            true => SegmentId {
+                epoch: self.last.epoch,
+                stamp: u64::MAX,
+                random: u64::MAX,
+            },
+            false => self.last,
+        }
     }
 
     /// Whether it has neither expired nor been released.
@@ -166,6 +190,7 @@ impl RestorePoint {
                 2 => Cause::OldDatabase,
                 3 => Cause::Replaced,
                 4 => Cause::Truncated,
+                5 => Cause::Drill,
                 _ => return None,
             },
             last: SegmentId {

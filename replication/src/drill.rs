@@ -135,11 +135,17 @@ impl Worker for DrillWorker {
         self.doing = "no drill is running";
         match self.step().await {
             Ok(progress) => Ok(progress),
-            Err(DrillError::Failed(cause)) if self.has_failed_once => {
-                tracing::error!("the recovery drill failed: {cause}");
-                Ok(self.finish(Err(cause)).await?)
+            Err(error @ (DrillError::Failed(_) | DrillError::LostRows(_)))
+                if self.has_failed_once =>
+            {
+                tracing::error!("the recovery drill failed: {error}");
+                // The next chain copies the database, so the next drill passes even if the database is the damaged side.
+                if matches!(error, DrillError::LostRows(_)) && !self.metadata.is_embedded() {
+                    self.metadata.note_lost_rows().await?;
+                }
+                Ok(self.finish(Err(error.to_string())).await?)
             }
-            Err(DrillError::Failed(cause)) => {
+            Err(DrillError::Failed(cause) | DrillError::LostRows(cause)) => {
                 tracing::info!("repeating the recovery drill: {cause}");
                 self.has_failed_once = true;
                 Ok(Progress::Busy)

@@ -56,15 +56,10 @@ impl JournalDrives {
                     .filter(|it| holders.contains(&it.id));
                 holders.contains(&leaving) && !is_enough(&Vec::from_iter(others), &drives)
             };
-            let mut points = survey.restore_points();
-            points.retain(|it| it.is_kept(self.metadata.trusted_ms()));
-            let plans = points
-                .iter()
-                .map(|it| it.taken_ms)
-                .chain([u64::MAX])
-                .filter_map(|it| survey.plan(it).ok());
             // A region that gives up all its drives gives up its journal too.
-            let needed = plans
+            let needed = survey
+                .plan(u64::MAX)
+                .into_iter()
                 .filter(|_| !staying.is_empty())
                 .flat_map(|it| it.files);
             let left = needed.map(|it| &survey.files[&it]).filter(is_left).count();

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 from lab import fetch, free_port, wait
-from lab.advice import Advice
+from lab.advice import Advice, findings
 from lab.machines import Machine, Machines
 from lab.store import BareServe
 
@@ -164,9 +164,56 @@ def test_a_truncated_table_is_critical_and_is_recovered(lab: Lab) -> None:
     assert "!" not in lab.shell(f"{RECOVER} {NODES} --point {name} --to image 2>&1")
     lab.restore()
     lab.assert_has(OLD + NEW)
+    # The restore was the operator's choice, so a second recovery needs none.
+    wait("the choice", lambda: "recovered the journal" in lab.shell(f"{RECOVER} {NODES} --to second 2>&1 || true"))
     lab.admin("metadata reconcile")
     lab.admin("metadata reconcile --confirm")
     wait("health", lambda: lab.status()["verdict"] != "critical")
+
+
+def test_rows_that_a_drill_misses_in_the_database_stay_as_a_point(lab: Lab) -> None:
+    lab.sql("SET session_replication_role = replica; DELETE FROM versions")
+    lab.admin("worker run drill")
+    failed = Advice(lab, "drill-failed", "5 rows of versions only in the journal")
+    assert b'drill_timestamp_seconds{region="us-east-1"} 0' in fetch(f"{lab.admin_url}/metrics")[2]
+    lab.admin("worker run drill")
+    failed.await_end()
+    assert lab.status()["verdict"] == "critical"
+    [name] = lab.points()
+    lab.shell(f"{RECOVER} {NODES} --point {name} --to image")
+    lab.restore()
+    lab.assert_has(OLD)
+
+
+def test_a_point_keeps_drives_and_master_keys_and_reports_lost_files(lab: Lab) -> None:
+    [key] = json.loads(lab.admin("master-key list --json"))["keys"]
+    dump = lab.dump()
+    lab.put(NEW)
+    lab.await_journal()
+    lab.machine.kill()
+    lab.replace_database(f"{dump}\nDELETE FROM public.processes;")
+    lab.environment["HOLDFAST_MASTER_KEYS"] = f"{'A' * 43}=,{lab.environment['HOLDFAST_MASTER_KEYS']}"
+    lab.machine.start("/readyz?writes")
+    [name] = lab.points()
+    lab.admin("metadata reconcile")
+    lab.admin("metadata reconcile --confirm")
+    wait("the key", lambda: f"{name} may need master key" in lab.refusal(f"holdfast admin master-key retire {key['id']}"))
+    lab.add("m2")
+    lab.admin("node drain m1")
+    wait("the drain", lambda: lab.admin("drive list").count(" is empty") == 3)
+    assert f"{name} may need drive" in lab.refusal("holdfast admin node remove m1")
+    assert not findings(lab, "restore-point-incomplete")
+
+    # A worker of an older release deletes the first epoch's files too.
+    def is_reported() -> bool:
+        for file in lab.folder.glob("m?-disk*/journal/1-*"):
+            file.unlink(missing_ok=True)
+        lab.admin("worker run journal-upkeep")
+        return bool(findings(lab, "restore-point-incomplete"))
+
+    wait("the finding", is_reported)
+    Advice(lab, "restore-point-incomplete", name).run_advised("metadata restore-point release {}")
+    lab.admin("node remove m1")
 
 
 def test_another_region_has_the_point_and_a_take_over_lets_writes_continue(lab: Lab) -> None:
@@ -218,6 +265,35 @@ def test_an_empty_database_serves_nothing_and_stops_apply(lab: Lab) -> None:
     lab.restore()
     lab.assert_has(OLD)
     assert lab.points() == []
+
+
+def test_a_cluster_without_drives_takes_buckets_and_a_fresh_node_hides_no_loss() -> None:
+    with Machines() as store:
+        ports = {name: store.start_node(name, name, "us-east-1", 6) for name in ["fresh", "used"]}
+        nodes = "".join(f'[[node]]\nname = "{name}"\naddress = "127.0.0.1:{port}"\n' for name, port in ports.items())
+        (store.folder / "cluster.toml").write_text(nodes)
+        admin, s3 = free_port(), free_port()
+        store.admin_url, store.s3_url = store.url(admin), store.url(s3)
+        worker = store.start_role("worker", "w1", admin)
+        store.admin(f"node add used --address 127.0.0.1:{ports['used']}")
+        worker.kill()
+        worker.wait()
+        store.database.run("dropdb", *store.database.leader(), "--force", "holdfast")
+        store.database.run("createdb", *store.database.leader(), "holdfast")
+        store.start_role("worker", "w2", admin)
+        store.start_role("gateway", "g1", free_port(), f'gateway.listen = "127.0.0.1:{s3}"')
+
+        # So far it looks like a new cluster, whose setup may begin with its buckets.
+        client = store.client("s3", retries={"total_max_attempts": 1})
+        client.create_bucket(Bucket="films")
+        client.put_bucket_versioning(Bucket="films", VersioningConfiguration={"Status": "Enabled"})
+        client.meta.events.register("before-sign", lambda request, **_: request.headers.add_header("x-holdfast-read", "local"))
+        for _ in range(2):
+            with pytest.raises(ClientError, match="ServiceUnavailable"):
+                client.list_objects_v2(Bucket="films")
+            assert "database may be lost" in store.admin("apply cluster.toml 2>&1 || true")
+        Advice(store, "database-empty", "node used")
+        assert store.sql("SELECT count(*) FROM drives") == "0\n"
 
 
 def test_serve_refuses_an_old_copy_of_sqlite_and_rebuilds_it() -> None:

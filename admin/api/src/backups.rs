@@ -17,7 +17,7 @@ endpoints! {
     ForgetBackup(id): DELETE "/admin/v1/metadata/backups/{id}",
         () => DoneView, all_rights();
     /// Confirms that restored metadata was compared with the drives. `discard` names restore points, separated by
-    /// commas. It is required after a truncated table, and after a rollback by over five minutes.
+    /// commas. It is required after a truncated table, a failed drill, or a rollback by over five minutes.
     ConfirmRestore(; discard): POST "/admin/v1/metadata/reconciled",
         () => DoneView, all_rights();
     /// Lists the states that PostgreSQL has lost and the drives keep.

@@ -100,6 +100,7 @@ pub enum Code {
     DrillFailed,
     ReconcilePending,
     DatabaseEmpty,
+    RestorePointIncomplete,
     BackupExpired,
     ClockUntrusted,
     MasterKeyMissing,

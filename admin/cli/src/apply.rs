@@ -18,7 +18,7 @@ use clap::Args;
 use holdfast_admin_api::api;
 use holdfast_admin_api::applied::AppliedChange;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
-use holdfast_admin_api::nodes::{FOREIGN_DRIVES, NodeView};
+use holdfast_admin_api::nodes::{EMPTY_DATABASE, FOREIGN_DRIVES, NodeView};
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -191,7 +191,8 @@ impl Run<'_> {
                 Outcome::Unavailable(reason) => later.push((change, reason)),
                 // The file's buckets would be created again, and look empty to their clients.
                 Outcome::Failed(reason)
-                    if cluster.buckets.is_empty() && reason.contains(FOREIGN_DRIVES) =>
+                    if reason.contains(FOREIGN_DRIVES)
+                        && (cluster.buckets.is_empty() || reason.contains(EMPTY_DATABASE)) =>
                 {
                     anyhow::bail!("stopped, because the cluster's database may be lost: {reason}")
                 }

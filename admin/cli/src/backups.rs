@@ -70,7 +70,7 @@ pub struct ReconcileArgs {
     /// Accept the result of the last comparison. Unknown fragments may be deleted from then on.
     #[arg(long)]
     confirm: bool,
-    /// Continue without the changes in this restore point. Required after a truncated table or a
+    /// Continue without the changes in this restore point. Required after a truncated table, a failed drill or a
     /// rollback by over five minutes. Can be repeated.
     #[arg(long, value_name = "POINT", requires = "confirm")]
     discard: Vec<String>,

@@ -196,6 +196,14 @@ impl DriveSet {
                 )));
             }
             self.departure(&[drive]).await?.check_removal()?;
+            // A drain moves only the fragments that the database knows. A dead drive is of no use to a point.
+            if self.state(drive).readable() {
+                let resource = format!("drive {drive}");
+                self.metadata
+                    .check_no_restore_point_needs(&resource)
+                    .await
+                    .map_err(not_recorded)?;
+            }
             if let Some(journal) = &self.journal
                 && let files @ 1.. = journal.files_left_on(drive).await
             {
@@ -379,6 +387,7 @@ impl DriveSet {
 fn not_recorded(error: MetadataError) -> NotDone {
     match error {
         MetadataError::OlderProcess { .. } => NotDone::Conflict(error.to_string()),
+        MetadataError::Conflict(text) => NotDone::Conflict(text),
         _ => failed(error),
     }
 }

@@ -1,6 +1,8 @@
 //! Findings about a database that has less than the drives. They replace advice that would lose the better state.
 
-use holdfast_admin_api::findings::Severity::Critical;
+use std::collections::BTreeSet;
+
+use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_metadata::restore_points::{Cause, Hold, RestorePoint};
 use holdfast_metadata::row_journal::rfc3339;
@@ -15,6 +17,8 @@ const RUNBOOK: &str = "The runbook \"A lost database\" has the command's other o
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Losses {
     points: Vec<RestorePoint>,
+    /// See [`Metadata::incomplete_restore_points`].
+    incomplete: BTreeSet<(String, String)>,
     hold: Option<Hold>,
     used_node: Option<String>,
 }
@@ -28,6 +32,9 @@ impl Losses {
         if metadata.hold().is_some() || losses.points.iter().any(|it| it.is_open) {
             (losses.hold, losses.used_node) =
                 tokio::try_join!(metadata.current_hold(), metadata.used_node())?;
+        }
+        if !losses.points.is_empty() {
+            losses.incomplete = metadata.incomplete_restore_points().await?;
         }
         Ok(losses)
     }
@@ -48,6 +55,7 @@ pub(super) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
         findings.retain(|it| !is_unwritable(it.code));
         findings.insert(0, empty_database(node));
     }
+    findings.extend(incomplete_points(facts, losses));
     let is_full = facts.drives.iter().any(Drive::is_full);
     for finding in findings {
         if finding.code == Code::ReconcilePending {
@@ -59,6 +67,25 @@ pub(super) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
                                   `holdfast admin metadata restore-point list` shows them.";
         }
     }
+}
+
+/// One region's drives are enough to recover a point.
+fn incomplete_points(facts: &Facts, losses: &Losses) -> Option<Finding> {
+    let regions = BTreeSet::from_iter(facts.drives.iter().map(|it| it.region.to_string()));
+    let name = losses.points.iter().map(RestorePoint::name).find(|name| {
+        let lacks = |region: &String| losses.incomplete.contains(&(region.clone(), name.clone()));
+        !regions.is_empty() && regions.iter().all(lacks)
+    })?;
+    Some(Finding::new(
+        Warning,
+        Code::RestorePointIncomplete,
+        format!("journal files of restore point {name} are lost or offline"),
+        "The online drives can't recover that state. No space is freed while the point is kept.",
+        format!(
+            "Bring offline drives and nodes back. If the files are lost, and you have no backup or recovered file of that \
+             state, free the space with `holdfast admin metadata restore-point release {name}`."
+        ),
+    ))
 }
 
 fn empty_database(node: &str) -> Finding {
@@ -88,6 +115,7 @@ fn offer_point(losses: &Losses, finding: &mut Finding) {
             return;
         }
         Cause::Truncated => "the state before that",
+        Cause::Drill => "a state with those rows",
         Cause::Rollback | Cause::OldDatabase => "a newer state",
     };
     let writes = match losses.hold {

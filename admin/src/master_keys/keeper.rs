@@ -229,6 +229,12 @@ impl MasterKeys {
                  master-key rotate`"
             )));
         }
+        let resource = format!("master key {id}");
+        match self.metadata.check_no_restore_point_needs(&resource).await {
+            Ok(()) => {}
+            Err(MetadataError::Conflict(text)) => return Err(KeeperError::Refused(text)),
+            Err(error) => return Err(failed(&error)),
+        }
         if self.from_environment.contains(id) {
             return Err(KeeperError::Refused(format!(
                 "{id} comes from {VARIABLE}: remove it from that variable, restart, and then \

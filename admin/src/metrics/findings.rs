@@ -87,6 +87,12 @@ const RECOVERY: [Row<Option<u64>>; 2] = [
     ),
 ];
 
+const DRILL: [Row<u64>; 1] = [gauge(
+    "holdfast_journal_drill_timestamp_seconds",
+    "When the recovery drills of the `region` last passed the end of the database, in seconds since 1970; 0 if never.",
+    |completed_ms| completed_ms / 1000,
+)];
+
 const SAMPLES: [Row<u64>; 1] = [gauge(
     "holdfast_status_sample_age_seconds",
     "Age of the query result behind a group of metrics and findings, by `sample`.",
@@ -120,6 +126,11 @@ pub(super) fn show(facts: &Facts, page: &mut Page) {
     page.show_each(
         &RECOVERY,
         points.map(|it| (label("region", &it.region), it.age_ms)),
+    );
+    let drills = facts.drills().into_iter();
+    page.show_each(
+        &DRILL,
+        drills.map(|it| (label("region", &it.region), it.completed_ms.unwrap_or(0))),
     );
     let ages = facts
         .background

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_admin_api::drives::AddDrive;
-use holdfast_admin_api::nodes::{AddNode, AddedNodeView, FOREIGN_DRIVES, NodeView};
+use holdfast_admin_api::nodes::{AddNode, AddedNodeView, EMPTY_DATABASE, FOREIGN_DRIVES, NodeView};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::StorageNode;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
@@ -120,8 +120,10 @@ impl NodeSet {
                 .note_used_node(&found.node)
                 .await
                 .map_err(failed)?;
+            let used = self.metadata.used_node().await.map_err(failed)?;
+            let empty = used.map_or("", |_| EMPTY_DATABASE);
             return Err(NotDone::Conflict(format!(
-                "node {} {FOREIGN_DRIVES}, {cluster}. If the database of that cluster was lost, rebuild it from \
+                "{empty}node {} {FOREIGN_DRIVES}, {cluster}. If the database of that cluster was lost, rebuild it from \
                  the drives with `holdfast admin metadata recover-backup` and `metadata restore`",
                 found.node
             )));
@@ -130,7 +132,7 @@ impl NodeSet {
         let used = self.metadata.used_node().await.map_err(failed)?;
         if let Some(used) = used.filter(|it| *it != found.node) {
             return Err(NotDone::Conflict(format!(
-                "the database is empty, and node {used} {FOREIGN_DRIVES}. If its database was lost, rebuild it with `holdfast \
+                "{EMPTY_DATABASE}node {used} {FOREIGN_DRIVES}. If its database was lost, rebuild it with `holdfast \
                  admin metadata recover-backup` and `metadata restore`. For a new cluster, add {used} first with other drives, \
                  or create the database again and leave {used} out"
             )));
@@ -168,6 +170,10 @@ impl NodeSet {
             added_ms: self.upkeep.clock.now_ms(),
         };
         self.metadata.put_node(node).await.map_err(failed)?;
+        self.metadata
+            .forget_used_node(&found.node)
+            .await
+            .map_err(failed)?;
         if !moved.is_empty() {
             self.metadata.upsert_drives(moved).await.map_err(failed)?;
         }

@@ -16,6 +16,7 @@ use crate::schema::journal_triggers::WATCHED_COLUMNS;
 const ROW_BYTES: u64 = 56;
 /// PostgreSQL orders the keys of these small tables by its locale, so no range ends inside them.
 const LOCALE_ORDERED: [&str; 3] = ["meta", "rate_limits", "settings"];
+const ONLY_IN_DATABASE: &str = "only in the database";
 
 pub(super) struct Comparison {
     /// `cells` is the journal's checksum, and `live` the database's.
@@ -167,7 +168,7 @@ impl Comparison {
             } else {
                 let kind = match (is_live, is_journalled) {
                     (true, true) => "with other values",
-                    (true, false) => "only in the database",
+                    (true, false) => ONLY_IN_DATABASE,
                     (false, _) => "only in the journal",
                 };
                 *self.differences.entry((place as usize, kind)).or_default() += 1;
@@ -193,10 +194,14 @@ impl Comparison {
                 self.schema.tables[place].name
             )
         });
-        Err(DrillError::Failed(format!(
+        let cause = format!(
             "the journal differs from the database: {}",
             Vec::from_iter(lines).join(", ")
-        )))
+        );
+        match self.differences.keys().all(|it| it.1 == ONLY_IN_DATABASE) {
+            true => Err(DrillError::Failed(cause)),
+            false => Err(DrillError::LostRows(cause)),
+        }
     }
 
     fn covers(&self, change: &Change) -> bool {

@@ -1,12 +1,15 @@
 //! Restore points, and the holds on S3 requests: see [`crate::restore_points`].
 
+use std::collections::BTreeSet;
+
 use async_recursion::async_recursion as boxed;
 
 use super::{Metadata, Result};
+use crate::MetadataError;
 use crate::queries::marks;
 use crate::restore_points::rows::{
-    self, confirm, extend, forget_used_node, note_new_epoch, note_truncation, note_used_node,
-    release, update,
+    self, confirm, extend, forget_used_node, note_incomplete, note_lost_rows, note_new_epoch,
+    note_truncation, note_used_node, release, update,
 };
 use crate::restore_points::{Hold, NewEpoch, RestorePoint, Truncation};
 use crate::row_journal::Survey;
@@ -36,6 +39,23 @@ impl Metadata {
         Ok(query!(self.reader, rows::read())?.kept())
     }
 
+    /// Refuses to give up `resource`, such as a drive or a master key, while a point is kept. The database can't tell
+    /// whether the objects that it has lost need it.
+    ///
+    /// # Errors
+    /// `Conflict` while a point is kept; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn check_no_restore_point_needs(&self, resource: &str) -> Result<()> {
+        match self.restore_points().await?.first() {
+            None => Ok(()),
+            Some(point) => Err(MetadataError::conflict(format!(
+                "objects of restore point {} may need {resource}: keep it until all restore points have expired or been \
+                 released. `holdfast admin metadata restore-point list` shows them",
+                point.name()
+            ))),
+        }
+    }
+
     /// Records the database's state for [`Self::update_restore_points`], unless its claim has changed. Only for PostgreSQL.
     ///
     /// # Errors
@@ -60,6 +80,35 @@ impl Metadata {
             return Ok(stored.points);
         }
         command!(self, update(evidence))
+    }
+
+    /// Each region whose drives can't recover a point, with that point's name.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn incomplete_restore_points(&self) -> Result<BTreeSet<(String, String)>> {
+        Ok(query!(self.reader, rows::read())?.incomplete)
+    }
+
+    /// Sets this region's part of [`Self::incomplete_restore_points`].
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn note_incomplete_restore_points(&self, names: &[String]) -> Result<()> {
+        let region = self.region().as_str();
+        command!(self, note_incomplete(region, names))
+    }
+
+    /// After a drill: makes this region's journal a restore point, and stops all deletion. Only for PostgreSQL.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn note_lost_rows(&self) -> Result<()> {
+        let region = self.region();
+        command!(self, note_lost_rows(region))
     }
 
     /// Ends the wait after a restore, and accepts the loss of the `named` points. Returns the points that were open, or

@@ -19,7 +19,7 @@ macro_rules! epoch_columns {
          (SELECT value FROM meta WHERE name = 'reconcile_pending'), \
          (SELECT value FROM meta WHERE name = 'holds_writes'), CAST(CASE WHEN ",
             is_empty!(),
-            " THEN 1 ELSE 0 END AS BIGINT)"
+            " THEN 1 + (SELECT COUNT(*) FROM meta WHERE name = 'used_node') ELSE 0 END AS BIGINT)"
         )
     };
 }
@@ -41,9 +41,10 @@ fn read_epoch(row: &Row) -> Result<MarkRecords> {
     let (id, claim) = Claim::parse_row(&row.text(0)?).ok_or_else(corrupt)?;
     let is_outdated = number(2)?.is_some() && row.optional_text(3)?.as_deref() == Some("true");
     Ok(MarkRecords {
-        hold: match row.truth(4)? {
-            true => Some(Hold::Empty),
-            false => is_outdated.then_some(Hold::Outdated),
+        hold: match row.number(4)? {
+            0 => is_outdated.then_some(Hold::Outdated),
+            1 => Some(Hold::NoDrives),
+            _ => Some(Hold::Empty),
         },
         epoch: Epoch {
             number: number(1)?.unwrap_or(FIRST_EPOCH),

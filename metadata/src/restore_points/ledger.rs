@@ -1,5 +1,7 @@
 //! The rules by which restore points begin, change and end. They need no database.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -24,6 +26,8 @@ pub(crate) struct Ledger {
     /// Oldest first, with those that have ended.
     pub(crate) points: Vec<RestorePoint>,
     pub(super) last_break: Option<Break>,
+    /// Each region whose drives can't recover a kept point, with that point's name.
+    pub(crate) incomplete: BTreeSet<(String, String)>,
     /// Whether the database waits for `reconcile --confirm`.
     #[serde(skip)]
     pub(super) is_pending: bool,
@@ -124,6 +128,29 @@ impl Ledger {
         is_new
     }
 
+    /// Keeps the chain up to `head`. Returns false if an earlier drill's point is still open.
+    pub(super) fn add_drill(&mut self, head: SegmentId) -> bool {
+        let is_new = !self
+            .points
+            .iter()
+            .any(|it| it.is_open && it.cause == Cause::Drill);
+        if is_new {
+            self.points.push(self.new_point(
+                self.next_break_seconds(),
+                Cause::Drill,
+                head,
+                head.stamp,
+            ));
+        }
+        is_new
+    }
+
+    /// The present time, unless that already identifies a point.
+    pub(super) fn next_break_seconds(&self) -> u64 {
+        let taken = self.points.iter().map(|it| it.break_seconds + 1);
+        taken.fold((self.now_ms + self.lead_ms) / 1000, u64::max)
+    }
+
     /// Chooses the database. Returns the points that were open.
     pub(super) fn confirm(&mut self, named: &[String]) -> Result<Vec<RestorePoint>> {
         let open = Vec::from_iter(self.points.iter().copied().filter(|it| it.is_open));
@@ -221,10 +248,13 @@ impl Ledger {
 impl Break {
     /// Whether the operator has returned to this earlier point.
     const fn restores(&self, point: &RestorePoint) -> bool {
+        // See `RestorePoint::end`.
+        let is_before_break =
+            point.cause.ends_epoch() && self.state_ms / 1000 < point.break_seconds;
         !self.is_rollback
             && point.break_seconds < self.seconds
-            && self.state_ms <= point.taken_ms
-            && point.taken_ms - self.state_ms < SAME_STATE_MS
+            && (self.state_ms <= point.taken_ms || is_before_break)
+            && point.taken_ms.saturating_sub(self.state_ms) < SAME_STATE_MS
     }
 }
 

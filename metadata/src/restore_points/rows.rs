@@ -3,6 +3,7 @@
 //! One is a row of `backups` from before all times, so older releases delete nothing either. A later time would be
 //! wrong: garbage of this database may be alive in a state that diverged from it. The other row holds writes.
 
+use holdfast_types::Region;
 use uuid::Uuid;
 
 use super::ledger::{Break, Evidence, Ledger};
@@ -20,10 +21,10 @@ pub(crate) const PIN: Uuid = Uuid::max();
 pub(crate) const RESTORED_ROW: &str = "restored_state_ms";
 const LEDGER_ROW: &str = "restore_points";
 
-/// The condition of [`super::Hold::Empty`].
+/// The condition of [`super::Hold::NoDrives`].
 macro_rules! is_empty {
     () => {
-        "NOT EXISTS (SELECT 1 FROM nodes) AND NOT EXISTS (SELECT 1 FROM drives)"
+        "NOT EXISTS (SELECT 1 FROM drives)"
     };
 }
 pub(crate) use is_empty;
@@ -70,11 +71,7 @@ pub(crate) async fn note_new_epoch(tx: &mut Tx<'_>, new: NewEpoch) -> Result<()>
     let journals = state::all(tx).await?;
     let seconds = match &ledger.last_break {
         Some(same) if same.claimant == new.epoch.id => same.seconds,
-        _ => ledger
-            .points
-            .iter()
-            .map(|it| it.break_seconds + 1)
-            .fold(tx.now_ms() / 1000, u64::max),
+        _ => ledger.next_break_seconds(),
     };
     ledger.last_break = Some(Break {
         claimant: new.epoch.id,
@@ -96,6 +93,34 @@ pub(crate) async fn note_truncation(tx: &mut Tx<'_>, truncation: Truncation) -> 
         write(tx, &ledger).await?;
     }
     Ok(is_new)
+}
+
+pub(crate) async fn note_lost_rows(tx: &mut Tx<'_>, region: Region) -> Result<()> {
+    let mut ledger = lock(tx).await?;
+    let journal = state::all(tx)
+        .await?
+        .into_iter()
+        .find(|it| it.region == region);
+    if let Some(head) = journal.and_then(|it| it.head())
+        && ledger.add_drill(head)
+    {
+        await_reconcile(tx).await?;
+        write(tx, &ledger).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn note_incomplete(
+    tx: &mut Tx<'_>,
+    region: String,
+    names: Vec<String>,
+) -> Result<()> {
+    let mut ledger = lock(tx).await?;
+    ledger.incomplete.retain(|it| it.0 != region);
+    ledger
+        .incomplete
+        .extend(names.into_iter().map(|it| (region.clone(), it)));
+    write(tx, &ledger).await
 }
 
 pub(crate) async fn update(tx: &mut Tx<'_>, evidence: Evidence) -> Result<Vec<RestorePoint>> {

@@ -39,11 +39,10 @@ fn rolled_back_to(state_ms: u64) -> Ledger {
         heads: vec![id(1000)],
     };
     Ledger {
-        points: Vec::new(),
         last_break: Some(last_break),
         is_pending: true,
         now_ms: NOW_MS,
-        lead_ms: 0,
+        ..Ledger::default()
     }
 }
 
@@ -131,7 +130,12 @@ fn the_newer_record_wins_on_either_side() {
 
 #[test]
 fn only_the_restore_of_a_point_closes_it() {
-    for (state_ms, is_open) in [(DAY_MS, false), (1000, true)] {
+    for (state_ms, is_open) in [
+        (DAY_MS, false),
+        (2 * DAY_MS, false),
+        (1000, true),
+        (NOW_MS, true),
+    ] {
         let mut ledger = outdated();
         let restore = ledger.last_break.as_mut().unwrap();
         (restore.is_rollback, restore.state_ms) = (false, state_ms);
@@ -167,6 +171,34 @@ fn files_stay_for_points_and_for_one_state_a_day() {
     assert_eq!(survey.plan(3 * DAY_MS).unwrap().taken_ms, 17 * STEP_MS);
     survey.end_at(truncation.last);
     assert_eq!(survey.plan(u64::MAX).unwrap().taken_ms, 3 * STEP_MS);
+}
+
+#[test]
+fn a_point_needs_all_its_files_and_includes_later_ones_of_its_epoch() {
+    let point = outdated().points[0];
+    let mut survey = drives(&[(1000, 1000), (DAY_MS, 1000), (2 * DAY_MS, 1000)]);
+    survey.end_at(point.end());
+    assert_eq!(survey.plan(u64::MAX).unwrap().taken_ms, 2 * DAY_MS);
+    assert!(survey.can_recover(&point));
+    while survey.files.pop_first().is_some() {
+        assert!(!survey.can_recover(&point));
+    }
+}
+
+#[test]
+fn repeated_drills_make_one_point_until_it_is_confirmed() {
+    let mut ledger = rolled_back_to(0);
+    assert!(ledger.add_drill(id(1)) && !ledger.add_drill(id(2)));
+    let point = ledger.points[0];
+    assert_eq!(point.end(), id(1));
+    assert_eq!(
+        RestorePoint::parse_file_name(&point.file_name()),
+        Some(point)
+    );
+    assert!(ledger.confirm(&[]).is_err());
+    ledger.confirm(&[NAME.to_owned()]).unwrap();
+    assert!(ledger.add_drill(id(3)));
+    assert_ne!(ledger.points[1].name(), NAME);
 }
 
 #[test]

@@ -160,6 +160,19 @@ impl Survey {
         newest_records(self.point_records.iter().map(|it| it.1))
     }
 
+    /// Whether all files of the point's last listed state are listed too.
+    #[must_use]
+    pub fn can_recover(&self, point: &RestorePoint) -> bool {
+        let last = self.states().rfind(|it| it.segment <= point.last);
+        last.is_some_and(|last| {
+            last.segment.epoch == point.last.epoch
+                && self
+                    .recovery_points()
+                    .iter()
+                    .any(|it| it.segment == last.segment)
+        })
+    }
+
     /// Leaves out all later segments.
     pub fn end_at(&mut self, last: SegmentId) {
         self.hidden_epoch = self.newest_epoch();

@@ -86,7 +86,7 @@ impl Lab {
 
     async fn failure(&self) -> String {
         match self.drill(&DrillRecord::default(), ALL_BYTES, 0).await {
-            Err(DrillError::Failed(cause)) => cause,
+            Err(DrillError::Failed(cause) | DrillError::LostRows(cause)) => cause,
             other => panic!("{other:?}"),
         }
     }

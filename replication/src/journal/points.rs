@@ -86,6 +86,12 @@ impl JournalDrives {
             }
         }
         points.retain(|it| it.is_kept(self.metadata.trusted_ms()));
+        // Their drives may be lost, and a worker of an older release deletes their files.
+        if !points.is_empty() {
+            let incomplete = points.iter().filter(|it| !survey.can_recover(it));
+            let names = Vec::from_iter(incomplete.map(RestorePoint::name));
+            self.metadata.note_incomplete_restore_points(&names).await?;
+        }
         Ok(points)
     }
 

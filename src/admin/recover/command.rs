@@ -13,7 +13,7 @@ use holdfast_admin_cli::out;
 use holdfast_admin_cli::progress::{Position, Progress};
 use holdfast_metadata::backup::{Slip, Slips};
 use holdfast_metadata::image::ImageInfo;
-use holdfast_metadata::restore_points::RestorePoint;
+use holdfast_metadata::restore_points::{Cause, RestorePoint};
 use holdfast_metadata::row_journal::{RebuildProgress, Survey, rebuild, rfc3339};
 use holdfast_types::{Clock as _, JournalStore, SystemClock};
 use serde_json::json;
@@ -79,7 +79,7 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
     };
     let point = choose_point(&args, &points)?;
     if let Some(point) = point {
-        survey.end_at(point.last);
+        survey.end_at(point.end());
     }
     let until_ms = args.until.unwrap_or(u64::MAX);
     let is_wanted =
@@ -154,7 +154,9 @@ fn choose_point<'p>(
         });
     }
     let has_chosen = args.latest || args.id.is_some() || args.until.is_some();
-    if has_chosen || points.iter().all(|it| !it.is_open) {
+    // A `restore` or `take-over` was a choice too.
+    let is_decided = |it: &RestorePoint| !it.is_open || it.cause == Cause::Replaced;
+    if has_chosen || points.iter().all(is_decided) {
         return Ok(None);
     }
     let offers = points.iter().map(|it| {

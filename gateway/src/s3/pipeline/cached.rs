@@ -83,10 +83,26 @@ fn is_read(head: &Parts, kind: Option<OperationKind>) -> bool {
     head.method.is_safe() || kind == Some(OperationKind::GetObjects)
 }
 
+/// Whether the operation concerns only one bucket's existence or settings.
+fn is_bucket_setup(kind: OperationKind) -> bool {
+    let subjects = ["Bucket", "PublicAccessBlock", "ObjectLockConfiguration"];
+    kind != OperationKind::ListBuckets && subjects.iter().any(|it| kind.name().contains(it))
+}
+
 /// Reads a hold again before it refuses a request, so that the hold ends at once on all gateways.
-async fn check_hold(metadata: &Metadata, is_read: bool) -> Result<(), S3Error> {
-    let applies = |hold: &Hold| *hold == Hold::Empty || !is_read;
-    if metadata.hold().filter(applies).is_some()
+async fn check_hold(
+    metadata: &Metadata,
+    head: &Parts,
+    kind: Option<OperationKind>,
+) -> Result<(), S3Error> {
+    let applies = |hold: &Hold| match hold {
+        Hold::NoDrives => !kind.is_some_and(is_bucket_setup),
+        Hold::Empty => true,
+        Hold::Outdated => !is_read(head, kind),
+    };
+    if metadata
+        .hold()
+        .is_some_and(|it| it == Hold::NoDrives || applies(&it))
         && let Some(hold) = metadata
             .current_hold()
             .await
@@ -118,7 +134,7 @@ impl Pipeline {
         if let Some(store) = &self.local_store
             && store.leader().hold().is_some()
         {
-            Box::pin(check_hold(store.leader(), is_read(head, kind))).await?;
+            Box::pin(check_hold(store.leader(), head, kind)).await?;
         }
         let Some(attempt) = kind.and_then(|kind| self.attempt(kind, body.size_hint().upper()))
         else {

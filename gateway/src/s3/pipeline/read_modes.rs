@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::restore_points::Hold;
 use holdfast_metadata::{LocalView, Metadata, ReadMode, SessionToken};
 use holdfast_net::server::BodyError;
 use holdfast_s3::address::{Addressing, Target};
@@ -71,6 +72,8 @@ impl Pipeline {
         let token = asked.session.or(starts_session);
         let mode = mode.or(token.map(|_| ReadMode::Strong)).filter(|_| is_read);
         let mut view = match mode {
+            // The leader's path refuses the request.
+            Some(_) if matches!(leader.hold(), Some(Hold::NoDrives | Hold::Empty)) => None,
             Some(mode) => leader.local_view(mode, token).await,
             None => None,
         };
