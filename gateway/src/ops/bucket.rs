@@ -151,19 +151,19 @@ impl Handler {
         let caller = self.request.identity();
         let account = &caller.ok_or(S3Error::new(ErrorCode::AccessDenied))?.account;
         let owner = Owner::from(account);
-        if input
-            .region
-            .as_deref()
-            .is_some_and(|region| region != self.region.as_str())
-        {
+        let prefix = input.prefix.as_deref().unwrap_or_default();
+        let region = input.region.as_deref();
+        // No name has a NUL, and PostgreSQL refuses text with one.
+        if prefix.contains('\0') || region.is_some_and(|it| it != self.region.as_str()) {
             return Ok(ListBucketsOutput {
                 owner,
                 ..ListBucketsOutput::default()
             });
         }
         let page = input.max_buckets.unwrap_or(MAX_BUCKETS).min(MAX_BUCKETS) as usize;
-        let prefix = input.prefix.as_deref().unwrap_or_default();
-        let mut after = input.after.clone();
+        // The same names follow a text and its part before a NUL.
+        let after = input.after.as_ref().and_then(|it| it.split('\0').next());
+        let mut after = after.map(str::to_owned);
         let mut buckets: Vec<BucketEntry> = Vec::new();
         // One more than is shown says whether there is more. A key may see few of many.
         while buckets.len() <= page {
