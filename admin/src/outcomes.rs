@@ -101,14 +101,28 @@ impl RequestHealth {
         }
     }
 
-    /// The report without its causes: it holds no more than a client learns from its own requests.
+    /// The report for unsigned requests. Causes and S3's messages can name hosts, regions and keys, so it has only error
+    /// codes and the fixed texts of probes.
     pub(crate) fn public_report(&self) -> ServiceReport {
         let mut report = self.report();
-        for failure in [&mut report.reads, &mut report.writes, &mut report.address]
-            .into_iter()
-            .flatten()
-        {
+        let state = self.state.lock();
+        for (failure, probe) in [
+            (
+                &mut report.reads,
+                state.reads.probes.failure(Duration::ZERO),
+            ),
+            (
+                &mut report.writes,
+                state.writes.probes.failure(Duration::ZERO),
+            ),
+            (&mut report.address, None),
+        ] {
+            let Some(failure) = failure else { continue };
             failure.cause.clear();
+            if let Some((code, _)) = failure.error.split_once(": ") {
+                failure.error =
+                    probe.map_or_else(|| code.to_owned(), |it| format!("{code}: {}", it.error));
+            }
         }
         report
     }

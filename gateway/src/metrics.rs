@@ -194,7 +194,7 @@ impl Metrics {
         if reason == AbortReason::ServerError {
             self.outcomes
                 .reads
-                .fail(Fault::new("the response broke off", &""));
+                .fail_in_body(Fault::new("the response broke off", &""));
         }
     }
 

@@ -2,21 +2,27 @@
 //!
 //! An error that a client can provoke in a healthy store counts as neither: every 4xx, `SlowDown`, and a 503 for its
 //! choice of KMS key, session token, storage class, object size or commit mode. So bad requests can't raise an alarm,
-//! and can't hide one.
+//! and can't hide one. `timeouts` counts the requests that hang.
+
+mod timeouts;
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_erasure::{GetError, QuorumLost};
+use holdfast_erasure::{GetError, QuorumLost, TooFewDrives};
 use holdfast_metadata::MetadataError;
 use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::head::Headers;
 use holdfast_s3::header;
 use holdfast_s3::op::OperationKind;
+use holdfast_s3::query::Query;
 use holdfast_types::Drive;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, Method};
+use http::{HeaderName, Method};
 use parking_lot::Mutex;
+
+use crate::kms::KmsError;
 
 /// Marks the `OPTIONS` request by which a gateway probes an S3 listener.
 pub const PROBE_HEADER: HeaderName = HeaderName::from_static("x-holdfast-probe");
@@ -44,16 +50,15 @@ impl Outcomes {
             None => {
                 counter.succeeded.fetch_add(1, Ordering::Relaxed);
             }
-            Some(error) if is_fault_of_store(error, &head.headers) => {
-                let cause = error.source().map(ToString::to_string);
-                counter.fail(Fault::new(error.to_string(), &cause.unwrap_or_default()));
+            Some(error) if is_fault_of_store(error) || lacks_drives(error, head, operation) => {
+                counter.fail(error.into());
             }
             Some(_) => {}
         }
     }
 }
 
-fn is_fault_of_store(error: &S3Error, headers: &HeaderMap) -> bool {
+fn is_fault_of_store(error: &S3Error) -> bool {
     let (ErrorCode::ServiceUnavailable, Some(cause)) = (error.code(), error.source()) else {
         return error.code() == ErrorCode::InternalError;
     };
@@ -69,7 +74,28 @@ fn is_fault_of_store(error: &S3Error, headers: &HeaderMap) -> bool {
             .iter()
             .any(|it| it.reason.contains(Drive::FULL));
     }
-    cause.is::<GetError>() || (cause.is::<RegionFailed>() && !headers.contains_key(header::COMMIT))
+    cause.is::<GetError>() || matches!(cause.downcast_ref(), Some(KmsError::Unavailable(_)))
+}
+
+/// Whether a write could not be placed as its bucket's own policy requires.
+fn lacks_drives(error: &S3Error, head: &Parts, operation: &str) -> bool {
+    let Some(cause) = error.source() else {
+        return false;
+    };
+    let is_unplaced = match cause.downcast_ref::<TooFewDrives>() {
+        // The storage class of a part or a form is not in its headers.
+        Some(few) => few.full == 0 && operation == OperationKind::PutObject.name(),
+        None => cause.is::<RegionFailed>(),
+    };
+    is_unplaced && !chooses_placement(head)
+}
+
+/// A storage class can also be in the query.
+fn chooses_placement(head: &Parts) -> bool {
+    let query = Query::parse(head.uri.query().unwrap_or_default()).unwrap_or_default();
+    let is_standard = Headers::of_unchecked(head, &query)
+        .is_ok_and(|it| matches!(it.get(&header::STORAGE_CLASS), Ok(None | Some("STANDARD"))));
+    !is_standard || head.headers.contains_key(header::COMMIT)
 }
 
 /// Another region did not store its synchronous copy.
@@ -81,18 +107,34 @@ pub(crate) struct RegionFailed(pub(crate) String);
 #[derive(Debug, Default)]
 pub struct Counter {
     succeeded: AtomicU64,
+    /// How many of those failed despite their status.
+    retracted: AtomicU64,
     failures: Mutex<Tally>,
 }
 
 impl Counter {
-    pub(crate) fn fail(&self, fault: Fault) {
+    fn fail(&self, fault: Fault) {
         self.failures.lock().add(Err(fault).into());
+    }
+
+    /// For a request whose status counts as a success.
+    pub(crate) fn fail_in_body(&self, fault: Fault) {
+        self.retracted.fetch_add(1, Ordering::Relaxed);
+        self.fail(fault);
+    }
+
+    /// A batch has status 200, but counts as one failure if the store failed on any of its objects.
+    pub(crate) fn record_batch<'e>(&self, errors: impl IntoIterator<Item = &'e S3Error>) {
+        if let Some(error) = errors.into_iter().find(|it| is_fault_of_store(it)) {
+            self.fail_in_body(error.into());
+        }
     }
 
     /// The results since the previous call.
     pub fn take(&self) -> Tally {
         let mut tally = std::mem::take(&mut *self.failures.lock());
-        tally.succeeded = self.succeeded.swap(0, Ordering::Relaxed);
+        let succeeded = self.succeeded.swap(0, Ordering::Relaxed);
+        tally.succeeded = succeeded.saturating_sub(self.retracted.swap(0, Ordering::Relaxed));
         tally
     }
 }
@@ -100,7 +142,7 @@ impl Counter {
 /// Why a request or a probe failed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fault {
-    /// Any client may see it.
+    /// For an S3 error, `CODE: MESSAGE`.
     pub error: String,
     /// It may name drives and hosts.
     pub cause: String,
@@ -113,6 +155,13 @@ impl Fault {
             error: error.into(),
             cause: cause.to_string().chars().take(300).collect(),
         }
+    }
+}
+
+impl From<&S3Error> for Fault {
+    fn from(error: &S3Error) -> Self {
+        let cause = error.source().map(ToString::to_string);
+        Self::new(error.to_string(), &cause.unwrap_or_default())
     }
 }
 

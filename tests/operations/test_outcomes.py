@@ -10,6 +10,7 @@ import sqlite3
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -77,8 +78,12 @@ def test_serve_reports_its_own_failures_but_not_bad_requests(hook: Hook) -> None
             (serve.folder / "data/drives" / drive).rename(serve.folder / drive)
         Advice(serve, "policy-unwritable")
         large = {"Bucket": "films", "Key": "large", "Body": bytes(1 << 20), "StorageClass": "WIDE"}
+        link = serve.client("s3", signature_version="s3v4")
+        link.meta.events.register("before-sign", lambda request, **_: request.params.update({"x-amz-storage-class": "WIDE"}))
+        url = link.generate_presigned_url("put_object", {"Bucket": "films", "Key": "large"})
+        wait("the refusal of that class", lambda: fetch(url, "PUT", large["Body"])[0] == 503)
         with repeating(serve, lambda s3: put(s3, ContentMD5="wrong"), lambda s3: s3.put_object(**large),
-                       lambda s3: s3.get_object(Bucket="films", Key="missing")) as codes:
+                       lambda s3: s3.get_object(Bucket="films", Key="missing"), lambda _: fetch(url, "PUT", large["Body"])) as codes:
             hook.settle(serve, "lifecycle")
         assert codes == {"InvalidDigest", "ServiceUnavailable", "NoSuchKey"}
         assert hook.states("reads-failing") + hook.states("writes-failing") == []
@@ -96,10 +101,54 @@ def test_serve_reports_its_own_failures_but_not_bad_requests(hook: Hook) -> None
                 hook.expect("reads-failing", "began", "ended")
 
 
+def test_failures_of_batches_websites_keys_and_placement_count(hook: Hook, tmp_path: pathlib.Path) -> None:
+    keys = tmp_path / "keys"
+    keys.write_text(f"main:{'A' * 43}=")
+    with Machines(f'{hook.config}[kms]\nkey_file = "{keys}"', environment={"HOLDFAST_WEBSITE_DOMAIN": "web.test"}) as cluster:
+        cluster.add("m1")
+        other = cluster.add("m2")
+        cluster.s3.create_bucket(Bucket="films", ObjectOwnership="ObjectWriter")
+        cluster.s3.delete_public_access_block(Bucket="films")
+        cluster.s3.put_bucket_website(Bucket="films", WebsiteConfiguration={"IndexDocument": {"Suffix": "film"}})
+        put(cluster.s3, ACL="public-read")
+
+        def expect(code: str, text: str, request: Callable[[Any], object]) -> None:
+            with repeating(cluster, request):
+                advice = Advice(cluster, code, text)
+            advice.await_end()
+
+        cluster.sql("CREATE TABLE foreign_table AS SELECT uid FROM versions")
+        cluster.sql("ALTER TABLE foreign_table ADD FOREIGN KEY (uid) REFERENCES versions (uid)")
+        expect("writes-failing", "foreign_table", lambda s3: s3.delete_objects(Bucket="films", Delete={"Objects": [{"Key": "film"}]}))
+        cluster.sql("UPDATE versions SET attributes = '!' || attributes")
+        expect("reads-failing", "InternalError", lambda _: fetch(cluster.s3_url, headers={"Host": "films.web.test"}))
+        keys.unlink()
+        expect("writes-failing", "key service", lambda s3: put(s3, ServerSideEncryption="aws:kms", SSEKMSKeyId="main"))
+        cluster.admin("policy update default --erasure 4+2")
+        other.kill()
+        expect("writes-failing", "Not enough drives", lambda s3: s3.put_object(Bucket="films", Key="large", Body=bytes(1 << 20)))
+
+
+def test_writes_that_hang_until_their_clients_leave_are_reported(hook: Hook) -> None:
+    with Machines(hook.config) as cluster, ThreadPoolExecutor(64) as pool:
+        machine = cluster.add("m1")
+        cluster.s3.create_bucket(Bucket="films")
+        impatient = cluster.client("s3", read_timeout=6, retries={"total_max_attempts": 1})
+        # The probes insert no version, so they succeed.
+        cluster.sql("""CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(20); RETURN NEW; END $$;
+            CREATE TRIGGER hang BEFORE INSERT ON versions FOR EACH ROW EXECUTE FUNCTION hang()""")
+        with repeating(cluster, lambda _: pool.submit(put, impatient)):
+            advice = Advice(cluster, "writes-failing", "the client timed out")
+        assert name_of(machine) in advice.text and "PutObject" in advice.text
+        advice.await_end()
+
+
 def test_a_database_that_takes_no_writes_is_reported_with_the_gateway(hook: Hook) -> None:
     with Machines(hook.config) as cluster:
         _, other = cluster.add("m1"), cluster.add("m2")
         cluster.s3.create_bucket(Bucket="films")
+        # A 500 would let any user raise the alarm.
+        assert cluster.s3.list_buckets(Prefix="f\0")["Buckets"] == []
         await_healthy(cluster)
         cluster.sql(REFUSE)
         # Heartbeats and the record of alerts fail too.
@@ -111,7 +160,8 @@ def test_a_database_that_takes_no_writes_is_reported_with_the_gateway(hook: Hook
             assert name_of(other) in advice.text and "No space left" in advice.text
             now = status(cluster)
             assert (now["verdict"], now["readiness"]["reads"], now["readiness"]["writes"]) == ("critical", True, False)
-            assert b"No space left" not in fetch(f"{other.admin_url}/healthz?report=peer")[2]
+            public = fetch(f"{other.admin_url}/healthz?report=peer")[2]
+            assert b"ServiceUnavailable" in public and b"space" not in public
         for table in ["settings", "processes", "versions"]:
             cluster.sql(f"DROP TRIGGER refuse ON {table}")
         hook.expect("writes-failing", "began", "ended")
@@ -169,9 +219,17 @@ def test_a_shared_address_that_stops_is_reported(hook: Hook, scheme: str, tmp_pa
         assert f"127.0.0.1:{port}: Connection refused" in Advice(cluster, "address-unreachable").text
         now = status(cluster)
         assert (now["verdict"], now["readiness"]["reads"], now["readiness"]["writes"]) == ("critical", False, False)
-        cluster.run("haproxy", *command)
+        balancer = cluster.run("haproxy", *command)
         hook.expect("address-unreachable", "began", "ended")
         await_healthy(cluster)
+
+        # One connection in four goes to a server that does not exist.
+        (cluster.folder / "haproxy.cfg").write_text(f"""{(cluster.folder / "haproxy.cfg").read_text().strip()} weight 3
+            server missing 127.0.0.1:{free_port()}
+            balance roundrobin
+            retries 0\n""")
+        cluster.run("haproxy", *command, "-sf", balancer.pid)
+        Advice(cluster, "address-unreachable", "% of probes")
 
 
 def test_a_machine_with_a_wrong_clock_is_named_and_leaves_the_balancer() -> None:

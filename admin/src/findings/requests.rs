@@ -41,6 +41,9 @@ pub(crate) fn observed(mut readiness: Readiness, findings: &[Finding]) -> Readin
             readiness.reads &= finding.code == Code::WritesFailing;
             readiness.writes &= finding.code == Code::ReadsFailing;
             readiness.reasons.push(finding.cause.clone());
+        } else if finding.code == Code::MetadataReadOnly && readiness.writes {
+            readiness.writes = false;
+            readiness.reasons.push(finding.cause.clone());
         }
     }
     readiness

@@ -6,8 +6,9 @@
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
+use futures::future::join_all;
 use holdfast_gateway::ops::{DataFault, DataProbe};
-use holdfast_gateway::outcomes::{Fault, PROBE_HEADER};
+use holdfast_gateway::outcomes::{Fault, PROBE_HEADER, Tally};
 use holdfast_metadata::Metadata;
 use holdfast_net::server::Proxies;
 use holdfast_net::{HttpUrl, probe_listener};
@@ -20,9 +21,11 @@ use super::RequestHealth;
 
 /// An overloaded gateway refuses clients before its queues are this long.
 const LIMIT: Duration = Duration::from_secs(15);
+/// A balancer may send only some connections to a broken server. Single probes would then mostly succeed, and end the streak.
+const PROBES_AFTER_FAILURE: usize = 16;
 const DATA_NOT_WRITTEN: &str = "the drives can't be written";
 
-/// See the module.
+/// Sends the probes of one gateway.
 pub struct Prober {
     /// Receives the results.
     pub health: RequestHealth,
@@ -92,20 +95,31 @@ impl Prober {
         let Some(url) = &self.shared else {
             return;
         };
+        let mut count = 1;
         loop {
             sleep(self.health.probe_interval()).await;
-            let began = Instant::now();
-            let result = step(
-                "no gateway responds",
-                self.request(url, &Proxies::default()),
-            )
-            .await;
-            let result = result
-                .map_err(|it| Fault::new(it.error, &format!("{}: {}", url.authority(), it.cause)));
+            let (began, mut round) = (Instant::now(), Tally::default());
+            for result in join_all((0..count).map(|_| self.probe_address(url))).await {
+                round.add(result.into());
+            }
             let mut state = self.health.state.lock();
             let streak = state.address.get_or_insert_default();
-            streak.add(result.into(), began..Instant::now(), self.health.window);
+            streak.add(round, began..Instant::now(), self.health.window);
+            count = if streak.is_open() {
+                PROBES_AFTER_FAILURE
+            } else {
+                1
+            };
         }
+    }
+
+    async fn probe_address(&self, url: &HttpUrl) -> Result<(), Fault> {
+        step(
+            "no gateway responds",
+            self.request(url, &Proxies::default()),
+        )
+        .await
+        .map_err(|it| Fault::new(it.error, &format!("{}: {}", url.authority(), it.cause)))
     }
 
     /// Any response of this cluster counts, also `SlowDown` and an older release's refusal.

@@ -26,7 +26,7 @@ const LEN: u64 = CONTENT.len() as u64;
 const DELETE_LIMIT: Duration = Duration::from_secs(3);
 const MAX_LEFTOVERS: usize = 32;
 
-/// See the module.
+/// A probe of the drives of one region.
 #[derive(Clone)]
 pub struct DataProbe {
     metadata: Metadata,

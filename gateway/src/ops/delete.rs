@@ -71,6 +71,7 @@ impl Handler {
             results.extend(deletes.await);
         }
         let mut errors = results.iter().filter_map(|it| it.outcome.as_ref().err());
+        self.metrics.outcomes.writes.record_batch(errors.clone());
         if let Some(refusal) = errors.find(|it| it.code() == ErrorCode::AccessDenied) {
             access::log_refused_key(&self.request, refusal);
         }

@@ -207,6 +207,7 @@ impl Batch {
             .filter_map(|(key, it)| Some((key.as_str(), it.as_ref().err()?)));
         if let Some((key, error)) = errors.find(|it| it.1.status().is_server_error()) {
             self.has_logged_failure = true;
+            self.gateway.metrics.outcomes.reads.record_batch([error]);
             let (id, operation) = (&self.gateway.request.id, OperationKind::GetObjects.name());
             self.gateway
                 .metrics

@@ -244,6 +244,8 @@ impl Pipeline {
         if let (true, Ok(route)) = (trail.is_recording(), &route) {
             note_target(trail, head, route);
         }
+        let outcomes = &self.metrics.outcomes;
+        let (watch, body) = outcomes.watch(head, route.as_ref().ok().map(|it| it.kind), body);
         let answer = match plan.answer_locally(head, &addressing, id).await {
             Some(answer) => answer,
             None => {
@@ -251,9 +253,8 @@ impl Pipeline {
                     .await
             }
         };
-        self.metrics
-            .outcomes
-            .record(head, operation, answer.as_ref().err());
+        watch.finish();
+        outcomes.record(head, operation, answer.as_ref().err());
         let mut response = answer.unwrap_or_else(|error| {
             let error = minio::with_hint(head, error);
             line.record("code", error.code().as_str());

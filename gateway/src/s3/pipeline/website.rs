@@ -63,6 +63,9 @@ impl Pipeline {
             Ok(site) => site.respond().await,
             Err(error) => self.website_error(&error, head, id),
         };
+        if response.status().is_success() || response.status().is_redirection() {
+            self.metrics.outcomes.record(head, OPERATION, None);
+        }
         timer.finish(response.status().as_u16());
         response
     }
@@ -91,6 +94,7 @@ impl Pipeline {
     }
 
     fn website_error(&self, error: &S3Error, head: &Parts, id: &str) -> Response<ResponseBody> {
+        self.metrics.outcomes.record(head, OPERATION, Some(error));
         self.report_website_error(error);
         Trail::of(head).error(error.code().as_str());
         let mut response = error_page(error, &head.method, id);
