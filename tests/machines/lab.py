@@ -5,6 +5,7 @@ The test runs in mount, network and PID namespaces of its own, so it reaches no 
 
 import ipaddress
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -152,6 +153,11 @@ class Lab:
         run("mount", "--mkdir", "-t", "overlay", "-o", layers, "overlay", root)
         (root / "etc/hostname").write_text(f"{name}\n")
         (root / "etc/machine-id").write_text(os.urandom(16).hex() + "\n")
+
+    def leave_free(self, name, mib):
+        """Resizes the machine's system disk."""
+        system = self.work / name / "system"
+        run("mount", "-o", f"remount,size={shutil.disk_usage(system).used + (mib << 20)}", system)
 
     def empty_disk(self, name, disk):
         run("find", self.work / name / disk, "-mindepth", "1", "-delete")

@@ -1,6 +1,5 @@
 """What the stories about the database's sites share. Of each planned region, only the database machine is installed."""
 
-import json
 import re
 
 from lab import wait_until
@@ -34,14 +33,6 @@ class SitesStory(BaseStory):
         self.create_bucket("e1")
         self.serves("e1")
         self.serves("w1")
-
-    def findings(self, on):
-        output = self.lab.attempt("sudo holdfast admin --json status 2>/dev/null", on).stdout
-        return json.loads(output)["findings"] if output else None
-
-    def finding(self, on, text):
-        """Waits for a finding whose code or message has this text."""
-        return wait_until(f"{on} reports {text!r}", lambda: next((it for it in self.findings(on) or [] if text in str(it)), None), pause=3)
 
     def advised(self, finding):
         return "\n".join(re.findall(r"`(sudo .*?)`", finding["next_step"]))

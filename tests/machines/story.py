@@ -116,6 +116,14 @@ class BaseStory:
     def admin(self, command, on):
         return json.loads(self.wait_for(f"sudo holdfast admin --json {command} 2>/dev/null", on))
 
+    def findings(self, on):
+        output = self.lab.attempt("sudo holdfast admin --json status 2>/dev/null", on).stdout
+        return json.loads(output)["findings"] if output else None
+
+    def finding(self, on, text):
+        """Waits for a finding whose code or message has this text."""
+        return wait_until(f"{on} reports {text!r}", lambda: next((it for it in self.findings(on) or [] if text in str(it)), None), pause=3)
+
     def ask_database(self, name, port, path):
         """The JSON that Patroni or etcd responds with, or {}. It takes much less CPU time than patronictl."""
         files = self.lab.root(name) / "etc/holdfast"

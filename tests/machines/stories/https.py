@@ -17,6 +17,7 @@ class Story(BaseStory):
         return [
             self.plain_cluster_serves,
             self.https_and_the_address_are_added,
+            self.lost_address_is_reported,
             self.policies_and_share_links_see_the_client,
             self.holder_of_the_address_is_killed,
             self.certificate_is_replaced_while_a_machine_is_off,
@@ -64,6 +65,16 @@ class Story(BaseStory):
         self.bucket.authority, self.bucket.port = lab.home / "ca.pem", 443
         for name in FOUR:
             assert self.has_current_certificate(name)
+        self.address_serves()
+        self.wait_for("sudo holdfast admin status --check", "m1")
+
+    def lost_address_is_reported(self):
+        keepalived = f"for m in {' '.join(FOUR)}; do ssh $m sudo systemctl {{}} holdfast-keepalived; done"
+        self.lab.do(keepalived.format("stop"))
+        assert not self.bucket.write(NAME)
+        self.finding("m1", "address-unreachable")
+        self.wait_for("sudo holdfast admin status", "m1", "CRITICAL")
+        self.lab.do(keepalived.format("start"))
         self.address_serves()
         self.wait_for("sudo holdfast admin status --check", "m1")
 
