@@ -51,8 +51,8 @@ pub struct SpreadPlanner {
     counted: u64,
     /// What stood in the way of the last pass; empty when nothing did.
     obstacle: String,
-    /// Whether the last pass has moved nothing.
-    is_in_vain: bool,
+    /// Doubles with each pass that moves nothing, so a short outage causes only a short delay.
+    backoff: Duration,
 }
 
 struct SpreadPlan<'a> {
@@ -94,7 +94,7 @@ impl Spreader {
             counted_ms: 0,
             counted: 0,
             obstacle: String::new(),
-            is_in_vain: false,
+            backoff: Duration::ZERO,
         };
         let mover = Mover::new(metadata, blobs, store);
         (planner.into_worker(mover), handle)
@@ -117,7 +117,10 @@ impl SpreadPlanner {
         if pass.moved_bytes > 0 {
             self.repair.debts_changed();
         }
-        self.is_in_vain = pass.moved_bytes == 0;
+        self.backoff = match pass.moved_bytes {
+            0 => (self.backoff * 2).clamp(SETTLE, MAX_BACKOFF),
+            _ => Duration::ZERO,
+        };
         self.obstacle = pass.obstacle;
     }
 }
@@ -163,9 +166,7 @@ impl Planner for SpreadPlanner {
 
     /// Until a new count has found something.
     async fn wait(&mut self, _: &Mover) {
-        if self.is_in_vain {
-            tokio::time::sleep(AGAIN).await;
-        }
+        tokio::time::sleep(self.backoff).await;
         let mut risk = self.risk.clone();
         let counted_ms = self.counted_ms;
         let is_due = |risk: &Option<Risk>| risk.as_ref().is_some_and(|it| has_work(it, counted_ms));
@@ -203,8 +204,7 @@ impl Planner for SpreadPlanner {
 /// Between a count and the first move: drives of a zone come back one after another, and what the first
 /// one took would have to move again.
 const SETTLE: Duration = Duration::from_secs(10);
-/// Between two passes of which the first could move nothing.
-const AGAIN: Duration = Duration::from_secs(600);
+const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 mod tests;

@@ -178,7 +178,7 @@ class Story(BaseStory):
         self.wait_until_fully_redundant(DRIVE)
 
     def wait_until_fully_redundant(self, runbook):
-        # After a pass that could move nothing, as during an outage, this worker pauses for ten minutes.
+        # After a pass that could move nothing, as during an outage, this worker pauses for up to ten minutes.
         spread = "ssh m2 sudo holdfast admin worker run spread\n"
         self.wait_for(spread + self.page(runbook).section("It is over when"), text="clean: nothing is broken, and redundancy is full")
 
