@@ -148,32 +148,43 @@ fn memory_and_the_calls_of_a_start_and_of_a_page_stay_flat() {
     });
 }
 
+/// Damages each index file of a new drive in turn. Returns how often the damage was found only after the start.
+async fn damage_each_index_file() -> usize {
+    let (lab, contents) = drive_with_index().await;
+    let mut found_while_open = 0;
+    for (path, bytes) in index_files(&lab) {
+        let flips = [20, bytes.len() / 2, bytes.len() - 90, bytes.len() - 30];
+        let flips = flips.into_iter().map(Some);
+        for flip in flips.chain([None]) {
+            let (lab, story) = (lab.fork(), format!("{path}, byte {flip:?}"));
+            match flip {
+                Some(byte) => lab.disk.flip_bit(&path, byte, 0),
+                None => lab.disk.erase(&path),
+            }
+            let store = lab.open().await;
+            if let Err(error) = contents.check(&lab, &store, &story).await {
+                assert!(matches!(error, StoreError::Unavailable { .. }), "{error}");
+                assert!(drive(&store).reason.contains("index is being rebuilt"));
+                found_while_open += 1;
+                store.refresh().await;
+                contents.check(&lab, &store, &story).await.unwrap();
+            }
+            assert_eq!(drive(&store).state, DriveState::Online, "{story}");
+        }
+    }
+    found_while_open
+}
+
 #[test]
 fn a_missing_or_damaged_index_is_rebuilt() {
     run(async {
-        let (lab, contents) = drive_with_index().await;
-        let mut found_while_open = 0;
-        for (path, bytes) in index_files(&lab) {
-            let flips = [20, bytes.len() / 2, bytes.len() - 90, bytes.len() - 30];
-            let flips = flips.into_iter().map(Some);
-            for flip in flips.chain([None]) {
-                let (lab, story) = (lab.fork(), format!("{path}, byte {flip:?}"));
-                match flip {
-                    Some(byte) => lab.disk.flip_bit(&path, byte, 0),
-                    None => lab.disk.erase(&path),
-                }
-                let store = lab.open().await;
-                if let Err(error) = contents.check(&lab, &store, &story).await {
-                    assert!(matches!(error, StoreError::Unavailable { .. }), "{error}");
-                    assert!(drive(&store).reason.contains("index is being rebuilt"));
-                    found_while_open += 1;
-                    store.refresh().await;
-                    contents.check(&lab, &store, &story).await.unwrap();
-                }
-                assert_eq!(drive(&store).state, DriveState::Online, "{story}");
+        // The runs depend on the timing of background merges. With some sets of runs, the start finds all damage.
+        for _ in 0..10 {
+            if damage_each_index_file().await > 0 {
+                return;
             }
         }
-        assert!(found_while_open > 0);
+        panic!("no damage was found while the drive was open");
     });
 }
 
