@@ -91,10 +91,12 @@ impl Run {
 
     pub(crate) fn reencode(&mut self) {
         self.repair_drives();
-        let buckets = [self.some_bucket()];
+        let (busy, buckets) = (self.some_bucket(), self.buckets_where(Bucket::is_writable));
         self.start_reencodes(self.other_layout(), &buckets);
-        self.traffic(Some(&buckets[0]), 20);
-        self.await_reencode(&buckets[0]);
+        self.traffic(Some(&busy), 20);
+        for bucket in &buckets {
+            self.await_reencode(bucket);
+        }
     }
 
     pub(crate) fn start_reencodes(&mut self, layout: &str, buckets: &[String]) {
