@@ -1,16 +1,16 @@
 //! Counts the S3 requests that succeeded, and those that failed through the store's own fault.
 //!
 //! An error that a client can provoke in a healthy store counts as neither: every 4xx, `SlowDown`, and a 503 for its
-//! choice of KMS key, session token, storage class, object size or commit mode. So bad requests can't raise an alarm,
-//! and can't hide one. `timeouts` counts the requests that hang.
+//! concurrent writes or its choice of KMS key, session token, storage class, object size or commit mode. So bad requests
+//! can't raise an alarm, and can't hide one. `timeouts` counts the requests that hang.
 
 mod timeouts;
 
 use std::collections::BTreeMap;
-use std::error::Error as _;
+use std::error::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_erasure::{GetError, QuorumLost, TooFewDrives};
+use holdfast_erasure::{QuorumLost, TooFewDrives};
 use holdfast_metadata::MetadataError;
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::head::Headers;
@@ -59,22 +59,28 @@ impl Outcomes {
 }
 
 fn is_fault_of_store(error: &S3Error) -> bool {
-    let (ErrorCode::ServiceUnavailable, Some(cause)) = (error.code(), error.source()) else {
-        return error.code() == ErrorCode::InternalError;
-    };
-    if let Some(cause) = cause.downcast_ref::<MetadataError>() {
-        return !matches!(
-            cause,
-            MetadataError::Abandoned | MetadataError::StaleContext | MetadataError::Secret(_)
-        );
+    match error.code() {
+        ErrorCode::InternalError => true,
+        ErrorCode::ServiceUnavailable => !error.source().is_some_and(can_be_provoked),
+        _ => false,
     }
-    if let Some(lost) = cause.downcast_ref::<QuorumLost>() {
-        return !lost
-            .reasons
+}
+
+/// Whether a client can cause this 503 in a healthy store. Every other 503 counts, also one that is added later.
+fn can_be_provoked(cause: &(dyn Error + 'static)) -> bool {
+    use MetadataError::{Abandoned, Secret, StaleContext};
+    let is_full = |lost: &QuorumLost| {
+        lost.reasons
             .iter()
-            .any(|it| it.reason.contains(Drive::FULL));
-    }
-    cause.is::<GetError>() || matches!(cause.downcast_ref(), Some(KmsError::Unavailable(_)))
+            .any(|it| it.reason.contains(Drive::FULL))
+    };
+    cause.is::<Provoked>()
+        // `lacks_drives` decides these by the request.
+        || cause.is::<TooFewDrives>()
+        || cause.is::<RegionFailed>()
+        || cause.downcast_ref().is_some_and(is_full)
+        || matches!(cause.downcast_ref(), Some(Abandoned | StaleContext | Secret(_)))
+        || cause.downcast_ref().is_some_and(|it| !matches!(it, KmsError::Unavailable(_)))
 }
 
 /// Whether a write could not be placed as its bucket's own policy requires.
@@ -97,6 +103,11 @@ fn chooses_placement(head: &Parts) -> bool {
         .is_ok_and(|it| matches!(it.get(&header::STORAGE_CLASS), Ok(None | Some("STANDARD"))));
     !is_standard || head.headers.contains_key(header::COMMIT)
 }
+
+/// The cause of a 503 that a client can provoke in a healthy store, as with concurrent writes or a slow upload.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Provoked(pub String);
 
 /// Another region did not store its synchronous copy.
 #[derive(Debug, thiserror::Error)]

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from botocore.exceptions import ClientError
-from lab import ROOT, BareServe, free_port, wait
+from lab import ROOT, ROOT_KEY, BareServe, free_port, wait
 from lab.advice import Advice, findings
 from lab.host import fetch, self_signed
 from lab.machines import Machine, Machines
@@ -127,6 +127,31 @@ def test_failures_of_batches_websites_keys_and_placement_count(hook: Hook, tmp_p
         cluster.admin("policy update default --erasure 4+2")
         other.kill()
         expect("writes-failing", "Not enough drives", lambda s3: s3.put_object(Bucket="films", Key="large", Body=bytes(1 << 20)))
+
+
+def test_an_imports_source_that_is_down_counts(hook: Hook) -> None:
+    with BareServe(hook.config) as serve, BareServe() as source:
+        source.s3.create_bucket(Bucket="films")
+        put(source.s3)
+        (serve.folder / "secret").write_text(ROOT_KEY[1])
+        serve.admin("worker pause import")
+        serve.admin(f"import start films --from {source.s3_url} --remote-access-key {ROOT_KEY[0]} --remote-secret-file secret --allow-loopback")
+        source.process.kill()
+        with repeating(serve, lambda s3: s3.get_object(Bucket="films", Key="film")):
+            Advice(serve, "reads-failing", "its source could not serve")
+
+
+def test_a_strict_audit_log_that_fails_counts(hook: Hook) -> None:
+    with Machines(f'{hook.config}[audit]\ntarget = "./audit.log"\nstrict = true') as cluster:
+        machine = cluster.add("m1")
+        cluster.s3.create_bucket(Bucket="films")
+        (cluster.folder / "audit.log").unlink()
+        (cluster.folder / "audit.log").symlink_to("/dev/full")
+        machine.kill()
+        machine.start("/healthz")
+        with repeating(cluster, put) as codes:
+            hook.expect("writes-failing", "began")
+        assert codes == {"ServiceUnavailable"}
 
 
 def test_writes_that_hang_until_their_clients_leave_are_reported(hook: Hook) -> None:

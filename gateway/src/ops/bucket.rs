@@ -20,7 +20,7 @@ use holdfast_s3::op::{
 };
 
 use super::Handler;
-use super::error::{Target, corrupt, metadata_failure, unavailable};
+use super::error::{Target, corrupt, metadata_failure, provoked};
 use super::tags;
 
 /// AWS's first region, which has habits of its own.
@@ -64,7 +64,7 @@ impl Handler {
     ) -> Result<(), S3Error> {
         let conflict = |code| S3Error::new(code).with("BucketName", input.bucket.as_str());
         let Some(existing) = self.load_context(None, Some(&input.bucket)).await?.bucket else {
-            return Err(unavailable(
+            return Err(provoked(
                 "A bucket of this name was being deleted. Please retry.",
             ));
         };

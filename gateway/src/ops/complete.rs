@@ -23,7 +23,7 @@ use holdfast_s3::op::{
 };
 
 use super::Handler;
-use super::error::{Target, corrupt, unavailable};
+use super::error::{Target, corrupt, provoked};
 use super::handler::WriteMode;
 use super::{convert, kms};
 
@@ -118,7 +118,7 @@ impl Handler {
                 Err(error) => return Err(target.error(error)),
             }
         }
-        Err(unavailable(
+        Err(provoked(
             "The upload's parts kept changing while it was completed. Please retry.",
         ))
     }

@@ -28,7 +28,7 @@ use holdfast_sealing::CustomerKey;
 use super::Handler;
 use super::convert;
 use super::encryption::{Chosen, check_key};
-use super::error::{Target, unavailable};
+use super::error::{Target, provoked};
 use super::version::Found;
 use super::whole::whole;
 use crate::access;
@@ -112,7 +112,7 @@ impl Handler {
                 Err(error) => return Err(target.error(error)),
             }
         }
-        Err(unavailable(
+        Err(provoked(
             "Other writes kept replacing the source of the copy. Please retry.",
         ))
     }

@@ -23,7 +23,7 @@ use holdfast_s3::op::{
 use super::Handler;
 use super::convert;
 use super::encryption::check_key;
-use super::error::{Target, unavailable};
+use super::error::{Target, provoked};
 use super::version::Found;
 
 /// How often a source that went away between the lookup and the command is looked up again.
@@ -89,7 +89,7 @@ impl Handler {
                 Err(error) => return Err(target.error(error)),
             }
         }
-        Err(unavailable(
+        Err(provoked(
             "Other writes kept replacing the source of the copy. Please retry.",
         ))
     }

@@ -17,6 +17,7 @@ use holdfast_s3::name::{BucketName, ObjectKey, UploadId, VersionId};
 use holdfast_types::{Drive, FailureDomain, Layout, Region};
 
 use crate::metrics::PutFailure;
+use crate::outcomes::Provoked;
 
 /// What a request is about: the names that go into an error's details.
 #[derive(Debug, Clone, Copy)]
@@ -125,12 +126,10 @@ impl<'a> Target<'a> {
                 "An Object Lock configuration is present on this bucket, so the versioning state \
                  cannot be changed.",
             ),
-            MetadataError::SourceChanged => unavailable(
+            MetadataError::SourceChanged => provoked(
                 "Concurrent writes kept changing the data that this request reads. Please retry.",
             ),
-            MetadataError::Fenced => {
-                unavailable("The write timed out and was aborted. Please retry.")
-            }
+            MetadataError::Fenced => provoked("The write timed out and was aborted. Please retry."),
             MetadataError::DrivesRemoved => {
                 unavailable("A drive was removed during the write. Please retry.").because(error)
             }
@@ -231,6 +230,12 @@ pub(super) fn over_quota(over: OverQuota) -> S3Error {
 /// 503 with a reason. Clients retry it by themselves.
 pub fn unavailable(reason: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
     S3Error::message(ErrorCode::ServiceUnavailable, reason)
+}
+
+/// [`unavailable`] for a reason that a client can provoke. It does not count against the store's health.
+pub fn provoked(reason: impl Into<String>) -> S3Error {
+    let reason = reason.into();
+    unavailable(reason.clone()).because(Provoked(reason))
 }
 
 /// 500: a row or a value inside is not what was once written.

@@ -13,7 +13,7 @@ use holdfast_types::{BlobId, Region};
 use tokio::time::Instant;
 
 use super::Handler;
-use super::error::{Target, put_error};
+use super::error::{Target, provoked, put_error};
 use super::plan::WritePlan;
 use super::write::Unpublished;
 use crate::metrics::PutFailure;
@@ -133,14 +133,11 @@ impl Handler {
             }
             if Instant::now() >= deadline {
                 let names: Vec<&str> = regions.iter().map(Region::as_str).collect();
-                return Err(S3Error::message(
-                    ErrorCode::ServiceUnavailable,
-                    format!(
-                        "The commit mode requires the data in {least} of the regions {}, and it is still being \
-                         copied. Please retry.",
-                        names.join(", ")
-                    ),
-                ));
+                return Err(provoked(format!(
+                    "The commit mode requires the data in {least} of the regions {}, and it is still being \
+                     copied. Please retry.",
+                    names.join(", ")
+                )));
             }
             tokio::time::sleep(ASK_EVERY).await;
         }

@@ -17,7 +17,7 @@ use http::request::Parts;
 
 pub use super::convert::{stored_attributes, stored_class, tags, text};
 pub use super::copy_bytes::digested;
-pub use super::error::{metadata_failure, unavailable};
+pub use super::error::{metadata_failure, provoked, unavailable};
 use super::handler::WriteMode;
 pub use super::import::{CopyUp, ImportSource};
 pub use super::kms::context_json;

@@ -18,7 +18,7 @@ use http::header::{CACHE_CONTROL, EXPIRES};
 use super::Handler;
 use super::convert;
 use super::encryption::check_key;
-use super::error::{Target, unavailable};
+use super::error::{Target, provoked};
 use super::object_lock;
 use crate::access::{self, Object};
 
@@ -358,7 +358,7 @@ fn whole_as_part(version: &Version, number: PartNumber) -> Result<Option<Range<u
 
 /// What a read is told whose version went away each time it looked.
 pub(super) fn kept_changing() -> S3Error {
-    unavailable("Other writes kept replacing the object while it was looked up. Please retry.")
+    provoked("Other writes kept replacing the object while it was looked up. Please retry.")
 }
 
 fn no_such_part(number: PartNumber, count: u32) -> S3Error {

@@ -193,6 +193,7 @@ impl Pipeline {
         let error = S3Error::message(ErrorCode::ServiceUnavailable, AuditUnavailable.to_string());
         log(&error);
         self.metrics.refused(UNROUTED, error.code().as_str());
+        self.metrics.outcomes.record(head, UNROUTED, Some(&error));
         let is_head = head.method == Method::HEAD;
         let mut response = response::error(&error, is_head, head.uri.path(), id, &self.host_id);
         response.extensions_mut().insert(AbortReason::Unavailable);

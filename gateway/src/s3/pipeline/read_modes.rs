@@ -21,6 +21,7 @@ use http::{HeaderValue, Method, Response};
 use http_body_util::{BodyExt, Empty};
 
 use super::Pipeline;
+use crate::outcomes::Provoked;
 use crate::rate::Meters;
 use crate::s3::service::S3Service;
 
@@ -148,9 +149,9 @@ impl ReadPlan {
             *token = leader.catch_up(*token).await.map_err(|error| {
                 let message =
                     "No reachable metadata server has caught up with this session. Please retry.";
-                // A client can invent a token, so `outcomes` must not take this for a failure of the metadata.
+                // A client can invent a token.
                 S3Error::message(ErrorCode::ServiceUnavailable, message)
-                    .because(std::io::Error::other(error))
+                    .because(Provoked(error.to_string()))
             })?;
         }
         self.is_authorized = true;

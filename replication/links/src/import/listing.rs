@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use holdfast_gateway::ops::transfer::{self, unavailable};
+use holdfast_gateway::ops::transfer::{self, provoked};
 use holdfast_metadata::imports::KeyState;
 use holdfast_metadata::model::{ListEntry, ListPage, ListQuery, Version};
 use holdfast_s3_client::{ListRequest, Marker, Page};
@@ -138,7 +138,7 @@ impl Merge<'_> {
             };
             from = next;
         }
-        Err(unavailable("The source of this bucket's import does not sort its listings. Until it is copied, list at most 10,000 entries: use a prefix.").into())
+        Err(provoked("The source of this bucket's import does not sort its listings. Until it is copied, list at most 10,000 entries: use a prefix.").into())
     }
 
     /// The entries up to the end of the shorter of the two pages, and that end unless both are the last.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use holdfast_gateway::ops::transfer::{metadata_failure, unavailable};
+use holdfast_gateway::outcomes::Provoked;
 use holdfast_metadata::MetadataError;
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3_client::Error;
@@ -43,6 +44,15 @@ impl TransferError {
                 self,
                 Self::Remote(Error::Stalled(_) | Error::Throttled { .. } | Error::Expired)
             )
+    }
+
+    /// Whether the other store is down or refuses our key. A client can provoke its other errors.
+    fn is_outage(&self) -> bool {
+        match self {
+            Self::Remote(Error::Throttled { .. }) => false,
+            Self::Remote(error) => error.is_transient() || error.status() == Some(403),
+            _ => false,
+        }
     }
 
     pub(crate) fn is_transient(&self) -> bool {
@@ -107,9 +117,13 @@ impl From<tokio::task::JoinError> for TransferError {
 /// For a client of a bucket that is being imported. It must never look like a missing object.
 impl From<TransferError> for S3Error {
     fn from(error: TransferError) -> Self {
+        let failed = unavailable(
+            "The bucket is being imported, and its source could not serve this request. Please retry.",
+        );
         match error {
             TransferError::Local(error) if error.code() != ErrorCode::IncompleteBody => error,
-            other => unavailable("The bucket is being imported, and its source could not serve this request. Please retry.").because(other),
+            other if other.is_outage() => failed.because(other),
+            other => failed.because(Provoked(other.to_string())),
         }
     }
 }
