@@ -22,7 +22,6 @@ use crate::engine::Reader;
 use crate::error::{MetadataError, Result};
 use crate::image::{Cell, Header, Malformed, Source, checksum};
 use crate::journal::Position;
-use crate::restore_points::Truncation;
 use crate::sql::{Row, Tx, values};
 
 const PAGE_ROWS: usize = 4000;
@@ -141,6 +140,9 @@ impl SegmentWriter {
     ) -> Result<(), JournalError> {
         let mut reader = self.metadata.journal_snapshot().await?;
         let (mut moment, all) = read_state(&mut reader).await?;
+        if all.is_empty() {
+            return self.keep_unrecorded_chains(reader, &moment).await;
+        }
         let own = all.into_iter().find(|it| it.region == self.region);
         let Some((mut end, last)) = own.and_then(|it| Some((it.head()?, it))) else {
             return Ok(());
@@ -168,14 +170,25 @@ impl SegmentWriter {
         } else {
             drop(reader);
         }
-        // The last segments of other regions have the same stamp.
-        end.random = u64::MAX;
-        let truncation = Truncation {
-            table: trace.table,
-            began_ms: trace.began_ms,
-            last: end,
+        Ok(self.metadata.note_truncation(trace.after(end)).await?)
+    }
+
+    /// `journal_regions` may have been truncated too. The chains' ends are then unknown, but earlier than the truncation.
+    async fn keep_unrecorded_chains(
+        &self,
+        mut reader: Reader,
+        moment: &Moment,
+    ) -> Result<(), JournalError> {
+        let Some(trace) = truncation::first_after(&mut reader, &Snapshot::empty()).await? else {
+            return Ok(());
         };
-        Ok(self.metadata.note_truncation(truncation).await?)
+        drop(reader);
+        let end = SegmentId {
+            epoch: moment.position.epoch,
+            stamp: trace.began_ms,
+            random: 0,
+        };
+        Ok(self.metadata.note_truncation(trace.after(end)).await?)
     }
 
     /// A lost database may return empty, and be set up as a new cluster by the first process that starts. A running

@@ -215,6 +215,15 @@ pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<RegionJournal>> {
 }
 
 impl Snapshot {
+    /// Covers no transaction.
+    pub(super) fn empty() -> Self {
+        Self {
+            next_transaction: 0,
+            running: "{}".to_owned(),
+            change_number: 0,
+        }
+    }
+
     /// From the first three columns.
     pub(super) fn read(row: &Row) -> Result<Self> {
         Ok(Self {

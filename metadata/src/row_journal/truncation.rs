@@ -2,10 +2,11 @@
 
 use std::pin::pin;
 
-use super::QUEUE_LIMIT_ROWS;
 use super::state::Snapshot;
+use super::{QUEUE_LIMIT_ROWS, SegmentId};
 use crate::engine::Reader;
 use crate::error::{MetadataError, Result};
+use crate::restore_points::Truncation;
 use crate::sql::values;
 
 const PAGE_ROWS: u64 = 50_000;
@@ -14,8 +15,23 @@ const PAGE_ROWS: u64 = 50_000;
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Trace {
     pub(super) change_number: u64,
-    pub(super) table: String,
+    table: String,
     pub(super) began_ms: u64,
+}
+
+impl Trace {
+    /// The truncation, whose restore point ends with the segment `last`.
+    pub(super) fn after(self, last: SegmentId) -> Truncation {
+        Truncation {
+            table: self.table,
+            began_ms: self.began_ms,
+            // The last segments of other regions have the same stamp.
+            last: SegmentId {
+                random: u64::MAX,
+                ..last
+            },
+        }
+    }
 }
 
 /// The first truncation that `last` does not cover. An overflow leaves the same row, but only after a change with a round

@@ -362,6 +362,24 @@ fn a_truncation_is_one_restore_point_with_all_earlier_changes_in_each_region() {
 }
 
 #[test]
+fn a_truncation_that_includes_the_journals_own_tables_is_a_restore_point() {
+    on_postgres_unjournalled(|world| async move {
+        let (metadata, mut sql) = (&world.metadata, connect(&world).await);
+        run(&mut sql, "INSERT INTO settings VALUES ('lost', '')").await;
+        let mut chain = Chain::begin(metadata, "west").await;
+        let before = chain.assert_rebuilds().await;
+        let truncate =
+            "SELECT pg_sleep(0.01); COMMIT; TRUNCATE settings, journal_regions, journal_queue";
+        run(&mut sql, truncate).await;
+        while !chain.step(usize::MAX).await {}
+        let points = metadata.restore_points().await.unwrap();
+        assert_eq!(points.len(), 1);
+        let rebuilt = chain.rebuilt(points[0].taken_ms).await.unwrap();
+        assert_eq!(rebuilt.tables, before.tables);
+    });
+}
+
+#[test]
 fn a_walk_does_not_store_a_table_that_was_truncated_after_its_snapshot() {
     on_postgres_unjournalled(|world| async move {
         let (mut chain, mut sql) = (
