@@ -5,6 +5,7 @@
 
 pub(crate) mod floors;
 pub(crate) mod old_transaction;
+pub(crate) mod time_floors;
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -13,6 +14,7 @@ use holdfast_types::Region;
 
 use self::floors::{Floors, Observation};
 pub use self::old_transaction::OldestTransaction;
+use self::time_floors::TimeFloors;
 use crate::command::{COMPLETED_UPLOAD_KEPT, UPLOAD_EXPIRY};
 use crate::error::{MetadataError, Result};
 use crate::sql::{Dialect, Row, Tx, values};
@@ -67,8 +69,8 @@ const CONDITIONS: &[(Queue, &str)] = &[
     (Queue::Copies, "(SELECT MIN(region) FROM owed_copies) IS NOT NULL"),
     (Queue::Copies, "(SELECT MIN(region) FROM region_searches) IS NOT NULL"),
     (Queue::Drills, "EXISTS (SELECT 1 FROM settings WHERE name = 'drill-request/' || own_region AND value <> '')"),
-    (Queue::Fallbacks, "(SELECT MIN(due_ms) FROM fallbacks) <= now_ms"),
-    (Queue::Garbage, "(SELECT MIN(not_before_ms) FROM garbage) <= trusted_ms"),
+    (Queue::Fallbacks, "(SELECT MIN(due_ms) FROM fallbacks WHERE due_ms >= fallbacks_floor) <= now_ms"),
+    (Queue::Garbage, "(SELECT MIN(not_before_ms) FROM garbage WHERE not_before_ms >= garbage_floor) <= trusted_ms"),
     (Queue::Histories, "(SELECT MIN(bucket_id) FROM histories) IS NOT NULL"),
     (Queue::Histories, "(SELECT MIN(bucket_id) FROM kept_versions) IS NOT NULL"),
     (Queue::Histories, "(SELECT MIN(bucket_id) FROM forks) IS NOT NULL"),
@@ -88,8 +90,9 @@ const CONDITIONS: &[(Queue, &str)] = &[
     (Queue::Reencodes, "EXISTS (SELECT 1 FROM reencode_jobs WHERE state = 'running')"),
     (Queue::Reencodes, "(SELECT MIN(due_ms) FROM layout_checks WHERE region = own_region) IS NOT NULL"),
     (Queue::Repairs, "(SELECT blob_id FROM debts ORDER BY blob_id LIMIT 1) IS NOT NULL"),
-    (Queue::Repairs, "(SELECT MIN(drive_number) FROM strays) IS NOT NULL"),
-    (Queue::Samples, "(SELECT MIN(due_ms) FROM samples) <= now_ms"),
+    // Each copy leaves deleted strays, in no order. While an old snapshot keeps those, live ones wait for up to a minute.
+    (Queue::Repairs, "CASE WHEN garbage_floor = 0 THEN (SELECT MIN(drive_number) FROM strays) END IS NOT NULL"),
+    (Queue::Samples, "(SELECT MIN(due_ms) FROM samples WHERE due_ms >= samples_floor) <= now_ms"),
     (Queue::Uploads, "(SELECT MIN(since_ms) FROM uploads WHERE state = 'open') <= expired_ms"),
     (Queue::Uploads, "(SELECT MIN(since_ms) FROM uploads WHERE state = 'aborted') <= expired_ms"),
     (Queue::Uploads, "(SELECT MIN(since_ms) FROM uploads WHERE state = 'completed') <= expired_ms"),
@@ -100,10 +103,12 @@ const CONDITIONS: &[(Queue, &str)] = &[
 /// Hides the values from the planner, so that PostgreSQL keeps one plan. Planning costs far more than running.
 const GIVEN: &str = "WITH given AS MATERIALIZED \
     (SELECT $1 AS now_ms, $2 AS trusted_ms, $3 AS expired_ms, $4 AS own_region, \
-    $5 AS changes_floor, $6 AS journal_floor, $7 AS blobs_floor, $8 AS deltas_floor)";
+    $5 AS changes_floor, $6 AS journal_floor, $7 AS blobs_floor, $8 AS deltas_floor, \
+    $9 AS garbage_floor, $10 AS samples_floor, $11 AS fallbacks_floor)";
 
 static ON_SQLITE: LazyLock<String> = LazyLock::new(|| statement("NULL"));
-static ON_POSTGRES: LazyLock<String> = LazyLock::new(|| statement(floors::COLUMNS));
+static ON_POSTGRES: LazyLock<String> =
+    LazyLock::new(|| statement(&[floors::COLUMNS, time_floors::COLUMNS].join(", ")));
 
 fn by_queue() -> impl Iterator<Item = &'static [(Queue, &'static str)]> {
     CONDITIONS.chunk_by(|a, b| a.0 == b.0)
@@ -124,6 +129,7 @@ pub(crate) async fn pending(
     tx: &mut Tx<'_>,
     region: &Region,
     floors: Floors,
+    times: TimeFloors,
 ) -> Result<(BTreeSet<Queue>, Option<Observation>)> {
     let (now_ms, trusted_ms) = (tx.now_ms(), tx.trusted_ms());
     let expired_ms =
@@ -137,14 +143,17 @@ pub(crate) async fn pending(
         floors.changes,
         floors.journal_queue,
         floors.changed_blobs,
-        floors.usage_deltas
+        floors.usage_deltas,
+        times.garbage,
+        times.samples,
+        times.fallbacks
     ];
     let row = tx.fetch_one(sql, values).await?;
     let row = row.ok_or(MetadataError::NotFound("queues"))?;
     let pending = read(&row)?;
     let seen = match tx.dialect() {
         Dialect::Sqlite => None,
-        Dialect::Postgres => Some(Observation::read(&row.without(by_queue().count()))?),
+        Dialect::Postgres => Some(Observation::read(row.without(by_queue().count()))?),
     };
     Ok((pending, seen))
 }

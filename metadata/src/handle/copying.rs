@@ -21,7 +21,14 @@ impl Metadata {
     /// See above; `Corrupt`.
     #[boxed]
     pub async fn owed_lists(&self) -> Result<Vec<OwedList>> {
-        query!(self.reader, copying::lists(&self.inner.region))
+        let floor = self.time_floors().owed_copies;
+        let (lists, first_ms) = query!(self.reader, copying::lists(&self.inner.region, floor))?;
+        self.inner
+            .floors
+            .lock()
+            .times
+            .advance_copies(floor, first_ms);
+        Ok(lists)
     }
 
     /// Up to `limit` blobs of each page in one round trip, and the owners of shared ones in another.
@@ -35,7 +42,8 @@ impl Metadata {
         limit: usize,
     ) -> Result<Vec<Vec<OwedCopy>>> {
         let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
-        let mut packed = query!(self.reader, copying::pages(region, pages, limit))?;
+        let floor = self.time_floors().owed_copies;
+        let mut packed = query!(self.reader, copying::pages(region, floor, pages, limit))?;
         for (owed, places) in packed.iter_mut().flatten() {
             for place in &*places {
                 match self.named(|numbers| unpack_blob(numbers, place)).await {

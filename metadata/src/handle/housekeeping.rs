@@ -79,10 +79,10 @@ impl Metadata {
         limit: usize,
         sooner_ms: i64,
     ) -> Result<Vec<(Garbage, bool)>> {
-        let limit = limit.min(MAX_ROWS);
+        let (floor, limit) = (self.time_floors().garbage, limit.min(MAX_ROWS));
         query!(
             self.reader,
-            housekeeping::due_garbage(&self.inner.region, after, limit, sooner_ms)
+            housekeeping::due_garbage(&self.inner.region, floor, after, limit, sooner_ms)
         )
     }
 

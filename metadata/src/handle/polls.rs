@@ -7,6 +7,7 @@ use async_recursion::async_recursion as boxed;
 use super::{Metadata, Result};
 use crate::membership::{self, Membership};
 use crate::queues::floors::Floors;
+use crate::queues::time_floors::TimeFloors;
 use crate::queues::{self, OldestTransaction, Queue, old_transaction};
 
 /// Polls.
@@ -17,8 +18,8 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn pending_queues(&self) -> Result<BTreeSet<Queue>> {
-        let floors = self.queue_floors();
-        let (pending, seen) = query!(self.reader, queues::pending(&self.inner.region, floors))?;
+        let (region, floors, times) = (&self.inner.region, self.queue_floors(), self.time_floors());
+        let (pending, seen) = query!(self.reader, queues::pending(region, floors, times))?;
         if let Some(seen) = seen {
             self.inner.floors.lock().advance(&seen);
         }
@@ -27,6 +28,10 @@ impl Metadata {
 
     pub(super) fn queue_floors(&self) -> Floors {
         self.inner.floors.lock().floors
+    }
+
+    pub(super) fn time_floors(&self) -> TimeFloors {
+        self.inner.floors.lock().times.floors
     }
 
     /// The oldest open transaction on PostgreSQL's leader. `None` with SQLite.

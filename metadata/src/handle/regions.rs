@@ -242,7 +242,8 @@ impl Metadata {
     /// See above; `Corrupt`.
     #[boxed]
     pub async fn review_fallbacks(&self, limit: usize) -> Result<u64> {
-        let due = query!(self.reader, fallbacks::due(limit))?;
+        let floor = self.time_floors().fallbacks;
+        let due = query!(self.reader, fallbacks::due(floor, limit))?;
         let looked_at = due.len() as u64;
         // One at a time for each key, so that a write of the key waits for one review at most.
         let mut by_key = std::collections::BTreeMap::<_, Vec<_>>::new();

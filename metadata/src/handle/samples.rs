@@ -15,9 +15,10 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn due_samples(&self, limit: usize) -> Result<Vec<Sample>> {
+        let floor = self.time_floors().samples;
         query!(
             self.reader,
-            samples::due(&self.inner.region, limit.min(MAX_ROWS))
+            samples::due(&self.inner.region, floor, limit.min(MAX_ROWS))
         )
     }
 

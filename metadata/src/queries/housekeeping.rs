@@ -20,13 +20,14 @@ use crate::tables::strays;
 pub(crate) async fn due_garbage(
     tx: &mut Tx<'_>,
     region: &Region,
+    floor: u64,
     after: Option<&Garbage>,
     limit: usize,
     sooner_ms: i64,
 ) -> Result<Vec<(Garbage, bool)>> {
     let (not_before_ms, blob): (u64, &[u8]) = match after {
         Some(garbage) => (garbage.not_before_ms, garbage.blob.as_bytes()),
-        None => (0, &[]),
+        None => (floor, &[]),
     };
     let due_ms = horizon::due_sooner_ms(tx, sooner_ms).await?;
     let (all, region) = (!tx.has_regions(), region.as_str());

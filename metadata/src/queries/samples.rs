@@ -9,17 +9,22 @@ use crate::sql::{Tx, values};
 use crate::tables::placements::concerns_region;
 
 /// Those that are due, the longest due first. What is in other regions alone is theirs to read.
-pub(crate) async fn due(tx: &mut Tx<'_>, region: &Region, limit: usize) -> Result<Vec<Sample>> {
+pub(crate) async fn due(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    floor: u64,
+    limit: usize,
+) -> Result<Vec<Sample>> {
     let now_ms = tx.now_ms();
     let all = i64::from(!tx.has_regions());
     let rows = tx
         .fetch(
             concat!(
-                "SELECT due_ms, blob_id, stage, written_ms FROM samples WHERE due_ms <= $1 AND ",
+                "SELECT due_ms, blob_id, stage, written_ms FROM samples WHERE due_ms BETWEEN $5 AND $1 AND ",
                 concerns_region!("samples", "$3", "$4"),
                 " ORDER BY due_ms, blob_id LIMIT $2"
             ),
-            values![now_ms, limit, all, region.as_str()],
+            values![now_ms, limit, all, region.as_str(), floor],
         )
         .await?;
     rows.iter()

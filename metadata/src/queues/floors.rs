@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::time_floors::{Sighting, TimeFloorTracker};
 use crate::error::Result;
 use crate::sql::Row;
 
@@ -64,12 +65,14 @@ pub(crate) struct Observation {
     first: Floors,
     oldest_running: u64,
     drawn: Drawn,
+    times: Sighting,
 }
 
 /// The floors of one process.
 #[derive(Debug, Default)]
 pub(crate) struct FloorTracker {
     pub(crate) floors: Floors,
+    pub(crate) times: TimeFloorTracker,
     /// Its transactions have ended.
     settled: Drawn,
     unsettled: Drawn,
@@ -77,7 +80,7 @@ pub(crate) struct FloorTracker {
 }
 
 impl Observation {
-    pub(super) fn read(row: &Row) -> Result<Self> {
+    pub(super) fn read(row: Row) -> Result<Self> {
         let first = |column| row.optional_number(column).map(|it| it.unwrap_or(u64::MAX));
         Ok(Self {
             first: Floors {
@@ -93,6 +96,7 @@ impl Observation {
                 usage_deltas: row.number(6)?,
                 next_transaction: row.number(7)?,
             },
+            times: Sighting::read(&row.without(9))?,
         })
     }
 }
@@ -108,6 +112,7 @@ impl FloorTracker {
             self.floors.history = history;
             return;
         }
+        self.times.advance(&seen.times, now.next_transaction);
         if before.next_transaction <= seen.oldest_running {
             (self.settled, self.unsettled) = (before, now);
         }

@@ -18,7 +18,7 @@ fn west() -> Region {
 }
 
 /// The west's handle. It is owed all of bucket `b`.
-async fn open_west(world: &World, watch: &Arc<Watch>) -> Metadata {
+pub(crate) async fn open_west(world: &World, watch: &Arc<Watch>) -> Metadata {
     let mut policy = policy("standard");
     policy.generation += 1;
     policy.regions.push(PolicyRegion {
@@ -34,7 +34,7 @@ async fn open_west(world: &World, watch: &Arc<Watch>) -> Metadata {
         .unwrap()
 }
 
-async fn owed(world: &World, metadata: &Metadata) -> Vec<OwedCopy> {
+pub(crate) async fn owed(world: &World, metadata: &Metadata) -> Vec<OwedCopy> {
     world.clock.advance_ms(3000);
     let lists = metadata.owed_lists().await.unwrap().into_iter();
     let pages: Vec<_> = lists.map(|list| OwedPage { list, after: None }).collect();

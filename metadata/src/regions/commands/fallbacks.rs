@@ -30,13 +30,13 @@ pub(crate) struct DueFallback {
 }
 
 /// Those that are due, the most overdue first.
-pub(crate) async fn due(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<DueFallback>> {
+pub(crate) async fn due(tx: &mut Tx<'_>, floor: u64, limit: usize) -> Result<Vec<DueFallback>> {
     let now_ms = tx.now_ms();
     let rows = tx
         .fetch(
-            "SELECT uid, bucket_id, key, replaced_ms FROM fallbacks WHERE due_ms <= $1 \
+            "SELECT uid, bucket_id, key, replaced_ms FROM fallbacks WHERE due_ms BETWEEN $3 AND $1 \
              ORDER BY due_ms, uid LIMIT $2",
-            values![now_ms, limit],
+            values![now_ms, limit, floor],
         )
         .await?;
     rows.iter()

@@ -21,31 +21,56 @@ use crate::tables::placements::{self, PackedBlob};
 /// An owed copy, and its `places` still packed.
 pub(crate) type PackedOwed = (OwedCopy, Vec<PackedBlob>);
 
-/// The lists that are not empty. It skips through the index from bucket to bucket.
-pub(crate) async fn lists(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<OwedList>> {
-    let rows = tx
-        .fetch(
+/// The lists that are not empty from `floor` on, and the time of the first row to which a floor applies, or the present.
+pub(crate) async fn lists(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    floor: u64,
+) -> Result<(Vec<OwedList>, u64)> {
+    macro_rules! first_rows {
+        () => {
+            "SELECT owing.bucket_id, CAST(turns.turn AS BIGINT), \
+             (SELECT MIN(owed.since_ms) FROM owed_copies AS owed WHERE owed.region = $1 AND owed.bucket_id = owing.bucket_id \
+             AND owed.turn = turns.turn AND owed.since_ms >= CASE WHEN turns.turn = 0 THEN 0 ELSE $2 END) AS first_ms \
+             FROM owing, (SELECT 0 AS turn UNION ALL SELECT 1 UNION ALL SELECT 2) AS turns"
+        };
+    }
+    let sql = match floor {
+        // Skips through the index from bucket to bucket.
+        0 => concat!(
             "WITH RECURSIVE owing (bucket_id) AS ( \
              SELECT MIN(bucket_id) FROM owed_copies WHERE region = $1 UNION ALL \
              SELECT (SELECT MIN(later.bucket_id) FROM owed_copies AS later \
              WHERE later.region = $1 AND later.bucket_id > owing.bucket_id) \
-             FROM owing WHERE owing.bucket_id IS NOT NULL) \
-             SELECT owing.bucket_id, CAST(turns.turn AS BIGINT) \
-             FROM owing, (SELECT 0 AS turn UNION ALL SELECT 1 UNION ALL SELECT 2) AS turns \
-             WHERE (SELECT MIN(owed.since_ms) FROM owed_copies AS owed WHERE owed.region = $1 \
-             AND owed.bucket_id = owing.bucket_id AND owed.turn = turns.turn) IS NOT NULL",
-            values![region.as_str()],
-        )
-        .await?;
-    rows.iter()
-        .map(|row| Ok((BucketId(row.signed(0)?), Turn::ALL[row.small::<usize>(1)?])))
-        .collect()
+             FROM owing WHERE owing.bucket_id IS NOT NULL) ",
+            first_rows!()
+        ),
+        // That would read the deleted rows. Copies on demand have bucket 0.
+        _ => concat!(
+            "WITH owing (bucket_id) AS (SELECT bucket_id FROM buckets UNION SELECT 0), lists AS MATERIALIZED (",
+            first_rows!(),
+            ") SELECT * FROM lists WHERE first_ms IS NOT NULL"
+        ),
+    };
+    let (mut lists, mut first_ms) = (Vec::new(), tx.now_ms());
+    for row in tx.fetch(sql, values![region.as_str(), floor]).await? {
+        let Some(since_ms) = row.optional_number(2)? else {
+            continue;
+        };
+        let turn = Turn::ALL[row.small::<usize>(1)?];
+        lists.push((BucketId(row.signed(0)?), turn));
+        if turn != Turn::Awaited {
+            first_ms = first_ms.min(since_ms);
+        }
+    }
+    Ok((lists, first_ms))
 }
 
 /// Up to `limit` blobs of each page in one round trip, and the owners of those that are shared in another.
 pub(crate) async fn pages(
     tx: &mut Tx<'_>,
     region: &Region,
+    floor: u64,
     pages: &[OwedPage],
     limit: usize,
 ) -> Result<Vec<Vec<PackedOwed>>> {
@@ -61,7 +86,11 @@ pub(crate) async fn pages(
             sql,
             values![wanted.list.0.0, region.as_str()],
         ));
-        lists.push((wanted, bucket, reads.add(page(tx, region, wanted, limit))));
+        lists.push((
+            wanted,
+            bucket,
+            reads.add(page(tx, region, floor, wanted, limit)),
+        ));
     }
     let mut rows = tx.fetch_batch(&reads).await?;
     let mut shared = BTreeSet::new();
@@ -99,7 +128,13 @@ fn names(bucket: &Row, region: &Region) -> bool {
 
 /// Gives a row for each placement of each blob. The newest blobs are left for the next time: a transaction that dated
 /// its rows before theirs may still be about to commit.
-fn page<'v>(tx: &Tx<'_>, region: &'v Region, page: &'v OwedPage, limit: usize) -> Statement<'v> {
+fn page<'v>(
+    tx: &Tx<'_>,
+    region: &'v Region,
+    floor: u64,
+    page: &'v OwedPage,
+    limit: usize,
+) -> Statement<'v> {
     /// Joins the slices that are the whole blob, unencrypted, and all of a row with the column `size`.
     macro_rules! is_whole_blob {
         () => {
@@ -110,7 +145,8 @@ fn page<'v>(tx: &Tx<'_>, region: &'v Region, page: &'v OwedPage, limit: usize) -
     let (bucket, turn) = page.list;
     let (since_ms, blob): (u64, &[u8]) = match &page.after {
         Some((since_ms, blob)) => (*since_ms, blob.as_bytes()),
-        None => (0, &[]),
+        None if turn == Turn::Awaited => (0, &[]),
+        None => (floor, &[]),
     };
     let until_ms = match (tx.dialect(), turn) {
         // It has one writer.

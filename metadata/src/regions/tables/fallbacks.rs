@@ -25,7 +25,7 @@ macro_rules! is_in_use {
         concat!(
             "EXISTS (SELECT 1 FROM slices WHERE slices.blob_id = ",
             $blob,
-            " AND (NOT EXISTS (SELECT 1 FROM fallbacks WHERE fallbacks.uid = slices.owner) \
+            " AND ((SELECT 1 FROM fallbacks WHERE fallbacks.uid = slices.owner LIMIT 1) IS NULL \
              OR (SELECT 1 FROM history WHERE history.uid = slices.owner LIMIT 1) IS NOT NULL))"
         )
     };

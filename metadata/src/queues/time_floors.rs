@@ -1,0 +1,95 @@
+//! Where scans start in the queues that are ordered by time, while an old snapshot keeps their deleted rows.
+//!
+//! Unlike with the [`floors`](super::floors), a row can be added below these. So they are 0 unless such a snapshot is open,
+//! and return to 0 each minute. That is the longest delay for such a row.
+
+use crate::error::Result;
+use crate::sql::Row;
+
+const LIFETIME_MS: u64 = 60_000;
+/// A snapshot is old if it lasts from one poll to the next, and this many transactions have begun after it.
+const OLD_TRANSACTIONS: u64 = 100;
+/// A write dates its copy before it commits.
+const COMMIT_MS: u64 = 5000;
+
+/// The columns of a [`Sighting`].
+pub(super) const COLUMNS: &str = "\
+    (SELECT MIN(not_before_ms) FROM garbage WHERE not_before_ms >= garbage_floor), \
+    (SELECT MIN(due_ms) FROM samples WHERE due_ms >= samples_floor), \
+    (SELECT MIN(due_ms) FROM fallbacks WHERE due_ms >= fallbacks_floor), \
+    (SELECT CAST(GREATEST(MAX(age(backend_xmin)), 0) AS BIGINT) FROM pg_stat_get_activity(NULL) \
+    WHERE COALESCE(datid, 0) IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))), \
+    trusted_ms";
+
+/// By table, in milliseconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct TimeFloors {
+    pub(crate) garbage: u64,
+    pub(crate) samples: u64,
+    pub(crate) fallbacks: u64,
+    /// It does not apply to copies that a request awaits.
+    pub(crate) owed_copies: u64,
+}
+
+/// The result of one poll.
+pub(super) struct Sighting {
+    /// The times of the first rows, or the present if that is earlier.
+    first: TimeFloors,
+    /// The transactions that have begun after the oldest snapshot.
+    snapshot_age: u64,
+    now_ms: u64,
+}
+
+/// The time floors of one process.
+#[derive(Debug, Default)]
+pub(crate) struct TimeFloorTracker {
+    pub(crate) floors: TimeFloors,
+    oldest_snapshot: u64,
+    /// `None` while no old snapshot is open.
+    since_ms: Option<u64>,
+}
+
+impl Sighting {
+    pub(super) fn read(row: &Row) -> Result<Self> {
+        let now_ms = row.number(4)?;
+        let first = |column| {
+            let first = row.optional_number(column);
+            first.map(|it| it.unwrap_or(now_ms).min(now_ms))
+        };
+        Ok(Self {
+            first: TimeFloors {
+                garbage: first(0)?,
+                samples: first(1)?,
+                fallbacks: first(2)?,
+                owed_copies: 0,
+            },
+            snapshot_age: row.number(3)?,
+            now_ms,
+        })
+    }
+}
+
+impl TimeFloorTracker {
+    pub(super) fn advance(&mut self, seen: &Sighting, next_transaction: u64) {
+        let oldest = next_transaction.saturating_sub(seen.snapshot_age);
+        let is_old = std::mem::replace(&mut self.oldest_snapshot, oldest) == oldest
+            && seen.snapshot_age >= OLD_TRANSACTIONS;
+        let since_ms = *self.since_ms.get_or_insert(seen.now_ms);
+        if is_old && seen.now_ms.abs_diff(since_ms) < LIFETIME_MS {
+            self.floors = TimeFloors {
+                owed_copies: self.floors.owed_copies,
+                ..seen.first
+            };
+        } else {
+            (self.floors, self.since_ms) = (TimeFloors::default(), None);
+        }
+    }
+
+    /// After a scan of the copies from `floor` that found none before `first_ms`.
+    pub(crate) const fn advance_copies(&mut self, floor: u64, first_ms: u64) {
+        // The floors may have returned to 0 during the scan.
+        if self.since_ms.is_some() && self.floors.owed_copies == floor {
+            self.floors.owed_copies = first_ms.saturating_sub(COMMIT_MS);
+        }
+    }
+}
