@@ -68,7 +68,7 @@ fn is_fault_of_store(error: &S3Error) -> bool {
 
 /// Whether a client can cause this 503 in a healthy store. Every other 503 counts, also one that is added later.
 fn can_be_provoked(cause: &(dyn Error + 'static)) -> bool {
-    use MetadataError::{Abandoned, Secret, StaleContext};
+    use MetadataError::{Abandoned, StaleContext};
     let is_full = |lost: &QuorumLost| {
         lost.reasons
             .iter()
@@ -79,7 +79,7 @@ fn can_be_provoked(cause: &(dyn Error + 'static)) -> bool {
         || cause.is::<TooFewDrives>()
         || cause.is::<RegionFailed>()
         || cause.downcast_ref().is_some_and(is_full)
-        || matches!(cause.downcast_ref(), Some(Abandoned | StaleContext | Secret(_)))
+        || matches!(cause.downcast_ref(), Some(Abandoned | StaleContext))
         || cause.downcast_ref().is_some_and(|it| !matches!(it, KmsError::Unavailable(_)))
 }
 

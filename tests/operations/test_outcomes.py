@@ -129,16 +129,25 @@ def test_failures_of_batches_websites_keys_and_placement_count(hook: Hook, tmp_p
         expect("writes-failing", "Not enough drives", lambda s3: s3.put_object(Bucket="films", Key="large", Body=bytes(1 << 20)))
 
 
-def test_an_imports_source_that_is_down_counts(hook: Hook) -> None:
+def test_an_imports_source_counts_if_it_fails_but_not_if_it_denies_one_key(hook: Hook) -> None:
     with BareServe(hook.config) as serve, BareServe() as source:
         source.s3.create_bucket(Bucket="films")
         put(source.s3)
         (serve.folder / "secret").write_text(ROOT_KEY[1])
         serve.admin("worker pause import")
         serve.admin(f"import start films --from {source.s3_url} --remote-access-key {ROOT_KEY[0]} --remote-secret-file secret --allow-loopback")
-        source.process.kill()
-        with repeating(serve, lambda s3: s3.get_object(Bucket="films", Key="film")):
-            Advice(serve, "reads-failing", "its source could not serve")
+        deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::films/private"}
+        source.s3.put_bucket_policy(Bucket="films", Policy=json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
+        with repeating(serve, lambda s3: s3.get_object(Bucket="films", Key="private")) as codes:
+            hook.settle(serve, "lifecycle")
+        assert (codes, hook.states("reads-failing")) == ({"ServiceUnavailable"}, [])
+
+        source.s3.delete_object(Bucket="films", Key="film")
+        for cause in [lambda: source.s3.delete_bucket(Bucket="films"), source.process.kill]:
+            cause()
+            with repeating(serve, lambda s3: s3.get_object(Bucket="films", Key="film")):
+                advice = Advice(serve, "reads-failing", "its source could not serve")
+            advice.await_end()
 
 
 def test_a_strict_audit_log_that_fails_counts(hook: Hook) -> None:

@@ -46,12 +46,18 @@ impl TransferError {
             )
     }
 
-    /// Whether the other store is down or refuses our key. A client can provoke its other errors.
-    fn is_outage(&self) -> bool {
-        match self {
-            Self::Remote(Error::Throttled { .. }) => false,
-            Self::Remote(error) => error.is_transient() || error.status() == Some(403),
-            _ => false,
+    /// Whether a client can cause it while both stores are healthy: by its rate, or by what it asks for.
+    fn can_be_provoked(&self) -> bool {
+        let Self::Remote(error) = self else {
+            return true;
+        };
+        match error.status() {
+            // A missing object is no error here, so the bucket is missing.
+            Some(404 | 408) => false,
+            Some(400..=499 | 501) => {
+                error.header("x-minio-error-code").unwrap_or(error.code()) != "InvalidAccessKeyId"
+            }
+            _ => matches!(error, Error::Throttled { .. } | Error::Invalid(_)),
         }
     }
 
@@ -122,8 +128,8 @@ impl From<TransferError> for S3Error {
         );
         match error {
             TransferError::Local(error) if error.code() != ErrorCode::IncompleteBody => error,
-            other if other.is_outage() => failed.because(other),
-            other => failed.because(Provoked(other.to_string())),
+            other if other.can_be_provoked() => failed.because(Provoked(other.to_string())),
+            other => failed.because(other),
         }
     }
 }
