@@ -41,12 +41,7 @@ impl JournalDrives {
         let end = Instant::now() + Duration::from_secs(10);
         loop {
             let drives = self.drives.drives();
-            let readable = drives
-                .iter()
-                .filter(|it| it.state.readable())
-                .map(|it| it.id)
-                .collect();
-            let survey = Survey::take(&*self.files, readable).await;
+            let survey = self.survey().await;
             let staying =
                 Vec::from_iter(drives.iter().filter(|it| it.id != leaving && may_hold(it)));
             let is_left = |holders: &&Vec<DriveId>| {
@@ -68,6 +63,13 @@ impl JournalDrives {
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
+    }
+
+    /// Lists the files on the readable drives.
+    async fn survey(&self) -> Survey {
+        let drives = self.drives.drives();
+        let readable = drives.iter().filter(|it| it.state.readable());
+        Survey::take(&*self.files, readable.map(|it| it.id).collect()).await
     }
 
     async fn journal(&self) -> Result<Option<RegionJournal>, MetadataError> {

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::catalog::{Catalog, decode_record, key_of, table_of};
 use super::file::{Entry, Trailer, WALKED, encode_cells};
 use super::state::{self, BeginChain, MAX_LAG_ROWS, Snapshot, Walk, server_run};
-use super::{Confirmation, FileName, JournalError, RegionJournal, SegmentId, truncation};
+use super::{Confirmation, FileName, JournalError, RegionJournal, SegmentId, Survey, truncation};
 use crate::Metadata;
 use crate::engine::Reader;
 use crate::error::{MetadataError, Result};
@@ -37,6 +37,9 @@ const WALK_TIME: Duration = Duration::from_millis(500);
 pub trait FileSink: Send {
     /// Returns when the file is durable.
     async fn store(&mut self, name: &FileName, file: Bytes) -> io::Result<()>;
+
+    /// Lists the files that are stored.
+    async fn survey(&mut self) -> Survey;
 }
 
 /// Continues the chain of one region. Several writers may do so at once.
@@ -141,13 +144,14 @@ impl SegmentWriter {
         let mut reader = self.metadata.journal_snapshot().await?;
         let (mut moment, all) = read_state(&mut reader).await?;
         if all.is_empty() {
-            return self.keep_unrecorded_chains(reader, &moment).await;
+            return self.keep_unrecorded_chain(reader, sink).await;
         }
         let own = all.into_iter().find(|it| it.region == self.region);
         let Some((mut end, last)) = own.and_then(|it| Some((it.head()?, it))) else {
             return Ok(());
         };
-        let Some(trace) = truncation::first_after(&mut reader, &last.snapshot).await? else {
+        let mut traces = truncation::since(&mut reader, &last.snapshot).await?;
+        let Some(trace) = traces.pop_first() else {
             return Ok(());
         };
         if let Some(catalog) = self.catalog.as_ref().filter(|_| last.is_current) {
@@ -173,22 +177,21 @@ impl SegmentWriter {
         Ok(self.metadata.note_truncation(trace.after(end)).await?)
     }
 
-    /// `journal_regions` may have been truncated too. The chains' ends are then unknown, but earlier than the truncation.
-    async fn keep_unrecorded_chains(
+    /// `journal_regions` may have been truncated too. Only the drives then know where the chain ends.
+    async fn keep_unrecorded_chain(
         &self,
         mut reader: Reader,
-        moment: &Moment,
+        sink: &mut dyn FileSink,
     ) -> Result<(), JournalError> {
-        let Some(trace) = truncation::first_after(&mut reader, &Snapshot::empty()).await? else {
-            return Ok(());
-        };
+        // An offline region keeps earlier truncations in the queue.
+        let mut traces = truncation::since(&mut reader, &Snapshot::empty()).await?;
         drop(reader);
-        let end = SegmentId {
-            epoch: moment.position.epoch,
-            stamp: trace.began_ms,
-            random: 0,
-        };
-        Ok(self.metadata.note_truncation(trace.after(end)).await?)
+        if let Some(trace) = traces.pop_last()
+            && let Some(end) = sink.survey().await.last_state()
+        {
+            self.metadata.note_truncation(trace.after(end)).await?;
+        }
+        Ok(())
     }
 
     /// A lost database may return empty, and be set up as a new cluster by the first process that starts. A running

@@ -243,6 +243,11 @@ impl Survey {
             .map(|it| (it.segment, it.taken_ms))
     }
 
+    /// The newest segment that could be recovered when it was written.
+    pub(super) fn last_state(&self) -> Option<SegmentId> {
+        self.states().next_back().map(|it| it.segment)
+    }
+
     /// The last files of the segments that could be recovered when they were written.
     fn states(&self) -> impl DoubleEndedIterator<Item = &FileName> {
         self.files.keys().filter(|it| it.base > 0)

@@ -1,5 +1,6 @@
 //! Finds out whether a table was truncated. That is the only end of a chain at which the database loses rows.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 
 use super::state::Snapshot;
@@ -34,9 +35,9 @@ impl Trace {
     }
 }
 
-/// The first truncation that `last` does not cover. An overflow leaves the same row, but only after a change with a round
+/// The truncations that `last` does not cover. An overflow leaves the same row, but only after a change with a round
 /// number beyond the limit.
-pub(super) async fn first_after(reader: &mut Reader, last: &Snapshot) -> Result<Option<Trace>> {
+pub(super) async fn since(reader: &mut Reader, last: &Snapshot) -> Result<BTreeSet<Trace>> {
     let sql = "SELECT transaction_id, change_number, table_name, began_ms, place, CAST(CAST(is_blank \
         AND (transaction_id >= $3 OR transaction_id = ANY (CAST($4 AS BIGINT[]))) \
         AND transaction_id < CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT) \
@@ -46,7 +47,7 @@ pub(super) async fn first_after(reader: &mut Reader, last: &Snapshot) -> Result<
         FROM (SELECT transaction_id, change_number, table_name, began_ms, old_row IS NULL AND new_row IS NULL AS is_blank, \
         row_number() OVER (ORDER BY transaction_id, change_number) AS place FROM journal_queue \
         WHERE (transaction_id, change_number) > ($1, $2) ORDER BY 1, 2 LIMIT $6) AS page WHERE is_blank OR place = $6";
-    let (mut next, mut traces) = (Some((0_u64, 0_u64)), Vec::new());
+    let (mut next, mut traces) = (Some((0_u64, 0_u64)), BTreeSet::new());
     while let Some(after) = next.take() {
         let values = values![
             after.0,
@@ -60,7 +61,7 @@ pub(super) async fn first_after(reader: &mut Reader, last: &Snapshot) -> Result<
         let rows = bounds.keep(reader.tx().fetch(sql, values).as_mut()).await?;
         for row in rows {
             if row.truth(5)? {
-                traces.push(Trace {
+                traces.insert(Trace {
                     change_number: row.number(1)?,
                     table: row.text(2)?,
                     began_ms: row.number(3)?,
@@ -71,7 +72,7 @@ pub(super) async fn first_after(reader: &mut Reader, last: &Snapshot) -> Result<
             }
         }
     }
-    Ok(traces.into_iter().min())
+    Ok(traces)
 }
 
 /// A truncated table looks empty even to an older snapshot, so a walk would spoil the last state before the truncation.

@@ -27,6 +27,10 @@ impl FileSink for Files {
         assert!(self.0.insert(name.to_string(), file).is_none());
         Ok(())
     }
+
+    async fn survey(&mut self) -> Survey {
+        Survey::take(self, vec![DriveId::generate()]).await
+    }
 }
 
 #[async_trait]
@@ -362,20 +366,28 @@ fn a_truncation_is_one_restore_point_with_all_earlier_changes_in_each_region() {
 }
 
 #[test]
-fn a_truncation_that_includes_the_journals_own_tables_is_a_restore_point() {
+fn a_truncation_that_includes_the_journals_records_is_a_restore_point() {
     on_postgres_unjournalled(|world| async move {
         let (metadata, mut sql) = (&world.metadata, connect(&world).await);
-        run(&mut sql, "INSERT INTO settings VALUES ('lost', '')").await;
         let mut chain = Chain::begin(metadata, "west").await;
+        // It keeps the first truncation in the queue.
+        let _offline = Chain::begin(metadata, "east").await;
+        run(&mut sql, "TRUNCATE webhooks CASCADE").await;
+        while !chain.step(usize::MAX).await {}
+        // A point is named by its second.
+        run(
+            &mut sql,
+            "INSERT INTO settings SELECT 'lost', '' FROM pg_sleep(1)",
+        )
+        .await;
         let before = chain.assert_rebuilds().await;
-        let truncate =
-            "SELECT pg_sleep(0.01); COMMIT; TRUNCATE settings, journal_regions, journal_queue";
-        run(&mut sql, truncate).await;
+        run(&mut sql, "TRUNCATE settings, journal_regions").await;
         while !chain.step(usize::MAX).await {}
         let points = metadata.restore_points().await.unwrap();
-        assert_eq!(points.len(), 1);
-        let rebuilt = chain.rebuilt(points[0].taken_ms).await.unwrap();
+        assert_eq!(points.len(), 2);
+        let rebuilt = chain.rebuilt(points[1].taken_ms).await.unwrap();
         assert_eq!(rebuilt.tables, before.tables);
+        assert_eq!(rebuilt.taken_ms, points[1].taken_ms);
     });
 }
 

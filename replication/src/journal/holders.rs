@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use holdfast_metadata::row_journal::{FileName, FileSink};
+use holdfast_metadata::row_journal::{FileName, FileSink, Survey};
 use holdfast_types::{Drive, DriveId, DriveState};
 use tokio::time::{Instant, timeout};
 
@@ -122,6 +122,10 @@ impl Holders {
 
 #[async_trait]
 impl FileSink for Holders {
+    async fn survey(&mut self) -> Survey {
+        self.region.survey().await
+    }
+
     async fn store(&mut self, name: &FileName, file: Bytes) -> io::Result<()> {
         let (began, is_last, name) = (Instant::now(), name.is_last, name.to_string());
         self.avoided
