@@ -414,6 +414,17 @@ impl Cluster {
         Ok(all)
     }
 
+    /// In a run with two releases, restarts the gateways and workers that run the other one.
+    pub fn upgrade_gateways_and_workers(&mut self) {
+        for process in &mut self.processes {
+            if process.role != Role::Node && process.child.is_some() && process.binary() != binary()
+            {
+                assert!(process.stop(), "{} stops cleanly", process.name);
+                process.restart();
+            }
+        }
+    }
+
     /// `kill -9` of all that run.
     pub fn kill(&mut self) {
         // First all, then the waiting: no gateway shall see a node die.
