@@ -34,6 +34,14 @@ impl Blobs {
         }
     }
 
+    /// Stops the read-ahead of the announced gets of this blob, which will be read from elsewhere.
+    pub fn withdraw(&self, location: &BlobLocation) {
+        if let Some(client) = &self.client {
+            let mut announced = client.announced.lock();
+            announced.retain(|it| it.location().blob != location.blob);
+        }
+    }
+
     /// How far this download reads ahead now. Gets that begin later need not be announced yet.
     #[must_use]
     pub fn read_ahead_bytes(&self) -> u64 {

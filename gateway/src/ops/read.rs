@@ -7,6 +7,7 @@
 //! is made: what can't be read is an S3 error then, and later it cuts the connection. A read never
 //! ends short and well, and one of a whole object not with other bytes either: see `whole.rs`.
 
+mod arrivals;
 mod upcoming;
 
 use std::ops::Range;
@@ -23,6 +24,7 @@ use holdfast_sealing::{CustomerKey, Open, OpenError, Tampered};
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 
+use self::arrivals::Arrivals;
 use self::upcoming::Upcoming;
 use super::Handler;
 use super::demand::CountedDownload;
@@ -31,9 +33,9 @@ use super::error::{Target, corrupt, get_error, unavailable_in};
 use super::version::{LOOKUPS, View, kept_changing};
 use super::whole::whole;
 
-/// The stretch whose rows are read before the first block, where that one's is not known yet: at parts
-/// of 5 MiB or more some 50 rows.
-const FIRST_STRETCH_BYTES: u64 = 256 << 20;
+/// The bytes whose rows are read before the first block if that one's is not known yet, and by one lookup of [`Arrivals`].
+/// With parts of 5 MiB or more, these are at most about 50 rows.
+const STRETCH_BYTES: u64 = 256 << 20;
 
 impl Handler {
     pub(super) async fn get_object(
@@ -139,7 +141,7 @@ impl Handler {
         let slices = match first.filter(has_first) {
             Some(first) => vec![first],
             None => {
-                let stretch = range.start.saturating_add(FIRST_STRETCH_BYTES);
+                let stretch = range.start.saturating_add(STRETCH_BYTES);
                 let stretch = range.start..range.end.min(stretch);
                 self.metadata.slices(version.uid, stretch).boxed().await?
             }
@@ -225,6 +227,7 @@ struct Reading {
     customer_key: Option<CustomerKey>,
     slices: Upcoming,
     current: Option<Current>,
+    arrivals: Arrivals,
     counted: Option<CountedDownload>,
     /// Where the read began.
     start: u64,
@@ -281,6 +284,7 @@ impl Reading {
             customer_key: key.cloned(),
             slices: Upcoming::new(slices),
             current: None,
+            arrivals: Arrivals::after(range.start),
             counted: None,
             start: range.start,
             at: range.start,
@@ -291,6 +295,7 @@ impl Reading {
     /// The next bytes; `None` when all have been given.
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         while self.at < self.end {
+            self.use_arrived_copies();
             let Some(current) = &mut self.current else {
                 let slice = self.slices.next(&self.gateway).await;
                 let slice = slice.ok_or(Failure::Hole { at: self.at })?;
@@ -324,6 +329,31 @@ impl Reading {
             }
         }
         Ok(None)
+    }
+
+    /// Continues from this region's copies once they exist.
+    fn use_arrived_copies(&mut self) {
+        let metadata = &self.gateway.metadata;
+        let own = metadata.region();
+        // A copy here that could not be read is not tried again.
+        let is_far = |it: &Current| {
+            self.at < it.end && it.slice.blob.placement.region != *own && !it.given_up.contains(own)
+        };
+        for slice in self.arrivals.take(metadata, self.at) {
+            let is_current = |it: &mut Current| it.slice.start == slice.start && is_far(it);
+            match self.current.take_if(is_current) {
+                Some(_) => self.slices.resume(slice),
+                None => self.slices.replace(&self.gateway, slice),
+            }
+        }
+        if self.arrivals.is_due(self.at) {
+            let first_far = match self.current.as_ref().is_some_and(is_far) {
+                true => Some(self.at),
+                false => self.slices.first_outside(own),
+            };
+            let rest = first_far.map(|start| start..self.end);
+            self.arrivals.look_up(metadata, self.version, rest);
+        }
     }
 
     fn begin(&mut self, slice: LocatedSlice, looked_again: LookedAgain) -> Result<(), Failure> {

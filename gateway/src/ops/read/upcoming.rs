@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use holdfast_metadata::model::LocatedSlice;
 use holdfast_sealing::Span;
-use holdfast_types::BlobLocation;
+use holdfast_types::{BlobLocation, Region};
 use tokio::time::timeout;
 
 use crate::ops::Handler;
@@ -48,6 +48,33 @@ impl Upcoming {
         Some(next.slice)
     }
 
+    /// Makes a slice that was begun the next one again.
+    pub(super) fn resume(&mut self, slice: LocatedSlice) {
+        self.announced.push_front(Candidates::only(slice));
+    }
+
+    /// Uses this placement for the slice, if that is still to come and was in another region.
+    pub(super) fn replace(&mut self, gateway: &Handler, slice: LocatedSlice) {
+        if let Ok(index) = self.later.binary_search_by_key(&slice.start, |it| it.start) {
+            self.later[index] = slice;
+        } else if let Some(known) = self
+            .announced
+            .iter_mut()
+            .find(|it| it.slice.start == slice.start)
+            && known.slice.blob.placement.region != slice.blob.placement.region
+        {
+            gateway.blobs.withdraw(&known.slice.blob);
+            *known = Candidates::only(slice);
+        }
+    }
+
+    /// The start of the first slice that is not read from `region`.
+    pub(super) fn first_outside(&self, region: &Region) -> Option<u64> {
+        let mut all = self.announced.iter().map(|it| &it.slice).chain(&self.later);
+        all.find(|it| it.blob.placement.region != *region)
+            .map(|it| it.start)
+    }
+
     /// Whether the read-ahead from byte `at` of the object reaches a slice that was not announced.
     pub(super) fn is_reached(&self, gateway: &Handler, at: u64) -> bool {
         let next = self.later.front();
@@ -78,6 +105,13 @@ impl Upcoming {
 }
 
 impl Candidates {
+    const fn only(slice: LocatedSlice) -> Self {
+        Self {
+            slice,
+            places: Vec::new(),
+        }
+    }
+
     /// The metadata has named this region if it has the blob, else any other.
     async fn of(gateway: &Handler, slice: LocatedSlice) -> Self {
         let is_here = slice.blob.placement.region == *gateway.metadata.region();

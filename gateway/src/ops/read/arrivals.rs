@@ -1,0 +1,71 @@
+//! Finds the copies that arrive in this region while a read fetches their blobs from another.
+//!
+//! The lookups run in the background, so a slow or failed database never stalls a download.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::model::LocatedSlice;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use uuid::Uuid;
+
+use super::STRETCH_BYTES;
+
+const PERIOD: Duration = Duration::from_secs(2);
+/// A read advances this far between two lookups, so that many slow clients don't load the database.
+const PERIOD_BYTES: u64 = 1 << 20;
+
+/// The lookups of one read.
+pub(super) struct Arrivals {
+    next_time: Instant,
+    next_byte: u64,
+    lookup: Option<AbortOnDropHandle<Vec<LocatedSlice>>>,
+}
+
+impl Arrivals {
+    /// For a read that is at byte `at` of its object, and has just read its placements.
+    pub(super) fn after(at: u64) -> Self {
+        Self {
+            next_time: Instant::now() + PERIOD,
+            next_byte: at.saturating_add(PERIOD_BYTES),
+            lookup: None,
+        }
+    }
+
+    pub(super) fn is_due(&self, at: u64) -> bool {
+        self.lookup.is_none() && at >= self.next_byte && Instant::now() >= self.next_time
+    }
+
+    /// Begins a lookup for the start of `rest`. `None` ends the lookups, because all that remains is in this region.
+    pub(super) fn look_up(&mut self, metadata: &Metadata, version: Uuid, rest: Option<Range<u64>>) {
+        let Some(rest) = rest else {
+            self.next_byte = u64::MAX;
+            return;
+        };
+        let stretch = rest.start..rest.end.min(rest.start.saturating_add(STRETCH_BYTES));
+        let metadata = metadata.clone();
+        let lookup = async move { metadata.slices(version, stretch).await.unwrap_or_default() };
+        self.lookup = Some(AbortOnDropHandle::new(tokio::spawn(lookup)));
+    }
+
+    /// The slices that a finished lookup has found in this region.
+    pub(super) fn take(&mut self, metadata: &Metadata, at: u64) -> Vec<LocatedSlice> {
+        let Some(lookup) = self.lookup.take_if(|it| it.is_finished()) else {
+            return Vec::new();
+        };
+        let mut slices = lookup
+            .now_or_never()
+            .and_then(Result::ok)
+            .unwrap_or_default();
+        let all = slices.len();
+        slices.retain(|it| it.blob.placement.region == *metadata.region());
+        // After a stretch that has arrived completely, the next lookup follows at once, to stay ahead of the read.
+        if slices.is_empty() || slices.len() < all {
+            *self = Self::after(at);
+        }
+        slices
+    }
+}
