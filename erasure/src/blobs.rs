@@ -15,7 +15,7 @@ use crate::budget::{Budget, Sharer};
 use crate::coder::Coder;
 use crate::counters::{Counters, Counting};
 use crate::failure::DebtObserver;
-use crate::get::{Client, DownloadLimits};
+use crate::get::{Client, DownloadLimits, SpoolReader};
 use crate::health::Health;
 use crate::placement::KeptIndex;
 use crate::put::Others;
@@ -61,13 +61,15 @@ pub struct Blobs {
     /// Whose memory its calls take.
     pub(crate) sharer: Sharer,
     /// Under which term of a lease fragments are moved and deleted.
-    generation: Option<u64>,
+    pub(crate) generation: Option<u64>,
     /// See [`Blobs::for_region_copies`].
     pub(crate) copies_regions: bool,
     /// See [`Blobs::yielding`].
     pub(crate) rest_factor: u32,
     /// See [`Blobs::for_download`].
     pub(crate) client: Option<Arc<Client>>,
+    /// See [`Blobs::through_spool`].
+    pub(crate) spool_reader: Option<Arc<SpoolReader>>,
 }
 
 pub(crate) struct Shared {
@@ -144,6 +146,7 @@ impl Blobs {
             copies_regions: false,
             rest_factor: 0,
             client: None,
+            spool_reader: None,
         }
     }
 
@@ -162,7 +165,7 @@ impl Blobs {
     pub fn for_download(&self) -> Self {
         Self {
             client: Some(Arc::default()),
-            ..self.clone()
+            ..self.through_spool()
         }
     }
 

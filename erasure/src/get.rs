@@ -6,7 +6,8 @@
 //! blocks that can't be had.
 //!
 //! The store's own reads reserve the memory of their read-ahead once. That of a client's download follows the client's
-//! speed: see `get/download.rs`. From far drives both read further ahead, with spare memory: see `route.rs`.
+//! speed: see `get/download.rs`. From far drives both read further ahead, with spare memory: see `route.rs`. Blocks
+//! of another region are shared between this region's readers: see `get/spooled.rs`.
 
 mod client;
 mod download;
@@ -14,6 +15,7 @@ mod open;
 mod read_ahead;
 mod run_task;
 mod speed;
+mod spooled;
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -33,6 +35,7 @@ use crate::run::Begun;
 pub(crate) use self::client::Client;
 pub(crate) use self::download::DownloadLimits;
 pub(crate) use self::read_ahead::{memory_needed, memory_of_run, run_stripes, stripes_of};
+pub(crate) use self::spooled::{SpoolReader, Spooling};
 
 /// Why a read ended early, by what the caller does now. What came before is right.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

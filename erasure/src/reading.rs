@@ -8,6 +8,7 @@ use holdfast_types::{BlobLocation, DriveId};
 
 use crate::blobs::Shared;
 use crate::failure::{Damage, FragmentFailure, FragmentReport};
+use crate::get::Spooling;
 use crate::health::{HEDGE_MAX, HEDGE_MIN, HEDGE_REGION_COPY, Use};
 use crate::location::fragment_index;
 use crate::quorum::FragmentSet;
@@ -22,6 +23,8 @@ pub(crate) struct Reading {
     pub(crate) far: Option<Far>,
     /// See [`crate::Blobs::for_region_copies`].
     pub(crate) is_region_copy: bool,
+    /// See [`crate::Blobs::through_spool`].
+    pub(crate) spooling: Option<Spooling>,
     /// Whether nobody is expected to read the same blocks again soon.
     pub(crate) is_once: bool,
     found: Mutex<Found>,
@@ -125,6 +128,7 @@ impl Reading {
         Self {
             far: Far::of(&shared, &location, but),
             is_region_copy: false,
+            spooling: None,
             is_once: !but.is_empty(),
             near: near.map(|(index, _)| index).collect(),
             shared,

@@ -103,7 +103,13 @@ pub(super) async fn serve(
     joined.stop_when_lost(stop);
     let metadata = &joined.cluster.metadata;
     let forgotten = ForgottenWatch::start(metadata, stop).await?;
-    let (fragments, keyring) = (joined.nodes.fragments(), joined.master_keys.keyring());
+    let fragments = Arc::new(
+        joined
+            .nodes
+            .store
+            .spooling_in(joined.cluster.region.clone()),
+    );
+    let keyring = joined.master_keys.keyring();
     let providers = joined
         .gateway_id
         .map_or(Watched::RecentlySet, |_| Watched::All);

@@ -40,4 +40,5 @@ pub use identity::{
 pub use marks::LocalMarks;
 pub use scrub::{Finding, NotTaken, Scrub, ScrubProgress, ScrubReport, ScrubStep};
 pub use shelf::{ReadShelf, ShelfFiles, ShelfFolder};
+pub use staged::STAGING;
 pub use store::{AddError, DriveConfig, LocalStore, OpenError, StoreConfig};

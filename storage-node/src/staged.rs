@@ -19,7 +19,7 @@ use crate::drive::is_the_disks_fault;
 use crate::failure::{Context, Failure, Op};
 
 /// Where files are written before they have a name.
-pub(crate) const STAGING: &str = "staging";
+pub const STAGING: &str = "staging";
 
 /// A drive's folder and what is known of it.
 pub(crate) struct Tree {

@@ -248,7 +248,9 @@ fn checked_reading(
         let (range, len) = (range.clone(), location.len);
         return Err(GetError::Range { range, len });
     }
+    let spooling = blobs.spooling(&location);
     let mut reading = Reading::new(Arc::clone(&blobs.shared), location, &[]);
+    reading.spooling = spooling;
     reading.is_region_copy = blobs.copies_regions;
     if let (Some(client), Some(far)) = (&blobs.client, &mut reading.far) {
         client.continue_flow(&mut far.flow);

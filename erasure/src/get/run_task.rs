@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 
 use super::download::{Spare, Watch};
 use super::read_ahead::{memory_of_range, stripes_with};
+use super::spooled::SpooledRun;
 use super::{GetError, acquire};
 use crate::budget::{Share, Sharer};
 use crate::reading::{Reading, Wanted};
@@ -64,11 +65,18 @@ impl RunTask {
         };
         let end = range.end;
         // Tasks start in any order, but far calls must queue in the order of their bytes.
-        let is_queued_now = reading.far.is_some() && waiter.is_none();
+        let spooled = SpooledRun::of(&reading);
+        let is_queued_now = reading.far.is_some() && waiter.is_none() && spooled.is_none();
         let run = is_queued_now.then(|| start_run(&reading, &range, &parts, begun));
         let work = tokio::spawn(async move {
             let read = async {
                 let _shares = await_memory(&reading, &range, begun, waiter).await?;
+                if let Some(spooled) = spooled {
+                    let send = |part: &Block, block| {
+                        drop(sender.try_send(Ok(within(&block, part, &range))))
+                    };
+                    return Box::pin(spooled.read(&parts, begun, send)).await;
+                }
                 let run = run.unwrap_or_else(|| start_run(&reading, &range, &parts, begun));
                 send_blocks(run, &range, &parts, &sender).await
             };
@@ -162,12 +170,18 @@ pub(super) async fn read_in_place(
     range: &Range<u64>,
     begun: Begun,
 ) -> Result<Bytes, GetError> {
+    if let Some(spooled) = SpooledRun::of(&reading) {
+        let mut only = Bytes::new();
+        let take = |part: &Block, block| only = within(&block, part, range);
+        Box::pin(spooled.read(std::slice::from_ref(part), begun, take)).await?;
+        return Ok(only);
+    }
     let stripes = part.stripe..part.stripe + 1;
     let mut run = Run::start(reading, stripes, [wanted(part)], begun);
     next_part(&mut run, part, range).await
 }
 
-fn wanted(part: &Block) -> Wanted {
+pub(super) fn wanted(part: &Block) -> Wanted {
     Wanted {
         fragment: usize::from(part.fragment),
         stripe: part.stripe,
@@ -180,7 +194,11 @@ async fn next_part(run: &mut Run, part: &Block, range: &Range<u64>) -> Result<By
         .next()
         .await
         .expect("one block for each that is wanted")?;
+    Ok(within(&block, part, range))
+}
+
+fn within(block: &Bytes, part: &Block, range: &Range<u64>) -> Bytes {
     let from = range.start.saturating_sub(part.blob_start);
     let to = (range.end - part.blob_start).min(u64::from(part.data_len));
-    Ok(block.slice(from as usize..to as usize))
+    block.slice(from as usize..to as usize)
 }

@@ -269,6 +269,11 @@ pub trait FragmentStore: Send + Sync + 'static {
         Arc::new(self.drives())
     }
 
+    /// The spool for blobs that are read from the region `source`; `None` for this process's own.
+    fn spool_for(&self, _source: &Region) -> Option<Arc<dyn crate::spool::Spool>> {
+        None
+    }
+
     /// Whether each call goes over a network, so that few and large ones are worth some memory.
     fn is_remote(&self) -> bool {
         false

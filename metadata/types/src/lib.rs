@@ -15,6 +15,7 @@ pub mod mark;
 pub mod mutant;
 pub mod pool;
 pub mod shelf;
+pub mod spool;
 pub mod topology;
 
 pub use buffer::Buffer;

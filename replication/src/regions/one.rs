@@ -99,6 +99,7 @@ impl Shared {
             batches: Arc::clone(&self.batches),
             throttles: Arc::clone(&self.throttles),
             slot: lane.admit(turn, len, round_trip.unwrap_or_default()),
+            turn,
             role: Role::Holder,
             failures: 0,
         }
@@ -115,6 +116,7 @@ pub(super) struct Copying {
     pub(super) batches: Arc<Batches>,
     pub(super) throttles: Arc<Throttles>,
     pub(super) slot: Slot,
+    pub(super) turn: Turn,
     pub(super) role: Role,
     /// How many earlier attempts were discarded.
     pub(super) failures: u32,

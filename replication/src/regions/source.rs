@@ -10,7 +10,9 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use holdfast_digest::Hasher;
 use holdfast_erasure::{BlobStream, Blobs};
+use holdfast_metadata::regions::Turn;
 use holdfast_metadata::regions::copying::OwedCopy;
+use holdfast_metadata::regions::demand::DEMAND_QUEUE;
 use holdfast_types::{BlobLocation, Region};
 use tokio::time::{Instant, sleep};
 
@@ -39,6 +41,8 @@ pub(super) struct SourceError(String);
 pub(super) struct Source<'c> {
     copying: &'c Copying,
     owed: &'c OwedCopy,
+    /// Reads through the region's spool, unless this is a backfill or a retry.
+    blobs: Blobs,
     places: Vec<BlobLocation>,
     reading: Option<(Region, BlobStream)>,
     start: SampleStart,
@@ -51,9 +55,15 @@ pub(super) struct Source<'c> {
 
 impl<'c> Source<'c> {
     pub(super) fn new(copying: &'c Copying, owed: &'c OwedCopy) -> Self {
+        // No client is likely to read a backfill's bytes just now. A retry must not meet the same wrong bytes again.
+        let is_backfill = copying.turn == Turn::Older && owed.bucket > DEMAND_QUEUE;
         Self {
             copying,
             owed,
+            blobs: match is_backfill || copying.failures > 0 {
+                true => copying.blobs.clone(),
+                false => copying.blobs.through_spool(),
+            },
             places: owed.places.clone(),
             reading: None,
             start: copying.slot.start_reading(),
@@ -102,7 +112,11 @@ impl<'c> Source<'c> {
 
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
         if self.offset >= self.owed.len {
-            self.reading = None;
+            if self.reading.take().is_some()
+                && let Some(source) = self.places.first()
+            {
+                self.blobs.release_spooled(source);
+            }
             return self.verify().map(|()| None);
         }
         let (region, bytes) = match self.prefetched.take() {
@@ -128,7 +142,11 @@ impl<'c> Source<'c> {
             )));
         }
         throttles
-            .pay(&region, bytes.len() as u64, || metadata.now_ms())
+            .pay(
+                &region,
+                self.blobs.without_spool_hits(bytes.len() as u64),
+                || metadata.now_ms(),
+            )
             .await;
         Ok(Some(bytes))
     }
@@ -192,7 +210,7 @@ impl<'c> Source<'c> {
 
     /// Starts to read at the offset: of the regions in reach that have failed least, in the nearest.
     fn open(&mut self, failed: &[Region], max_failures: usize) {
-        let blobs = &self.copying.blobs;
+        let blobs = &self.blobs;
         blobs.sort_nearest_first(&mut self.places);
         // After a discarded attempt another region comes first: the nearest may have wrong bytes.
         let skipped = self.copying.failures as usize % self.places.len().max(1);

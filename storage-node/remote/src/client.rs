@@ -14,6 +14,7 @@ mod round_trips;
 mod seen;
 mod sent;
 mod slips;
+mod spool;
 mod writer;
 mod zones;
 
@@ -26,6 +27,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_net::peers::PeerIdentity;
+use holdfast_types::spool::Spool;
 use holdfast_types::{
     ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
     FragmentStore, FragmentWriter, ReadBlocks, Region, RoundTrip, StoreError, ZoneTraffic,
@@ -39,6 +41,7 @@ use self::own_node::CountedWriter;
 use self::reader::take_blocks;
 use self::seen::{Seen, awaited_cluster, usable_view};
 use self::sent::Sent;
+use self::spool::RemoteSpool;
 use self::zones::{Zone, Zones};
 use crate::message::{
     BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, PROTOCOL, SLOW_WRITE,
@@ -82,6 +85,7 @@ pub struct RemoteStore {
     region: Option<Region>,
     /// See [`FragmentStore::for_slow_writes`].
     writes_slowly: bool,
+    spool: Option<Arc<RemoteSpool>>,
 }
 
 struct Shared {
@@ -143,6 +147,7 @@ impl RemoteStore {
             generation: None,
             region: None,
             writes_slowly: false,
+            spool: None,
         }
     }
 
@@ -151,6 +156,15 @@ impl RemoteStore {
     pub fn in_region(&self, region: Region) -> Self {
         Self {
             region: Some(region),
+            ..self.clone()
+        }
+    }
+
+    /// The same store for a process in `region`, whose nodes spool the blocks that it reads from other regions.
+    #[must_use]
+    pub fn spooling_in(&self, region: Region) -> Self {
+        Self {
+            spool: Some(Arc::new(RemoteSpool::new(Arc::clone(&self.shared), region))),
             ..self.clone()
         }
     }
@@ -536,6 +550,11 @@ impl FragmentStore for RemoteStore {
             None => Arc::clone(&self.shared.seen.read().drives),
             Some(region) => self.shared.seen.read().drives_in(region),
         }
+    }
+
+    fn spool_for(&self, source: &Region) -> Option<Arc<dyn Spool>> {
+        let spool = self.spool.as_ref().filter(|it| it.region != *source)?;
+        Some(Arc::clone(spool) as Arc<dyn Spool>)
     }
 
     fn is_remote(&self) -> bool {

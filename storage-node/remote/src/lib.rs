@@ -11,6 +11,7 @@ mod client;
 mod frame;
 mod message;
 mod server;
+mod spool;
 mod wanted;
 
 pub use client::{

@@ -8,6 +8,7 @@ mod fragments;
 mod marks;
 mod node;
 mod slips;
+mod spool;
 
 use std::sync::Arc;
 
@@ -149,6 +150,18 @@ impl NodeApi {
                     *response.status_mut() = StatusCode::ACCEPTED;
                 }
                 Ok(response)
+            }
+            (&Method::POST, ["spool"]) => {
+                self.node.spool.renew(&read(body).await?);
+                Ok(Answer::json(&()))
+            }
+            (&Method::POST, ["spool", blob]) => {
+                let blob = blob.parse().map_err(Failure::invalid)?;
+                self.node.spool.look_up(blob, read(body).await?).await
+            }
+            (&Method::PUT, ["spool", blob]) => {
+                let blob = blob.parse().map_err(Failure::invalid)?;
+                self.node.spool.store(blob, body).await
             }
             (&Method::GET, ["node"]) => {
                 let mut view = self.node.view();

@@ -22,6 +22,7 @@ use tokio_util::task::TaskTracker;
 use super::fences::Fences;
 use super::findings::Findings;
 use super::folders::{self, DriveFolder};
+use super::spool::Spool;
 use crate::message::{Failure, NodeView, PROTOCOL, UnopenedDrive};
 
 /// What a node is told when it starts.
@@ -69,6 +70,7 @@ pub struct Node {
     opened: RwLock<Option<Opened>>,
     pub(crate) findings: Arc<Findings>,
     pub(super) fences: Arc<Fences>,
+    pub(super) spool: Spool,
     file_systems: FileSystems,
     /// What was said of each folder last, so that it is said once.
     told: Mutex<BTreeMap<PathBuf, String>>,
@@ -103,6 +105,7 @@ impl Node {
             opened: RwLock::new(None),
             findings: Arc::default(),
             fences: Arc::new(Fences::new(rand::random())),
+            spool: Spool::new(),
             told: Mutex::default(),
             unopened: Mutex::default(),
             file_systems: FileSystems::default(),
@@ -365,7 +368,9 @@ impl Node {
                 }
             }
             self.look().await;
-            for drive in self.drives() {
+            let drives = self.drives();
+            self.spool.maintain(&drives);
+            for drive in drives {
                 let before = states.insert(drive.id, drive.state);
                 if before.unwrap_or(DriveState::Online) != drive.state {
                     let Drive {

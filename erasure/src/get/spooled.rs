@@ -1,0 +1,265 @@
+//! A run of another region's blob, read through this region's [spool](holdfast_types::spool).
+//!
+//! Each block comes from the spool, or is claimed and read from its drives, or is awaited from another claimant. Claimed
+//! blocks are fetched whatever else the run waits for, so two readers never wait for each other. Without an answer of the
+//! spool, the blocks are read from their drives.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use holdfast_types::spool::{Claim, Extent, Spool, Spooled, Wait};
+use holdfast_types::{BlobLocation, Block};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::GetError;
+use super::run_task::wanted;
+use crate::blobs::Blobs;
+use crate::reading::{Reading, Unavailable};
+use crate::run::{Begun, Run};
+
+/// How often a run asks for its pending blocks while earlier runs of its reader are unfinished. Only the first run keeps
+/// a request open, so that a long read-ahead does not take a connection for each.
+const POLL: Duration = Duration::from_millis(500);
+
+/// How long a run waits for claimants that renew their claims but deliver nothing.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// The state that the gets of one reader share.
+#[derive(Default)]
+pub(crate) struct SpoolReader {
+    /// Of its newest run: `true` once that has queued its calls, and closed once it has ended.
+    last_run: Mutex<Option<watch::Receiver<bool>>>,
+    hit_bytes: AtomicU64,
+}
+
+/// The spool of one get.
+pub(crate) struct Spooling {
+    spool: Arc<dyn Spool>,
+    reader: Arc<SpoolReader>,
+}
+
+impl Blobs {
+    /// A clone for one reader, whose gets share the blocks of other regions with this region's other readers. Checks of
+    /// stored bytes must not use it.
+    #[must_use]
+    pub fn through_spool(&self) -> Self {
+        Self {
+            spool_reader: Some(Arc::default()),
+            ..self.clone()
+        }
+    }
+
+    /// Subtracts from `bytes` those that this reader got from the spool, and that no earlier call has subtracted.
+    #[must_use]
+    pub fn without_spool_hits(&self, bytes: u64) -> u64 {
+        let Some(reader) = &self.spool_reader else {
+            return bytes;
+        };
+        let hits = reader.hit_bytes.load(Ordering::Relaxed).min(bytes);
+        reader.hit_bytes.fetch_sub(hits, Ordering::Relaxed);
+        bytes - hits
+    }
+
+    /// Has the spool free a blob that this region is about to have.
+    pub fn release_spooled(&self, source: &BlobLocation) {
+        if let Some(spool) = self.shared.store.spool_for(&source.placement.region) {
+            spool.release(source.blob, source.len);
+        }
+    }
+
+    /// A blob whose region is offline is not served from the spool: a response must not depend on what is left there.
+    pub(super) fn spooling(&self, location: &BlobLocation) -> Option<Spooling> {
+        let spool = self.shared.store.spool_for(&location.placement.region)?;
+        let reader = Arc::clone(self.spool_reader.as_ref()?);
+        self.is_in_reach(location)
+            .then_some(Spooling { spool, reader })
+    }
+}
+
+/// See the module.
+pub(super) struct SpooledRun {
+    reading: Arc<Reading>,
+    spool: Arc<dyn Spool>,
+    reader: Arc<SpoolReader>,
+    earlier: Option<watch::Receiver<bool>>,
+    is_queued: watch::Sender<bool>,
+}
+
+/// Blocks of the run, by their numbers in it.
+type Numbers = Vec<usize>;
+
+enum Event {
+    LookedUp(Numbers, Option<(Vec<Spooled>, Box<dyn Claim>)>),
+    Fetched(Box<Fetch>, Result<Bytes, Unavailable>),
+}
+
+/// Blocks that are being read from their drives.
+struct Fetch {
+    run: Run,
+    numbers: Numbers,
+    blocks: Vec<(Extent, Bytes)>,
+    claim: Option<Box<dyn Claim>>,
+}
+
+impl Fetch {
+    async fn next(mut self: Box<Self>) -> Event {
+        let block = self
+            .run
+            .next()
+            .await
+            .expect("one block for each that is wanted");
+        Event::Fetched(self, block.map(|it| it.1))
+    }
+}
+
+impl SpooledRun {
+    /// Takes its place behind the reader's earlier runs. `None` if the get has no spool.
+    pub(super) fn of(reading: &Arc<Reading>) -> Option<Self> {
+        let Spooling { spool, reader } = reading.spooling.as_ref()?;
+        let (is_queued, own) = watch::channel(false);
+        Some(Self {
+            reading: Arc::clone(reading),
+            spool: Arc::clone(spool),
+            reader: Arc::clone(reader),
+            earlier: reader.last_run.lock().replace(own),
+            is_queued,
+        })
+    }
+
+    /// Gives each block to `take`, in order.
+    pub(super) async fn read(
+        self,
+        parts: &[Block],
+        begun: Begun,
+        mut take: impl FnMut(&Block, Bytes) + Send,
+    ) -> Result<(), GetError> {
+        let all = Vec::from_iter(0..parts.len());
+        let chunks = all.chunk_by(|a, b| extent(&parts[*a]).chunk() == extent(&parts[*b]).chunk());
+        let first = join_all(chunks.map(|it| self.look_up(parts, it.to_vec(), Wait::No))).await;
+        // Far calls must queue in the order of their bytes.
+        if let Some(mut earlier) = self.earlier.clone() {
+            let _late_or_ended = timeout(POLL, earlier.wait_for(|is_queued| *is_queued))
+                .await
+                .is_ok();
+        }
+        let (mut blocks, mut taken, began) = (vec![None; parts.len()], 0, Instant::now());
+        let (mut first, mut events) = (
+            first.into_iter(),
+            FuturesUnordered::<BoxFuture<'_, Event>>::new(),
+        );
+        while taken < parts.len() {
+            let event = match first.next() {
+                Some(event) => event,
+                None => {
+                    self.is_queued
+                        .send_if_modified(|it| !std::mem::replace(it, true));
+                    events.next().await.expect("a missing block has a request")
+                }
+            };
+            match event {
+                Event::LookedUp(numbers, None) => {
+                    events.push(self.fetch(parts, numbers, begun, None))
+                }
+                Event::LookedUp(numbers, Some((found, claim))) => {
+                    let (mut claimed, mut pending) = (Vec::new(), Vec::new());
+                    for (number, found) in numbers.into_iter().zip(found) {
+                        match found {
+                            Spooled::Here(block) => {
+                                self.reader
+                                    .hit_bytes
+                                    .fetch_add(block.len() as u64, Ordering::Relaxed);
+                                blocks[number] = Some(block);
+                            }
+                            Spooled::Claimed => claimed.push(number),
+                            Spooled::Pending => pending.push(number),
+                        }
+                    }
+                    if !claimed.is_empty() {
+                        events.push(self.fetch(parts, claimed, begun, Some(claim)));
+                    }
+                    if !pending.is_empty() {
+                        events.push(self.await_claimant(parts, pending, began).boxed());
+                    }
+                }
+                Event::Fetched(mut fetch, block) => {
+                    let number = fetch.numbers[fetch.blocks.len()];
+                    let block = block?.slice(..parts[number].data_len as usize);
+                    fetch.blocks.push((extent(&parts[number]), block.clone()));
+                    blocks[number] = Some(block);
+                    if fetch.blocks.len() < fetch.numbers.len() {
+                        events.push(fetch.next().boxed());
+                    } else if let Some(claim) = fetch.claim {
+                        claim.store(fetch.blocks);
+                    }
+                }
+            }
+            while let Some(block) = blocks.get_mut(taken).and_then(Option::take) {
+                take(&parts[taken], block);
+                taken += 1;
+            }
+        }
+        Ok(())
+    }
+
+    async fn look_up(&self, parts: &[Block], numbers: Numbers, wait: Wait) -> Event {
+        let extents = Vec::from_iter(numbers.iter().map(|it| extent(&parts[*it])));
+        let found = self
+            .spool
+            .look_up(self.reading.location.blob, &extents, wait)
+            .await;
+        Event::LookedUp(numbers, found)
+    }
+
+    async fn await_claimant(&self, parts: &[Block], numbers: Numbers, began: Instant) -> Event {
+        if began.elapsed() >= PATIENCE {
+            return Event::LookedUp(numbers, None);
+        }
+        let mut wait = Wait::ForFirst;
+        if let Some(mut earlier) = self.earlier.clone()
+            && timeout(POLL, earlier.wait_for(|_| false)).await.is_err()
+        {
+            wait = Wait::No;
+        }
+        self.look_up(parts, numbers, wait).await
+    }
+
+    fn fetch(
+        &self,
+        parts: &[Block],
+        numbers: Numbers,
+        begun: Begun,
+        claim: Option<Box<dyn Claim>>,
+    ) -> BoxFuture<'static, Event> {
+        let stripes = parts[numbers[0]].stripe..parts[numbers[numbers.len() - 1]].stripe + 1;
+        let begun = if numbers[0] == 0 { begun } else { Begun::Yes };
+        let run = Run::start(
+            Arc::clone(&self.reading),
+            stripes,
+            numbers.iter().map(|it| wanted(&parts[*it])),
+            begun,
+        );
+        let blocks = Vec::new();
+        Box::new(Fetch {
+            run,
+            numbers,
+            blocks,
+            claim,
+        })
+        .next()
+        .boxed()
+    }
+}
+
+const fn extent(part: &Block) -> Extent {
+    Extent {
+        offset: part.blob_start,
+        len: part.data_len,
+    }
+}

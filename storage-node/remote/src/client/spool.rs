@@ -1,0 +1,296 @@
+//! The [spool](holdfast_types::spool) on the storage nodes of this process's region.
+//!
+//! Rendezvous hashing gives each chunk a node, so all processes agree while they see the same nodes. A node that is late,
+//! failing or of an older release is left alone for a while, and its chunks are read from their source.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::{Buf as _, Bytes};
+use holdfast_digest::Crc64;
+use holdfast_types::spool::{CHUNK_BYTES, Claim, Extent, Spool, Spooled, Wait};
+use holdfast_types::{BlobId, DriveState, Region};
+use http::Method;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Shared;
+use super::batch::Batch;
+use super::link::Link;
+use super::sent::Sent;
+use crate::frame::{FrameError, Frames, checksum};
+use crate::message::PROTOCOL;
+use crate::spool::{
+    CLAIM_TIMEOUT, CLAIMED, HERE, LONGEST_WAIT, Lookup, Renewal, block_number, mix,
+};
+
+const RENEW_EVERY: Duration = Duration::from_millis(250);
+const _: () = assert!(4 * RENEW_EVERY.as_millis() <= CLAIM_TIMEOUT.as_millis());
+
+/// For a request that does not wait for another reader.
+const DEADLINE: Duration = Duration::from_secs(2);
+
+/// How long a node is left alone after a failure.
+const COOLDOWN: Duration = Duration::from_secs(10);
+
+/// The blocks that this process may hold for their upload, outside the memory budget. Further ones are not stored.
+static UPLOAD_BYTES: Semaphore = Semaphore::const_new(64 << 20);
+
+/// See the module.
+pub(super) struct RemoteSpool {
+    shared: Arc<Shared>,
+    pub(super) region: Region,
+    nodes: Mutex<BTreeMap<String, Arc<SpoolNode>>>,
+}
+
+struct SpoolNode {
+    link: Arc<Link>,
+    state: Mutex<NodeState>,
+}
+
+#[derive(Default)]
+struct NodeState {
+    held: HashSet<u64>,
+    /// What the next renewal says apart from `held`.
+    news: Renewal,
+    is_renewing: bool,
+    failed_at: Option<Instant>,
+}
+
+impl RemoteSpool {
+    pub(super) fn new(shared: Arc<Shared>, region: Region) -> Self {
+        Self {
+            shared,
+            region,
+            nodes: Mutex::default(),
+        }
+    }
+
+    fn node_of(&self, blob: BlobId, chunk: u64) -> Option<Arc<SpoolNode>> {
+        let seen = Arc::clone(&self.shared.seen.read());
+        let (drives, key) = (seen.drives_in(&self.region), block_number(blob, chunk));
+        let online = drives.iter().filter(|it| it.state == DriveState::Online);
+        let drive = online.max_by_key(|drive| {
+            let mut name = Crc64::default();
+            name.update(drive.node.as_bytes());
+            mix(name.finalize() ^ mix(key))
+        })?;
+        let (link, mut nodes) = (&seen.places.get(&drive.id)?.link, self.nodes.lock());
+        if nodes
+            .get(link.name())
+            .is_none_or(|it| !Arc::ptr_eq(&it.link, link))
+        {
+            let node = SpoolNode {
+                link: Arc::clone(link),
+                state: Mutex::default(),
+            };
+            nodes.insert(link.name().to_owned(), Arc::new(node));
+        }
+        let node = nodes.get(link.name())?;
+        let is_usable = node
+            .state
+            .lock()
+            .failed_at
+            .is_none_or(|at| at.elapsed() >= COOLDOWN);
+        is_usable.then(|| Arc::clone(node))
+    }
+}
+
+#[async_trait]
+impl Spool for RemoteSpool {
+    async fn look_up(
+        &self,
+        blob: BlobId,
+        blocks: &[Extent],
+        wait: Wait,
+    ) -> Option<(Vec<Spooled>, Box<dyn Claim>)> {
+        let node = self.node_of(blob, blocks.first()?.chunk())?;
+        let mut claim = RemoteClaim {
+            node,
+            blob,
+            id: rand::random(),
+            is_held: true,
+        };
+        let lookup = Lookup {
+            claim: claim.id,
+            blocks: blocks.to_vec(),
+            wait,
+        };
+        let deadline = DEADLINE
+            + if wait == Wait::ForFirst {
+                LONGEST_WAIT
+            } else {
+                Duration::ZERO
+            };
+        let Ok(Some(found)) = timeout(deadline, claim.node.look_up(blob, &lookup)).await else {
+            claim.node.fail();
+            return None;
+        };
+        claim.is_held = found.contains(&Spooled::Claimed);
+        if claim.is_held {
+            claim.node.tell(|state| state.held.extend([claim.id]));
+        }
+        Some((found, Box::new(claim)))
+    }
+
+    fn release(&self, blob: BlobId, len: u64) {
+        let nodes = (0..len.div_ceil(CHUNK_BYTES)).filter_map(|chunk| self.node_of(blob, chunk));
+        let nodes = BTreeMap::from_iter(nodes.map(|it| (it.link.name().to_owned(), it)));
+        for node in nodes.values() {
+            node.tell(|state| state.news.released.push(blob));
+        }
+    }
+}
+
+impl SpoolNode {
+    async fn look_up(self: &Arc<Self>, blob: BlobId, lookup: &Lookup) -> Option<Vec<Spooled>> {
+        let (path, sent) = (
+            path_of(blob),
+            Sent::Whole(serde_json::to_vec(lookup).ok()?.into()),
+        );
+        let response = self
+            .link
+            .ask_long(Method::POST, &path, |_| {}, sent)
+            .await
+            .ok()?;
+        let (mut frames, mut found) = (Frames::new(response.into_body()), Vec::new());
+        for (state, extent) in frames
+            .take(lookup.blocks.len())
+            .await
+            .ok()?
+            .into_iter()
+            .zip(&lookup.blocks)
+        {
+            found.push(match state {
+                HERE => match frames.block(block_number(blob, extent.offset), extent.len as usize).await {
+                    Ok(block) => Spooled::Here(block),
+                    Err(error) => {
+                        if matches!(error, FrameError::Changed(_)) {
+                            tracing::warn!(node = self.link.name(), %blob, "a block in the spool is damaged: reading its source");
+                            self.tell(|state| state.news.damaged.push(blob));
+                        }
+                        return None;
+                    }
+                },
+                CLAIMED => Spooled::Claimed,
+                _ => Spooled::Pending,
+            });
+        }
+        Some(found)
+    }
+
+    async fn upload(&self, blob: BlobId, claim: u64, blocks: Vec<(Extent, Bytes)>) -> Option<()> {
+        let list = Lookup {
+            claim,
+            blocks: blocks.iter().map(|it| it.0).collect(),
+            wait: Wait::No,
+        };
+        let (list, mut batch) = (serde_json::to_vec(&list).ok()?, Batch::default());
+        batch.push(
+            [&(list.len() as u32).to_le_bytes()[..], &list]
+                .concat()
+                .into(),
+        );
+        for (extent, block) in blocks {
+            batch.push(checksum(block_number(blob, extent.offset), &block));
+            batch.push(block);
+        }
+        let ((sender, batches), len) = (mpsc::channel(1), batch.remaining() as u64);
+        sender.try_send(batch).ok()?;
+        let path = path_of(blob);
+        let stored = self
+            .link
+            .ask_long(Method::PUT, &path, |_| {}, Sent::made(batches, len));
+        timeout(2 * DEADLINE, stored).await.ok()?.ok().map(drop)
+    }
+
+    fn fail(&self) {
+        tracing::debug!(
+            node = self.link.name(),
+            "the spool failed: reading far blocks from their source"
+        );
+        self.state.lock().failed_at = Some(Instant::now());
+    }
+
+    /// Changes the state, and sees to it that the node hears of it.
+    fn tell(self: &Arc<Self>, change: impl FnOnce(&mut NodeState)) {
+        let mut state = self.state.lock();
+        change(&mut state);
+        // There is no runtime while the process ends.
+        if !state.is_renewing
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            state.is_renewing = true;
+            runtime.spawn(Arc::clone(self).keep_renewing());
+        }
+    }
+
+    async fn keep_renewing(self: Arc<Self>) {
+        loop {
+            sleep(RENEW_EVERY).await;
+            let Some(renewal) = self.next_renewal() else {
+                return;
+            };
+            let _claims_pass_to_others =
+                timeout(DEADLINE, self.link.tell::<()>("spool", &renewal)).await;
+        }
+    }
+
+    fn next_renewal(&self) -> Option<Renewal> {
+        let mut state = self.state.lock();
+        let held = state.held.iter().copied().collect();
+        let renewal = Renewal {
+            held,
+            ..std::mem::take(&mut state.news)
+        };
+        let lens = [
+            renewal.held.len(),
+            renewal.ended.len(),
+            renewal.released.len(),
+            renewal.damaged.len(),
+        ];
+        state.is_renewing = lens != [0; 4];
+        state.is_renewing.then_some(renewal)
+    }
+}
+
+fn path_of(blob: BlobId) -> String {
+    format!("/v{PROTOCOL}/spool/{blob}")
+}
+
+struct RemoteClaim {
+    node: Arc<SpoolNode>,
+    blob: BlobId,
+    id: u64,
+    /// Whether the node may have granted it, and not heard of its end.
+    is_held: bool,
+}
+
+impl Claim for RemoteClaim {
+    fn store(mut self: Box<Self>, blocks: Vec<(Extent, Bytes)>) {
+        let Ok(memory) = UPLOAD_BYTES.try_acquire_many(blocks.iter().map(|it| it.0.len).sum())
+        else {
+            return;
+        };
+        tokio::spawn(async move {
+            let _until_done = memory;
+            match self.node.upload(self.blob, self.id, blocks).await {
+                Some(()) => self.is_held = false,
+                None => self.node.fail(),
+            }
+            drop(self);
+        });
+    }
+}
+
+impl Drop for RemoteClaim {
+    fn drop(&mut self) {
+        self.node.state.lock().held.remove(&self.id);
+        if self.is_held {
+            self.node.tell(|state| state.news.ended.push(self.id));
+        }
+    }
+}

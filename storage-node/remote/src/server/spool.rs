@@ -1,0 +1,240 @@
+//! A node's part of its region's [spool](holdfast_types::spool).
+//!
+//! Each chunk is a sparse file in a drive's `staging/`, which is never synced and is removed when the drive is next
+//! opened. The [`index`] is in memory. The node verifies nothing: the checksums pass from one reader to the others.
+
+mod index;
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use holdfast_net::server::RequestBody;
+use holdfast_types::spool::{CHUNK_BYTES, Extent, Wait};
+use holdfast_types::{BlobId, Buffer, Drive, DriveState, Layout};
+use http::Response;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use self::index::{Checksum, Found, Index};
+use super::answer::Answer;
+use crate::frame::{CHECKSUM_LEN, Frames};
+use crate::message::Failure;
+use crate::spool::{CLAIMED, HERE, LONGEST_WAIT, Lookup, PENDING, Renewal};
+
+/// File operations at once. A drive that hangs takes no more threads than this.
+const THREADS: usize = 32;
+const FILE_DEADLINE: Duration = Duration::from_secs(2);
+
+/// The longest list of blocks in an upload, as JSON.
+const MAX_LIST_BYTES: usize = 1 << 20;
+
+/// See the module.
+pub(super) struct Spool {
+    index: Mutex<Index>,
+    /// Wakes the lookups that wait.
+    changed: Notify,
+    threads: Arc<Semaphore>,
+}
+
+impl Spool {
+    pub(super) fn new() -> Self {
+        Self {
+            index: Mutex::new(Index::new(rand::random())),
+            changed: Notify::new(),
+            threads: Arc::new(Semaphore::new(THREADS)),
+        }
+    }
+
+    /// Follows the drives' space, and removes what has expired. To be called every second.
+    pub(super) fn maintain(&self, drives: &[Drive]) {
+        self.index.lock().maintain(drives, Instant::now());
+        self.remove_files();
+    }
+
+    fn remove_files(&self) {
+        let Ok(thread) = Arc::clone(&self.threads).try_acquire_owned() else {
+            return;
+        };
+        let files = self.index.lock().take_unused_files();
+        if !files.is_empty() {
+            tokio::task::spawn_blocking(move || {
+                let _until_done = thread;
+                for file in files {
+                    let _left_for_the_next_start = std::fs::remove_file(file);
+                }
+            });
+        }
+    }
+
+    pub(super) fn renew(&self, renewal: &Renewal) {
+        self.index.lock().renew(renewal, Instant::now());
+        self.changed.notify_waiters();
+    }
+
+    pub(super) async fn look_up(
+        &self,
+        blob: BlobId,
+        lookup: Lookup,
+    ) -> Result<Response<Answer>, Failure> {
+        check(&lookup.blocks)?;
+        let deadline = Instant::now()
+            + if lookup.wait == Wait::ForFirst {
+                LONGEST_WAIT
+            } else {
+                Duration::ZERO
+            };
+        loop {
+            let changed = self.changed.notified();
+            let until = self.index.lock().claimed_until(blob, lookup.blocks[0]);
+            match until
+                .map(|it| it.min(deadline))
+                .filter(|it| *it > Instant::now())
+            {
+                Some(until) => drop(timeout_at(until, changed).await),
+                None => break,
+            }
+        }
+        let looked_up = self.index.lock().look_up(blob, &lookup, Instant::now());
+        let (file, found) =
+            looked_up.ok_or_else(|| unavailable("no drive has space for the spool"))?;
+        let stored = lookup
+            .blocks
+            .iter()
+            .zip(&found)
+            .filter_map(|(extent, found)| match found {
+                Found::Stored(checksum) => Some((*extent, *checksum)),
+                Found::Claimed | Found::Pending => None,
+            });
+        let (stored, mut pieces, mut is_read) = (Vec::from_iter(stored), Vec::new(), true);
+        if !stored.is_empty() {
+            let path = file.clone();
+            match self.on_thread(move || read(&path, &stored)).await? {
+                Ok(read) => pieces = read,
+                // It was evicted meanwhile, or is damaged. The reader asks again.
+                Err(_) => {
+                    self.index.lock().forget(blob, lookup.blocks[0], &file);
+                    is_read = false;
+                }
+            }
+        }
+        let states = found.iter().map(|found| match found {
+            Found::Stored(_) if is_read => HERE,
+            Found::Claimed => CLAIMED,
+            Found::Stored(_) | Found::Pending => PENDING,
+        });
+        let states = Bytes::from_iter(states);
+        Ok(Response::new(
+            std::iter::once(states).chain(pieces).collect(),
+        ))
+    }
+
+    /// The body is the length of a [`Lookup`], that as JSON, and each block after its checksum.
+    pub(super) async fn store(
+        &self,
+        blob: BlobId,
+        body: RequestBody,
+    ) -> Result<Response<Answer>, Failure> {
+        let mut frames = Frames::new(body);
+        let list_len = frames.take(4).await.map_err(Failure::invalid)?.get_u32_le() as usize;
+        let list = frames
+            .take(list_len.min(MAX_LIST_BYTES))
+            .await
+            .map_err(Failure::invalid)?;
+        let upload: Lookup = serde_json::from_slice(&list).map_err(Failure::invalid)?;
+        check(&upload.blocks)?;
+        let (mut stored, mut blocks) = (Vec::new(), Vec::new());
+        for extent in upload.blocks {
+            let mut checksum = Checksum::default();
+            frames
+                .take(CHECKSUM_LEN)
+                .await
+                .map_err(Failure::invalid)?
+                .copy_to_slice(&mut checksum);
+            stored.push((extent, checksum));
+            blocks.push((
+                extent,
+                frames
+                    .take(extent.len as usize)
+                    .await
+                    .map_err(Failure::invalid)?,
+            ));
+        }
+        let file = self.index.lock().file_of(blob, stored[0].0, Instant::now());
+        let file = file.ok_or_else(|| unavailable("no drive has space for the spool"))?;
+        let path = file.clone();
+        let written = self.on_thread(move || write(&path, &blocks)).await;
+        let written = written.and_then(|it| it.map_err(unavailable));
+        match written {
+            Ok(()) => self.index.lock().record(blob, upload.claim, &stored, &file),
+            Err(_) => self.index.lock().forget(blob, stored[0].0, &file),
+        }
+        self.changed.notify_waiters();
+        self.remove_files();
+        written.map(|()| Answer::done())
+    }
+
+    async fn on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let run = async {
+            let thread = Arc::clone(&self.threads).acquire_owned().await.ok()?;
+            let work = move || (work(), thread).0;
+            tokio::task::spawn_blocking(work).await.ok()
+        };
+        let done = timeout(FILE_DEADLINE, run).await.ok().flatten();
+        done.ok_or_else(|| unavailable("a drive of the spool does not respond"))
+    }
+}
+
+/// A request names blocks of one chunk, which don't overlap.
+fn check(blocks: &[Extent]) -> Result<(), Failure> {
+    let is_block = |it: &Extent| {
+        (1..=Layout::MAX_BLOCK_LEN).contains(&it.len) && it.chunk() == blocks[0].chunk()
+    };
+    let follow =
+        |pair: &[Extent]| pair[0].offset.saturating_add(pair[0].len.into()) <= pair[1].offset;
+    match !blocks.is_empty() && blocks.iter().all(is_block) && blocks.windows(2).all(follow) {
+        true => Ok(()),
+        false => Err(Failure::invalid(
+            "the blocks must be of one chunk, and in order",
+        )),
+    }
+}
+
+fn unavailable(reason: impl ToString) -> Failure {
+    Failure::Unavailable {
+        state: DriveState::ReadOnly,
+        reason: reason.to_string(),
+    }
+}
+
+/// Each block after its checksum.
+fn read(path: &Path, blocks: &[(Extent, Checksum)]) -> io::Result<Vec<Bytes>> {
+    let (file, mut pieces) = (File::open(path)?, Vec::new());
+    for (extent, checksum) in blocks {
+        let mut block = Buffer::new(extent.len as usize);
+        file.read_exact_at(&mut block, extent.offset % CHUNK_BYTES)?;
+        pieces.extend([Bytes::copy_from_slice(checksum), block.freeze()]);
+    }
+    Ok(pieces)
+}
+
+fn write(path: &Path, blocks: &[(Extent, Bytes)]) -> io::Result<()> {
+    use std::os::unix::fs::OpenOptionsExt as _;
+    let file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(path)?;
+    let write =
+        |(extent, block): &(Extent, Bytes)| file.write_all_at(block, extent.offset % CHUNK_BYTES);
+    blocks.iter().try_for_each(write)
+}

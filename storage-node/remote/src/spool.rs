@@ -1,0 +1,53 @@
+//! The messages of the [spool](holdfast_types::spool). `docs/internals/protocol.md` states the requests.
+
+use std::time::Duration;
+
+use holdfast_types::BlobId;
+use holdfast_types::spool::{Extent, Wait};
+use serde::{Deserialize, Serialize};
+
+/// A claim passes to another reader after so long without a renewal.
+pub(crate) const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a lookup waits for a pending block.
+pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(1);
+
+/// A response begins with one of these for each block.
+pub(crate) const HERE: u8 = 0;
+pub(crate) const CLAIMED: u8 = 1;
+pub(crate) const PENDING: u8 = 2;
+
+/// The body of a lookup, and the first part of an upload.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Lookup {
+    /// A random number that names the claim on any blocks that this lookup is granted.
+    pub(crate) claim: u64,
+    pub(crate) blocks: Vec<Extent>,
+    pub(crate) wait: Wait,
+}
+
+/// What a process tells a node about twice a second while it has anything to say.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Renewal {
+    /// Its claims.
+    pub(crate) held: Vec<u64>,
+    /// Claims that it has given up.
+    pub(crate) ended: Vec<u64>,
+    /// Blobs that the region has now.
+    pub(crate) released: Vec<BlobId>,
+    /// Blobs of which a block did not match its checksum.
+    pub(crate) damaged: Vec<BlobId>,
+}
+
+/// The number in a block's checksum, so that no block of another blob or offset passes for it.
+pub(crate) fn block_number(blob: BlobId, offset: u64) -> u64 {
+    let id = u128::from_le_bytes(*blob.as_bytes());
+    mix((id >> 64) as u64 ^ mix(id as u64)) ^ offset
+}
+
+/// The finalizer of SplitMix64. All processes and releases must agree on it.
+pub(crate) const fn mix(mut x: u64) -> u64 {
+    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ (x >> 31)
+}
