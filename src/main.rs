@@ -39,6 +39,9 @@ fn main() -> ExitCode {
         Command::Worker(args) => cluster::worker(args),
         Command::StorageNode(args) => cluster::storage_node(args),
         Command::Admin(args) => admin::run(args),
+        Command::Pin(args) => Runtime::new()
+            .map_err(Into::into)
+            .and_then(|it| block_on(&it, args.run())),
         Command::Bench(args) => bench::run(args),
         Command::CheckConfig(args) => check_config::run(&args),
         Command::Verify(args) => verify::run(&args),

@@ -147,6 +147,7 @@ impl Catalog {
             rate_refused: rate.refused,
             quota: quota_view(bucket.quota),
             counted: counted.map(usage_view),
+            has_no_safe_points: bucket.replication.has_no_safe_points,
             name: bucket.name,
             created_ms: bucket.created_ms,
             versioning: bucket.versioning,

@@ -3,6 +3,7 @@
 mod backlog;
 pub(crate) mod metadata_loss;
 pub(crate) mod outage;
+pub(crate) mod safe_points;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -141,6 +142,7 @@ async fn add(admin: &Admin, call: &Call<api::AddRegion>) -> Reply<DoneView> {
             )));
         }
     }
+    let could_downgrade = !admin.metadata.is_upgrade_finished().await?;
     match admin.metadata.add_region(region).await {
         Err(MetadataError::Exists(_)) => Err(AdminError::exists(format!(
             "there is a region {name} already"
@@ -148,10 +150,14 @@ async fn add(admin: &Admin, call: &Call<api::AddRegion>) -> Reply<DoneView> {
         Err(error) => Err(error.into()),
         Ok(()) => {
             tracing::info!(region = name, "added a region");
+            let effect = match could_downgrade && admin.metadata.is_upgrade_finished().await? {
+                true => ". Safe points and pins are on now, so releases before 0.19.0 can't start",
+                false => "",
+            };
             Ok(DoneView {
                 done: format!(
                     "added region {name}: set `[cluster] region` on its gateways and workers and \
-                     `[storage_node] region` on its nodes, then add the nodes through an endpoint there"
+                     `[storage_node] region` on its nodes, then add the nodes through an endpoint there{effect}"
                 ),
             })
         }
@@ -232,6 +238,7 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
     if after.is_none() {
         tracing::warn!(region = name, "forgetting a region");
         admin.metadata.mark_forgotten(&region).await?;
+        admin.metadata.keep_loss_points(&region).await?;
         remove_drives(admin, &region).await?;
         // Otherwise the status reports them as offline for a day.
         for seen in &processes {

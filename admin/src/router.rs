@@ -35,6 +35,7 @@ const ON_CATALOG: &[&[Binding<Catalog>]] = &[
     crate::quotas::HANDLERS,
     crate::rate_limits::HANDLERS,
     crate::read_modes::HANDLERS,
+    crate::regions::safe_points::HANDLERS,
     crate::reencodes::HANDLERS,
     crate::snapshots::changes::HANDLERS,
     crate::snapshots::forks::HANDLERS,

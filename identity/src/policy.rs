@@ -273,6 +273,7 @@ impl ActionTarget {
                 "atomicgroup",
                 "snapshot",
                 "readchanges",
+                "pinobjects",
             ])
         {
             return Some(Self::Bucket);

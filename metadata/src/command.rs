@@ -304,6 +304,8 @@ pub struct PutPart {
     pub etag: String,
     /// Its checksum.
     pub checksum: Option<StoredChecksum>,
+    /// Its CRC-64/NVME, if `checksum` is another one. A copy of the part then need not read it.
+    pub default_checksum: Option<StoredChecksum>,
 }
 
 /// Commits a part that shares a range of another object's bytes. The caller has read the source and

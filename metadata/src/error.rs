@@ -325,6 +325,13 @@ impl MetadataError {
         Self::Conflict(message.into())
     }
 
+    /// A feature is off, because turning it on ends the downgrade.
+    pub(crate) fn upgrade_unfinished(feature: &str) -> Self {
+        Self::Conflict(format!(
+            "{feature} are off until the upgrade of this cluster is finished: see `holdfast admin finish-upgrade`"
+        ))
+    }
+
     pub(crate) fn is_lock_timeout(&self) -> bool {
         matches!(self, Self::Unavailable(why) if why == LOCK_TIMEOUT)
     }

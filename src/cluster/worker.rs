@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_admin::drives::{DriveHost, NodeDrives};
 use holdfast_admin::{Admin, Api};
-use holdfast_replication::{Copier, CopyHelper, NodeWatch};
+use holdfast_replication::{Copier, CopyHelper, NodeWatch, SafePoints};
 
 use super::joined::Joined;
 use crate::roles::admin::Administered;
@@ -39,6 +39,7 @@ impl ClusterWorker {
                 let metadata = cluster.metadata.clone();
                 workers.start(NodeWatch::new(metadata.clone(), store.clone(), workers));
                 workers.start(CopyHelper::new(metadata.clone(), &gateway.blobs, workers));
+                workers.start(SafePoints::new(metadata.clone(), gateway.blobs.clone()));
                 workers.start(Copier::new(metadata, gateway.blobs.clone()));
                 Arc::new(NodeDrives {
                     metadata: cluster.metadata.clone(),

@@ -54,6 +54,8 @@ pub(crate) struct Run {
     pub(crate) other_buckets: BTreeSet<String>,
     /// The bucket that steps pick, if not any.
     pub(crate) focus: Option<String>,
+    /// The states through which [`Run::traffic`] has taken a bucket, while its safe point is being checked.
+    pub(crate) trail: Option<crate::operators::safe_points::Trail>,
     pub(crate) mode: Mode,
     /// The bucket and key of this step's refused writes.
     pub(crate) refused: BTreeSet<(String, String)>,
@@ -99,6 +101,7 @@ impl Run {
             buckets: BTreeMap::new(),
             other_buckets: BTreeSet::new(),
             focus: None,
+            trail: None,
             mode: Mode::Direct,
             refused: BTreeSet::new(),
             span: Span::default(),

@@ -171,6 +171,7 @@ impl Run {
             self.random = Random::new(seeds.next());
             seeds.pick(&steps)(self);
             self.compare_refused();
+            self.extend_trail();
         }
         (self.focus, self.random) = (None, seeds);
     }

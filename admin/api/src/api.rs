@@ -43,6 +43,7 @@ topics![
     reencodes,
     regions,
     regions::outage,
+    regions::safe_points,
     snapshots::changes,
     snapshots::forks,
     snapshots::history,

@@ -2,14 +2,16 @@
 
 pub mod backlog_totals;
 pub mod outage;
+pub mod safe_points;
 
 use std::collections::BTreeMap;
 
-use holdfast_model::regions::{Backfill, MissedObjective};
+use holdfast_model::regions::{Backfill, MissedObjective, PinStatus};
 use holdfast_types::{DriveClass, Region};
 use serde::{Deserialize, Serialize};
 
 use self::backlog_totals::BacklogTotals;
+use self::safe_points::{LossPointView, SafePointView};
 use crate::endpoint::endpoints;
 use crate::findings::RegionState;
 use crate::policies::DemandUsageView;
@@ -172,6 +174,19 @@ pub struct ReplicationView {
     /// The budgets for copies on demand and their use. These copies are not part of the backlog.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_demand: Vec<DemandUsageView>,
+    /// Whether safe points and pins are off until the upgrade is finished.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_upgrade_unfinished: bool,
+    /// The safe points of replicated buckets, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub safe_points: Vec<SafePointView>,
+    /// The safe points that were kept when a region was given up: by bucket, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub loss_points: Vec<LossPointView>,
+    /// The prefixes that are pinned to regions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schemars(with = "Vec<crate::api::JsonObject>"))]
+    pub pins: Vec<PinStatus>,
     /// Present with `limit`, which shortens each list above. A bucket that is not listed may then have a backlog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub totals: Option<BacklogTotals>,

@@ -14,6 +14,7 @@ use crate::rate_limit::BucketRateArgs;
 use crate::read_mode::BucketReadModeArgs;
 use crate::regions::BucketConfineArgs;
 use crate::{Admin, done, show};
+use holdfast_admin_api::regions::safe_points::SafePointsChoice;
 
 #[derive(Debug, Subcommand)]
 pub enum BucketCommand {
@@ -46,6 +47,15 @@ pub enum BucketCommand {
     Confine(BucketConfineArgs),
     /// Show or set the default read mode of a bucket.
     ReadMode(BucketReadModeArgs),
+    /// Turn the safe points of a replicated bucket off, which frees their space, or on again.
+    SafePoints {
+        /// The bucket.
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Whether it keeps them. They are on by default.
+        #[arg(value_parser = ["on", "off"])]
+        state: String,
+    },
     /// Set the quota of a bucket. A limit that you leave out is removed.
     Quota(BucketQuotaArgs),
     /// Set the rate limit of a bucket. A limit that you leave out is removed.
@@ -96,6 +106,13 @@ impl Admin {
             }
             BucketCommand::Reencode(args) => self.reencode(args).await,
             BucketCommand::ReadMode(args) => self.read_mode(args).await,
+            BucketCommand::SafePoints { name, state } => {
+                let choice = SafePointsChoice {
+                    enabled: state == "on",
+                };
+                self.show(api::SetBucketSafePoints::new(name).with(&choice), done)
+                    .await
+            }
             BucketCommand::Confine(args) => self.confine(args).await,
             BucketCommand::Publish(args) => self.publish(args).await,
             BucketCommand::Unpublish(args) => self.unpublish(args).await,

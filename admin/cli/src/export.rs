@@ -20,6 +20,7 @@ use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
 use holdfast_identity::FIRST_NAME;
 use holdfast_model::bandwidth::DailyWindow;
 use holdfast_model::read_mode::ReadMode;
+use holdfast_model::regions::DemandRule;
 use holdfast_model::regions::ObjectFilter;
 use holdfast_types::{DriveClass, Layout, SizeRule};
 use toml::Value;
@@ -164,6 +165,7 @@ impl Admin {
                 "read_mode",
                 Some(mode).filter(|it| *it != ReadMode::default().to_string()),
             )
+            .with("safe_points", bucket.has_no_safe_points.then_some(false))
             .with("quota", quota(bucket.quota))
             .with("rate_limit", rate_limit(bucket.rate_limit))
             .with("public", public)
@@ -282,7 +284,13 @@ fn rule(rule: &RuleView) -> Value {
 fn demand_rule(rule: &DemandRuleView) -> Value {
     table([
         ("region", Some(rule.region.as_str().into())),
-        ("reads", Some(rule.reads.into())),
+        (
+            "reads",
+            Some(match rule.reads {
+                DemandRule::NEVER => "never".into(),
+                reads => reads.into(),
+            }),
+        ),
         ("budget", Some(size(rule.budget_bytes))),
     ])
 }

@@ -23,6 +23,7 @@ mod key_pair;
 mod link;
 mod link_conflicts;
 mod nodes;
+pub mod pin;
 mod policies;
 pub mod progress;
 mod quota;

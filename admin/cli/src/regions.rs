@@ -1,8 +1,11 @@
 //! `holdfast admin region` and `replication`: the regions there are, and what each is still to get.
 
 mod outage;
+mod restore;
+mod safe_points;
 mod status;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use anyhow::bail;
@@ -11,6 +14,7 @@ use comfy_table::Cell;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
 use holdfast_admin_api::regions::outage::{DatabaseEffect, MetadataLossView, OutageView};
+use holdfast_admin_api::regions::safe_points::{LossPointView, SafePointView};
 use holdfast_admin_api::regions::{
     AddRegion, AloneVersionView, BucketRegions, PendingVersionView, PendingView, RegionsView,
 };
@@ -79,6 +83,8 @@ struct Plan {
     offline_drives: u64,
     /// `None` from a worker of a release that does not tell.
     outage: Option<OutageView>,
+    /// The points in other regions of the buckets in `buckets`.
+    safe_points: Vec<SafePointView>,
 }
 
 #[derive(Debug, Serialize)]
@@ -103,13 +109,15 @@ struct Forgotten {
     lost: u64,
     /// The beginning of `replication lost`.
     versions: Vec<PendingVersionView>,
+    /// The safe points that were kept, also those of earlier losses.
+    loss_points: Vec<LossPointView>,
 }
 
 const LOSSES_SHOWN: usize = 100;
 
 #[derive(Debug, Subcommand)]
 pub enum ReplicationCommand {
-    /// Show the replication backlog by region and bucket.
+    /// Show the replication backlog by region and bucket, the safe points and the pins.
     Status,
     /// List the object versions that are not yet copied to a region.
     Pending {
@@ -119,24 +127,10 @@ pub enum ReplicationCommand {
     },
     /// List the object versions that were lost with `region forget`.
     Lost,
-    /// Restore the previous version of each lost object, if one was kept.
-    Restore(RestoreArgs),
+    /// Bring back an earlier version of each lost object, and on request the keys that were deleted just before the loss.
+    Restore(restore::RestoreArgs),
     /// Limit how fast one region copies from another. Without options: list the limits.
     Limit(LimitArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct RestoreArgs {
-    /// Only the objects of this bucket.
-    #[arg(long, value_name = "NAME")]
-    bucket: Option<String>,
-}
-
-/// What `replication restore` has done, for programs.
-#[derive(Debug, Default, Serialize)]
-struct Restored {
-    restored: u64,
-    failed: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -201,6 +195,7 @@ impl Admin {
             looked_at: 0,
             buckets: Vec::new(),
             offline_drives: 0,
+            safe_points: Vec::new(),
         };
         for bucket in buckets {
             let mut lost = PlanOfBucket {
@@ -239,6 +234,14 @@ impl Admin {
             }
         }
         progress.stop();
+        // A caller without the right to read them gets a plan too.
+        let replication = self.fetch(api::GetReplication::new()).await.ok();
+        let as_of_ms = replication.as_ref().map_or(0, |it| it.as_of_ms);
+        let losing = BTreeSet::from_iter(plan.buckets.iter().map(|it| &it.bucket));
+        let points = replication.into_iter().flat_map(|it| it.safe_points);
+        plan.safe_points = points
+            .filter(|it| it.region != plan.region && losing.contains(&it.bucket))
+            .collect();
         let takeover = plan
             .outage
             .as_ref()
@@ -248,6 +251,7 @@ impl Admin {
             let metadata = plan.outage.as_ref().map(|it| it.metadata.as_slice());
             describe_metadata(metadata.unwrap_or_default())
                 + &planned(plan)
+                + &safe_points::surviving(&plan.safe_points, as_of_ms)
                 + &offline_warning(plan)
                 + &takeover
         })
@@ -271,35 +275,6 @@ impl Admin {
             ReplicationCommand::Restore(args) => self.restore(args).await,
             ReplicationCommand::Limit(args) => self.limit_bandwidth(args).await,
         }
-    }
-
-    /// A stretch at a time. It can be cut anywhere, and repeated.
-    async fn restore(&self, RestoreArgs { bucket }: RestoreArgs) -> anyhow::Result<()> {
-        let progress = Progress::start(self.json, "restoring objects");
-        let mut all = Restored::default();
-        let mut restore = api::RestoreLostObjects::new().bucket(bucket);
-        loop {
-            let part = self.fetch(restore.request()).await?;
-            all.restored += part.restored;
-            all.failed.extend(part.failed);
-            progress.set(Position::new("restoring objects", all.restored, 0));
-            match part.next {
-                Some(next) => restore.after = Some(next),
-                None => break,
-            }
-        }
-        progress.stop();
-        self.print_value(&all, |Restored { restored, failed }| {
-            let mut text = format!("restored the previous version of {restored} objects\n");
-            for object in failed {
-                let _infallible = writeln!(text, "not restored: {}", object.escape_debug());
-            }
-            text
-        })?;
-        if !all.failed.is_empty() {
-            bail!("{} objects could not be restored", all.failed.len());
-        }
-        Ok(())
     }
 
     /// A stretch at a time, until the region is forgotten. It can be cut anywhere, and repeated.
@@ -334,7 +309,11 @@ impl Admin {
             let page = self.fetch(first.request()).await;
             all.versions = page.map(|it| it.versions).unwrap_or_default();
         }
-        self.print_value(&all, |all| forgotten(&name, all, is_total))
+        let replication = self.fetch(api::GetReplication::new()).await;
+        all.loss_points = replication.map(|it| it.loss_points).unwrap_or_default();
+        self.print_value(&all, |all| {
+            forgotten(&name, all, is_total) + &safe_points::kept(&all.loss_points)
+        })
     }
 
     /// For people page by page, as they come: there may be many. For programs as one list.
@@ -373,6 +352,7 @@ fn forgotten(region: &str, all: &Forgotten, is_total: bool) -> String {
         blobs,
         lost,
         versions,
+        ..
     } = all;
     let removed = format!("removed region {region} ({blobs} objects or parts in this run)");
     if *lost == 0 && is_total {
@@ -382,8 +362,8 @@ fn forgotten(region: &str, all: &Forgotten, is_total: bool) -> String {
     format!(
         "{removed}: {at_least}{lost} objects or parts had no other copy\n{}\
          `holdfast admin replication lost` lists all lost objects, except those that only history or a fork \
-         holds. Restore their previous versions with `holdfast admin replication restore` or `holdfast admin \
-         snapshot restore BUCKET --newest-in REGION`, or upload them again\n",
+         holds. Restore their previous versions with `holdfast admin replication restore`, or upload them again. \
+         For a schedule that names a region, there is also `holdfast admin snapshot restore BUCKET --newest-in REGION`\n",
         pending(versions)
     )
 }

@@ -15,6 +15,7 @@ use holdfast_types::Region;
 use parking_lot::Mutex;
 
 use super::facts::Facts;
+use super::safe_points::{self, PointFacts};
 use super::text::listed;
 use crate::sampled::{QUERY_LIMIT, Sampled};
 use crate::snapshots;
@@ -36,6 +37,7 @@ pub(crate) struct HistoryFacts {
     /// The buckets that wait for a cut, each with the milliseconds that it has waited at least.
     pub(crate) due_cuts: Vec<(String, u64)>,
     pub(crate) pending_copies: Vec<PendingCopy>,
+    pub(crate) points: PointFacts,
 }
 
 impl HistoryFacts {
@@ -63,6 +65,7 @@ pub(super) struct HistorySource {
     pub(super) histories: Sampled<HistoryFacts>,
     /// Sampled apart, because its queries may be slow enough to be run seldom.
     pub(super) copies: Sampled<Vec<PendingCopy>>,
+    pub(super) points: Sampled<PointFacts>,
     /// By bucket and the time of its last cut.
     due_cuts: Arc<Waits<(String, Option<u64>)>>,
     /// By bucket, region and the cut of the newest snapshot that is complete there.
@@ -73,12 +76,15 @@ impl HistorySource {
     pub(super) async fn read(&self, metadata: &Metadata) -> HistoryFacts {
         let histories = read_histories(metadata.clone(), Arc::clone(&self.due_cuts));
         let copies = read_copies(metadata.clone(), Arc::clone(&self.pending_copies));
-        let (facts, pending_copies) = tokio::join!(
+        let (facts, pending_copies, points) = tokio::join!(
             self.histories.get(QUERY_LIMIT, histories),
             self.copies.get(QUERY_LIMIT, copies),
+            self.points
+                .get(QUERY_LIMIT, safe_points::read(metadata.clone())),
         );
         HistoryFacts {
             pending_copies,
+            points,
             ..facts
         }
     }
@@ -101,7 +107,7 @@ async fn read_histories(
             .map(|((bucket, _), waited_ms)| (bucket, waited_ms))
             .collect(),
         histories: Arc::new(histories),
-        pending_copies: Vec::new(),
+        ..HistoryFacts::default()
     })
 }
 
@@ -206,6 +212,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let history = &background.history;
     let mut findings = Vec::from_iter(full(history));
     findings.extend(late_cuts(history));
+    findings.extend(safe_points::findings(&history.points, facts));
     // An offline region's own finding includes its copies.
     let online = facts
         .regions()
@@ -275,7 +282,7 @@ fn late_copies(history: &HistoryFacts, region: &Region) -> Option<Finding> {
     Some(finding.about(Subject::region(region)))
 }
 
-fn buckets(names: &[&str]) -> String {
+pub(super) fn buckets(names: &[&str]) -> String {
     match names {
         [name] => format!("bucket {name}"),
         _ => format!("buckets {}", listed(names)),

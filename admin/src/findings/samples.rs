@@ -23,6 +23,7 @@ impl Admin {
             ("replication_backlog", self.metrics.lag.age()),
             ("secrets", sources.secret_warnings.age()),
             ("snapshot_copies", sources.history.copies.age()),
+            ("safe_points", sources.history.points.age()),
         ];
         ages.into_iter()
             .filter_map(|(name, age)| Some((name.to_owned(), age?.as_secs())))

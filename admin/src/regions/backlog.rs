@@ -13,6 +13,7 @@ use holdfast_metadata::regions::demand::DemandUsage;
 use holdfast_metadata::regions::{Lag, PendingPlace, PendingVersion};
 use holdfast_types::FragmentStore as _;
 
+use super::safe_points;
 use crate::error::AdminError;
 use crate::lag_history::complete_until_ms;
 use crate::listing::KeyFilter;
@@ -61,7 +62,24 @@ pub(super) async fn replication(
         }
     }
     let on_demand = admin.metadata.demand_usage().await?.into_iter();
+    let (metadata, mut filter) = (&admin.metadata, call.caller()?.key_filter(&admin.metadata));
+    let (mut pins, is_finished, regions) = tokio::try_join!(
+        metadata.pins(None),
+        metadata.is_upgrade_finished(),
+        metadata.regions()
+    )?;
+    for pin in &mut pins {
+        filter.hide(&pin.bucket, [&mut pin.prefix]).await?;
+    }
+    let (safe_points, loss_points) = tokio::try_join!(
+        safe_points::views(metadata, &lags.damaged, &mut filter),
+        safe_points::loss_views(metadata)
+    )?;
     let mut view = ReplicationView {
+        is_upgrade_unfinished: !is_finished && !regions.is_empty(),
+        safe_points,
+        loss_points,
+        pins,
         unreadable: admin.availability().await.map(|it| it.unreadable),
         totals: None,
         lag_history: match call.params.minutes.as_deref() {

@@ -38,7 +38,11 @@ fn view(catalog: &Catalog, bucket: &Bucket, snapshot: Snapshot) -> SnapshotView 
     }
 }
 
-async fn read(catalog: &Catalog, bucket: &Bucket, name: &SnapshotName) -> Reply<SnapshotView> {
+pub(crate) async fn read(
+    catalog: &Catalog,
+    bucket: &Bucket,
+    name: &SnapshotName,
+) -> Reply<SnapshotView> {
     let snapshot = catalog.metadata.snapshot(bucket, name).await?;
     Ok(view(catalog, bucket, snapshot))
 }

@@ -100,12 +100,16 @@ export async function replicationPage(params) {
       ) => [
         warnings(view),
         card("Backlog", null, plot(view), backlog(view)),
+        safePoints(view),
+        pins(view),
         pending && atRisk({ ...params, region }, pending),
       ],
     ),
     commands({
       "Backlog": holdfast("replication", "status"),
       "Objects that a region lacks": holdfast("replication", "pending", params.region ?? "REGION"),
+      "Continue from a safe point": holdfast("fork", "create", "BUCKET", "@REGION", "NEW-BUCKET"),
+      "Turn a bucket's safe points off": holdfast("bucket", "safe-points", "BUCKET", "off"),
     }),
   ];
 }
@@ -139,6 +143,15 @@ function warnings(view) {
         } lost with a region`,
         prose("list them with `holdfast admin replication lost`."),
       ),
+    view.is_upgrade_unfinished &&
+      notice("info", "Safe points and pins are off", prose("see `holdfast admin finish-upgrade`.")),
+    (view.loss_points ?? []).map((it) =>
+      notice(
+        "info",
+        `Snapshot ${it.snapshot} keeps ${it.bucket} as it was at ${date(it.taken_ms)}`,
+        prose("recover with `holdfast admin replication restore`, then delete it."),
+      )
+    ),
     view.unsearched.length > 0 &&
       notice(
         "info",
@@ -180,6 +193,60 @@ function backlog(view) {
     view.totals.owed > PAGE &&
     h("small.muted", `The first ${PAGE} of ${number(view.totals.owed)}: missed objectives, then the largest lags.`),
   ];
+}
+
+function safePoints({ safe_points: points, as_of_ms: now }) {
+  if (!points) return null;
+  const age = (it) => [
+    it.as_of_ms !== null
+      ? `${duration(Math.max(0, now - it.as_of_ms) / 1000)} ago`
+      : it.dropped_ms !== null
+      ? badge("Dropped for space", "warning")
+      : "None yet",
+    it.as_of_ms !== null && it.is_outdated && badge("By earlier rules"),
+    it.lost > 0 && badge(`${number(it.lost)} lost`, "critical"),
+    it.is_damaged && badge("Damaged copies", "warning"),
+  ];
+  return card(
+    "Safe points",
+    null,
+    h("p.muted", "If the other regions are lost, a bucket can return to this moment. The oldest come first."),
+    table([
+      ["Bucket", (it) => name(it.bucket), "main"],
+      ["Region", (it) => it.region],
+      ["Whole as of", age, "number"],
+      ["Bucket's points hold", (it) => bytes(it.kept.bytes), "number"],
+      ["Waits for", (it) => it.waits_for === null ? "" : name(it.waits_for), "wide"],
+    ], points),
+  );
+}
+
+const PIN_BADGES = {
+  "listing": ["Listing"],
+  "ready": ["Ready", "good"],
+  "over-budget": ["Over budget", "warning"],
+  "lost": ["Objects lost", "critical"],
+  "changing": ["Objects keep changing", "warning"],
+};
+
+function pins(view) {
+  if (!view.pins) return null;
+  const state = (it) =>
+    it.state === "copying"
+      ? progress({ done: it.ready_bytes, total: it.bytes, unit: "bytes" })
+      : badge(...PIN_BADGES[it.state]);
+  return card(
+    "Pins",
+    null,
+    table([
+      ["Prefix", (it) => name(`${it.bucket}/${it.prefix}`), "main"],
+      ["Region", (it) => it.region],
+      ["Name", (it) => it.name, "wide"],
+      ["Size", (it) => bytes(it.bytes), "number"],
+      ["State", state],
+      ["Expires", (it) => date(it.expires_ms), "wide"],
+    ], view.pins),
+  );
 }
 
 function atRisk(params, { versions, next }) {

@@ -29,7 +29,7 @@ use crate::run::{Begun, Run};
 const POLL: Duration = Duration::from_millis(500);
 
 /// How long a run waits for claimants that renew their claims but deliver nothing.
-const PATIENCE: Duration = Duration::from_secs(15);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The state that the gets of one reader share.
 #[derive(Default)]
@@ -83,7 +83,7 @@ impl Blobs {
     }
 }
 
-/// See the module.
+/// One run of a get that uses the spool.
 pub(super) struct SpooledRun {
     reading: Arc<Reading>,
     spool: Arc<dyn Spool>,
@@ -218,7 +218,7 @@ impl SpooledRun {
     }
 
     async fn await_claimant(&self, parts: &[Block], numbers: Numbers, began: Instant) -> Event {
-        if began.elapsed() >= PATIENCE {
+        if began.elapsed() >= WAIT_TIMEOUT {
             return Event::LookedUp(numbers, None);
         }
         let mut wait = Wait::ForFirst;

@@ -126,6 +126,7 @@ codes! {
     NoSuchLifecycleConfiguration 404 "The lifecycle configuration does not exist"
     NoSuchObjectLockConfiguration 404 "The specified object does not have a ObjectLock configuration"
     NoSuchPublicAccessBlockConfiguration 404 "The public access block configuration was not found"
+    NoSuchPin 404 "The specified pin does not exist."
     NoSuchSnapshot 404 "The specified snapshot does not exist."
     NoSuchTagSet 404 "The TagSet does not exist"
     NoSuchUpload 404 "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed."

@@ -57,7 +57,7 @@ impl BucketName {
             return Self::parse(text);
         };
         // `Point::parse` also accepts spaces and RFC 3339, which no bucket name has.
-        let point = Point::parse(point)
+        let point = Point::parse_fixed(point)
             .ok()
             .filter(|it| it.to_string().eq_ignore_ascii_case(point));
         match point {

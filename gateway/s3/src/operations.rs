@@ -289,9 +289,9 @@ macro_rules! operations {
 
             /// Gives a bucket other rules of who is told of what happens in it. A target that is not
             /// there is `InvalidArgument`.
-            write PutBucketNotificationConfiguration(PutBucketNotificationConfigurationInput) {
+            write PutBucketNotificationConfiguration(PutBucketNotificationConfigurationInput) -> PolicyWarnings {
                 method: put_bucket_notification_configuration,
-                answer: ok,
+                answer: response::ok_with_warnings,
             }
 
             /// Reads who is told of what happens in a bucket; that may be nobody.
@@ -364,6 +364,24 @@ macro_rules! operations {
             read ListChanges(ListChangesInput) -> ListChangesOutput {
                 method: list_changes,
                 answer: |asked, page| document(xml::snapshot::list_changes(asked, &page)),
+            }
+
+            /// Brings a prefix to a region and keeps it there, or renews that.
+            write CreatePin(PinInput) -> PinStatus {
+                method: create_pin,
+                answer: |pin| document(xml::pin::create_pin(pin)),
+            }
+
+            /// Lists a bucket's pins within a prefix.
+            read ListPins(PinInput) -> Pins {
+                method: list_pins,
+                answer: |asked, pins| document(xml::pin::list_pins(asked, &pins)),
+            }
+
+            /// Releases a pin.
+            write DeletePin(PinInput) {
+                method: delete_pin,
+                answer: no_content,
             }
 
             /// Replaces a bucket's policy.

@@ -111,6 +111,9 @@ impl Check<'_> {
             "s3:prefix" | "s3:delimiter" | "s3:max-keys" if lists => {
                 readable(facts.parameter(&key["s3:".len()..]))
             }
+            "s3:prefix" if matches!(operation, Op::CreatePin | Op::ListPins | Op::DeletePin) => {
+                readable(facts.parameter("prefix"))
+            }
             // A change feed has all keys, so it needs the right to list with any parameters.
             "s3:prefix" | "s3:delimiter" if operation == Op::ListChanges => Lookup::Unknown,
             "holdfast:servercopy" | "aws:viaawsservice" => flag(facts.is_server_copy),

@@ -94,6 +94,7 @@ const fn rule(kind: OperationKind) -> Rule {
         Op::ListSnapshots => on(Bucket, "holdfast:ListSnapshots"),
         Op::DeleteSnapshot => on(Bucket, "holdfast:DeleteSnapshot"),
         Op::ListChanges => on(Bucket, "holdfast:ReadChanges"),
+        Op::CreatePin | Op::ListPins | Op::DeletePin => on(Bucket, "holdfast:PinObjects"),
 
         Op::GetBucketLocation => on(Bucket, "s3:GetBucketLocation"),
         Op::GetBucketVersioning => on(Bucket, "s3:GetBucketVersioning"),
@@ -195,7 +196,9 @@ pub(super) fn all(
                 locks.then_some("s3:PutBucketVersioning"),
             ];
         }
-        Op::ListChanges => added[0] = Some(LIST_BUCKET),
+        Op::ListChanges | Op::CreatePin | Op::ListPins | Op::DeletePin => {
+            added[0] = Some(LIST_BUCKET)
+        }
         Op::GetObjectAttributes => added[0] = Some(self::main(Op::GetObject, version_id).action),
         Op::DeleteObject | Op::PutObjectRetention => {
             added[0] = is_true(header::BYPASS_GOVERNANCE).then_some(BYPASS);

@@ -133,6 +133,7 @@ impl Handler {
             blob,
             etag: etag.as_str().to_owned(),
             checksum: Some(convert::stored_checksum(&checksum)),
+            default_checksum: None,
         };
         let committed = self
             .publish(unpublished, self.metadata.put_part(command))

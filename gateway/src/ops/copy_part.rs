@@ -3,7 +3,8 @@
 //! Where the part is encrypted as its source is, and neither bucket is confined to regions, no byte is stored
 //! again: the part's slices are sub-slices of the source's. But its ETag is the MD5 of its bytes, as on AWS, and
 //! its checksum follows its upload, so the bytes are read through to compute the two; not where the part is a
-//! whole object whose ETag is an MD5 and whose checksum is the one that is needed. Whether the source is still there is decided by the command.
+//! whole object or one of its parts, and has an MD5 and the checksum that is needed.
+//! Whether the source is still there is decided by the command.
 
 use std::ops::Range;
 
@@ -63,7 +64,13 @@ impl Handler {
                     None => continue,
                 }
             }
-            let known = known_digests(&found.version, &range, algorithm)?;
+            let known = match found.version.parts {
+                None => known_digests(&found.version, &range, algorithm)?,
+                Some(_) => {
+                    self.digests_of_part(&found, &range, algorithm, &target)
+                        .await?
+                }
+            };
             let digests = match known {
                 Some(digests) => Some(digests),
                 None => self.digest(&input, &found, &range, algorithm).await?,
@@ -111,6 +118,27 @@ impl Handler {
             .check_copy_source(&etag, last_modified)?;
         let range = source_range(input.source_range, found.version.size)?;
         Ok((found, range))
+    }
+
+    /// The digests from the source's upload, if the range is one of its parts.
+    async fn digests_of_part(
+        &self,
+        found: &Found,
+        range: &Range<u64>,
+        algorithm: ChecksumAlgorithm,
+        target: &Target<'_>,
+    ) -> Result<Option<(ETag, Checksum)>, S3Error> {
+        let recorded = self.metadata.part_digests(found.version.uid, range).await;
+        let Some((etag, checksums)) = recorded.map_err(|error| target.error(error))? else {
+            return Ok(None);
+        };
+        for stored in &checksums {
+            let checksum = convert::part_checksum(stored)?;
+            if checksum.algorithm == algorithm {
+                return Ok(Some((convert::etag(&etag), checksum)));
+            }
+        }
+        Ok(None)
     }
 
     /// Reads the bytes through; `None` if the source has gone away.
@@ -188,8 +216,7 @@ fn known_digests(
     range: &Range<u64>,
     algorithm: ChecksumAlgorithm,
 ) -> Result<Option<(ETag, Checksum)>, S3Error> {
-    let is_md5 = source.parts.is_none()
-        && !source.attributes.has_foreign_etag
+    let is_md5 = !source.attributes.has_foreign_etag
         && source.etag.len() == 32
         && source.etag.bytes().all(|b| b.is_ascii_hexdigit());
     if *range != (0..source.size) || !is_md5 {

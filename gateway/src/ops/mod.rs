@@ -40,6 +40,7 @@ mod object_lock;
 mod overlay;
 mod owners;
 mod part;
+mod pins;
 mod plan;
 mod public_access;
 mod put;

@@ -5,8 +5,8 @@ use holdfast_metadata::notification::NotificationRule as StoredRule;
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::name::BucketName;
 use holdfast_s3::op::{
-    BucketInput, NotificationConfiguration, NotificationRule,
-    PutBucketNotificationConfigurationInput, TargetArn, TargetKind,
+    BucketInput, NotificationConfiguration, NotificationRule, PolicyWarnings,
+    PutBucketNotificationConfigurationInput, TargetArn, TargetKind, is_never_sent,
 };
 use uuid::Uuid;
 
@@ -18,7 +18,7 @@ impl Handler {
     pub(super) async fn put_bucket_notification_configuration(
         &self,
         input: PutBucketNotificationConfigurationInput,
-    ) -> Result<(), S3Error> {
+    ) -> Result<PolicyWarnings, S3Error> {
         // Checked before the names are, so that other accounts can't find out which exist.
         if let Some(rule) = input.configuration.rules().first() {
             let bucket = self.bucket_context(&input.bucket).await?;
@@ -45,7 +45,7 @@ impl Handler {
             .map_err(|e| Target::bucket(&input.bucket).error(e))?;
         let absent = rules.iter().find(|rule| missing.contains(&rule.webhook));
         match absent {
-            None => Ok(()),
+            None => Ok(unsent_events(&input)),
             Some(rule) => {
                 let kind = kind(rule)?;
                 let reason = format!("The destination {} does not exist", kind.word());
@@ -125,4 +125,24 @@ fn unreachable_target(arn: &str, reason: String) -> S3Error {
     S3Error::message(ErrorCode::InvalidArgument, message)
         .with("ArgumentName1", arn)
         .with("ArgumentValue1", reason)
+}
+
+/// Warns of the events that AWS sends and Holdfast does not. Few clients show the response's headers, so it logs too.
+fn unsent_events(input: &PutBucketNotificationConfigurationInput) -> PolicyWarnings {
+    let events = input
+        .configuration
+        .rules()
+        .iter()
+        .flat_map(|rule| &rule.events);
+    let unsent = std::collections::BTreeSet::from_iter(events.filter(|it| is_never_sent(it)));
+    let warn = |event: &String| {
+        tracing::warn!(bucket = %input.bucket, event, "a notification rule names an event that is never sent");
+        match event.starts_with("s3:Replication:") {
+            true => format!(
+                "{event} is never sent. To wait for copies, run `holdfast pin create --wait`"
+            ),
+            false => format!("{event} is never sent"),
+        }
+    };
+    PolicyWarnings(unsent.into_iter().map(warn).collect())
 }

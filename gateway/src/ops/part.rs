@@ -70,6 +70,16 @@ impl Handler {
                 (body, Some(hasher))
             }
         };
+        // A copy into an upload that names no algorithm needs this one, and would read the part over the link for it.
+        let by_default = ChecksumAlgorithm::Crc64Nvme;
+        let is_another = wanted.is_some_and(|(algorithm, _)| algorithm != by_default);
+        let (body, default_hasher) = match is_another && self.blobs.region_count() > 1 {
+            true => {
+                let (body, hasher) = hashed(body, by_default);
+                (body, Some(hasher))
+            }
+            false => (body, None),
+        };
         let written = self.write(&plan, body, &chosen).await?;
         let checksum = match extra {
             None => written.digests.checksum.clone(),
@@ -87,6 +97,7 @@ impl Handler {
             unpublished,
             ..
         } = written;
+        let stored = |checksum| convert::stored_checksum(&ObjectChecksum::full_object(checksum));
         let command = PutPart {
             op,
             upload: upload.id,
@@ -95,9 +106,8 @@ impl Handler {
             part_number: u32::from(input.part_number.get()),
             blob,
             etag: etag.as_str().to_owned(),
-            checksum: Some(convert::stored_checksum(&ObjectChecksum::full_object(
-                checksum,
-            ))),
+            checksum: Some(stored(checksum)),
+            default_checksum: default_hasher.map(|it| stored(it.finish())),
         };
         let committed = self
             .publish(unpublished, self.metadata.put_part(command))

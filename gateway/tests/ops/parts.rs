@@ -516,6 +516,7 @@ async fn object_of_many_parts(lab: &Lab, key: &str, count: u32) -> Vec<u8> {
                 blob: Some(blob),
                 etag: hex::encode(Md5::digest(&piece)),
                 checksum: None,
+                default_checksum: None,
             };
             (number, lab.metadata.put_part(part).await.unwrap().uid)
         }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
@@ -85,15 +86,25 @@ pub enum Point {
     Snapshot(SnapshotName),
     /// The newest cut of the window that was confirmed by this time, in seconds since 1970.
     Moment(u64),
+    /// The bucket's safe point in a region. It moves on within seconds, so S3 clients read it only under a name.
+    SafeIn(Region),
 }
 
 impl Point {
-    /// Parses a snapshot's name, or a time as `20261226t091500z` or by RFC 3339.
+    /// Parses a snapshot's name, `@REGION`, or a time as `20261226t091500z` or by RFC 3339.
     ///
     /// # Errors
     /// `Invalid`.
     pub fn parse(text: &str) -> Result<Self, HistoryError> {
         let (text, lower) = (text.trim(), text.trim().to_ascii_lowercase());
+        if let Some(region) = text.strip_prefix('@') {
+            let invalid = |_| {
+                HistoryError::Invalid(format!(
+                    "{text:?} is not a valid safe point: write it like @west"
+                ))
+            };
+            return Region::parse(region).map(Self::SafeIn).map_err(invalid);
+        }
         let time = if looks_like_time(&lower) {
             let format = format_description!("[year][month][day]t[hour][minute][second]z");
             PrimitiveDateTime::parse(&lower, format).map(PrimitiveDateTime::assume_utc)
@@ -112,6 +123,20 @@ impl Point {
         })
     }
 
+    /// Parses a point that stays the same from one request to the next.
+    ///
+    /// # Errors
+    /// `Invalid`.
+    pub fn parse_fixed(text: &str) -> Result<Self, HistoryError> {
+        match Self::parse(text)? {
+            point @ Self::SafeIn(_) => Err(HistoryError::Invalid(format!(
+                "a safe point moves on within seconds: name it with `holdfast admin snapshot create BUCKET NAME --from \
+                 {point}`, and read that snapshot"
+            ))),
+            point => Ok(point),
+        }
+    }
+
     /// The bucket name under which S3 clients read `bucket` at this point.
     #[must_use]
     pub fn alias(&self, bucket: &str) -> String {
@@ -123,6 +148,7 @@ impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Snapshot(name) => name.fmt(f),
+            Self::SafeIn(region) => write!(f, "@{region}"),
             Self::Moment(seconds) => f.write_str(&compact_time(seconds.saturating_mul(1000))),
         }
     }

@@ -198,7 +198,7 @@ pub enum PolicyError {
     NoRegions,
     /// A rule for copies on demand that could never make a copy.
     #[error(
-        "copies on demand need 1 to {} reads and a budget of more than 0 bytes",
+        "copies on demand need 1 to {} reads, or `never`, and a budget of more than 0 bytes",
         DemandRule::MAX_READS
     )]
     OnDemand,
@@ -279,7 +279,7 @@ impl Policy {
             }
         }
         for (at, rule) in self.on_demand.iter().enumerate() {
-            if !(1..=DemandRule::MAX_READS).contains(&rule.reads) || rule.budget_bytes == 0 {
+            if rule.reads > DemandRule::MAX_READS || rule.budget_bytes == 0 {
                 return Err(PolicyError::OnDemand);
             }
             if self.on_demand[..at]

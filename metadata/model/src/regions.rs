@@ -45,7 +45,7 @@ pub const MOST_LOST_COUNTED: u64 = 10_000;
 pub struct DemandRule {
     /// The region.
     pub region: Region,
-    /// How many reads in the region cause a copy.
+    /// How many reads in the region cause a copy, or [`DemandRule::NEVER`].
     pub reads: u32,
     /// The most bytes of such copies, without parity.
     pub budget_bytes: u64,
@@ -54,6 +54,74 @@ pub struct DemandRule {
 impl DemandRule {
     /// The highest value of `reads`.
     pub const MAX_READS: u32 = 1000;
+    /// The value of `reads` that leaves the whole budget to pins.
+    pub const NEVER: u32 = 0;
+}
+
+/// How far a pin is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PinState {
+    /// Its objects are being counted.
+    #[default]
+    Listing,
+    /// The region does not have all of them yet.
+    Copying,
+    /// The region has all of them.
+    Ready,
+    /// They don't fit into the budget. It continues if that changes.
+    OverBudget,
+    /// The region has all that were not lost with another region.
+    Lost,
+    /// The region has all but those that keep being replaced before they arrive.
+    Changing,
+}
+
+impl PinState {
+    /// Its name in responses.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Listing => "listing",
+            Self::Copying => "copying",
+            Self::Ready => "ready",
+            Self::OverBudget => "over-budget",
+            Self::Lost => "lost",
+            Self::Changing => "changing",
+        }
+    }
+}
+
+/// A prefix that is kept in a region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PinStatus {
+    /// The bucket.
+    pub bucket: String,
+    /// The region.
+    pub region: Region,
+    /// The prefix.
+    pub prefix: String,
+    /// Tells apart the pins of several jobs on one prefix. It may be empty.
+    pub name: String,
+    /// When it is released, unless it is renewed.
+    pub expires_ms: u64,
+    /// Its state.
+    pub state: PinState,
+    /// The objects that were found.
+    pub objects: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// The bytes that are known to be in the region.
+    pub ready_bytes: u64,
+    /// The bytes that it needs of the budget for copies on demand.
+    pub needed_bytes: u64,
+}
+
+impl PinStatus {
+    /// How long a pin lasts unless its request says otherwise.
+    pub const DEFAULT_SECONDS: u64 = 7 * 24 * 3600;
+    /// The longest time between two renewals.
+    pub const MAX_SECONDS: u64 = 365 * 24 * 3600;
 }
 
 /// Selects the objects that meet all its conditions. The default selects all.

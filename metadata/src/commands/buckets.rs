@@ -16,7 +16,7 @@ use crate::links::routes;
 use crate::model::{AccountRoom, Bucket, BucketId, BucketLock, Quota, RateLimited, Versioning};
 use crate::regions::destinations::BucketReplication;
 use crate::regions::tables::{copies, searches};
-use crate::snapshots::{forks, histories};
+use crate::snapshots::{forks, histories, safe_points};
 use crate::sql::{Row, Statement, Tx, values};
 
 #[async_trait]
@@ -174,12 +174,11 @@ pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region
         let left = tx
             .fetch_one(
                 "SELECT 1 FROM versions WHERE bucket_id = $1 UNION ALL \
-                 SELECT 1 FROM histories WHERE bucket_id = $1 UNION ALL \
                  SELECT 1 FROM uploads WHERE bucket_id = $1 AND state = 'open' LIMIT 1",
                 values![bucket.id.0],
             )
             .await?;
-        if left.is_some() {
+        if left.is_some() || !safe_points::give_way(tx, bucket.id).await? {
             return Err(MetadataError::BucketNotEmpty);
         }
     }

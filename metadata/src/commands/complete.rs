@@ -152,7 +152,7 @@ impl Apply for Staged<CompleteUpload> {
         );
         let mut reads = Reads::new();
         let staging = StagingRead::add(
-            tx.pin,
+            tx,
             &mut reads,
             place,
             Some(locks::upload_alone(&complete.upload)),

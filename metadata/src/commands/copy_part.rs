@@ -17,6 +17,7 @@ use crate::commands::publish::count_whole;
 use crate::error::{MetadataError, Result};
 use crate::model::{OpId, Part};
 use crate::regions::tables::copies;
+use crate::regions::{BytesOf, Turn};
 use crate::sql::{Statement, Tx, Writes, values};
 use crate::tables::layout_checks::{check_slices, has_class};
 use crate::versions::slices::{overlap, overlap_len, take_references};
@@ -37,7 +38,7 @@ impl Apply for CopyPart {
         let (source, range) = (&self.source, &self.range);
         let place = (self.bucket.as_str(), self.key.as_slice(), &self.upload);
         let (lock, read) = (locks::share_blobs_of(source), live_slices(source, range));
-        let (bucket, slices) = open_for_part(tx, place, Some(lock), Some(read)).await?;
+        let (upload, slices) = open_for_part(tx, place, Some(lock), Some(read)).await?;
         if tx.has_regions() {
             let can_not_share = copies::can_not_share(source, &self.bucket);
             if !tx.fetch_statement(&can_not_share).await?.is_empty() {
@@ -65,11 +66,17 @@ impl Apply for CopyPart {
             taken = Some(writes.add(take_references(source, range, &part)));
             writes.push(check_layouts(source, range));
         }
-        let mut changed = insert_part(tx, &bucket, &self.upload, &part, 0, writes).await?;
+        let mut changed =
+            insert_part(tx, &upload.bucket, &self.upload, (&part, None), 0, writes).await?;
         recorded.check(&mut changed)?;
         if taken.is_some_and(|taken| changed.take(taken) != slices) {
             return Err(MetadataError::SourceChanged);
         }
+        let early = (
+            upload.early_copies(&self.key, part.size),
+            BytesOf::Version(part.uid),
+        );
+        copies::owe_all(tx, &[early], Turn::Older).await?;
         Ok(part)
     }
 }

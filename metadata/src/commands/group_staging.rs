@@ -14,7 +14,7 @@ use crate::commands::{Apply, oldest_binary};
 use crate::error::{MetadataError, Result};
 use crate::groups::{GROUP_KEY, GroupState, GroupWrite, MAX_GROUP_WRITES};
 use crate::model::{Attributes, Bucket, ChangeEvent, LockState, Part, VersionId, Versioning};
-use crate::pin::Pin;
+use crate::regions::tables::copies::Policies;
 use crate::schema::OLDEST_WITH_GROUPS;
 use crate::sql::{Counts, Fetched, Reads, RowsHandle, Statement, Tx, Writes};
 use crate::tables::group_writes;
@@ -63,6 +63,7 @@ pub(crate) struct Staging<'s> {
     pub(crate) bucket: Bucket,
     /// The owner of the write's slices.
     pub(crate) uid: Uuid,
+    pub(crate) policies: Policies,
     group: &'s Uuid,
     key: &'s [u8],
 }
@@ -74,12 +75,13 @@ pub(crate) struct StagingRead<'s> {
     bucket: BucketRead,
     state: RowsHandle,
     other_writes: RowsHandle,
+    policies: Option<RowsHandle>,
 }
 
 impl<'s> StagingRead<'s> {
     /// Adds the locks of the bucket and the group, then `lock`, then the reads.
     pub(crate) fn add(
-        pin: Pin,
+        tx: &Tx<'_>,
         reads: &mut Reads<'s>,
         (bucket, group, key): (&'s str, &'s Uuid, &'s [u8]),
         lock: Option<Statement<'s>>,
@@ -88,9 +90,10 @@ impl<'s> StagingRead<'s> {
         Self {
             group,
             key,
-            bucket: BucketRead::add(pin, reads, bucket, locks),
+            bucket: BucketRead::add(tx.pin, reads, bucket, locks),
             state: reads.add(group_writes::state(bucket, group)),
             other_writes: reads.add(group_writes::count_others(group, key)),
+            policies: Policies::all(tx).map(|read| reads.add(read)),
         }
     }
 
@@ -108,6 +111,7 @@ impl<'s> StagingRead<'s> {
         Ok(Staging {
             bucket,
             uid: Uuid::now_v7(),
+            policies: Policies::read(self.policies.map(|read| rows.take(read)))?,
             group: self.group,
             key: self.key,
         })
@@ -122,7 +126,7 @@ impl<'s> Staging<'s> {
         lock: Option<Statement<'s>>,
     ) -> Result<Self> {
         let mut reads = Reads::new();
-        let staging = StagingRead::add(tx.pin, &mut reads, place, lock);
+        let staging = StagingRead::add(tx, &mut reads, place, lock);
         staging.read(&mut tx.fetch_batch(&reads).await?)
     }
 
@@ -166,7 +170,8 @@ impl<'s> Staging<'s> {
             0
         };
         let changed =
-            multipart::insert_part(tx, &self.bucket, self.group, &part, counted, with).await?;
+            multipart::insert_part(tx, &self.bucket, self.group, (&part, None), counted, with)
+                .await?;
         let staged = Published {
             version_id: write.version_id,
             last_modified_ms: part.last_modified_ms,

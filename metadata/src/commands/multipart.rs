@@ -13,8 +13,11 @@ use crate::commands::quota::{self, Growth};
 use crate::commands::release::{self, Place};
 use crate::commands::{Apply, buckets, policies};
 use crate::error::{MetadataError, Result};
-use crate::model::{Bucket, BucketId, BucketLock, OpId, Part, Upload, UploadState};
-use crate::regions::tables::copies;
+use crate::model::{
+    Attributes, Bucket, BucketId, BucketLock, OpId, Part, StoredChecksum, Upload, UploadState,
+};
+use crate::regions::destinations::Candidate;
+use crate::regions::tables::copies::{self, Owed, Policies};
 use crate::sql::{Counts, Reads, Row, Statement, Tx, Writes, values};
 use crate::storage_class::{self, is_aws_class};
 use crate::versions::dating::Dating;
@@ -117,8 +120,9 @@ impl Apply for PutPart {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Part> {
         let locks = outcomes::lock_of(self.blob.as_ref());
         let place = (self.bucket.as_str(), self.key.as_slice(), &self.upload);
-        let (bucket, _) = open_for_part(tx, place, locks, None).await?;
-        copies::check_admitted(&bucket, self.blob.as_ref())?;
+        let (upload, _) = open_for_part(tx, place, locks, None).await?;
+        let bucket = &upload.bucket;
+        copies::check_admitted(bucket, self.blob.as_ref())?;
         let part = Part {
             part_number: self.part_number,
             uid: Uuid::now_v7(),
@@ -133,11 +137,38 @@ impl Apply for PutPart {
             len: part.size,
         };
         let publishing = Publishing::new(tx, &self.op, self.blob.as_ref(), owner)?;
+        let early = upload.early_copies(&self.key, part.size);
         let mut writes = Writes::new();
         let publication = publishing.add_to(&mut writes);
-        let mut changed = insert_part(tx, &bucket, &self.upload, &part, 0, writes).await?;
+        if let Some(blob) = &self.blob {
+            writes.extend(early.new_blob(blob, tx.now_ms()));
+        }
+        let mut changed = insert_part(
+            tx,
+            bucket,
+            &self.upload,
+            (&part, self.default_checksum.as_ref()),
+            0,
+            writes,
+        )
+        .await?;
         publication.check(tx, &mut changed).await?;
         Ok(part)
+    }
+}
+
+/// An upload that stays open until the transaction ends.
+pub(crate) struct LockedUpload {
+    pub(crate) bucket: Bucket,
+    attributes: Attributes,
+    policies: Policies,
+}
+
+impl LockedUpload {
+    /// The regions that get a part at once, because they will get the object whatever its final size.
+    pub(crate) fn early_copies(&self, key: &[u8], part_size: u64) -> Owed {
+        let object = Candidate::at_every_size_from(key, &self.attributes, part_size);
+        self.policies.owed_early(&self.bucket, &object)
     }
 }
 
@@ -148,20 +179,29 @@ pub(crate) async fn open_for_part<'p>(
     (bucket, key, upload): (&'p str, &'p [u8], &'p Uuid),
     lock: Option<Statement<'p>>,
     read: Option<Statement<'p>>,
-) -> Result<(Bucket, Option<Row>)> {
+) -> Result<(LockedUpload, Option<Row>)> {
     let mut reads = Reads::new();
     let locks = std::iter::once(locks::share_upload(upload)).chain(lock);
     let bucket_read = BucketRead::add(tx.pin, &mut reads, bucket, locks);
     let state = reads.add(Statement::new(
-        "SELECT state FROM uploads WHERE upload_id = $1 AND key = $2 \
+        "SELECT state, attributes FROM uploads WHERE upload_id = $1 AND key = $2 \
          AND bucket_id = (SELECT bucket_id FROM buckets WHERE name = $3)",
         values![upload, key, bucket],
     ));
     let read = read.map(|read| reads.add(read));
+    let policies = Policies::all(tx).map(|read| reads.add(read));
     let mut rows = tx.fetch_batch(&reads).await?;
-    let bucket = bucket_read.read(&mut rows)?;
-    check_open(rows.row(state).as_ref())?;
-    Ok((bucket, read.and_then(|read| rows.row(read))))
+    let (bucket, state) = (bucket_read.read(&mut rows)?, rows.row(state));
+    check_open(state.as_ref())?;
+    let upload = LockedUpload {
+        bucket,
+        attributes: match state.filter(|_| policies.is_some()) {
+            Some(row) => row.json(1)?,
+            None => Attributes::default(),
+        },
+        policies: Policies::read(policies.map(|read| rows.take(read)))?,
+    };
+    Ok((upload, read.and_then(|read| rows.row(read))))
 }
 
 /// Inserts a part, or puts it in the place of the one that has its number. What else the command writes,
@@ -171,11 +211,14 @@ pub(crate) async fn insert_part(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
     upload: &Uuid,
-    part: &Part,
+    (part, default_checksum): (&Part, Option<&StoredChecksum>),
     counted_bytes: u64,
     with: Writes<'_>,
 ) -> Result<Counts> {
     let checksum = part.checksum.as_ref().map(super::json).transpose()?;
+    let default_checksum = default_checksum
+        .map(|it| super::json(&(&part.etag, it)))
+        .transpose()?;
     let more = |than: u64| Growth {
         part_bytes: part.size.cast_signed() - (counted_bytes + than).cast_signed(),
         ..Growth::default()
@@ -183,8 +226,8 @@ pub(crate) async fn insert_part(
     let mut writes = with;
     // Waits for another transaction that is just inserting the same number.
     let inserted = writes.add(Statement::new(
-        "INSERT INTO parts (upload_id, part_number, uid, size, etag, last_modified_ms, checksum) \
-         VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT (upload_id, part_number) DO NOTHING",
+        "INSERT INTO parts (upload_id, part_number, uid, size, etag, last_modified_ms, checksum, default_checksum) \
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8) ON CONFLICT (upload_id, part_number) DO NOTHING",
         values![
             upload,
             part.part_number,
@@ -192,7 +235,8 @@ pub(crate) async fn insert_part(
             part.size,
             &part.etag,
             part.last_modified_ms,
-            checksum.as_deref()
+            checksum.as_deref(),
+            default_checksum.as_deref()
         ],
     ));
     // A quota must know first whether it replaces another.
@@ -226,7 +270,7 @@ pub(crate) async fn insert_part(
     let mut writes = Writes::new();
     let dropped = Dropped::add(&mut writes, &replaced, tx.garbage_not_before_ms());
     writes.push(Statement::new(
-        "UPDATE parts SET uid = $3, size = $4, etag = $5, last_modified_ms = $6, checksum = $7 \
+        "UPDATE parts SET uid = $3, size = $4, etag = $5, last_modified_ms = $6, checksum = $7, default_checksum = $8 \
          WHERE upload_id = $1 AND part_number = $2",
         values![
             upload,
@@ -235,7 +279,8 @@ pub(crate) async fn insert_part(
             part.size,
             &part.etag,
             part.last_modified_ms,
-            checksum.as_deref()
+            checksum.as_deref(),
+            default_checksum.as_deref()
         ],
     ));
     writes.extend(quota::write(bucket, growth));

@@ -3,7 +3,10 @@
 use crate::cluster::SeenProcess;
 use crate::error::{MetadataError, Result};
 use crate::queries::cluster;
-use crate::schema::{OLDEST_WITH_BASE_DENIES, OLDEST_WITH_HISTORY, OLDEST_WITH_IDENTITY, at_least};
+use crate::schema::{
+    OLDEST_WITH_BASE_DENIES, OLDEST_WITH_HISTORY, OLDEST_WITH_IDENTITY, OLDEST_WITH_SAFE_POINTS,
+    at_least,
+};
 use crate::sql::{Tx, values};
 
 /// How long an older process that neither reports nor has stopped cleanly holds up access control and history. It may
@@ -21,6 +24,16 @@ pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<String> {
     Ok(row.map(|row| row.text(0)).transpose()?.unwrap_or_default())
 }
 
+/// Whether the features are on that no ordinary request may turn on: safe points and pins.
+pub(crate) async fn is_upgrade_finished(tx: &mut Tx<'_>) -> Result<bool> {
+    Ok(at_least(&current(tx).await?, OLDEST_WITH_SAFE_POINTS))
+}
+
+/// Turns those features on.
+pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<()> {
+    require(tx, OLDEST_WITH_SAFE_POINTS).await
+}
+
 /// Keeps binaries older than `release` from starting. `OlderProcess` while one still runs.
 pub(crate) async fn require(tx: &mut Tx<'_>, release: &'static str) -> Result<()> {
     let oldest = current(tx).await?;
@@ -33,6 +46,7 @@ pub(crate) async fn require(tx: &mut Tx<'_>, release: &'static str) -> Result<()
                 OLDEST_WITH_IDENTITY,
                 OLDEST_WITH_HISTORY,
                 OLDEST_WITH_BASE_DENIES,
+                OLDEST_WITH_SAFE_POINTS,
             ]
             .contains(&release)
                 && seen.seen_ms_ago < SILENT_COUNTS_MS);

@@ -12,6 +12,7 @@ use crate::commands::locks::{self, Lock};
 use crate::commands::{Apply, oldest_binary};
 use crate::error::{MetadataError, Result};
 use crate::model::{Policy, PolicyUse};
+use crate::regions::demand::DemandRule;
 use crate::regions::tables::searches;
 use crate::schema::{OLDEST_WITH_CLASSES, OLDEST_WITH_RULES};
 use crate::sql::{Statement, Tx, values};
@@ -106,6 +107,14 @@ async fn stored(tx: &mut Tx<'_>, policy: &Policy) -> Result<String> {
     }
     if policy.names_a_class() || !policy.on_demand.is_empty() {
         oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
+    }
+    if policy
+        .on_demand
+        .iter()
+        .any(|it| it.reads == DemandRule::NEVER)
+        && !oldest_binary::is_upgrade_finished(tx).await?
+    {
+        return Err(MetadataError::upgrade_unfinished("pins"));
     }
     super::json(policy)
 }

@@ -147,8 +147,13 @@ impl Apply for Staged<PutObject> {
             len: write.size,
         };
         let publishing = Publishing::new(tx, &put.op, blob, owner)?;
+        let object = Candidate::new(&put.key, &put.attributes, write.size);
+        let early = staging.policies.owed_early(&staging.bucket, &object);
         let mut writes = Writes::new();
         let publication = publishing.add_to(&mut writes);
+        if let Some(blob) = blob {
+            writes.extend(early.new_blob(blob, tx.now_ms()));
+        }
         let (mut changed, staged) = staging.finish(tx, write, writes).await?;
         publication.check(tx, &mut changed).await?;
         Ok(staged)
@@ -277,12 +282,7 @@ impl Apply for Staged<CopyObject> {
         let (copy, source) = (&self.write, &self.write.source);
         let place = (copy.bucket.as_str(), &self.group, copy.key.as_slice());
         let mut reads = Reads::new();
-        let staging = StagingRead::add(
-            tx.pin,
-            &mut reads,
-            place,
-            Some(locks::share_blobs_of(source)),
-        );
+        let staging = StagingRead::add(tx, &mut reads, place, Some(locks::share_blobs_of(source)));
         let found = reads.add(versions::by_uid(source));
         let slices = reads.add(live_slices(source));
         let can_not_share = reads.add(copies::can_not_share(source, &copy.bucket));

@@ -218,6 +218,22 @@ impl Metadata {
         )
     }
 
+    /// The ETag and the checksums of the part that has exactly these bytes of a completed object, if they were recorded.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn part_digests(
+        &self,
+        version_uid: Uuid,
+        range: &std::ops::Range<u64>,
+    ) -> Result<Option<(String, Vec<crate::model::StoredChecksum>)>> {
+        query!(
+            self.reader(Lookup),
+            versions::part_digests(&version_uid, range)
+        )
+    }
+
     /// One part of a completed object.
     ///
     /// # Errors

@@ -1,6 +1,9 @@
 //! Restores, forks, and the background work of history. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
 
+use std::collections::BTreeMap;
+
 use async_recursion::async_recursion as boxed;
+use futures::{StreamExt as _, stream};
 
 use super::{MAX_ROWS, Metadata, Result};
 use crate::error::MetadataError;
@@ -12,6 +15,9 @@ use crate::snapshots::prune::{self, Prune};
 use crate::snapshots::restore::{self, CancelRestore};
 use crate::snapshots::review::{self, Review, Work, update_flags};
 use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreRequest, copies};
+
+/// Buckets that are worked on at once, because the database may be far.
+const BUCKETS_AT_ONCE: usize = 4;
 
 impl Metadata {
     /// Takes the snapshot that undoes a restore, and leaves the rest to the worker. For a dry run see [`Self::diff`].
@@ -142,9 +148,16 @@ impl Metadata {
     /// The first one, if none made progress. So one damaged bucket does not stop the others.
     #[boxed]
     pub async fn maintain_history(&self) -> Result<usize> {
-        let (mut done, mut failure) = (0, None);
+        let mut by_bucket = BTreeMap::<_, Vec<_>>::new();
         for (work, bucket) in query!(self.reader, review::pending())? {
-            match self.do_history_work(work, bucket).await {
+            by_bucket.entry(bucket).or_default().push(work);
+        }
+        let outcomes = stream::iter(by_bucket)
+            .map(|(bucket, works)| self.work_in_turn(bucket, works))
+            .buffer_unordered(BUCKETS_AT_ONCE);
+        let (mut done, mut failure) = (0, None);
+        for outcome in outcomes.concat().await {
+            match outcome {
                 Ok(has_worked) => done += usize::from(has_worked),
                 Err(error @ (MetadataError::LeaseLost(_) | MetadataError::Unavailable(_))) => {
                     return Err(error);
@@ -153,6 +166,23 @@ impl Metadata {
             }
         }
         failure.filter(|_| done == 0).map_or(Ok(done), Err)
+    }
+
+    /// Pruning must not overlap its bucket's review, which may drop a cut whose writers it has not waited for.
+    async fn work_in_turn(&self, bucket: BucketId, works: Vec<Work>) -> Vec<Result<bool>> {
+        let mut outcomes = Vec::new();
+        for work in works {
+            let outcome = self.do_history_work(work, bucket).await;
+            let is_fatal = matches!(
+                outcome,
+                Err(MetadataError::LeaseLost(_) | MetadataError::Unavailable(_))
+            );
+            outcomes.push(outcome);
+            if is_fatal {
+                break;
+            }
+        }
+        outcomes
     }
 
     async fn do_history_work(&self, work: Work, bucket: BucketId) -> Result<bool> {

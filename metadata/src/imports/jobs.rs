@@ -4,6 +4,7 @@ use async_trait::async_trait;
 
 use super::place::RESERVED_SEQUENCES;
 use super::{Import, ImportJob, ImportPhase, SeenSettings, seen};
+use crate::bucket_mode::HistoryMode;
 use crate::bucket_mode::{BaseMode, Capability};
 use crate::commands::{Apply, buckets, json, oldest_binary};
 use crate::error::{MetadataError, Result};
@@ -11,6 +12,7 @@ use crate::links::{Destination, RoutePlan, registry, routes};
 use crate::links::{Pair, differences};
 use crate::model::{Bucket, BucketId, Retention, RetentionMode};
 use crate::schema::OLDEST_WITH_DIFFERENCES;
+use crate::snapshots::{histories, safe_points};
 use crate::sql::{Row, Tx, values};
 use crate::tables::heads;
 use crate::versions::write::{self, Writing};
@@ -42,7 +44,11 @@ pub(crate) async fn check_importable(tx: &mut Tx<'_>, bucket: &Bucket) -> Result
     if !list(tx, Some(bucket.id)).await?.is_empty() {
         return Err(bucket.not_importable("already has an import"));
     }
-    bucket.check_allows(Capability::Import)?;
+    let mut without_points = bucket.clone();
+    if !histories::is_used_by_user(tx, bucket.id).await? {
+        without_points.mode.history = HistoryMode::Off;
+    }
+    without_points.check_allows(Capability::Import)?;
     let sql = "SELECT 1 FROM versions WHERE bucket_id = $1 LIMIT 1";
     match tx.fetch_one(sql, values![bucket.id.0]).await? {
         Some(_) => Err(bucket.not_importable("already has objects here")),
@@ -82,6 +88,8 @@ impl Apply for StartImport {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         oldest_binary::require(tx, OLDEST_WITH_DIFFERENCES).await?;
         let mut bucket = buckets::lock_alone(tx, &self.bucket).await?;
+        // First, because it takes the lock that a new snapshot needs.
+        safe_points::give_way(tx, bucket.id).await?;
         check_importable(tx, &bucket).await?;
         registry::hold(tx, &self.link).await?;
         let after_sequence = Some(raise_sequences(tx, bucket.id).await?);
@@ -93,6 +101,7 @@ impl Apply for StartImport {
         bucket.mode = bucket
             .set_mode(tx, |it| {
                 it.base = BaseMode::Import;
+                it.history = HistoryMode::Off;
                 it.has_foreign_ids = true;
             })
             .await?;

@@ -2,11 +2,11 @@
 
 use holdfast_types::BlobId;
 
-use crate::bucket_mode::BucketMode;
 use crate::error::Result;
 use crate::groups::GroupWrite;
 use crate::model::{Attributes, BucketLock};
 use crate::reencode::{BlobOwner, BlobOwners};
+use crate::snapshots::histories::has_users_history;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
 /// The owners of each blob, in one round trip.
@@ -20,9 +20,12 @@ pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Bl
 /// Fallbacks and references that wait for their release give a row without a bucket.
 fn of_blob(blob: &BlobId) -> Statement<'_> {
     Statement::new(
-        "SELECT buckets.policy, COALESCE(versions.key, kept.key, staged.key, uploads.key), \
+        concat!(
+            "SELECT buckets.policy, COALESCE(versions.key, kept.key, staged.key, uploads.key), \
          COALESCE(versions.attributes, kept.attributes, uploads.attributes), staged.detail, \
-         buckets.history_flags, buckets.object_lock \
+         CAST(CASE WHEN buckets.history_flags IS NOT NULL AND ",
+            has_users_history!("buckets.bucket_id"),
+            " THEN 1 ELSE 0 END AS BIGINT), buckets.object_lock \
          FROM (SELECT DISTINCT owner FROM slices WHERE blob_id = $1 LIMIT $2) AS refs \
          LEFT JOIN versions ON versions.uid = refs.owner \
          LEFT JOIN kept_versions AS kept ON kept.uid = refs.owner \
@@ -30,7 +33,8 @@ fn of_blob(blob: &BlobId) -> Statement<'_> {
          LEFT JOIN uploads ON uploads.upload_id = parts.upload_id AND uploads.state = 'open' \
          LEFT JOIN group_writes AS staged ON staged.uid = refs.owner AND staged.group_id = uploads.upload_id \
          LEFT JOIN buckets ON buckets.bucket_id = COALESCE(versions.bucket_id, kept.bucket_id, uploads.bucket_id) \
-         ORDER BY refs.owner",
+         ORDER BY refs.owner"
+        ),
         values![blob, BlobOwners::LIMIT + 1],
     )
 }
@@ -46,8 +50,8 @@ fn read(rows: &[Row]) -> Result<BlobOwners> {
             Ok(Some(staged)) => staged.attributes,
             _ => row.json(2).unwrap_or_default(),
         };
-        is_protected |= BucketMode::from_bits(row.optional_number(4)?).has_history()
-            || BucketLock::read(row.optional_text(5)?.as_deref()) != BucketLock::Off;
+        is_protected |=
+            row.truth(4)? || BucketLock::read(row.optional_text(5)?.as_deref()) != BucketLock::Off;
         known.push(BlobOwner {
             key: row.bytes(1)?,
             storage_class: attributes.storage_class,

@@ -203,6 +203,29 @@ pub(crate) async fn object_parts(
     rows.iter().map(read_part).collect()
 }
 
+/// The ETag and the checksums of the part of a completed object that has exactly these bytes, if it has recorded them.
+pub(crate) async fn part_digests(
+    tx: &mut Tx<'_>,
+    uid: &Uuid,
+    range: &std::ops::Range<u64>,
+) -> Result<Option<(String, Vec<crate::model::StoredChecksum>)>> {
+    let sql = "SELECT etag, checksum, default_checksum FROM object_parts WHERE owner = $1 AND start = $2 AND size = $3 \
+               AND part_number = (SELECT part_number FROM slices WHERE owner = $1 AND start = $2) \
+               AND etag IS NOT NULL";
+    let row = tx
+        .fetch_one(sql, values![uid, range.start, range.end - range.start])
+        .await?;
+    let read = |row: Row| {
+        let (etag, by_default) = (row.text(0)?, row.optional_json::<(String, _)>(2)?);
+        let checksums = [
+            row.optional_json(1)?,
+            by_default.filter(|it| it.0 == etag).map(|it| it.1),
+        ];
+        Ok((etag, checksums.into_iter().flatten().collect()))
+    };
+    row.map(read).transpose()
+}
+
 /// One part of a completed object.
 pub(crate) async fn object_part(
     tx: &mut Tx<'_>,

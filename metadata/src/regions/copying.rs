@@ -9,6 +9,18 @@ use crate::model::{BucketId, StoredChecksum};
 use crate::reencode::BlobOwners;
 use crate::regions::Turn;
 
+/// The id under which the parts of a bucket's open uploads are queued. No bucket has it.
+#[must_use]
+pub const fn early_queue(bucket: BucketId) -> BucketId {
+    BucketId(-bucket.0)
+}
+
+/// See [`early_queue`].
+#[must_use]
+pub const fn is_early_queue(queue: BucketId) -> bool {
+    queue.0 < 0
+}
+
 /// What a region is owed of one bucket at one priority, oldest first.
 pub type OwedList = (BucketId, Turn);
 

@@ -74,6 +74,8 @@ pub struct DemandUsage {
     pub dropped: u64,
     /// Whether the policy also names the region for full copies, and the backfill may still promote some of these.
     pub awaits_backfill: bool,
+    /// Whether copies of a released pin wait to be dropped.
+    pub has_released: bool,
 }
 
 impl DemandUsage {

@@ -24,6 +24,9 @@ pub struct BucketReplication {
     pub rules: Vec<ReplicationRule>,
     /// Regions that are down and that its writes do not wait for. They are still owed the bytes.
     pub waived: Vec<Region>,
+    /// Whether it has opted out of safe points.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_no_safe_points: bool,
 }
 
 /// Sends some objects of a bucket to a region.
@@ -107,6 +110,19 @@ impl<'o> Candidate<'o> {
             key,
             attributes,
             sizes: size..=size,
+            written_ms: None,
+        }
+    }
+
+    /// An unfinished object of at least `size` bytes. It matches only a filter that all its possible sizes pass.
+    #[must_use]
+    pub const fn at_every_size_from(key: &'o [u8], attributes: &'o Attributes, size: u64) -> Self {
+        // Filters compare their lower bound with the range's end, and their upper bound with its start.
+        let sizes = RangeInclusive::new(u64::MAX, size);
+        Self {
+            key,
+            attributes,
+            sizes,
             written_ms: None,
         }
     }

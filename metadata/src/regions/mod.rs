@@ -10,6 +10,7 @@ pub mod bandwidth;
 pub mod copying;
 pub mod demand;
 pub mod destinations;
+pub mod pins;
 
 pub(crate) mod commands {
     pub(crate) mod bandwidth;
@@ -76,7 +77,7 @@ pub enum Turn {
     Awaited,
     /// What was written.
     Written,
-    /// What was there before its policy named the region.
+    /// What was there before its policy named the region; also copies on demand, and the parts of open uploads.
     Older,
 }
 
@@ -201,6 +202,8 @@ pub struct Lags {
     pub owed: Vec<Lag>,
     /// Where it is not known yet which older objects are missing.
     pub unsearched: Vec<Unsearched>,
+    /// The regions and buckets of `owed` that have a copy which is damaged beyond its parity.
+    pub damaged: std::collections::BTreeSet<(Region, String)>,
     /// Where an objective was ever missed.
     pub missed: Vec<MissedObjective>,
     /// How many versions were lost with regions that were given up, up to [`MOST_LOST_COUNTED`].

@@ -159,17 +159,23 @@ const STEPS: &[Step] = &[
             include_str!("0020_imports.sql")
         ),
     },
+    Step {
+        version: 21,
+        oldest_binary: "0.2.0",
+        only_adds: true,
+        sql: include_str!("0021_far_regions.sql"),
+    },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 21,
+        version: 22,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 22,
+        version: 23,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",
@@ -212,6 +218,9 @@ pub(crate) const OLDEST_WITH_DIFFERENCES: &str = "0.13.0";
 
 /// The oldest binary that knows session tags and a provider's settings about claims: others would miss a Deny on them.
 pub(crate) const OLDEST_WITH_CLAIMS: &str = "0.13.0";
+
+/// The oldest binary that knows safe points and pins: others would free the bytes of a point, and drop pinned copies.
+pub(crate) const OLDEST_WITH_SAFE_POINTS: &str = "0.19.0";
 
 /// This binary's version.
 pub(crate) const OURS: &str = env!("CARGO_PKG_VERSION");

@@ -4,6 +4,8 @@
 //! arrived, and waits at the first page that has not. Only then is the snapshot complete there. If an earlier snapshot is
 //! complete in the region, both walks cover only the keys that were written since.
 
+use std::collections::HashSet;
+
 use async_trait::async_trait;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
@@ -15,7 +17,7 @@ use super::view::View;
 use super::{DiffCursor, diff, listing};
 use crate::commands::{Apply, buckets, json};
 use crate::error::Result;
-use crate::model::{BucketId, Version};
+use crate::model::{Bucket, BucketId, Version};
 use crate::regions::destinations::{Candidate, Destination};
 use crate::regions::queries::regions::region;
 use crate::regions::tables::copies::{self, Policies};
@@ -96,8 +98,14 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Cop
         lacking: Vec::new(),
     };
     if let Some(progress) = &step.before {
-        let (objects, next) =
-            next_objects(tx, step.cut, row.optional_number(2)?, &progress.at).await?;
+        let (objects, next) = next_objects(
+            tx,
+            step.cut,
+            row.optional_number(2)?,
+            &progress.at,
+            OBJECTS_AT_ONCE,
+        )
+        .await?;
         step.lacking = lacking(tx, &step.region, objects).await?;
         let is_checking = progress.is_checking;
         step.after = match next {
@@ -117,18 +125,20 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Cop
     Ok(Some(step))
 }
 
-async fn next_objects(
+/// A page of the cut's objects, or only of those that were written after the cut `since`.
+pub(super) async fn next_objects(
     tx: &mut Tx<'_>,
     cut: Cut,
     since: Option<u64>,
     at: &DiffCursor,
+    limit: usize,
 ) -> Result<(Vec<Version>, Option<DiffCursor>)> {
     let view = View::of_cut(tx, cut.bucket, cut.number).await?;
     let Some(since) = since else {
-        let (objects, next) = listing::walk(tx, &view, &at.key, OBJECTS_AT_ONCE).await?;
+        let (objects, next) = listing::walk(tx, &view, &at.key, limit).await?;
         return Ok((objects, next.map(|key| DiffCursor { cut: 0, key })));
     };
-    let written = diff::written(tx, &view, since, &[], Some(at), OBJECTS_AT_ONCE).await?;
+    let written = diff::written(tx, &view, since, &[], Some(at), limit).await?;
     Ok((
         written
             .entries
@@ -140,11 +150,7 @@ async fn next_objects(
 }
 
 /// The objects of which the region does not have all bytes.
-async fn lacking(
-    tx: &mut Tx<'_>,
-    region: &Region,
-    mut objects: Vec<Version>,
-) -> Result<Vec<Version>> {
+async fn lacking(tx: &mut Tx<'_>, region: &Region, objects: Vec<Version>) -> Result<Vec<Version>> {
     static LACKING: ListSql = ListSql::new(
         &[Column::Bytes("uid")],
         concat!(
@@ -153,16 +159,52 @@ async fn lacking(
             ") IS NULL"
         ),
     );
+    selected_by(tx, &LACKING, region, objects).await
+}
+
+/// The objects whose `uid` a statement gives. `$1` lists them all, and `$2` is the region.
+pub(super) async fn selected_by(
+    tx: &mut Tx<'_>,
+    sql: &'static ListSql,
+    region: &Region,
+    mut objects: Vec<Version>,
+) -> Result<Vec<Version>> {
+    if objects.is_empty() {
+        return Ok(objects);
+    }
     let uids = list(objects.iter().map(|it| [hex::encode(it.uid.as_bytes())]))?;
     let rows = tx
-        .fetch(LACKING.text(tx.dialect()), values![&uids, region.as_str()])
+        .fetch(sql.text(tx.dialect()), values![&uids, region.as_str()])
         .await?;
-    let uids = rows
-        .iter()
-        .map(|row| row.uuid(0))
-        .collect::<Result<Vec<_>, _>>()?;
+    let uids = rows.iter().map(|row| row.uuid(0));
+    let uids = uids.collect::<Result<HashSet<_>, _>>()?;
     objects.retain(|it| uids.contains(&it.uid));
     Ok(objects)
+}
+
+/// Queues the blobs of these objects for a region, at the priority of a backfill.
+pub(super) async fn queue(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    region: &Region,
+    objects: &[Version],
+) -> Result<()> {
+    if objects.is_empty() {
+        return Ok(());
+    }
+    let (policies, mut debts) = (Policies::fetch(tx).await?, Vec::new());
+    for object in objects {
+        let mut owed = policies.owed(
+            bucket,
+            &Candidate::new(&object.key, &object.attributes, object.size),
+        );
+        owed.to = vec![Destination {
+            region: region.clone(),
+            objective_seconds: None,
+        }];
+        debts.push((owed, BytesOf::Version(object.uid)));
+    }
+    copies::owe_all(tx, &debts, Turn::Older).await
 }
 
 #[async_trait]
@@ -202,18 +244,6 @@ impl Apply for CopyStep {
         if after.is_none() {
             request_review(tx, id).await?;
         }
-        let (policies, mut debts) = (Policies::fetch(tx).await?, Vec::new());
-        for object in &self.lacking {
-            let mut owed = policies.owed(
-                &bucket,
-                &Candidate::new(&object.key, &object.attributes, object.size),
-            );
-            owed.to = vec![Destination {
-                region: self.region.clone(),
-                objective_seconds: None,
-            }];
-            debts.push((owed, BytesOf::Version(object.uid)));
-        }
-        copies::owe_all(tx, &debts, Turn::Older).await
+        queue(tx, &bucket, &self.region, &self.lacking).await
     }
 }

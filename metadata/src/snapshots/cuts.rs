@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use holdfast_model::point::time_text;
 
 use super::histories::HistoryRow;
-use super::{HistoryError, Point};
+use super::{HistoryError, Point, safe_points};
 use crate::commands::Apply;
 use crate::commands::locks;
 use crate::error::Result;
@@ -25,26 +25,86 @@ pub(crate) struct Cut {
     pub(crate) number: u64,
 }
 
-/// Whether a fork, a running restore or a pending copy needs the row `cuts`.
+/// Whether a fork, a running restore or a pending copy needs the row `$cuts`.
 macro_rules! is_used_by_job {
-    () => {
-        "((SELECT 1 FROM forks WHERE base_bucket_id = cuts.bucket_id AND base_cut = cuts.cut LIMIT 1) IS NOT NULL \
-         OR (SELECT 1 FROM restores WHERE restores.bucket_id = cuts.bucket_id AND is_running = 1 \
-         AND cuts.cut IN (restores.cut, undo_cut)) IS NOT NULL \
-         OR (SELECT 1 FROM snapshot_copies AS copies WHERE copies.bucket_id = cuts.bucket_id \
-         AND complete_ms IS NULL AND since_cut = cuts.cut LIMIT 1) IS NOT NULL)"
+    ($cuts:literal) => {
+        concat!(
+            "((SELECT 1 FROM forks WHERE base_bucket_id = ",
+            $cuts,
+            ".bucket_id AND base_cut = ",
+            $cuts,
+            ".cut LIMIT 1) IS NOT NULL \
+             OR (SELECT 1 FROM restores WHERE restores.bucket_id = ",
+            $cuts,
+            ".bucket_id AND is_running = 1 \
+             AND ",
+            $cuts,
+            ".cut IN (restores.cut, undo_cut)) IS NOT NULL \
+             OR (SELECT 1 FROM snapshot_copies AS copies WHERE copies.bucket_id = ",
+            $cuts,
+            ".bucket_id \
+             AND complete_ms IS NULL AND since_cut = ",
+            $cuts,
+            ".cut LIMIT 1) IS NOT NULL)"
+        )
     };
 }
-pub(super) use is_used_by_job;
 
-/// The next cut after the row `cuts`, or else `$2`.
-macro_rules! next_cut {
-    () => {
-        "COALESCE((SELECT MIN(later.cut) FROM cuts AS later WHERE later.bucket_id = cuts.bucket_id \
-         AND later.cut > cuts.cut), $2)"
+/// Whether a user's snapshot, the window or a job needs the row `$cuts`. Other cuts are safe points, or about to be dropped.
+macro_rules! is_users_cut {
+    ($cuts:literal) => {
+        concat!(
+            "((SELECT 1 FROM histories WHERE histories.bucket_id = ",
+            $cuts,
+            ".bucket_id AND window_cut <= ",
+            $cuts,
+            ".cut) IS NOT NULL \
+             OR (SELECT 1 FROM snapshots WHERE snapshots.bucket_id = ",
+            $cuts,
+            ".bucket_id \
+             AND snapshots.cut = ",
+            $cuts,
+            ".cut AND NOT (",
+            $crate::snapshots::safe_points::recover::is_loss_point!(),
+            ") LIMIT 1) IS NOT NULL OR ",
+            $crate::snapshots::cuts::is_used_by_job!($cuts),
+            ")"
+        )
     };
 }
-pub(super) use next_cut;
+
+/// Whether the row `$cuts` is a safe point, is being checked to become one, or was one when a region was given up.
+macro_rules! is_point {
+    ($cuts:literal) => {
+        concat!(
+            "((SELECT 1 FROM safe_points WHERE safe_points.bucket_id = ",
+            $cuts,
+            ".bucket_id \
+             AND ",
+            $cuts,
+            ".cut IN (safe_points.cut, next_cut) LIMIT 1) IS NOT NULL \
+             OR (SELECT 1 FROM snapshots WHERE snapshots.bucket_id = ",
+            $cuts,
+            ".bucket_id AND snapshots.cut = ",
+            $cuts,
+            ".cut AND ",
+            $crate::snapshots::safe_points::recover::is_loss_point!(),
+            " LIMIT 1) IS NOT NULL)"
+        )
+    };
+}
+
+/// The next cut after the row `cuts`, or else `$2`. While `$skips` holds, cuts that only safe points need don't count.
+macro_rules! next_cut {
+    ($skips:literal) => {
+        concat!(
+            "COALESCE((SELECT later.cut FROM cuts AS later WHERE later.bucket_id = cuts.bucket_id AND later.cut > cuts.cut \
+             AND NOT (", $skips, " AND ", $crate::snapshots::cuts::is_point!("later"), " AND NOT ",
+            $crate::snapshots::cuts::is_users_cut!("later"), ") ORDER BY later.cut LIMIT 1), $2)"
+        )
+    };
+}
+pub(crate) use {is_point, is_used_by_job, is_users_cut, next_cut};
 
 /// Adds a cut. The caller has locked `history`, and saves it.
 pub(super) async fn insert(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<Cut> {
@@ -75,30 +135,22 @@ impl Apply for Confirm {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        // The time must not be before that of any write in the cut, by any process's clock.
+        let now_ms = tx.now_ms() + tx.dates_apart_ms();
+        let mut writes = Vec::new();
         for cut in &self.0 {
-            let history = HistoryRow::lock(tx, cut.bucket).await?;
-            let is_pending =
-                |it: &HistoryRow| (it.confirmed_cut + 1..=it.last_cut).contains(&cut.number);
-            let Some(mut history) = history.filter(is_pending) else {
-                continue;
-            };
-            // The time must not be before that of any write in the cut, by any process's clock.
-            let now_ms = tx.now_ms() + tx.dates_apart_ms();
-            history.confirmed_ms = history.confirmed_ms.max(now_ms);
-            tx.execute(
-                "UPDATE cuts SET confirmed_ms = $4 WHERE bucket_id = $1 AND cut > $2 AND cut <= $3",
-                values![
-                    cut.bucket.0,
-                    history.confirmed_cut,
-                    cut.number,
-                    history.confirmed_ms
-                ],
-            )
-            .await?;
-            history.confirmed_cut = cut.number;
-            history.save(tx).await?;
+            writes.push(Statement::new(
+                "UPDATE histories SET confirmed_cut = $2, confirmed_ms = CASE WHEN confirmed_ms > $3 THEN confirmed_ms \
+                 ELSE $3 END WHERE bucket_id = $1 AND confirmed_cut < $2 AND last_cut >= $2",
+                values![cut.bucket.0, cut.number, now_ms],
+            ));
+            writes.push(Statement::new(
+                "UPDATE cuts SET confirmed_ms = (SELECT confirmed_ms FROM histories WHERE bucket_id = $1) \
+                 WHERE bucket_id = $1 AND confirmed_ms IS NULL AND cut <= (SELECT confirmed_cut FROM histories WHERE bucket_id = $1)",
+                values![cut.bucket.0],
+            ));
         }
-        Ok(())
+        tx.fetch_in_turn(&writes).await
     }
 }
 
@@ -106,6 +158,7 @@ impl Apply for Confirm {
 pub(super) async fn resolve(tx: &mut Tx<'_>, bucket: &Bucket, point: &Point) -> Result<u64> {
     let name = match point {
         Point::Moment(seconds) => return at_moment(tx, bucket, seconds.saturating_mul(1000)).await,
+        Point::SafeIn(region) => return safe_points::cut_in(tx, bucket, region).await,
         Point::Snapshot(name) => name,
     };
     let sql = "SELECT cut FROM snapshots WHERE bucket_id = $1 AND name = $2 \
@@ -169,16 +222,25 @@ pub(super) async fn drop_unneeded(
     let (bucket, end) = (history.bucket.0, history.last_cut + 1);
     let sql = concat!(
         "SELECT cut, ",
-        next_cut!(),
-        " FROM cuts WHERE bucket_id = $1 AND cut < $3 AND (SELECT 1 FROM snapshots \
-         WHERE snapshots.bucket_id = cuts.bucket_id AND snapshots.cut = cuts.cut LIMIT 1) IS NULL AND NOT ",
-        is_used_by_job!(),
+        next_cut!("$5 = 1"),
+        " FROM cuts WHERE bucket_id = $1 AND cut < $3 AND NOT ",
+        is_users_cut!("cuts"),
+        " AND NOT ",
+        is_point!("cuts"),
         " ORDER BY cut LIMIT $4"
     );
+    // Versions that only a safe point needs from now on must stop counting towards a size limit.
+    let has_limit = u64::from(history.settings.max_bytes.is_some());
     let rows = tx
         .fetch(
             sql,
-            values![bucket, end, history.window_cut.unwrap_or(end), limit],
+            values![
+                bucket,
+                end,
+                history.window_cut.unwrap_or(end),
+                limit,
+                has_limit
+            ],
         )
         .await?;
     let mut batch = Reads::new();
@@ -187,7 +249,9 @@ pub(super) async fn drop_unneeded(
         batch.extend([
             Statement::new("DELETE FROM cuts WHERE bucket_id = $1 AND cut = $2", values![bucket, cut]),
             Statement::new(
-                "INSERT INTO dropped_cuts (bucket_id, cut, until_cut, after_cut, after_key) VALUES ($1, $2, $3, $2, $4)",
+                "INSERT INTO dropped_cuts (bucket_id, cut, until_cut, after_cut, after_key) VALUES ($1, $2, $3, $2, $4) \
+                 ON CONFLICT (bucket_id, cut) DO UPDATE SET after_cut = $2, after_key = $4, \
+                 until_cut = CASE WHEN $3 > dropped_cuts.until_cut THEN $3 ELSE dropped_cuts.until_cut END",
                 values![bucket, cut, until, &b""[..]],
             ),
         ]);

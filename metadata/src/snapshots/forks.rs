@@ -65,6 +65,8 @@ impl Apply for CreateFork {
         take::require_bucket(tx, base.id).await?;
         let cut = cuts::resolve(tx, &base, &self.point).await?;
         check_base(tx, &base).await?;
+        let (bucket, number) = (base.id, cut);
+        super::safe_points::recount(tx, cuts::Cut { bucket, number }).await?;
         base_denies::set(tx, fork.id, self.denies).await?;
         fork.set_mode(tx, |it| it.base = BaseMode::Fork).await?;
         let sql = "UPDATE buckets SET encryption = $2 WHERE bucket_id = $1";

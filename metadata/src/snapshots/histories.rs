@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use holdfast_model::history_settings::check_lock_end;
 
-use super::{History, HistoryError, HistorySettings, Kept, cuts, feed, forks, named};
+use super::{History, HistoryError, HistorySettings, Kept, cuts, feed, forks, named, safe_points};
 use crate::bucket_mode::{BucketMode, Capability, HistoryMode};
 use crate::commands::{Apply, buckets, json, oldest_binary};
 use crate::error::{MetadataError, Result};
@@ -26,13 +26,16 @@ pub(crate) struct HistoryRow {
     pub(super) schedule_due_ms: Option<u64>,
     pub(super) review_due_ms: Option<u64>,
     pub(super) kept: Kept,
+    /// Versions that only safe points hold. They count towards no limit.
+    pub(super) kept_for_points: Kept,
 }
 
 macro_rules! select_row {
     ($lock:literal) => {
         concat!(
             "SELECT bucket_id, settings, last_cut, confirmed_cut, confirmed_ms, window_cut, schedule_due_ms, \
-             review_due_ms, kept_versions, kept_bytes FROM histories WHERE bucket_id = $1",
+             review_due_ms, kept_versions, kept_bytes, COALESCE(point_versions, 0), COALESCE(point_bytes, 0) \
+             FROM histories WHERE bucket_id = $1",
             $lock
         )
     };
@@ -46,6 +49,32 @@ macro_rules! has_uncut_changes {
     };
 }
 pub(super) use has_uncut_changes;
+
+/// The default settings, as they are stored.
+macro_rules! default_settings {
+    () => {
+        r#"{"window_seconds":null,"window_locked_until_ms":null,"schedules":[],"max_bytes":null,"feed_seconds":null}"#
+    };
+}
+
+/// Whether the bucket `$bucket` has settings for history, snapshots or forks. Safe points don't count: they rule out nothing.
+macro_rules! has_users_history {
+    ($bucket:literal) => {
+        concat!(
+            "(SELECT 1 FROM histories AS used WHERE used.bucket_id = ", $bucket, " AND (used.settings NOT IN ('{}', '",
+            $crate::snapshots::histories::default_settings!(),
+            "') OR (SELECT 1 FROM snapshots WHERE snapshots.bucket_id = used.bucket_id LIMIT 1) IS NOT NULL \
+             OR (SELECT 1 FROM forks WHERE base_bucket_id = used.bucket_id LIMIT 1) IS NOT NULL)) IS NOT NULL"
+        )
+    };
+}
+pub(crate) use {default_settings, has_users_history};
+
+/// See [`has_users_history!`].
+pub(crate) async fn is_used_by_user(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
+    let sql = concat!("SELECT 1 WHERE ", has_users_history!("$1"));
+    tx.exists(sql, values![bucket.0]).await
+}
 
 impl HistoryRow {
     pub(super) async fn read(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Self>> {
@@ -74,6 +103,10 @@ impl HistoryRow {
                 versions: row.number(8)?,
                 bytes: row.number(9)?,
             },
+            kept_for_points: Kept {
+                versions: row.number(10)?,
+                bytes: row.number(11)?,
+            },
         })
     }
 
@@ -81,7 +114,8 @@ impl HistoryRow {
     pub(super) async fn save(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.execute(
             "UPDATE histories SET settings = $2, last_cut = $3, confirmed_cut = $4, confirmed_ms = $5, window_cut = $6, \
-             schedule_due_ms = $7, review_due_ms = $8, kept_versions = $9, kept_bytes = $10 WHERE bucket_id = $1",
+             schedule_due_ms = $7, review_due_ms = $8, kept_versions = $9, kept_bytes = $10, point_versions = $11, \
+             point_bytes = $12 WHERE bucket_id = $1",
             values![
                 self.bucket.0,
                 &json(&self.settings)?,
@@ -92,7 +126,9 @@ impl HistoryRow {
                 self.schedule_due_ms,
                 self.review_due_ms,
                 self.kept.versions,
-                self.kept.bytes
+                self.kept.bytes,
+                self.kept_for_points.versions,
+                self.kept_for_points.bytes
             ],
         )
         .await
@@ -124,7 +160,7 @@ pub(super) async fn request_review(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
 }
 
 /// Switches history on, and returns the bucket with its locked row.
-async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow)> {
+pub(super) async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow)> {
     let mut bucket = buckets::lock_alone(tx, name).await?;
     bucket.check_allows(Capability::History)?;
     oldest_binary::require(tx, OLDEST_WITH_HISTORY).await?;
@@ -222,6 +258,7 @@ pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result
     let Some(mut row) = row else {
         return Ok(());
     };
+    safe_points::end_with_bucket(tx, bucket).await?;
     let obstacle = if named::count(tx, bucket).await? > 0 {
         "has snapshots: see `holdfast admin snapshot list`"
     } else if row.window_cut.is_some() {
@@ -238,7 +275,8 @@ pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result
     )))
 }
 
-/// The states of the buckets with history that follow `after` by name; only that of `only`, if it is given.
+/// The states of the buckets with history that follow `after` by name; only that of `only`, if it is given. Safe points
+/// alone are no history.
 pub(crate) async fn states(
     tx: &mut Tx<'_>,
     only: Option<&str>,
@@ -256,7 +294,10 @@ pub(crate) async fn states(
          OR (SELECT 1 FROM kept_versions AS kept WHERE kept.bucket_id = histories.bucket_id AND is_due = 1 \
          ORDER BY kept.uid LIMIT 1) IS NOT NULL THEN 1 ELSE 0 END AS BIGINT) \
          FROM histories JOIN buckets ON buckets.bucket_id = histories.bucket_id \
-         WHERE buckets.name > $1 AND buckets.name BETWEEN $2 AND $3 ORDER BY buckets.name LIMIT $4"
+         WHERE buckets.name > $1 AND buckets.name BETWEEN $2 AND $3 AND (kept_versions > 0 \
+         OR (SELECT 1 FROM safe_points WHERE safe_points.bucket_id = histories.bucket_id LIMIT 1) IS NULL OR ",
+        has_users_history!("histories.bucket_id"),
+        ") ORDER BY buckets.name LIMIT $4"
     );
     let (first, last) = (only.unwrap_or(""), only.unwrap_or("~"));
     let (rows, now_ms) = (
@@ -288,4 +329,15 @@ pub(crate) async fn states(
         })
     };
     rows.iter().map(state).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statements_know_the_stored_default_settings() {
+        let stored = json(&HistorySettings::default()).unwrap();
+        assert_eq!(stored, default_settings!());
+    }
 }

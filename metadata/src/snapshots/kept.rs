@@ -7,7 +7,10 @@
 use async_trait::async_trait;
 use uuid::Uuid;
 
+use super::cuts::is_users_cut;
 use super::histories::HistoryRow;
+use super::prune::is_needed;
+use super::safe_points::recover::is_loss_point;
 use crate::commands::Apply;
 use crate::commands::release::{self, Place};
 use crate::error::Result;
@@ -27,6 +30,15 @@ macro_rules! in_history {
     };
 }
 pub(crate) use in_history;
+
+/// Whether the row `kept` is there for safe points alone. Reports of endangered objects leave it out: it was deleted.
+macro_rules! is_for_points {
+    () => {
+        "(kept.is_counted = 2 OR kept.is_counted = 0 \
+         AND (SELECT 1 FROM safe_points WHERE safe_points.bucket_id = kept.bucket_id LIMIT 1) IS NOT NULL)"
+    };
+}
+pub(crate) use is_for_points;
 
 macro_rules! keep_from {
     ($table:literal) => {
@@ -84,38 +96,49 @@ impl Apply for CheckKept {
             UID,
             "UPDATE kept_versions SET is_due = 0, is_counted = 1 WHERE uid {IN_LIST}",
         );
+        static COUNT_FOR_POINTS: ListSql = ListSql::new(
+            UID,
+            "UPDATE kept_versions SET is_due = 0, is_counted = 2 WHERE uid {IN_LIST}",
+        );
         static DELETE: ListSql = ListSql::new(UID, "DELETE FROM kept_versions WHERE uid {IN_LIST}");
         let history = HistoryRow::lock(tx, self.0).await?;
-        let rows = tx
-            .fetch(
-                "SELECT uid, size, is_counted, CAST(CASE WHEN (SELECT 1 FROM history WHERE history.uid = kept.uid LIMIT 1) \
-                 IS NULL THEN 0 ELSE 1 END AS BIGINT) FROM kept_versions AS kept \
-                 WHERE bucket_id = $1 AND is_due = 1 ORDER BY uid LIMIT $2 FOR UPDATE",
-                values![self.0.0, AT_ONCE],
-            )
-            .await?;
-        let (mut needed, mut released, mut versions, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
+        // The last column is the next value of `is_counted`: 0 for no total, 1 for history's, 2 for that of safe points.
+        let sql = concat!(
+            "SELECT uid, size, is_counted, CAST(CASE WHEN (SELECT 1 FROM history WHERE history.uid = kept.uid LIMIT 1) \
+             IS NULL THEN 0 WHEN (SELECT 1 FROM safe_points WHERE bucket_id = $1 LIMIT 1) IS NULL \
+             AND (SELECT 1 FROM snapshots WHERE bucket_id = $1 AND ",
+            is_loss_point!(),
+            " LIMIT 1) IS NULL THEN 1 WHEN (SELECT 1 FROM history AS held WHERE held.uid = kept.uid AND ",
+            is_needed!("held", concat!(" AND ", is_users_cut!("cuts"))),
+            " LIMIT 1) IS NULL THEN 2 ELSE 1 END AS BIGINT) FROM kept_versions AS kept \
+             WHERE bucket_id = $1 AND is_due = 1 ORDER BY uid LIMIT $2 FOR UPDATE"
+        );
+        let rows = tx.fetch(sql, values![self.0.0, AT_ONCE]).await?;
+        let (mut uids, mut changes): ([Vec<Uuid>; 3], [(i64, i64); 3]) = Default::default();
         for row in &rows {
-            let is_needed = row.truth(3)?;
-            let change = i64::from(is_needed) - i64::from(row.truth(2)?);
-            (versions, bytes) = (versions + change, bytes + change * row.signed(1)?);
-            if is_needed {
-                &mut needed
-            } else {
-                &mut released
+            let (before, after) = (row.small::<usize>(2)?.min(2), row.small::<usize>(3)?);
+            for (total, sign) in [(before, -1), (after, 1)] {
+                changes[total].0 += sign;
+                changes[total].1 += sign * row.signed(1)?;
             }
-            .push(row.uuid(0)?);
+            uids[after].push(row.uuid(0)?);
         }
-        run_on(tx, &COUNT, &needed).await?;
-        run_on(tx, &DELETE, &released).await?;
-        self.release(tx, &released).await?;
+        for (sql, uids) in [&DELETE, &COUNT, &COUNT_FOR_POINTS].into_iter().zip(&uids) {
+            run_on(tx, sql, uids).await?;
+        }
+        self.release(tx, &uids[0]).await?;
         let Some(mut history) = history else {
             return Ok(());
         };
         let was_full = history.is_full();
-        history.kept.versions = history.kept.versions.saturating_add_signed(versions);
-        history.kept.bytes = history.kept.bytes.saturating_add_signed(bytes);
-        if was_full != history.is_full() || (versions < 0 && history.kept.versions == 0) {
+        let totals = [&mut history.kept, &mut history.kept_for_points];
+        let mut has_emptied = false;
+        for (total, (versions, bytes)) in totals.into_iter().zip(&changes[1..]) {
+            total.versions = total.versions.saturating_add_signed(*versions);
+            total.bytes = total.bytes.saturating_add_signed(*bytes);
+            has_emptied |= *versions < 0 && total.versions == 0;
+        }
+        if was_full != history.is_full() || has_emptied {
             history.review_due_ms = Some(0);
         }
         history.save(tx).await

@@ -257,7 +257,7 @@ pub(crate) async fn advance(
 }
 
 /// The objects of a view from `from` on, up to `limit`, and where the next ones begin. There may be none although more follow.
-pub(super) async fn walk(
+pub(crate) async fn walk(
     tx: &mut Tx<'_>,
     view: &View,
     from: &[u8],

@@ -20,6 +20,7 @@ pub(crate) mod named;
 pub(crate) mod prune;
 pub(crate) mod restore;
 pub(crate) mod review;
+pub(crate) mod safe_points;
 pub(crate) mod take;
 pub(crate) mod undo_log;
 pub(crate) mod view;
@@ -34,3 +35,6 @@ pub use model::{
     DiffCursor, DiffEntry, DiffPage, Fork, ForkState, History, Kept, NewSnapshot, Restore,
     RestoreRequest, RestoreState, SkippedKey,
 };
+pub use safe_points::advance::{Arrival, DuePoints};
+pub use safe_points::recover::{LossPoint, Recovered, Recovery};
+pub use safe_points::{Reach, SafePoint};

@@ -6,7 +6,7 @@ use holdfast_types::Region;
 
 use super::cuts::{self, Cut};
 use super::histories::HistoryRow;
-use super::{HistoryError, Point, Snapshot, SnapshotCopy, SnapshotName, copies};
+use super::{HistoryError, Point, Snapshot, SnapshotCopy, SnapshotName, copies, safe_points};
 use crate::commands::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
@@ -15,7 +15,7 @@ use crate::regions::queries::regions::region;
 use crate::sql::{Tx, values};
 
 /// The most snapshots of a bucket that are not taken by a schedule or a restore.
-pub(super) const MAX_SNAPSHOTS: u64 = 10_000;
+const MAX_SNAPSHOTS: u64 = 10_000;
 
 /// A snapshot to insert.
 pub(super) struct Named<'n> {
@@ -48,6 +48,29 @@ pub(super) async fn count(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
     tx.number_or_zero(sql, values![bucket.0]).await
 }
 
+/// A schedule can't take its snapshot if the name exists, and a recovery would use a snapshot with the name of a loss.
+pub(super) fn check_name(name: &SnapshotName) -> Result<()> {
+    let owner = if name.is_of_schedule() {
+        "schedules"
+    } else if safe_points::recover::is_loss_name(name) {
+        "`region forget`"
+    } else {
+        return Ok(());
+    };
+    Err(HistoryError::Invalid(format!("names such as {name} are reserved for {owner}")).into())
+}
+
+pub(super) async fn check_count(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<()> {
+    if count(tx, bucket.id).await? >= MAX_SNAPSHOTS {
+        let message = format!(
+            "bucket {} has 10,000 snapshots, which is the limit",
+            bucket.name
+        );
+        return Err(MetadataError::Conflict(message));
+    }
+    Ok(())
+}
+
 /// Refuses regions that the bucket's bytes can't be copied to.
 pub(super) fn check_regions(tx: &Tx<'_>, bucket: &Bucket, regions: &[Region]) -> Result<()> {
     if !regions.is_empty() && !tx.has_regions() {
@@ -67,6 +90,7 @@ pub(super) fn check_regions(tx: &Tx<'_>, bucket: &Bucket, regions: &[Region]) ->
 pub(super) async fn delete(tx: &mut Tx<'_>, cut: Cut, name: &str) -> Result<()> {
     let sql = "DELETE FROM snapshots WHERE bucket_id = $1 AND name = $2";
     tx.execute(sql, values![cut.bucket.0, name]).await?;
+    safe_points::recount(tx, cut).await?;
     let sql = "DELETE FROM snapshot_copies WHERE bucket_id = $1 AND cut = $2 \
                AND NOT EXISTS (SELECT 1 FROM snapshots WHERE bucket_id = $1 AND cut = $2)";
     tx.execute(sql, values![cut.bucket.0, cut.number])

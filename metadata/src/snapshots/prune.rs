@@ -5,7 +5,7 @@
 
 use async_trait::async_trait;
 
-use super::cuts::{is_used_by_job, next_cut};
+use super::cuts::{is_point, is_used_by_job, is_users_cut, next_cut};
 use super::histories::HistoryRow;
 use super::{DiffCursor, Kept, SnapshotName, kept, named};
 use crate::commands::Apply;
@@ -19,7 +19,7 @@ const CUTS_AT_ONCE: usize = 20;
 
 /// Whether the row `$row` of `history` is needed by a cut that meets the condition `$also`.
 macro_rules! is_needed {
-    ($row:literal, $also:literal) => {
+    ($row:literal, $also:expr) => {
         concat!(
             "(SELECT 1 FROM cuts WHERE cuts.bucket_id = ", $row, ".bucket_id AND cuts.cut <= ", $row, ".cut \
              AND cuts.cut > COALESCE((SELECT earlier.cut FROM history AS earlier WHERE earlier.bucket_id = ", $row,
@@ -36,7 +36,7 @@ macro_rules! rows_after {
          ORDER BY cut, key LIMIT $6)"
     };
 }
-pub(super) use rows_after;
+pub(super) use {is_needed, rows_after};
 
 /// The oldest dropped cuts of a bucket.
 pub(crate) async fn dropped(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<u64>> {
@@ -90,9 +90,11 @@ impl Prune {
             return Ok(0);
         };
         let sql = concat!(
-            "SELECT key, cut, uid, CAST(CASE WHEN ",
+            "SELECT key, cut, uid, CAST(CASE WHEN NOT ",
             is_needed!("page", ""),
-            " THEN $1 ELSE 0 END AS BIGINT) FROM ",
+            " THEN 0 WHEN (SELECT is_counted FROM kept_versions AS kept WHERE kept.uid = page.uid) = CASE WHEN ",
+            is_needed!("page", concat!(" AND ", is_users_cut!("cuts"))),
+            " THEN 2 ELSE 1 END THEN 2 ELSE $1 END AS BIGINT) FROM ",
             rows_after!(),
             " AS page ORDER BY cut, key"
         );
@@ -105,8 +107,12 @@ impl Prune {
             .await?;
         let (mut unneeded, mut uids) = (Vec::new(), Vec::new());
         for row in &rows {
-            if !row.truth(3)? {
+            // 0: unneeded; 1: needed; 2: needed, but its version is in the wrong total.
+            let need = row.number(3)?;
+            if need == 0 {
                 unneeded.push((bucket, hex::encode(row.bytes(0)?), row.number(1)?));
+            }
+            if need != 1 {
                 uids.extend(row.optional_uuid(2)?);
             }
         }
@@ -141,11 +147,11 @@ pub(crate) async fn cuts_of(
         &[Column::Text("name")],
         concat!(
             "SELECT cut, ",
-            next_cut!(),
+            next_cut!("TRUE"),
             " FROM cuts WHERE bucket_id = $3 AND cut < $4 \
              AND cut IN (SELECT cut FROM snapshots WHERE bucket_id = $3 AND name {IN_LIST}) \
              AND cut NOT IN (SELECT cut FROM snapshots WHERE bucket_id = $3 AND NOT name {IN_LIST}) AND NOT ",
-            is_used_by_job!(),
+            is_used_by_job!("cuts"),
             " ORDER BY cut"
         ),
     );
@@ -178,7 +184,16 @@ pub(crate) async fn freed(
         concat!(
             "SELECT key, cut, (SELECT size FROM kept_versions AS kept WHERE kept.uid = page.uid \
              AND (SELECT 1 FROM history AS other WHERE other.uid = page.uid AND (other.cut > page.cut OR ",
-            is_needed!("other", " AND NOT cuts.cut {IN_LIST}"),
+            is_needed!(
+                "other",
+                concat!(
+                    " AND NOT cuts.cut {IN_LIST} AND (NOT ",
+                    is_point!("cuts"),
+                    " OR ",
+                    is_users_cut!("cuts"),
+                    ")"
+                )
+            ),
             ") LIMIT 1) IS NULL) FROM ",
             rows_after!(),
             " AS page ORDER BY cut, key"

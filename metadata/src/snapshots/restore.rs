@@ -352,7 +352,12 @@ impl RestoreStep {
 }
 
 /// An ACL that the bucket no longer allows is not restored.
-async fn copy_back(tx: &mut Tx<'_>, bucket: &Bucket, old: &Version, origin: Origin) -> Result<()> {
+pub(super) async fn copy_back(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    old: &Version,
+    origin: Origin,
+) -> Result<()> {
     let mut attributes = old.attributes.clone();
     if let Some(access) = &old.attributes.access {
         match check_object_acl(tx, bucket.id, &access.acl).await {

@@ -39,16 +39,19 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
         Work::Fork,
         Work::Copy,
     ];
-    // The last kinds take few buckets in a fixed order, and the others wait until those are done.
-    let sql = "SELECT CAST(kind AS BIGINT), bucket_id FROM (\
+    // Pruning and checks skip through their indexes, so idle buckets cost nothing. Their order is random, so that busy
+    // buckets can't starve others. The last kinds take few buckets in a fixed order, and the others wait until those are done.
+    let sql = "WITH RECURSIVE pruned (bucket_id) AS (SELECT MIN(bucket_id) FROM dropped_cuts UNION ALL \
+        SELECT (SELECT MIN(later.bucket_id) FROM dropped_cuts AS later WHERE later.bucket_id > pruned.bucket_id) \
+        FROM pruned WHERE bucket_id IS NOT NULL), \
+        checked (bucket_id) AS (SELECT MIN(bucket_id) FROM kept_versions WHERE is_due = 1 UNION ALL \
+        SELECT (SELECT MIN(later.bucket_id) FROM kept_versions AS later WHERE is_due = 1 AND later.bucket_id > checked.bucket_id) \
+        FROM checked WHERE bucket_id IS NOT NULL) \
+        SELECT CAST(kind AS BIGINT), bucket_id FROM (\
         SELECT * FROM (SELECT 0 AS kind, bucket_id FROM histories WHERE review_due_ms <= $1 OR review_due_ms > $1 + $2 \
-        ORDER BY review_due_ms LIMIT 20) AS reviews \
-        UNION ALL SELECT * FROM (SELECT 1, bucket_id FROM histories WHERE (SELECT 1 FROM dropped_cuts AS dropped \
-        WHERE dropped.bucket_id = histories.bucket_id LIMIT 1) IS NOT NULL LIMIT 20) AS prunings \
-        UNION ALL SELECT * FROM (SELECT 2, bucket_id FROM histories WHERE (SELECT 1 FROM kept_versions AS kept \
-        WHERE kept.bucket_id = histories.bucket_id AND is_due = 1 ORDER BY kept.uid LIMIT 1) IS NOT NULL LIMIT 20) AS checks \
-        UNION ALL SELECT * FROM (SELECT 2, bucket_id FROM kept_versions WHERE is_due = 1 \
-        ORDER BY bucket_id, uid LIMIT 1) AS first_check \
+        ORDER BY review_due_ms, RANDOM() LIMIT 20) AS reviews \
+        UNION ALL SELECT * FROM (SELECT 1, bucket_id FROM pruned WHERE bucket_id IS NOT NULL ORDER BY RANDOM() LIMIT 20) AS prunings \
+        UNION ALL SELECT * FROM (SELECT 2, bucket_id FROM checked WHERE bucket_id IS NOT NULL ORDER BY RANDOM() LIMIT 20) AS checks \
         UNION ALL SELECT * FROM (SELECT 3, bucket_id FROM restores WHERE is_running = 1 LIMIT 20) AS running \
         UNION ALL SELECT * FROM (SELECT 4, bucket_id FROM forks WHERE state <> 'attached' LIMIT 20) AS changing \
         UNION ALL SELECT * FROM (SELECT 5, bucket_id FROM snapshot_copies AS copies WHERE complete_ms IS NULL \
@@ -83,6 +86,8 @@ impl Apply for Review {
             history.window_cut = history
                 .window_cut
                 .max(cuts::newest_by(tx, self.0, horizon_ms).await?);
+            // `drop_unneeded` reads the window's start from the table.
+            history.save(tx).await?;
         }
         has_more |= cuts::drop_unneeded(tx, &history, AT_ONCE).await? == AT_ONCE;
         has_more |= feed::expire(tx, &history).await?;
@@ -131,12 +136,13 @@ async fn expire(tx: &mut Tx<'_>, history: &HistoryRow, schedule: &Schedule) -> R
     Ok(rows.len())
 }
 
-/// Whether the bucket has no settings, no cuts and nothing left to prune.
+/// Whether the bucket has no settings, no cuts, no safe points and nothing left to prune.
 async fn is_unused(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool> {
     let sql = "SELECT 1 WHERE EXISTS (SELECT 1 FROM cuts WHERE bucket_id = $1) \
-               OR EXISTS (SELECT 1 FROM dropped_cuts WHERE bucket_id = $1)";
+               OR EXISTS (SELECT 1 FROM dropped_cuts WHERE bucket_id = $1) \
+               OR EXISTS (SELECT 1 FROM safe_points WHERE bucket_id = $1)";
     Ok(history.settings == HistorySettings::default()
-        && history.kept.versions == 0
+        && history.kept.versions + history.kept_for_points.versions == 0
         && !tx.exists(sql, values![history.bucket.0]).await?)
 }
 

@@ -6,11 +6,11 @@ use holdfast_model::history_settings::check_lock_end;
 
 use super::cuts::{self, Cut};
 use super::histories::{HistoryRow, has_uncut_changes};
-use super::named::{self, MAX_SNAPSHOTS, Named};
+use super::named::{self, Named};
 use super::{HistoryError, NewSnapshot, Schedule};
 use crate::commands::Apply;
 use crate::error::{MetadataError, Result};
-use crate::model::BucketId;
+use crate::model::{Bucket, BucketId};
 use crate::queries::buckets;
 use crate::sql::{Tx, values};
 
@@ -27,11 +27,7 @@ impl Apply for NewSnapshot {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Cut>> {
-        // A schedule can't take its snapshot if the name exists.
-        if self.name.is_of_schedule() {
-            let message = format!("names such as {} are reserved for schedules", self.name);
-            return Err(HistoryError::Invalid(message).into());
-        }
+        named::check_name(&self.name)?;
         if let Some(until_ms) = self.locked_until_ms {
             check_lock_end(until_ms, tx.now_ms())?;
         }
@@ -47,14 +43,11 @@ impl Apply for NewSnapshot {
             named::check_regions(tx, &bucket, &self.regions)?;
             let history = HistoryRow::lock(tx, bucket.id).await?;
             let mut history = history.ok_or(MetadataError::SourceChanged)?;
-            require_bucket(tx, bucket.id).await?;
-            if named::count(tx, bucket.id).await? >= MAX_SNAPSHOTS {
-                let message = format!(
-                    "bucket {} has 10,000 snapshots, which is the limit",
-                    bucket.name
-                );
-                return Err(MetadataError::Conflict(message));
+            // The row outlives safe points that gave way to an import.
+            if !require_bucket(tx, bucket.id).await?.mode.has_history() {
+                return Err(MetadataError::SourceChanged);
             }
+            named::check_count(tx, &bucket).await?;
             let cut = cuts::insert(tx, &mut history).await?;
             let (name, locked_until_ms, regions) =
                 (&self.name, self.locked_until_ms, &self.regions);
@@ -81,11 +74,11 @@ impl Apply for NewSnapshot {
 }
 
 /// Fails if the bucket was deleted while its [`HistoryRow`] was awaited. It can't be deleted while that is held.
-pub(super) async fn require_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
+pub(super) async fn require_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Bucket> {
     let found = buckets::of_id(tx, bucket)
         .await?
         .filter(|it| !it.mode.is_deleting());
-    found.map(drop).ok_or(MetadataError::NoSuchBucket)
+    found.ok_or(MetadataError::NoSuchBucket)
 }
 
 /// Whether the row `histories` needs a cut for its window at the time `$1`.

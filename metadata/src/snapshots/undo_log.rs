@@ -35,6 +35,7 @@ pub(crate) fn record<'w>(
     writing: &Writing<'w>,
     visible: Option<&'w Uuid>,
     cut: AfterCut,
+    changed_ms: u64,
 ) -> Option<Statement<'w>> {
     let Writing { bucket, key, .. } = *writing;
     if !bucket.mode.has_history() {
@@ -47,11 +48,12 @@ pub(crate) fn record<'w>(
     };
     Some(Statement::new(
         "INSERT INTO history (bucket_id, key, cut, uid, sequence, version_id, size, etag, last_modified_ms, parts, \
-         attributes) SELECT $1, $2, newest.cut, uid, sequence, version_id, size, etag, last_modified_ms, parts, attributes \
+         attributes, changed_ms) \
+         SELECT $1, $2, newest.cut, uid, sequence, version_id, size, etag, last_modified_ms, parts, attributes, $5 \
          FROM (SELECT COALESCE($4, (SELECT MAX(cut) FROM cuts WHERE bucket_id = $1)) AS cut) AS newest \
          LEFT JOIN versions ON versions.uid = $3 WHERE newest.cut > 0 AND COALESCE((SELECT known.cut FROM history AS known \
          WHERE known.bucket_id = $1 AND known.key = $2 ORDER BY known.key DESC, known.cut DESC LIMIT 1), 0) < newest.cut",
-        values![bucket.id.0, key, visible, cut],
+        values![bucket.id.0, key, visible, cut, changed_ms],
     ))
 }
 

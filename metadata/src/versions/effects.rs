@@ -91,7 +91,12 @@ impl KeyChange<'_> {
             Retract(_) | Hide(_) | Update(_, SourceTags(..)) => return None,
             Adopt(_, Position::Current(_)) => return None,
         };
-        undo_log::record(&self.writing, visible, self.cut)
+        undo_log::record(
+            &self.writing,
+            visible,
+            self.cut,
+            self.writing.head.changed_ms,
+        )
     }
 
     /// The row from which notifications, change feeds and links learn of the change.

@@ -31,8 +31,8 @@ pub(crate) fn copy<'w>(from: &'w Uuid, to: &'w Uuid) -> [Statement<'w>; 2] {
         "INSERT INTO slices (owner, start, part_number, blob_id, blob_offset, len) \
          SELECT $2, start, part_number, blob_id, blob_offset, len FROM slices \
          WHERE owner = $1",
-        "INSERT INTO object_parts (owner, part_number, start, size, checksum) \
-         SELECT $2, part_number, start, size, checksum FROM object_parts \
+        "INSERT INTO object_parts (owner, part_number, start, size, checksum, default_checksum, etag) \
+         SELECT $2, part_number, start, size, checksum, default_checksum, etag FROM object_parts \
          WHERE owner = $1",
     ]
     .map(|sql| Statement::new(sql, values![from, to]))
@@ -133,9 +133,9 @@ pub(crate) fn take_references<'s>(
 /// Records the parts of an upload as those of `to`, and moves their slices there.
 pub(crate) fn join_parts<'w>(upload: &'w Uuid, to: &'w Uuid) -> [Statement<'w>; 2] {
     [
-        "INSERT INTO object_parts (owner, part_number, start, size, checksum) \
+        "INSERT INTO object_parts (owner, part_number, start, size, checksum, default_checksum, etag) \
          SELECT $2, part_number, \
-         CAST(SUM(size) OVER (ORDER BY part_number) AS BIGINT) - size, size, checksum \
+         CAST(SUM(size) OVER (ORDER BY part_number) AS BIGINT) - size, size, checksum, default_checksum, etag \
          FROM parts WHERE upload_id = $1",
         "UPDATE slices SET owner = $2, start = slices.start + placed.start, \
          part_number = placed.part_number FROM (SELECT uid, part_number, \

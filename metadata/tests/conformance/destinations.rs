@@ -1,6 +1,8 @@
 //! What another region is owed: by a policy's filters and a bucket's rules, by when, and while it is down.
 
 mod demand;
+mod early;
+mod pins;
 mod reports;
 
 use std::time::Duration;

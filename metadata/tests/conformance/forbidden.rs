@@ -34,7 +34,9 @@ pub(crate) const FORBIDDEN: &[(&str, &str)] = &[
     (
         "totals of history that are not the sum of its kept versions",
         "SELECT COUNT(*) FROM histories WHERE kept_bytes <> (SELECT COALESCE(SUM(size), 0) \
-         FROM kept_versions AS kept WHERE kept.bucket_id = histories.bucket_id AND is_counted = 1)",
+         FROM kept_versions AS kept WHERE kept.bucket_id = histories.bucket_id AND is_counted = 1) \
+         OR COALESCE(point_bytes, 0) <> (SELECT COALESCE(SUM(size), 0) \
+         FROM kept_versions AS kept WHERE kept.bucket_id = histories.bucket_id AND is_counted = 2)",
     ),
     (
         "versions whose slices are not their size",

@@ -3,6 +3,7 @@
 mod model;
 mod ordering;
 mod regions;
+mod safe_points;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -430,6 +430,7 @@ impl World {
             blob,
             etag: format!("etag-{number}-{len}"),
             checksum: None,
+            default_checksum: None,
         }
     }
 

@@ -55,7 +55,7 @@ pub trait Claim: Send {
     fn store(self: Box<Self>, blocks: Vec<(Extent, Bytes)>);
 }
 
-/// See the module.
+/// The spool of this process's region.
 #[async_trait]
 pub trait Spool: Send + Sync {
     /// Looks up blocks of one chunk, and claims those that are neither stored nor claimed. `None` if the spool is late

@@ -137,6 +137,7 @@ async fn a_part_that_had_chosen_a_removed_drive_owes_its_fragment_and_is_complet
             }),
             etag: "e".to_owned(),
             checksum: None,
+            default_checksum: None,
         })
         .await
         .unwrap();

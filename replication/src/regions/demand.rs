@@ -1,9 +1,10 @@
 //! Decides which copies on demand this region has: see [`holdfast_metadata::regions::demand`].
 //!
 //! It adds up the gateways' reports, drops the coldest copies to make space, and queues the blobs that were read often
-//! enough. The transfers then copy them like any other blob. A restart loses only the read counts.
+//! enough or are [pinned](pins). The transfers then copy them like any other blob. A restart loses only the read counts.
 
 mod heat;
+mod pins;
 mod plan;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,7 +12,10 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use holdfast_erasure::Blobs;
-use holdfast_metadata::regions::demand::{DemandUsage, REPORT_INTERVAL, ReadCount, ReadReport};
+use holdfast_metadata::regions::demand::{
+    DemandRule, DemandUsage, REPORT_INTERVAL, ReadCount, ReadReport,
+};
+use holdfast_metadata::regions::pins::RELEASED_MS;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, Region};
 use tokio::time::{Instant, timeout_at};
@@ -63,10 +67,22 @@ impl Demand {
             return Ok(());
         }
         self.ran_at = Some(Instant::now());
-        let mut budgets = own_budgets(metadata).await?;
+        let (budgets, jobs) = tokio::try_join!(own_budgets(metadata), metadata.pin_jobs())?;
+        let has_more = self.follow_reads(metadata, blobs, budgets).await?;
+        self.has_more = self.advance_pins(metadata, blobs, jobs).await? || has_more;
+        Ok(())
+    }
+
+    /// Returns whether another step should follow at once.
+    async fn follow_reads(
+        &mut self,
+        metadata: &Metadata,
+        blobs: &Blobs,
+        mut budgets: Vec<DemandUsage>,
+    ) -> Result<bool, MetadataError> {
         if budgets.is_empty() {
             (self.heat, self.waiting) = Default::default();
-            return Ok(());
+            return Ok(false);
         }
         let ended = metadata.release_ended_copies(ENDED_AT_ONCE).await?;
         if ended > 0 {
@@ -82,8 +98,7 @@ impl Demand {
         for usage in &budgets {
             has_more |= self.enforce(metadata, blobs, usage).await?;
         }
-        self.has_more = has_more;
-        Ok(())
+        Ok(has_more)
     }
 
     fn count(&mut self, report: ReadReport, budgets: &[DemandUsage]) {
@@ -94,7 +109,10 @@ impl Demand {
         let waiting = self.waiting.entry(report.policy).or_default();
         for (blob, count) in report.reads {
             let reads = self.heat.record(blob, count, report.made_ms);
-            if reads.count >= ReadCount::whole(rule.reads) && waiting.len() < MAX_WAITING {
+            if rule.reads != DemandRule::NEVER
+                && reads.count >= ReadCount::whole(rule.reads)
+                && waiting.len() < MAX_WAITING
+            {
                 waiting.push_back((blob, reads.first_ms));
                 reads.count = ReadCount::default();
             }
@@ -108,33 +126,58 @@ impl Demand {
         blobs: &Blobs,
         usage: &DemandUsage,
     ) -> Result<bool, MetadataError> {
-        let (policy, budget_bytes) = (&usage.policy, usage.budget_bytes());
-        let waiting = self.waiting.entry(policy.clone()).or_default();
+        let waiting = self.waiting.entry(usage.policy.clone()).or_default();
         let batch_len = match usage.pending < MAX_PENDING {
             true => waiting.len().min(BATCH_LEN),
             false => 0,
         };
         let wanted = absent(metadata, waiting.drain(..batch_len).collect()).await?;
-        let space = Space {
-            used_bytes: usage.bytes,
-            budget_bytes,
-        };
-        let evictable = match space.holds_all(&wanted) || usage.awaits_backfill {
-            true => Evictable::default(),
-            false => evictable(metadata, blobs, &self.heat, policy).await?,
-        };
-        let plan = Plan::new(space, &wanted, evictable);
-        let holders = confirmed(metadata, blobs, plan.drop).await?;
-        let dropped = metadata.drop_demand_copies(policy, holders);
-        let has_dropped = dropped.await? > 0;
-        metadata
-            .queue_demand_copies(policy, budget_bytes, plan.queue)
-            .await?;
-        if has_dropped {
-            waiting.extend(plan.retry.iter().map(|it| (it.blob, it.first_ms)));
+        let placed = place(metadata, blobs, &self.heat, usage, &wanted).await?;
+        if placed.has_dropped {
+            waiting.extend(placed.retry.iter().map(|it| (it.blob, it.first_ms)));
         }
-        Ok(has_dropped || batch_len > 0 && !waiting.is_empty())
+        Ok(placed.has_dropped || batch_len > 0 && !waiting.is_empty())
     }
+}
+
+/// The result of [`place`].
+struct Placed {
+    has_dropped: bool,
+    queued: usize,
+    /// Blobs that may fit once more copies are dropped.
+    retry: Vec<Wanted>,
+}
+
+/// Drops a batch of copies to make space, and queues the wanted blobs that fit.
+async fn place(
+    metadata: &Metadata,
+    blobs: &Blobs,
+    heat: &Heat,
+    usage: &DemandUsage,
+    wanted: &[Wanted],
+) -> Result<Placed, MetadataError> {
+    let (policy, budget_bytes) = (&usage.policy, usage.budget_bytes());
+    let space = Space {
+        used_bytes: usage.bytes,
+        budget_bytes,
+    };
+    let evictable = match (space.holds_all(wanted) && !usage.has_released) || usage.awaits_backfill
+    {
+        true => Evictable::default(),
+        false => evictable(metadata, blobs, heat, policy).await?,
+    };
+    let plan = Plan::new(space, wanted, evictable);
+    let holders = confirmed(metadata, blobs, plan.drop).await?;
+    let has_dropped = metadata.drop_demand_copies(policy, holders).await? > 0;
+    let queued = plan.queue.len();
+    metadata
+        .queue_demand_copies(policy, budget_bytes, plan.queue)
+        .await?;
+    Ok(Placed {
+        has_dropped,
+        queued,
+        retry: plan.retry,
+    })
 }
 
 async fn own_budgets(metadata: &Metadata) -> Result<Vec<DemandUsage>, MetadataError> {
@@ -212,7 +255,8 @@ async fn evictable(
         let holder = copy.full_copies.iter().find(|it| blobs.is_in_reach(it));
         let read_ms = match holder {
             // Copies that must stay would otherwise fill every page.
-            None if page_end_ms.is_some() => metadata.now_ms(),
+            None if page_end_ms.is_some() || copy.read_ms == RELEASED_MS => metadata.now_ms(),
+            _ if copy.read_ms == RELEASED_MS => RELEASED_MS,
             _ => copy.read_ms.max(heat.last_read_ms(copy.blob)),
         };
         if read_ms > copy.read_ms {

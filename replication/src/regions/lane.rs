@@ -198,15 +198,15 @@ impl Slot {
         self.lane.load.lock().rate.start()
     }
 
-    /// Counts a block that has arrived.
-    pub(super) fn record(&self, start: &mut SampleStart, bytes: u64) {
+    /// Counts a block that has arrived. Its `spooled_bytes` say nothing about the link's rate.
+    pub(super) fn record(&self, start: &mut SampleStart, bytes: u64, spooled_bytes: u64) {
         let mut load = self.lane.load.lock();
         let bytes = bytes
             .max(MIN_COUNTED_BYTES)
             .min(self.unread_bytes.load(Ordering::Relaxed));
         self.unread_bytes.fetch_sub(bytes, Ordering::Relaxed);
         load.unread_bytes -= bytes;
-        load.rate.record(start, bytes);
+        load.rate.record(start, bytes.saturating_sub(spooled_bytes));
     }
 
     /// Waits until the copy may transfer.
@@ -262,7 +262,7 @@ mod tests {
                 + Duration::from_secs(len) / bytes_per_second;
             *busy_until.lock() = sent;
             sleep_until(sent + ROUND_TRIP).await;
-            slot.record(&mut start, len);
+            slot.record(&mut start, len, 0);
         };
         let (mut running, mut peak) = (FuturesUnordered::new(), 0);
         for _ in 0..blobs {

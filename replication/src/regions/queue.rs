@@ -15,7 +15,9 @@ use std::time::Duration;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::model::BucketId;
 use holdfast_metadata::regions::Turn;
-use holdfast_metadata::regions::copying::{OwedCopy, OwedCursor, OwedList, OwedPage};
+use holdfast_metadata::regions::copying::{
+    OwedCopy, OwedCursor, OwedList, OwedPage, is_early_queue,
+};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::BlobId;
 use tokio::time::Instant;
@@ -146,15 +148,22 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// The most urgent blob of the next bucket that has one in a turn for which there is room.
+    /// The most urgent blob of the next bucket that has one in a turn for which there is room. Parts of open uploads
+    /// come after all buckets.
     pub(super) fn take(&mut self, has_room: impl Fn(Turn) -> bool) -> Option<(Turn, OwedCopy)> {
         let after = self
             .last
             .map_or(Bound::Unbounded, |it| Bound::Excluded((it, Turn::Older)));
-        let (turn, owed) = [after, Bound::Unbounded].into_iter().find_map(|from| {
+        let passes = [
+            (after, false),
+            (Bound::Unbounded, false),
+            (after, true),
+            (Bound::Unbounded, true),
+        ];
+        let (turn, owed) = passes.into_iter().find_map(|(from, takes_early)| {
             let readers = self.readers.range_mut((from, Bound::Unbounded));
             readers
-                .filter(|(list, _)| has_room(list.1))
+                .filter(|(list, _)| has_room(list.1) && is_early_queue(list.0) == takes_early)
                 .find_map(|(list, reader)| Some((list.1, reader.queued.pop_front()?)))
         })?;
         self.last = Some(owed.bucket);

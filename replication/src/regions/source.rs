@@ -123,10 +123,12 @@ impl<'c> Source<'c> {
             Some(block) => block,
             None => self.read().await?,
         };
-        self.offset += bytes.len() as u64;
+        let len = bytes.len() as u64;
+        let crossed = self.blobs.without_spool_hits(len);
+        self.offset += len;
         self.copying
             .slot
-            .record(&mut self.start, bytes.len() as u64);
+            .record(&mut self.start, len, len - crossed);
         if let Some(sum) = &mut self.sum {
             sum.update(&bytes);
         }
@@ -141,13 +143,7 @@ impl<'c> Source<'c> {
                 "copies from {region} have a bandwidth limit, so one worker makes them"
             )));
         }
-        throttles
-            .pay(
-                &region,
-                self.blobs.without_spool_hits(bytes.len() as u64),
-                || metadata.now_ms(),
-            )
-            .await;
+        throttles.pay(&region, crossed, || metadata.now_ms()).await;
         Ok(Some(bytes))
     }
 

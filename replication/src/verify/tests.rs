@@ -172,6 +172,7 @@ async fn put_part(
         blob: Some(blob),
         etag: md5_hex(bytes),
         checksum: Some(sha256(bytes)),
+        default_checksum: None,
     };
     world.metadata.put_part(put).await.unwrap().uid
 }

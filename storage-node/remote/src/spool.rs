@@ -26,7 +26,7 @@ pub(crate) struct Lookup {
     pub(crate) wait: Wait,
 }
 
-/// What a process tells a node about twice a second while it has anything to say.
+/// A process sends this to a node four times a second, unless it is empty.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Renewal {
     /// Its claims.

@@ -2,6 +2,7 @@
 
 mod drives;
 mod regions;
+pub(crate) mod safe_points;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

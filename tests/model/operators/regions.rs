@@ -17,7 +17,7 @@ use crate::support::cluster::{Process, WEST};
 use crate::support::http::Response;
 use crate::support::server::postgres;
 
-const EAST: &str = "us-east-1";
+pub(super) const EAST: &str = "us-east-1";
 
 /// A bucket or an alias, a key, and a version id.
 type Place = [String; 3];
@@ -74,6 +74,7 @@ impl Run {
         let copied = self.take_snapshot(&bucket);
         self.await_copies();
         let copied_ms = now_ms();
+        self.begin_trail(&bucket);
         self.write_without_copies(&bucket);
 
         let views = self.buckets_where(|_| true);
@@ -87,6 +88,7 @@ impl Run {
             );
         }
         self.forget_west();
+        self.compare_safe_point();
         let mut lost = self.find_lost(copied_ms);
         for (place, ..) in durable {
             assert!(!lost.contains(&place), "{place:?} was reported as durable");
@@ -139,6 +141,7 @@ impl Run {
             "policies/default",
             json!({"regions": [{"region": EAST}]}),
         );
+        self.keep_safe_point();
         // Skips the minute for which the region's processes must have been silent.
         let sql = "UPDATE processes SET seen_ms = seen_ms - 60000 WHERE detail LIKE '%\"west\"%'";
         assert!(postgres().run(

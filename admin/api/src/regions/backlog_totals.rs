@@ -45,6 +45,9 @@ impl ReplicationView {
         self.unsearched.truncate(limit);
         self.missed.truncate(limit);
         self.on_demand.truncate(limit);
+        self.safe_points.truncate(limit);
+        self.loss_points.truncate(limit);
+        self.pins.truncate(limit);
         for buckets in self.going_on_without.values_mut() {
             buckets.truncate(limit);
         }

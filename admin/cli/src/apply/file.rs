@@ -135,6 +135,7 @@ pub(super) struct BucketEntry {
     pub(super) rate_limit: Option<RateLimitView>,
     #[serde(default, deserialize_with = "values::canonical::<_, ReadMode>")]
     pub(super) read_mode: Option<String>,
+    pub(super) safe_points: Option<bool>,
     /// The regions that its bytes never leave; empty: they may be anywhere.
     pub(super) regions: Option<BTreeSet<Region>>,
     /// The published prefixes. The empty one stands for the whole bucket.

@@ -2,6 +2,7 @@
 
 use holdfast_admin_api::policies::DemandRuleView;
 use holdfast_admin_api::units::bytes;
+use holdfast_model::regions::DemandRule;
 use holdfast_types::Region;
 
 use crate::units;
@@ -19,11 +20,21 @@ pub(super) fn rule(text: &str) -> Result<DemandRuleView, String> {
     let region = Region::parse(region).map_err(|error| error.to_string())?;
     Ok(DemandRuleView {
         region: region.to_string(),
-        reads: reads
-            .parse()
-            .map_err(|_| format!("`{reads}` is not a number of reads"))?,
+        reads: self::reads(reads)?,
         budget_bytes: units::size(budget)?,
     })
+}
+
+/// A number from 1 on, or `never`.
+pub(crate) fn reads(text: &str) -> Result<u32, String> {
+    match text.parse() {
+        Err(_) if text == "never" => Ok(DemandRule::NEVER),
+        Ok(reads @ 1..) => Ok(reads),
+        _ => Err(format!(
+            "`{text}` is not a number of reads: give 1 to {} reads, or `never`",
+            DemandRule::MAX_READS
+        )),
+    }
 }
 
 /// Exact and sorted, so that two lists can be compared.
@@ -39,6 +50,13 @@ pub(crate) fn rules_text(rules: &[DemandRuleView]) -> String {
 
 /// A line of `policy show`.
 pub(super) fn describe(rule: &DemandRuleView) -> String {
+    if rule.reads == DemandRule::NEVER {
+        return format!(
+            "  pins may bring objects to region {}, within {}\n",
+            rule.region,
+            bytes(rule.budget_bytes)
+        );
+    }
     format!(
         "  copied on demand to region {} at read {} there, within {}\n",
         rule.region,

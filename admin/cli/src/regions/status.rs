@@ -9,6 +9,8 @@ use holdfast_admin_api::status::UnreadableView;
 use holdfast_admin_api::units::{bytes, duration};
 use holdfast_model::regions::MOST_LOST_COUNTED;
 
+use super::safe_points;
+use crate::pin;
 use crate::show::{headed, number};
 
 pub(super) fn describe(view: &ReplicationView) -> String {
@@ -64,7 +66,13 @@ pub(super) fn describe(view: &ReplicationView) -> String {
             on_demand(&view.on_demand)
         ));
     }
-    unreadable(view.unreadable.as_ref()) + &lines.join("\n") + "\n"
+    if !view.pins.is_empty() {
+        lines.push(format!(
+            "\npins:\n{}",
+            pin::table(&view.pins, view.as_of_ms)
+        ));
+    }
+    unreadable(view.unreadable.as_ref()) + &lines.join("\n") + "\n" + &safe_points::describe(view)
 }
 
 /// The first paragraph of a report about regions. Empty if no unreadable object was found.

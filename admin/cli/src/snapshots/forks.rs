@@ -21,7 +21,8 @@ pub enum ForkCommand {
     Create {
         /// The bucket to start from.
         base: String,
-        /// A snapshot of it, or a time in its history window such as 2026-12-26T09:15:00Z.
+        /// A snapshot of it, its safe point in a region such as @west, or a time in its history window such as
+        /// 2026-12-26T09:15:00Z.
         point: String,
         /// The name of the new bucket.
         name: String,

@@ -31,8 +31,19 @@ pub struct CreateArgs {
     /// Copy all its bytes to this region. May be given several times.
     #[arg(long = "region", value_name = "REGION")]
     regions: Vec<String>,
+    /// Keep one bucket's safe point in a region, such as @west, instead of its present state.
+    #[arg(long, value_name = "@REGION", value_parser = safe_point, conflicts_with_all = ["lock", "regions"])]
+    from: Option<String>,
     #[command(flatten)]
     _signing: SigningRegion,
+}
+
+/// The region of `@REGION`.
+fn safe_point(text: &str) -> Result<String, &'static str> {
+    let region = text.strip_prefix('@').filter(|it| !it.is_empty());
+    region
+        .map(str::to_owned)
+        .ok_or("write a region's safe point like @west")
 }
 
 #[derive(Debug, Args)]
@@ -79,6 +90,16 @@ pub struct DeleteArgs {
 
 impl Admin {
     pub(super) async fn create_snapshot(&self, args: CreateArgs) -> anyhow::Result<()> {
+        if let Some(region) = &args.from {
+            let [bucket] = &args.buckets[..] else {
+                anyhow::bail!(
+                    "--from takes one bucket: the safe points of several are not of one moment"
+                );
+            };
+            return self
+                .show(api::NameSafePoint::new(bucket, region, &args.name), created)
+                .await;
+        }
         let request = api::CreateSnapshot.with(&SnapshotRequest {
             buckets: args.buckets,
             name: args.name,

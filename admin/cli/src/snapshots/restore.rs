@@ -28,7 +28,7 @@ use crate::{Admin, out};
 pub struct RestoreArgs {
     /// The bucket.
     bucket: String,
-    /// A snapshot, or a time in the history window such as 2026-12-26T09:15:00Z.
+    /// A snapshot, the safe point in a region such as @west, or a time in the history window such as 2026-12-26T09:15:00Z.
     point: Option<String>,
     /// Restore the newest snapshot of which this region has all bytes.
     #[arg(long, value_name = "REGION")]

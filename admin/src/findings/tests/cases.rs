@@ -242,6 +242,9 @@ fn one_machine() {
         }, &["warning history-full"], &["history set films --max-size"]),
         ("late cuts", |it| it.work().history.due_cuts = vec![("films".to_owned(), 120_000), ("notes".to_owned(), 900)],
          &["warning history-late"], &["2 min late for bucket films", "!notes"]),
+        ("unfinished upgrade", |it| it.work().history.points.are_off = true, &["info upgrade-unfinished"], &["admin finish-upgrade"]),
+        ("dropped point", |it| it.work().history.points.dropped = vec!["films".to_owned()],
+         &["warning safe-point-dropped"], &["of bucket films"]),
         ("secrets", |it| it.work().secret_warnings.push("x".to_owned()), &["warning secrets"], &[]),
         ("workers", |it| {
             it.add_worker("scrub", "failing", Some("disk"));

@@ -24,7 +24,7 @@ pub struct PutBucketPolicyInput {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketPolicyText(pub String);
 
-/// The result of PutBucketPolicy: the parts of the policy that can never match.
+/// The parts of a stored policy or notification configuration that can never match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyWarnings(pub Vec<String>);
 

@@ -258,6 +258,18 @@ fn covered(name: &str) -> impl Iterator<Item = &'static str> {
     )
 }
 
+/// Whether a rule names this event or group in vain, because no such event is ever sent.
+#[must_use]
+pub fn is_never_sent(name: &str) -> bool {
+    let sent = [
+        "s3:ObjectCreated:",
+        "s3:ObjectRemoved:",
+        "s3:ObjectTagging:",
+        "s3:Lifecycle",
+    ];
+    !sent.iter().any(|group| name.starts_with(group))
+}
+
 /// AWS's events. Those of features that are not built are taken and never happen.
 pub const EVENTS: [&str; 23] = [
     "s3:ObjectCreated:Put",

@@ -14,6 +14,7 @@ mod multipart;
 mod object;
 mod object_attributes;
 mod object_lock;
+mod pin;
 mod rename;
 mod restore;
 mod snapshot;

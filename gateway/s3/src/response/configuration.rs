@@ -34,6 +34,14 @@ pub fn put_bucket_policy(warnings: &PolicyWarnings) -> Response<ResponseBody> {
     response
 }
 
+/// The response of PutBucketNotificationConfiguration.
+#[must_use]
+pub fn ok_with_warnings(warnings: &PolicyWarnings) -> Response<ResponseBody> {
+    let mut response = bare(StatusCode::OK);
+    add_warning_headers(response.headers_mut(), &warnings.0);
+    response
+}
+
 /// The response of GetBucketPolicy.
 #[must_use]
 pub fn bucket_policy(policy: BucketPolicyText) -> Response<ResponseBody> {

@@ -26,8 +26,8 @@ use super::xml;
 
 pub use archive::get_objects;
 pub use configuration::{
-    access_control_policy, add_warning_headers, bucket_policy, not_configured, put_bucket_policy,
-    put_object_acl,
+    access_control_policy, add_warning_headers, bucket_policy, not_configured, ok_with_warnings,
+    put_bucket_policy, put_object_acl,
 };
 pub use object::{get_object, head_object};
 pub use object_lock::{get_object_legal_hold, get_object_retention};

@@ -73,6 +73,7 @@ pub(super) fn not_understood<'q>(
             || (is_read && !value.is_empty())
             // `icons.woff2?5f2c9be0` or `font.eot?iefix`: no operation's name has a digit, and SDKs sign their requests.
             || (is_read && level == Level::Object && (name.is_empty() || name.bytes().any(|b| b.is_ascii_digit()) || !is_signed(head)))
+            || (matches!(name, "region" | "expires-seconds") && (query.has("x-holdfast-pin") || query.has("x-holdfast-pin-delete")))
             // MinIO's ListenBucketNotification, which is refused by its name after routing.
             || (is_read && lower == "suffix" && query.has("events"))
             // An application's own parameter in an upload link. Version 2 would not sign it.

@@ -76,7 +76,7 @@ impl Route {
             return Err(S3Error::invalid_request(message));
         }
         let text = String::from_utf8_lossy(value.as_bytes());
-        let point = Point::parse(&text)
+        let point = Point::parse_fixed(&text)
             .map_err(|error| S3Error::invalid_argument(error.to_string(), AS_OF.as_str(), &text))?;
         bucket.set_as_of(point);
         Ok(())

@@ -395,6 +395,9 @@ pub const OPERATIONS: &[Entry] = &[
         &["x-holdfast-snapshot-delete"],
     ),
     entry("ListChanges", Get, Bucket, &["x-holdfast-changes"]),
+    entry("CreatePin", Post, Bucket, &["x-holdfast-pin"]),
+    entry("ListPins", Get, Bucket, &["x-holdfast-pin"]),
+    entry("DeletePin", Post, Bucket, &["x-holdfast-pin-delete"]),
 ];
 
 /// `annotationName` names one of an object's annotations.
@@ -460,6 +463,8 @@ pub const WORDS: &[&str] = &[
     "x-holdfast-group",
     "x-holdfast-group-abort",
     "x-holdfast-group-commit",
+    "x-holdfast-pin",
+    "x-holdfast-pin-delete",
     "x-holdfast-snapshot",
     "x-holdfast-snapshot-delete",
     "x-holdfast-snapshots",

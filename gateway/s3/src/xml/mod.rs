@@ -12,6 +12,7 @@ mod listing;
 pub mod notification;
 mod object_attributes;
 pub mod object_lock;
+pub mod pin;
 mod reader;
 mod replication;
 pub mod request;

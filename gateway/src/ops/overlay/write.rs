@@ -141,4 +141,4 @@ changes!(BucketInput, CreateBucketInput, DeleteBucketInput, PutBucketAclInput, P
     PutBucketEncryptionInput, PutBucketLifecycleInput, PutBucketNotificationConfigurationInput,
     PutBucketOwnershipControlsInput, PutBucketPolicyInput, PutBucketReplicationInput, PutBucketTaggingInput,
     PutBucketVersioningInput, PutBucketWebsiteInput, PutObjectLockConfigurationInput, PutPublicAccessBlockInput,
-    SnapshotInput => |_| None);
+    PinInput, SnapshotInput => |_| None);

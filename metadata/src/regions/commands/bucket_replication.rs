@@ -14,6 +14,7 @@ use crate::regions::destinations::{BucketReplication, ReplicationRule};
 use crate::regions::tables::searches;
 use crate::regions::{Outage, RegionState};
 use crate::schema::OLDEST_WITH_RULES;
+use crate::snapshots::safe_points;
 use crate::sql::{Tx, values};
 
 /// Replaces a bucket's rules, together with the document that they were read from.
@@ -73,6 +74,16 @@ pub(crate) async fn set_outage(
         let down = lock_down(tx, &region).await?;
         down.ok_or(MetadataError::SourceChanged)?;
         bucket.replication.waived.push(region.clone());
+    }
+    store(tx, &bucket).await
+}
+
+/// Opts a bucket out of safe points, which drops them, or in again.
+pub(crate) async fn set_safe_points(tx: &mut Tx<'_>, bucket: String, are_on: bool) -> Result<()> {
+    let mut bucket = buckets::lock_alone(tx, &bucket).await?;
+    bucket.replication.has_no_safe_points = !are_on;
+    if !are_on {
+        safe_points::drop_all(tx, bucket.id).await?;
     }
     store(tx, &bucket).await
 }

@@ -11,6 +11,7 @@ use crate::error::Result;
 use crate::regions::Forgotten;
 use crate::regions::tables::demand;
 use crate::regions::tables::intact::is_held;
+use crate::snapshots::safe_points;
 use crate::sql::{Dialect, Tx, values};
 
 /// Waits for the transactions that are recording placements. Those that come later see the drives that were removed
@@ -104,6 +105,7 @@ pub(crate) async fn forget_region(
         ]
         .into_iter()
         .chain(demand::FORGET_REGION)
+        .chain(safe_points::FORGET_REGION)
         {
             tx.execute(sql, values![region]).await?;
         }

@@ -11,10 +11,12 @@ use crate::regions::tables::copies::{self, Owed};
 use crate::regions::tables::{attempts, demand, searches};
 use crate::regions::{BytesOf, Turn};
 use crate::schema::{OLDEST_WITH_REGIONS, at_least};
+use crate::snapshots::safe_points;
 use crate::sql::{Tx, values};
 use crate::tables::{blob_list, blobs};
 
-/// Adds a region. Binaries that know nothing of regions can't open the metadata from now on.
+/// Adds a region. Binaries that know nothing of regions can't open the metadata from now on. A cluster's second
+/// region also turns on safe points and pins, unless an older process may still run.
 pub(crate) async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
     let now_ms = tx.now_ms();
     let added = tx
@@ -26,7 +28,15 @@ pub(crate) async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
     if added == 0 {
         return Err(MetadataError::Exists("region"));
     }
-    oldest_binary::require(tx, OLDEST_WITH_REGIONS).await
+    oldest_binary::require(tx, OLDEST_WITH_REGIONS).await?;
+    let sql = "SELECT 1 FROM regions WHERE name <> $1 LIMIT 1";
+    if tx.exists(sql, values![region.as_str()]).await? {
+        return Ok(());
+    }
+    match oldest_binary::finish_upgrade(tx).await {
+        Err(MetadataError::OlderProcess { .. }) => Ok(()),
+        finished => finished,
+    }
 }
 
 /// Forgets a region; whether there was one. That it has nothing is the caller's care.
@@ -40,6 +50,7 @@ pub(crate) async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<boo
     ]
     .into_iter()
     .chain(demand::FORGET_REGION)
+    .chain(safe_points::FORGET_REGION)
     {
         tx.execute(sql, values![name]).await?;
     }

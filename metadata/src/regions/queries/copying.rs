@@ -45,9 +45,10 @@ pub(crate) async fn lists(
              FROM owing WHERE owing.bucket_id IS NOT NULL) ",
             first_rows!()
         ),
-        // That would read the deleted rows. Copies on demand have bucket 0.
+        // That would read the deleted rows. Copies on demand have bucket 0, and early parts their bucket's negated id.
         _ => concat!(
-            "WITH owing (bucket_id) AS (SELECT bucket_id FROM buckets UNION SELECT 0), lists AS MATERIALIZED (",
+            "WITH owing (bucket_id) AS (SELECT bucket_id FROM buckets UNION ALL SELECT -bucket_id FROM buckets \
+             UNION ALL SELECT 0), lists AS MATERIALIZED (",
             first_rows!(),
             ") SELECT * FROM lists WHERE first_ms IS NOT NULL"
         ),
@@ -84,7 +85,7 @@ pub(crate) async fn pages(
         );
         let bucket = reads.add(Statement::new(
             sql,
-            values![wanted.list.0.0, region.as_str()],
+            values![wanted.list.0.0.abs(), region.as_str()],
         ));
         lists.push((
             wanted,

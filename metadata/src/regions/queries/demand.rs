@@ -7,6 +7,7 @@ use holdfast_types::{BlobId, Region};
 use crate::error::Result;
 use crate::model::Policy;
 use crate::regions::demand::{ColdCopy, DemandUsage};
+use crate::regions::pins::{PINNED_MS, RELEASED_MS, is_pinned};
 use crate::regions::queries::regions::region as read_region;
 use crate::regions::tables::copies::Policies;
 use crate::regions::tables::demand::is_on_demand;
@@ -49,7 +50,8 @@ pub(crate) async fn usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
          CAST(CASE WHEN EXISTS (SELECT 1 FROM buckets LEFT JOIN region_searches AS search \
          ON search.region = totals.region AND search.bucket_id = buckets.bucket_id \
          WHERE buckets.policy = totals.policy AND COALESCE(search.is_done, 0) = 0) \
-         THEN 1 ELSE 0 END AS BIGINT) FROM demand_totals AS totals",
+         THEN 1 ELSE 0 END AS BIGINT), (SELECT MIN(read_ms) FROM demand_copies AS copies \
+         WHERE copies.region = totals.region AND is_ended = 0 AND copies.policy = totals.policy) FROM demand_totals AS totals",
         values![],
     ));
     let mut rows = tx.fetch_batch(&reads).await?;
@@ -68,6 +70,7 @@ pub(crate) async fn usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
                 pending: 0,
                 dropped: 0,
                 awaits_backfill: false,
+                has_released: false,
             };
             all.insert((rule.region.clone(), policy.name.clone()), unused);
         }
@@ -82,6 +85,7 @@ pub(crate) async fn usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
             dropped: row.number(4)?,
             pending: row.number(5)?,
             awaits_backfill: row.truth(6)? && policy.is_some_and(|it| it.names(&region)),
+            has_released: row.optional_number(7)? == Some(RELEASED_MS),
             region: region.clone(),
             policy: name.clone(),
         };
@@ -127,7 +131,7 @@ pub(crate) async fn absent(
         .collect()
 }
 
-/// The copies of a policy with the oldest recorded reads, each with its `full_copies` still packed.
+/// The unpinned copies of a policy with the oldest recorded reads, each with its `full_copies` still packed.
 pub(crate) async fn coldest(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -137,7 +141,9 @@ pub(crate) async fn coldest(
     let sql = concat!(
         "SELECT cold.blob_id, cold.len, cold.read_ms, holder.region, holder.generation, holder.layout, \
          holder.drives FROM (SELECT blob_id, len, read_ms FROM demand_copies \
-         WHERE region = $1 AND is_ended = 0 AND policy = $2 ORDER BY read_ms, blob_id LIMIT $3) AS cold \
+         WHERE region = $1 AND is_ended = 0 AND policy = $2 AND read_ms < $4 AND NOT ",
+        is_pinned!("demand_copies.blob_id", "$1"),
+        " ORDER BY read_ms, blob_id LIMIT $3) AS cold \
          LEFT JOIN placements AS holder ON holder.blob_id = cold.blob_id AND ",
         allows_drop!(),
         " AND NOT ",
@@ -145,7 +151,7 @@ pub(crate) async fn coldest(
         " ORDER BY cold.read_ms, cold.blob_id"
     );
     let rows = tx
-        .fetch(sql, values![region.as_str(), policy, limit])
+        .fetch(sql, values![region.as_str(), policy, limit, PINNED_MS])
         .await?;
     let mut page: Vec<(ColdCopy, Vec<PackedBlob>)> = Vec::new();
     for row in rows {
@@ -189,7 +195,9 @@ pub(crate) fn droppable<'v>(
              AND EXISTS (SELECT 1 FROM placements AS holder WHERE holder.blob_id = $2 AND holder.region = $4 AND ",
             allows_drop!(),
             ") AND NOT ",
-            is_queued!("$2")
+            is_queued!("$2"),
+            " AND NOT ",
+            is_pinned!("$2", "$1")
         ),
         values![region.as_str(), blob, policy, holder.as_str()],
     )

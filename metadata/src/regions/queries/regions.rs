@@ -13,6 +13,7 @@ use crate::regions::{
     BytesOf, ExposedVersion, KnownRegion, OnlyThere, PendingPlace, PendingVersion, Promise,
     StoredVersion,
 };
+use crate::snapshots::kept::is_for_points;
 use crate::sql::{Column, ListSql, Reads, Row, Statement, Tx, values};
 use crate::tables::blob_list;
 use crate::tables::placements::{self, PackedBlob};
@@ -275,7 +276,9 @@ pub(crate) async fn only_in(
                 "SELECT versions.key, versions.sequence, versions.version_id, versions.size, \
                  CAST(CASE WHEN NOT EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
                 is_held!("slices.blob_id", "<> $1 AND holder.region NOT IN (SELECT name FROM regions_down)"),
-                ") THEN 0 WHEN EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
+                ") THEN 0 WHEN (SELECT 1 FROM kept_versions AS kept WHERE kept.uid = versions.uid AND ",
+                is_for_points!(),
+                ") = 1 THEN 0 WHEN EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
                 is_readable!("slices.blob_id"),
                 ") THEN 2 ELSE 1 END AS BIGINT) FROM ",
                 stored_after!("$2", "$3", "$4", "$5"),
@@ -320,7 +323,9 @@ static EXPOSED: ListSql = ListSql::new(
          UNION ALL SELECT buckets.name, kept.key, ",
         crate::snapshots::kept::in_history!(),
         ", kept.size FROM kept_versions AS kept JOIN buckets ON buckets.bucket_id = kept.bucket_id \
-         WHERE kept.uid IN (SELECT owner FROM owners) LIMIT $3"
+         WHERE kept.uid IN (SELECT owner FROM owners) AND NOT ",
+        is_for_points!(),
+        " LIMIT $3"
     ),
 );
 
@@ -352,15 +357,19 @@ pub(crate) async fn pending_blobs(
     region: &Region,
     limit: usize,
 ) -> Result<Vec<BlobId>> {
-    let sql = "SELECT blob_id FROM owed_copies WHERE region = $1 ORDER BY bucket_id, turn, since_ms LIMIT $2";
+    let sql = "SELECT blob_id FROM owed_copies WHERE region = $1 AND bucket_id >= 0 ORDER BY bucket_id, turn, since_ms LIMIT $2";
     let rows = tx.fetch(sql, values![region.as_str(), limit]).await?;
     rows.iter().map(|row| row.blob(0)).collect()
 }
 
 static OWNER_SIZES: ListSql = ListSql::new(
     &[Column::Bytes("blob_id")],
-    " SELECT slices.owner, COALESCE((SELECT size FROM versions WHERE uid = slices.owner), \
-     (SELECT size FROM kept_versions WHERE uid = slices.owner)) FROM slices WHERE slices.blob_id {IN_LIST} LIMIT $2",
+    concat!(
+        " SELECT slices.owner, COALESCE((SELECT size FROM versions WHERE uid = slices.owner), \
+     (SELECT size FROM kept_versions AS kept WHERE uid = slices.owner AND NOT ",
+        is_for_points!(),
+        ")) FROM slices WHERE slices.blob_id {IN_LIST} LIMIT $2"
+    ),
 );
 
 pub(crate) async fn owner_sizes(

@@ -6,6 +6,8 @@
 //! - **Settled by the transaction that makes the placement** in the region, for all buckets at once.
 //! - A copy on demand is queued under a bucket id of its own, and does not settle what a bucket is owed until it is
 //!   promoted (`demand.rs`).
+//! - A part of an open upload is queued under its bucket's negated id, so no backlog, watermark or objective includes
+//!   it. Complete adds the bucket's own rows for the blobs that have not arrived.
 //! - A blob that dies or is lost is owed to nobody. One that was overwritten stays owed as long as its fallback is
 //!   pending (`fallbacks.rs`), so neither the copier nor the sweeper can move the watermark by forgetting it.
 
@@ -16,7 +18,8 @@ use uuid::Uuid;
 
 use crate::command::NewBlob;
 use crate::error::{MetadataError, Result};
-use crate::model::{Attributes, Bucket, BucketId, Policy};
+use crate::model::{Attributes, Bucket, BucketId, Policy, Version};
+use crate::regions::copying::{early_queue, is_early_queue};
 use crate::regions::destinations::{BucketReplication, Candidate, Destination, destinations};
 use crate::regions::tables::demand::{self, has_full_copy};
 use crate::regions::tables::fallbacks::{is_in_use, is_of_fallback, is_pending};
@@ -90,6 +93,34 @@ impl Policies {
         named.map(|it| &it.region).collect()
     }
 
+    /// Those that name a region.
+    pub(crate) fn naming(&self, region: &Region) -> impl Iterator<Item = &Policy> {
+        self.0.iter().filter(move |policy| policy.names(region))
+    }
+
+    /// Whether a bucket's own policy or its rules send objects to a region.
+    pub(crate) fn replicates(&self, bucket: &Bucket, region: &Region) -> bool {
+        let by_policy = self
+            .named(&bucket.policy)
+            .is_some_and(|it| it.names(region));
+        bucket.admits(region) && (by_policy || bucket.replication.names(region))
+    }
+
+    /// Whether a region is to get a stored object.
+    pub(crate) fn selects(&self, bucket: &Bucket, object: &Version, region: &Region) -> bool {
+        let candidate = Candidate::new(&object.key, &object.attributes, object.size);
+        let owed = self.owed(bucket, &candidate.written_at(object.last_modified_ms));
+        owed.to.iter().any(|it| it.region == *region)
+    }
+
+    /// The regions that get unpublished bytes. The copies wait in a list of their own, without a deadline.
+    pub(crate) fn owed_early(&self, bucket: &Bucket, object: &Candidate<'_>) -> Owed {
+        Owed {
+            bucket: early_queue(bucket.id),
+            ..self.owed(bucket, object)
+        }
+    }
+
     /// Who is owed an object, by the policies of its storage class and of its bucket. The first says how it is stored.
     pub(crate) fn owed(&self, bucket: &Bucket, object: &Candidate<'_>) -> Owed {
         let of_class = self.named(&class_of(object.attributes));
@@ -158,15 +189,14 @@ pub(crate) struct Owed {
 impl Owed {
     /// Owes a blob that this transaction publishes, except to the regions that it was written to.
     pub(crate) fn new_blob<'v>(&'v self, blob: &'v NewBlob, now_ms: u64) -> Vec<Statement<'v>> {
+        let turn = if is_early_queue(self.bucket) {
+            Turn::Older
+        } else {
+            Turn::Written
+        };
         let lacks = |to: &&Destination| placed_in(blob).all(|region| *region != to.region);
         let (sql, bytes) = (owe!("$7, $8 WHERE true"), values![&blob.id, blob.len]);
-        self.statements(
-            self.to.iter().filter(lacks),
-            sql,
-            bytes,
-            Turn::Written,
-            now_ms,
-        )
+        self.statements(self.to.iter().filter(lacks), sql, bytes, turn, now_ms)
     }
 
     /// Owes bytes that are stored already, except to the regions that have them.
@@ -413,7 +443,7 @@ async fn forget_unwanted_between(
              " FROM (SELECT DISTINCT bucket_id, policy FROM owed_copies \
              WHERE region = $1 AND blob_id BETWEEN $2 AND $3 AND bucket_id <> 0) AS owed \
              LEFT JOIN policies ON policies.name = owed.policy \
-             LEFT JOIN buckets ON buckets.bucket_id = owed.bucket_id \
+             LEFT JOIN buckets ON buckets.bucket_id = ABS(owed.bucket_id) \
              LEFT JOIN policies AS of_bucket ON of_bucket.name = buckets.policy"),
             values![region.as_str(), first, last],
         )

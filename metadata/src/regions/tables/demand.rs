@@ -150,7 +150,9 @@ impl TotalsChange {
 }
 
 /// The statements that remove all rows of the region `$1`.
-pub(crate) const FORGET_REGION: [&str; 3] = [
+pub(crate) const FORGET_REGION: [&str; 5] = [
+    "DELETE FROM pinned_blobs WHERE pin_id IN (SELECT pin_id FROM pins WHERE region = $1)",
+    "DELETE FROM pins WHERE region = $1",
     "DELETE FROM demand_copies WHERE region = $1",
     "DELETE FROM demand_totals WHERE region = $1",
     "DELETE FROM read_reports WHERE region = $1",

@@ -11,7 +11,7 @@ use crate::world::{World, on_postgres, region};
 const BUDGET_BYTES: u64 = 250;
 
 /// Bucket `b`, of which the west gets copies on demand.
-async fn demanded_bucket(world: &World) -> West {
+pub(super) async fn demanded_bucket(world: &World) -> West {
     world.bucket("b").await;
     let mut policy = world.metadata.policy("standard").await.unwrap().unwrap();
     policy.generation += 1;
@@ -39,7 +39,7 @@ impl West {
         blob
     }
 
-    async fn drops(&self, blob: BlobId) -> bool {
+    pub(super) async fn drops(&self, blob: BlobId) -> bool {
         let dropped = self
             .0
             .drop_demand_copies("standard", [(blob, region())].into());
@@ -47,7 +47,7 @@ impl West {
     }
 
     /// Bytes in use, and pending copies.
-    async fn usage(&self) -> (u64, u64) {
+    pub(super) async fn usage(&self) -> (u64, u64) {
         self.0.release_ended_copies(10).await.unwrap();
         let usage = &self.0.demand_usage().await.unwrap()[0];
         (usage.bytes, usage.pending)

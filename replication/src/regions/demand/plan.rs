@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_metadata::regions::demand::REPORT_INTERVAL;
+use holdfast_metadata::regions::pins::RELEASED_MS;
 use holdfast_types::{BlobId, BlobLocation};
 
 /// Gateways report at different moments, so a read may be dated this much later than a simultaneous one.
@@ -79,8 +80,11 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn new(mut space: Space, wanted: &[Wanted], evictable: Evictable) -> Self {
         let (mut plan, mut victims) = (Self::default(), evictable.victims);
+        let mut dropped = victims.partition_point(|it| it.read_ms == RELEASED_MS);
+        let released_bytes = victims[..dropped].iter().map(|it| it.len).sum();
+        space.used_bytes = space.used_bytes.saturating_sub(released_bytes);
         // The budget may have been lowered.
-        let mut dropped = space.free(0, &victims, u64::MAX);
+        dropped += space.free(0, &victims[dropped..], u64::MAX);
         for wanted in wanted {
             if wanted.len > space.budget_bytes {
                 continue;

@@ -39,7 +39,7 @@ const COOLDOWN: Duration = Duration::from_secs(10);
 /// The blocks that this process may hold for their upload, outside the memory budget. Further ones are not stored.
 static UPLOAD_BYTES: Semaphore = Semaphore::const_new(64 << 20);
 
-/// See the module.
+/// The client of all spools in a region.
 pub(super) struct RemoteSpool {
     shared: Arc<Shared>,
     pub(super) region: Region,
@@ -54,7 +54,7 @@ struct SpoolNode {
 #[derive(Default)]
 struct NodeState {
     held: HashSet<u64>,
-    /// What the next renewal says apart from `held`.
+    /// The next renewal, without its `held`.
     news: Renewal,
     is_renewing: bool,
     failed_at: Option<Instant>,
@@ -215,7 +215,7 @@ impl SpoolNode {
         self.state.lock().failed_at = Some(Instant::now());
     }
 
-    /// Changes the state, and sees to it that the node hears of it.
+    /// Changes the state, and starts the renewals that report it.
     fn tell(self: &Arc<Self>, change: impl FnOnce(&mut NodeState)) {
         let mut state = self.state.lock();
         change(&mut state);

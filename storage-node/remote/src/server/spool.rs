@@ -34,7 +34,7 @@ const FILE_DEADLINE: Duration = Duration::from_secs(2);
 /// The longest list of blocks in an upload, as JSON.
 const MAX_LIST_BYTES: usize = 1 << 20;
 
-/// See the module.
+/// The spooled blocks of one node.
 pub(super) struct Spool {
     index: Mutex<Index>,
     /// Wakes the lookups that wait.

@@ -320,6 +320,10 @@ fn history() -> Vec<Row> {
         row("DeleteSnapshot", "POST ?x-holdfast-snapshot-delete={snapshot}", 204, "holdfast:DeleteSnapshot"),
         // The bucket has no feed, which only an allowed request learns.
         row("ListChanges", "GET ?x-holdfast-changes", 409, "holdfast:ReadChanges ListBucket"),
+        // The same for a store with one region, which has no pins.
+        row("CreatePin", "POST ?x-holdfast-pin", 400, "holdfast:PinObjects ListBucket"),
+        row("ListPins", "GET ?x-holdfast-pin", 200, "holdfast:PinObjects ListBucket"),
+        row("DeletePin", "POST ?x-holdfast-pin-delete", 404, "holdfast:PinObjects ListBucket"),
 
         row("GetObject", "GET /old", 200, "GetObject@old holdfast:ReadHistory@old").headers(AS_OF),
         row("ListObjectVersions", "GET ?versions", 200, "ListBucketVersions holdfast:ReadHistory").headers(AS_OF),

@@ -193,6 +193,7 @@ pub(super) fn copies_on_demand<'de, D: Deserializer<'de>>(
     )]
     struct Rule {
         region: String,
+        #[serde(deserialize_with = "reads")]
         reads: u32,
         #[serde(deserialize_with = "size")]
         budget: Option<u64>,
@@ -204,6 +205,15 @@ pub(super) fn copies_on_demand<'de, D: Deserializer<'de>>(
         budget_bytes: rule.budget.unwrap_or(0),
     });
     Ok(Some(rules.collect()))
+}
+
+/// A number, or `"never"`.
+fn reads<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
+    let text = match toml::Value::deserialize(deserializer)? {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    };
+    crate::policies::on_demand::reads(&text).map_err(serde::de::Error::custom)
 }
 
 pub(super) fn copy_filters<'de, D: Deserializer<'de>>(

@@ -6,6 +6,7 @@ use holdfast_admin_api::quotas::QuotaView;
 use holdfast_admin_api::rate_limits::RateLimitView;
 use holdfast_admin_api::read_modes::ReadModeView;
 use holdfast_admin_api::regions::BucketRegions;
+use holdfast_admin_api::regions::safe_points::SafePointsChoice;
 use holdfast_admin_api::{DEFAULT_POLICY, api};
 use holdfast_identity::FIRST_NAME;
 use holdfast_model::read_mode::ReadMode;
@@ -118,6 +119,7 @@ fn create(entry: &BucketEntry, plan: &mut Plan) {
             .read_mode
             .as_ref()
             .map(|it| format!(", read mode {it}")),
+        (entry.safe_points == Some(false)).then(|| ", without safe points".to_owned()),
     ];
     let account = entry.account.as_ref().map(|it| format!(" in account {it}"));
     let words = format!(
@@ -151,7 +153,7 @@ fn settings(entry: &BucketEntry, bucket: &BucketView, cluster: &Cluster) -> Vec<
         ),
         setting("quota", limits(&bucket.quota), quota, no_limit),
     ];
-    // These two are noted only if the file has them: all notes together are limited to 1 MiB.
+    // These are noted only if the file has them: all notes together are limited to 1 MiB.
     settings.extend(entry.rate_limit.as_ref().map(|wanted| {
         let no_limit = rates(&RateLimitView::default());
         setting(
@@ -159,6 +161,15 @@ fn settings(entry: &BucketEntry, bucket: &BucketView, cluster: &Cluster) -> Vec<
             rates(&bucket.rate_limit),
             Some(rates(wanted)),
             no_limit,
+        )
+    }));
+    settings.extend(entry.safe_points.map(|wanted| {
+        let word = |are_on| if are_on { "on" } else { "off" }.to_owned();
+        setting(
+            "safe_points",
+            word(!bucket.has_no_safe_points),
+            Some(word(wanted)),
+            word(true),
         )
     }));
     settings.extend(cluster.read_modes.get(&bucket.name).map(|now| {
@@ -222,6 +233,15 @@ fn update(
                 (
                     "read mode",
                     api::SetBucketReadMode::new(name).with(&mode).untyped(),
+                )
+            }
+            "safe_points" => {
+                let choice = SafePointsChoice {
+                    enabled: wanted == "on",
+                };
+                (
+                    "safe points",
+                    api::SetBucketSafePoints::new(name).with(&choice).untyped(),
                 )
             }
             "regions" => {

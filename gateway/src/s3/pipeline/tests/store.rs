@@ -261,9 +261,9 @@ impl S3Service for RecordingStore {
         &self,
         _: &RequestContext,
         input: PutBucketNotificationConfigurationInput,
-    ) -> Result<(), S3Error> {
+    ) -> Result<holdfast_s3::op::PolicyWarnings, S3Error> {
         self.record(Operation::PutBucketNotificationConfiguration(input));
-        Ok(())
+        Ok(holdfast_s3::op::PolicyWarnings(Vec::new()))
     }
 
     async fn put_object_lock_configuration(

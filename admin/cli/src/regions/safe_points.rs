@@ -1,0 +1,120 @@
+//! Safe points in the reports about regions.
+
+use comfy_table::Cell;
+use holdfast_admin_api::regions::ReplicationView;
+use holdfast_admin_api::regions::safe_points::{LossPointView, SafePointView};
+use holdfast_admin_api::units::{bytes, duration};
+use holdfast_model::point::time_text;
+
+use crate::show::{headed, number};
+
+/// Rows of a table. `--json` has all.
+const SHOWN: usize = 20;
+
+/// The last part of `replication status`.
+pub(super) fn describe(view: &ReplicationView) -> String {
+    let mut text = kept(&view.loss_points);
+    if view.is_upgrade_unfinished {
+        text += "safe points and pins are off: see `holdfast admin finish-upgrade`\n";
+    }
+    if !view.safe_points.is_empty() {
+        text += &format!(
+            "\nsafe points:\n{}",
+            table(&view.safe_points, view.as_of_ms)
+        );
+    }
+    text
+}
+
+/// The part of `region plan` on the buckets that would lose objects.
+pub(super) fn surviving(points: &[SafePointView], now_ms: u64) -> String {
+    let Some(first) = points
+        .iter()
+        .find(|it| it.as_of_ms.is_some() && !it.is_damaged)
+    else {
+        return String::new();
+    };
+    format!(
+        "these safe points would survive:\n{}To continue from one now: `holdfast admin fork create {} @{} NEW-BUCKET`\n",
+        table(points, now_ms),
+        first.bucket,
+        first.region
+    )
+}
+
+/// One line for each point that a loss has named.
+pub(super) fn kept(points: &[LossPointView]) -> String {
+    let line = |it: &LossPointView| {
+        format!(
+            "snapshot {} keeps bucket {} as it was at {}{}, for `holdfast admin replication restore`; the bucket's points \
+             hold {}, so delete it after the recovery\n",
+            it.snapshot,
+            it.bucket,
+            time_text(it.taken_ms),
+            except_lost(it.lost),
+            bytes(it.kept_bytes)
+        )
+    };
+    points.iter().map(line).collect()
+}
+
+fn except_lost(lost: u64) -> String {
+    match lost {
+        0 => String::new(),
+        _ => format!(", except {lost} lost objects"),
+    }
+}
+
+fn table(points: &[SafePointView], now_ms: u64) -> String {
+    let mut table = headed(&[
+        "BUCKET",
+        "REGION",
+        "WHOLE AS OF",
+        "HOLDS",
+        "CHANGES SINCE",
+        "WAITS FOR",
+    ]);
+    let mut buckets = std::collections::BTreeSet::new();
+    for point in points.iter().take(SHOWN) {
+        let mut age = match (point.as_of_ms, point.dropped_ms) {
+            (Some(as_of_ms), _) => {
+                format!("{} ago", duration(now_ms.saturating_sub(as_of_ms) / 1000))
+            }
+            (None, Some(_)) => "dropped for space".to_owned(),
+            (None, None) => "none yet".to_owned(),
+        };
+        if point.is_outdated && point.as_of_ms.is_some() {
+            age += ", by earlier rules";
+        }
+        age += &except_lost(point.lost);
+        if point.is_damaged {
+            age += ", except damaged copies";
+        }
+        table.add_row([
+            Cell::new(&point.bucket),
+            Cell::new(&point.region),
+            Cell::new(age),
+            // A bucket's points share their bytes.
+            number(if buckets.insert(&point.bucket) {
+                bytes(point.kept.bytes)
+            } else {
+                "the same".to_owned()
+            }),
+            number(format!(
+                "{}{}",
+                point.changes,
+                if point.changes < 1000 { "" } else { "+" }
+            )),
+            Cell::new(
+                point
+                    .waits_for
+                    .as_ref()
+                    .map_or_else(|| "-".to_owned(), |key| key.escape_debug().to_string()),
+            ),
+        ]);
+    }
+    match points.len().saturating_sub(SHOWN) {
+        0 => format!("{table}\n"),
+        more => format!("{table}\nand {more} that are no older: `--json` lists all\n"),
+    }
+}

@@ -1,0 +1,105 @@
+//! Facts and findings about safe points.
+
+use holdfast_admin_api::findings::Severity::{Info, Warning};
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::units::duration;
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::Region;
+
+use super::facts::Facts;
+use super::history::buckets;
+
+/// The same as for the backlog, whose finding explains most late points.
+const LATE_MS: u64 = 3_600_000;
+
+/// The points that need attention.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PointFacts {
+    /// The cluster has several regions, and has not turned safe points on.
+    pub(crate) are_off: bool,
+    /// Bucket, region and age.
+    pub(crate) late: Vec<(String, Region, u64)>,
+    /// The buckets with a point that was given up for lack of space.
+    pub(crate) dropped: Vec<String>,
+}
+
+pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError> {
+    let mut facts = PointFacts::default();
+    if metadata.regions().await?.is_empty() {
+        return Ok(facts);
+    }
+    facts.are_off = !metadata.is_upgrade_finished().await?;
+    let now_ms = metadata.clock_status().shown_ms;
+    for point in metadata.safe_points().await? {
+        // A first point may take as long as the backfill.
+        let age_ms = point
+            .as_of_ms
+            .filter(|_| !point.is_outdated)
+            .map_or(0, |it| now_ms.saturating_sub(it));
+        if point.dropped_ms.is_some() {
+            facts.dropped.push(point.bucket);
+        } else if age_ms >= LATE_MS && point.next_since_ms.is_none_or(|it| it + LATE_MS <= now_ms) {
+            facts.late.push((point.bucket, point.region, age_ms));
+        }
+    }
+    facts.dropped.dedup();
+    Ok(facts)
+}
+
+pub(super) fn findings(points: &PointFacts, facts: &Facts) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(points.are_off.then(off));
+    findings.extend(dropped(points));
+    // An offline region's own finding covers the points that wait for it, there or elsewhere.
+    let regions = facts.regions();
+    if regions.iter().all(|it| !facts.is_offline(it)) {
+        findings.extend(
+            regions
+                .into_iter()
+                .filter_map(|region| late(points, region)),
+        );
+    }
+    findings
+}
+
+fn off() -> Finding {
+    Finding::new(
+        Info,
+        Code::UpgradeUnfinished,
+        "safe points and pins are off until the upgrade is finished".to_owned(),
+        "If a region is lost, an object that was deleted before its successor was copied is gone too.",
+        "Once every process runs this release and you won't downgrade, run `holdfast admin finish-upgrade`, which asks for confirmation.",
+    )
+}
+
+fn dropped(points: &PointFacts) -> Option<Finding> {
+    let names = Vec::from_iter(points.dropped.iter().map(String::as_str));
+    (!names.is_empty()).then(|| {
+        Finding::new(
+            Warning,
+            Code::SafePointDropped,
+            format!("a safe point of {} was dropped, because its space kept a pool from taking writes", buckets(&names)),
+            "If a region is lost now, such a bucket can't return to a consistent moment.",
+            "Add drives or free space. A new point is taken once the pool takes writes and the point's region is online, \
+             after ten minutes at the earliest. `holdfast admin replication status` shows the points.",
+        )
+    })
+}
+
+fn late(points: &PointFacts, region: &Region) -> Option<Finding> {
+    let late = points.late.iter().filter(|it| it.1 == *region);
+    let age = duration(late.clone().map(|it| it.2).max()? / 1000);
+    let names = Vec::from_iter(late.map(|it| it.0.as_str()));
+    let finding = Finding::new(
+        Warning,
+        Code::SafePointBehind,
+        format!(
+            "the safe point of {} in region {region} is up to {age} old",
+            buckets(&names)
+        ),
+        "If another region is lost, that is the newest moment to which the whole bucket can return.",
+        "`holdfast admin replication status` names the object that each point waits for. If that can't be read, \
+         upload it again or delete it. If it names none, see whether \
+         the worker safe-points is paused or failing: `holdfast admin worker list`.",
+    );
+    Some(finding.about(Subject::region(region)))
+}

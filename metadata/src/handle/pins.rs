@@ -1,0 +1,93 @@
+//! Pins: see [`crate::regions::pins`]. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+
+use async_recursion::async_recursion as boxed;
+
+use super::{Metadata, Result};
+use crate::model::BucketId;
+use crate::regions::pins::steps::{self, EndPin};
+use crate::regions::pins::{self, CreatePin, PinJob, PinKey, PinStatus, PinWindow, release_pin};
+
+impl Metadata {
+    /// Pins a prefix for so many seconds. A pin that exists is renewed, and gains the objects that were written since.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `Conflict`.
+    #[boxed]
+    pub async fn create_pin(&self, key: PinKey, seconds: u64) -> Result<PinStatus> {
+        self.run(CreatePin { key, seconds }).await
+    }
+
+    /// Releases a pin; whether there was one.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`.
+    #[boxed]
+    pub async fn release_pin(&self, key: PinKey) -> Result<bool> {
+        command!(self, release_pin(key))
+    }
+
+    /// The pins of one bucket or of all, in all regions.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn pins(&self, bucket: Option<BucketId>) -> Result<Vec<PinStatus>> {
+        query!(self.reader, pins::list(bucket))
+    }
+
+    /// The pins in this handle's region that have work, those that have ended first.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn pin_jobs(&self) -> Result<Vec<PinJob>> {
+        query!(self.reader, steps::jobs(self.region()))
+    }
+
+    /// Lists and records a pin's next objects. Returns the pin as it is then, or `None` if it was renewed meanwhile.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn list_pinned(&self, job: &PinJob) -> Result<Option<PinJob>> {
+        match query!(self.snapshot, steps::list_next(job))? {
+            Some(step) => self.run(step).await,
+            None => Ok(None),
+        }
+    }
+
+    /// The next blobs of a listed pin that are not known to be here.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn pin_window(&self, job: &PinJob) -> Result<PinWindow> {
+        query!(self.snapshot, steps::window(job))
+    }
+
+    /// Records what a window has found, after its absent blobs were queued as far as they fit.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn record_pin_window(
+        &self,
+        job: &PinJob,
+        window: PinWindow,
+        is_over_budget: bool,
+    ) -> Result<()> {
+        match window.into_step(job, is_over_budget) {
+            Some(step) => self.run(step).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes some rows of a pin that has ended; whether there are more.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn end_pin(&self, job: PinJob) -> Result<bool> {
+        self.run(EndPin(job)).await
+    }
+}

@@ -1,0 +1,180 @@
+//! Safe points. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::Region;
+
+use super::{Metadata, Result};
+use crate::commands::oldest_binary::{self, finish_upgrade};
+use crate::model::{Bucket, BucketId};
+use crate::regions::commands::bucket_replication::set_safe_points;
+use crate::snapshots::safe_points::advance::{self, BeginPoints};
+use crate::snapshots::safe_points::recover::{self, name_loss_point};
+use crate::snapshots::safe_points::{self, NamePoint, align, set_dropped};
+use crate::snapshots::{
+    Arrival, DiffCursor, DuePoints, LossPoint, Reach, Recovered, Recovery, SafePoint, SnapshotName,
+};
+
+/// Buckets whose points are added or removed in one step.
+const ALIGNED_AT_ONCE: usize = 50;
+
+impl Metadata {
+    /// Whether safe points and pins are on.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn is_upgrade_finished(&self) -> Result<bool> {
+        query!(self.reader, oldest_binary::is_upgrade_finished())
+    }
+
+    /// Turns on safe points and pins. Releases that lack them can't start from now on.
+    ///
+    /// # Errors
+    /// `OlderProcess`.
+    #[boxed]
+    pub async fn finish_upgrade(&self) -> Result<()> {
+        command!(self, finish_upgrade())
+    }
+
+    /// Opts a bucket out of safe points, which drops them, or in again.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`.
+    #[boxed]
+    pub async fn set_safe_points(&self, bucket: &str, are_on: bool) -> Result<()> {
+        command!(self, set_safe_points(bucket, are_on))
+    }
+
+    /// All safe points, by bucket and region.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn safe_points(&self) -> Result<Vec<SafePoint>> {
+        let now_ms = self.now_ms();
+        query!(self.reader, safe_points::all(now_ms))
+    }
+
+    /// Makes a snapshot of a bucket's current point in a region.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`; `Conflict` if there is no point.
+    #[boxed]
+    pub async fn name_safe_point(
+        &self,
+        bucket: &str,
+        region: Region,
+        name: SnapshotName,
+    ) -> Result<()> {
+        let bucket = bucket.to_owned();
+        self.run(NamePoint {
+            bucket,
+            region,
+            name,
+        })
+        .await
+    }
+
+    /// What the worker has to do.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn due_safe_points(&self) -> Result<DuePoints> {
+        query!(self.reader, advance::due())
+    }
+
+    /// Adds and removes the points of some buckets as the policies say. Returns whether all buckets were right already.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn align_safe_points(&self, reach: &Reach) -> Result<bool> {
+        let commands = query!(self.snapshot, align::plan(reach))?;
+        let was_right = commands.is_empty();
+        for command in commands.into_iter().take(ALIGNED_AT_ONCE) {
+            self.run(command).await?;
+        }
+        Ok(was_right)
+    }
+
+    /// Takes the cuts that become the next points of these buckets.
+    ///
+    /// # Errors
+    /// See the module. The worker `history-cuts` confirms a cut that is left behind.
+    #[boxed]
+    pub async fn begin_safe_points(&self, buckets: Vec<BucketId>) -> Result<()> {
+        let cuts = self.run(BeginPoints(buckets)).await?;
+        self.confirm_cuts(cuts).await
+    }
+
+    /// Checks some more of a bucket's next point, and makes it the point if the region has all of it.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn check_safe_point(&self, bucket: BucketId, region: &Region) -> Result<Arrival> {
+        let Some(step) = query!(self.snapshot, advance::check(bucket, region))? else {
+            return Ok(Arrival::Waiting);
+        };
+        let arrival = step.arrival();
+        if !step.changes_nothing() {
+            self.run(step).await?;
+        }
+        Ok(arrival)
+    }
+
+    /// Gives up a point for lack of space, or lets a new one be taken.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn set_safe_point_dropped(
+        &self,
+        bucket: BucketId,
+        region: &Region,
+        is_dropped: bool,
+    ) -> Result<()> {
+        command!(self, set_dropped(bucket, region, is_dropped))
+    }
+
+    /// Makes snapshots of the points that a recovery from the loss of `region` needs. It must precede the removal of
+    /// the region's drives and [`Self::forget_region`].
+    ///
+    /// # Errors
+    /// See the module: it may be repeated.
+    #[boxed]
+    pub async fn keep_loss_points(&self, region: &Region) -> Result<()> {
+        for (bucket, survivor) in query!(self.reader, recover::losing(region))? {
+            command!(self, name_loss_point(bucket, survivor))?;
+        }
+        Ok(())
+    }
+
+    /// The snapshots that losses have named: by bucket, the oldest first.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn loss_points(&self) -> Result<Vec<LossPoint>> {
+        query!(self.reader, recover::loss_points())
+    }
+
+    /// One step of putting back a snapshot's objects whose keys are lost or deleted.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`. It may be repeated.
+    #[boxed]
+    pub async fn recover_objects(
+        &self,
+        bucket: &Bucket,
+        recovery: &Recovery,
+        after: Option<&DiffCursor>,
+    ) -> Result<Recovered> {
+        let step = query!(self.snapshot, recover::plan(bucket, recovery, after))?;
+        match recovery.is_dry_run || step.is_empty() {
+            true => Ok(step.preview()),
+            false => self.run(step).await,
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Pins: a prefix's objects are brought to a region, and kept there until the pin is released or expires.
+//!
+//! A pin promises locality, not durability. Its blobs become [copies on demand](super::demand) that are never dropped,
+//! except those that a policy sends to the region anyway: those are only awaited.
+//!
+//! Requests only write the table `pins`. The region's copy worker does the rest in bounded [`steps`]. It also drops copies,
+//! so a blob can't be dropped while it is being pinned.
+
+pub(crate) mod steps;
+
+use async_trait::async_trait;
+pub use holdfast_model::regions::{PinState, PinStatus};
+use holdfast_types::{BlobId, Region};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+pub use self::steps::{PinJob, PinWindow};
+use crate::commands::{Apply, buckets, json, oldest_binary};
+use crate::error::{MetadataError, Result};
+use crate::model::BucketId;
+use crate::regions::queries::regions::region;
+use crate::sql::{Row, Tx, values};
+
+/// The most pins of a bucket.
+const MAX_PINS: u64 = 100;
+
+/// The time of a pinned copy's last read, which keeps it out of the search for cold copies.
+pub(crate) const PINNED_MS: u64 = i64::MAX as u64;
+
+/// The time of the last read of a copy whose last pin was released. Such a copy is dropped whatever the budget.
+pub const RELEASED_MS: u64 = 0;
+
+/// Whether a pin has the blob `$blob` in the region `$region`.
+macro_rules! is_pinned {
+    ($blob:literal, $region:literal) => {
+        concat!(
+            "(SELECT 1 FROM pinned_blobs AS pinned WHERE pinned.blob_id = ",
+            $blob,
+            " AND pinned.region = ",
+            $region,
+            " LIMIT 1) IS NOT NULL"
+        )
+    };
+}
+pub(crate) use is_pinned;
+
+/// Names a pin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PinKey {
+    /// The bucket.
+    pub bucket: String,
+    /// The region, which the caller has checked.
+    pub region: Region,
+    /// The prefix.
+    pub prefix: String,
+    /// See [`PinStatus::name`].
+    pub name: String,
+}
+
+/// The column `progress`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Progress {
+    /// Differs for each renewal, so that a step of the walk before it does not count.
+    walk: Uuid,
+    state: PinState,
+    /// The next key to list; `None` at the beginning and after the end.
+    next_key: Option<Vec<u8>>,
+    /// The region has this blob of the pin, and all before it.
+    after: Option<BlobId>,
+    objects: u64,
+    bytes: u64,
+    needed_bytes: u64,
+    /// The bytes of the blobs behind `after`, and those of them that are not known to be there.
+    unchecked_bytes: u64,
+    missing_bytes: u64,
+    has_lost: bool,
+    /// Whether a listed object was deleted or replaced before it was checked.
+    has_changed: bool,
+    /// How often that has made it list the prefix again.
+    repeats: u32,
+}
+
+/// Creates a pin, or renews it and has the prefix listed again.
+pub(crate) struct CreatePin {
+    pub(crate) key: PinKey,
+    pub(crate) seconds: u64,
+}
+
+#[async_trait]
+impl Apply for CreatePin {
+    type Outcome = PinStatus;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<PinStatus> {
+        let PinKey {
+            region,
+            prefix,
+            name,
+            ..
+        } = &self.key;
+        let bucket = buckets::lock_for_publish(tx, &self.key.bucket).await?;
+        if !oldest_binary::is_upgrade_finished(tx).await? {
+            return Err(MetadataError::upgrade_unfinished("pins"));
+        }
+        let refuse = |reason: String| {
+            Err(MetadataError::Conflict(format!(
+                "bucket {} {reason}",
+                bucket.name
+            )))
+        };
+        if !bucket.admits(region) {
+            return refuse(format!("is confined to other regions than {region}"));
+        }
+        if bucket.mode.is_importing() {
+            return refuse(
+                "can't be pinned during its import, because some objects may be only at the source"
+                    .to_owned(),
+            );
+        }
+        // The processes of a job may all ask at once. They agree on the id, and so on one row.
+        let id = self.key.id(bucket.id);
+        let now_ms = tx.now_ms();
+        let sql =
+            "SELECT COUNT(*) FROM pins WHERE bucket_id = $1 AND expires_ms > $2 AND pin_id <> $3";
+        if tx
+            .number_or_zero(sql, values![bucket.id.0, now_ms, &id])
+            .await?
+            >= MAX_PINS
+        {
+            return refuse(format!(
+                "has {MAX_PINS} pins, which is the limit: release one, or pin a shorter prefix"
+            ));
+        }
+        let progress = Progress {
+            walk: Uuid::now_v7(),
+            ..Progress::default()
+        };
+        let expires_ms = now_ms + self.seconds * 1000;
+        tx.execute(
+            "INSERT INTO pins (pin_id, bucket_id, region, prefix, name, expires_ms, is_settled, progress) \
+             VALUES ($1, $2, $3, $4, $5, $6, 0, $7) ON CONFLICT (pin_id) DO UPDATE SET expires_ms = $6, is_settled = 0, progress = $7",
+            values![&id, bucket.id.0, region.as_str(), prefix.as_bytes(), name, expires_ms, &json(&progress)?],
+        )
+        .await?;
+        Ok(progress.status(self.key.clone(), expires_ms))
+    }
+}
+
+impl PinKey {
+    fn id(&self, bucket: BucketId) -> Uuid {
+        use sha2::Digest as _;
+        // Neither a region nor a name has a slash.
+        let digest = sha2::Sha256::digest(format!(
+            "{}/{}/{}/{}",
+            bucket.0, self.region, self.name, self.prefix
+        ));
+        Uuid::from_bytes(digest[..16].try_into().expect("a SHA-256 has 32 bytes"))
+    }
+}
+
+impl Progress {
+    fn status(&self, key: PinKey, expires_ms: u64) -> PinStatus {
+        PinStatus {
+            bucket: key.bucket,
+            region: key.region,
+            prefix: key.prefix,
+            name: key.name,
+            expires_ms,
+            state: self.state,
+            objects: self.objects,
+            bytes: self.bytes,
+            ready_bytes: self.bytes.saturating_sub(self.missing_bytes),
+            needed_bytes: self.needed_bytes,
+        }
+    }
+}
+
+/// Releases a pin; whether there was one. The worker drops its copies.
+pub(crate) async fn release_pin(tx: &mut Tx<'_>, key: PinKey) -> Result<bool> {
+    let id = key.id(buckets::lock_for_publish(tx, &key.bucket).await?.id);
+    let sql = "UPDATE pins SET expires_ms = 0 WHERE pin_id = $1 AND expires_ms > $2";
+    let now_ms = tx.now_ms();
+    Ok(tx.execute(sql, values![&id, now_ms]).await? > 0)
+}
+
+/// The pins of one bucket, or of all.
+pub(crate) async fn list(tx: &mut Tx<'_>, bucket: Option<BucketId>) -> Result<Vec<PinStatus>> {
+    let sql = "SELECT buckets.name, region, prefix, pins.name, expires_ms, progress FROM pins \
+               JOIN buckets ON buckets.bucket_id = pins.bucket_id \
+               WHERE pins.bucket_id BETWEEN $1 AND $2 AND expires_ms > $3 ORDER BY 1, 3, 2, 4";
+    let (first, last) = bucket.map_or((0, i64::MAX), |it| (it.0, it.0));
+    let now_ms = tx.now_ms();
+    let read = |row: &Row| {
+        let key = PinKey {
+            bucket: row.text(0)?,
+            region: region(row, 1)?,
+            prefix: String::from_utf8_lossy(&row.bytes(2)?).into_owned(),
+            name: row.text(3)?,
+        };
+        Ok(row.json::<Progress>(5)?.status(key, row.number(4)?))
+    };
+    tx.fetch(sql, values![first, last, now_ms])
+        .await?
+        .iter()
+        .map(read)
+        .collect()
+}

@@ -1,0 +1,415 @@
+//! The copy worker's steps on a pin.
+//!
+//! 1. It lists the prefix, and records the blobs that have no full copy in the region.
+//! 2. A window moves over those blobs. Missing ones in it are queued, and it advances over those that have arrived.
+//! 3. After the pin's end, its rows are removed, and copies without another pin are marked to be dropped.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use holdfast_types::{BlobId, Region};
+use uuid::Uuid;
+
+use super::{PINNED_MS, PinState, Progress, RELEASED_MS, is_pinned};
+use crate::commands::{Apply, json};
+use crate::error::Result;
+use crate::model::{Bucket, BucketId};
+use crate::queries::buckets;
+use crate::regions::tables::copies::Policies;
+use crate::regions::tables::demand::has_full_copy;
+use crate::regions::tables::fallbacks::is_in_use;
+use crate::regions::tables::intact::is_readable;
+use crate::snapshots::listing;
+use crate::snapshots::view::View;
+use crate::sql::{Column, ListSql, Statement, Tx, list, values};
+use crate::tables::{BLOB, blob_list};
+
+/// Objects that one step lists, unless they have more parts than this together.
+const OBJECTS_AT_ONCE: usize = 1000;
+const PARTS_AT_ONCE: u32 = 10_000;
+
+/// Blobs that may be on their way at once. A queued blob waits two seconds, so this bounds the rate of small files.
+const WINDOW: usize = 4000;
+
+/// How often a prefix is listed again because its objects changed before they had arrived.
+const MAX_REPEATS: u32 = 3;
+
+const RELEASED_AT_ONCE: usize = 1000;
+
+/// A pin that has work for the copy worker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PinJob {
+    id: Uuid,
+    region: Region,
+    prefix: Vec<u8>,
+    /// `None` once the pin or its bucket has ended.
+    bucket: Option<Bucket>,
+    stored: String,
+    progress: Progress,
+}
+
+impl PinJob {
+    /// The policy whose budget it spends; `None` if it has ended.
+    #[must_use]
+    pub fn policy(&self) -> Option<&str> {
+        self.bucket.as_ref().map(|it| it.policy.as_str())
+    }
+
+    /// Its state.
+    #[must_use]
+    pub const fn state(&self) -> PinState {
+        self.progress.state
+    }
+
+    /// See [`super::PinStatus::needed_bytes`].
+    #[must_use]
+    pub const fn needed_bytes(&self) -> u64 {
+        self.progress.needed_bytes
+    }
+
+    fn step(&self, progress: Progress) -> PinStep {
+        PinStep {
+            job: Self {
+                progress,
+                ..self.clone()
+            },
+            added: Vec::new(),
+            marked: Vec::new(),
+            gone: Vec::new(),
+        }
+    }
+}
+
+/// The pins of a region that have ended or are not settled. One statement if there are none.
+pub(crate) async fn jobs(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<PinJob>> {
+    let sql = "SELECT pin_id, prefix, progress, CASE WHEN expires_ms > $2 THEN bucket_id END FROM pins WHERE region = $1 \
+               AND (is_settled = 0 OR expires_ms <= $2 OR (SELECT 1 FROM buckets WHERE buckets.bucket_id = pins.bucket_id) IS NULL) \
+               ORDER BY expires_ms";
+    let (now_ms, mut jobs) = (tx.trusted_ms(), Vec::new());
+    let mut known = BTreeMap::from([(None, None)]);
+    for row in tx.fetch(sql, values![region.as_str(), now_ms]).await? {
+        let id = row.optional_signed(3)?.map(BucketId);
+        if let Some(bucket) = id.filter(|_| !known.contains_key(&id)) {
+            known.insert(id, buckets::of_id(tx, bucket).await?);
+        }
+        jobs.push(PinJob {
+            id: row.uuid(0)?,
+            region: region.clone(),
+            prefix: row.bytes(1)?,
+            bucket: known[&id].clone(),
+            stored: row.text(2)?,
+            progress: row.json(2)?,
+        });
+    }
+    Ok(jobs)
+}
+
+/// Records a pin's progress. Returns the pin as it is then, or `None` if it was renewed meanwhile.
+#[derive(Debug)]
+pub(crate) struct PinStep {
+    job: PinJob,
+    added: Vec<BlobId>,
+    /// Blobs whose copies are marked as pinned.
+    marked: Vec<BlobId>,
+    /// Blobs that no object has any more.
+    gone: Vec<BlobId>,
+}
+
+/// Lists the next objects. To be called on a snapshot.
+pub(crate) async fn list_next(tx: &mut Tx<'_>, job: &PinJob) -> Result<Option<PinStep>> {
+    static BLOBS: ListSql = ListSql::new(
+        &[Column::Bytes("uid")],
+        concat!(
+            "SELECT slices.owner, slices.blob_id, (SELECT len FROM blobs WHERE blobs.blob_id = slices.blob_id) \
+             FROM slices WHERE slices.owner {IN_LIST} AND NOT ",
+            has_full_copy!("slices.blob_id", "$2")
+        ),
+    );
+    let Some(bucket) = &job.bucket else {
+        return Ok(None);
+    };
+    let (view, mut progress) = (View::at(tx, bucket, None).await?, job.progress.clone());
+    let from = progress.next_key.as_ref().unwrap_or(&job.prefix);
+    let (mut objects, mut next) = listing::walk(tx, &view, from, OBJECTS_AT_ONCE).await?;
+    let mut parts = 0;
+    let end = objects.iter().position(|it| {
+        let is_full = parts >= PARTS_AT_ONCE;
+        parts += it.parts.unwrap_or(0);
+        is_full || !it.key.starts_with(&job.prefix)
+    });
+    if let Some(end) = end {
+        next = Some(objects[end].key.clone());
+        objects.truncate(end);
+    }
+    progress.next_key = next.filter(|it| it.starts_with(&job.prefix));
+    if progress.next_key.is_none() {
+        progress.state = PinState::Copying;
+    }
+    progress.objects += objects.len() as u64;
+    progress.bytes += objects.iter().map(|it| it.size).sum::<u64>();
+
+    let policies = Policies::fetch(tx).await?;
+    let is_sent = objects
+        .iter()
+        .map(|it| (it.uid, policies.selects(bucket, it, &job.region)));
+    let is_sent = BTreeMap::from_iter(is_sent);
+    let uids = list(is_sent.keys().map(|uid| [hex::encode(uid.as_bytes())]))?;
+    let mut blobs = BTreeMap::new();
+    for row in tx
+        .fetch(
+            BLOBS.text(tx.dialect()),
+            values![&uids, job.region.as_str()],
+        )
+        .await?
+    {
+        blobs.insert(row.blob(1)?, (row.number(2)?, is_sent[&row.uuid(0)?]));
+    }
+    for (len, is_sent) in blobs.values() {
+        progress.unchecked_bytes += len;
+        progress.needed_bytes += if *is_sent { 0 } else { *len };
+    }
+    progress.missing_bytes = progress.unchecked_bytes;
+    let blobs = Vec::from_iter(blobs.into_keys());
+    Ok(Some(PinStep {
+        added: blobs.clone(),
+        marked: blobs,
+        ..job.step(progress)
+    }))
+}
+
+/// The next blobs of a pin that are not known to be in its region.
+#[derive(Debug)]
+pub struct PinWindow {
+    /// Those that need a copy on demand, with their lengths.
+    pub absent: Vec<(BlobId, u64)>,
+    /// Whether the region has all of the window, and more blobs follow.
+    pub has_more: bool,
+    step: PinStep,
+}
+
+impl PinWindow {
+    /// `None` if the row would stay as it is.
+    pub(crate) fn into_step(mut self, job: &PinJob, is_over_budget: bool) -> Option<PinStep> {
+        if is_over_budget {
+            self.step.job.progress.state = PinState::OverBudget;
+        } else {
+            self.step.marked.extend(self.absent.iter().map(|it| it.0));
+        }
+        let is_same =
+            self.step.job == *job && self.step.marked.is_empty() && self.step.gone.is_empty();
+        (!is_same).then_some(self.step)
+    }
+}
+
+/// To be called on a snapshot, after the listing has ended.
+pub(crate) async fn window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
+    const GONE: u64 = 0;
+    const PRESENT: u64 = 1;
+    const LOST: u64 = 2;
+    const ABSENT: u64 = 4;
+    // 3: queued, or damaged and waiting for repair.
+    let sql = concat!(
+        "SELECT page.blob_id, COALESCE((SELECT len FROM blobs WHERE blobs.blob_id = page.blob_id), 0), CAST(CASE \
+         WHEN (SELECT 1 WHERE ",
+        is_in_use!("page.blob_id"),
+        ") IS NULL THEN 0 \
+         WHEN (SELECT 1 WHERE ",
+        is_readable!("page.blob_id", "= $2"),
+        ") = 1 THEN 1 \
+         WHEN (SELECT 1 FROM lost_blobs WHERE lost_blobs.blob_id = page.blob_id) = 1 THEN 2 \
+         WHEN (SELECT 1 FROM owed_copies AS owed WHERE owed.blob_id = page.blob_id AND owed.region || '' = $2 LIMIT 1) = 1 \
+         OR (SELECT 1 FROM placements WHERE placements.blob_id = page.blob_id AND placements.region = $2 LIMIT 1) = 1 THEN 3 \
+         ELSE 4 END AS BIGINT), (SELECT read_ms FROM demand_copies AS copies \
+         WHERE copies.blob_id = page.blob_id AND copies.region || '' = $2) \
+         FROM (SELECT blob_id FROM pinned_blobs WHERE pin_id = $1 AND blob_id > $3 ORDER BY blob_id LIMIT $4) AS page \
+         ORDER BY page.blob_id"
+    );
+    let after: &[u8] = job.progress.after.as_ref().map_or(&[], |it| it.as_bytes());
+    let rows = tx
+        .fetch(sql, values![&job.id, job.region.as_str(), after, WINDOW])
+        .await?;
+    let (mut step, mut absent) = (job.step(job.progress.clone()), Vec::new());
+    let (progress, mut has_gap, mut behind_gap_bytes) = (&mut step.job.progress, false, 0);
+    for row in &rows {
+        let (blob, len, state) = (row.blob(0)?, row.number(1)?, row.number(2)?);
+        match state {
+            GONE => step.gone.push(blob),
+            PRESENT => {}
+            LOST => progress.has_lost = true,
+            ABSENT => absent.push((blob, len)),
+            _ => {}
+        }
+        if state != GONE && row.optional_number(3)?.is_some_and(|it| it != PINNED_MS) {
+            step.marked.push(blob);
+        }
+        has_gap |= state > LOST;
+        if !has_gap {
+            progress.after = Some(blob);
+        }
+        match state {
+            PRESENT if has_gap => behind_gap_bytes += len,
+            GONE | PRESENT => {
+                progress.unchecked_bytes = progress.unchecked_bytes.saturating_sub(len)
+            }
+            _ => {}
+        }
+    }
+    progress.missing_bytes = progress.unchecked_bytes.saturating_sub(behind_gap_bytes);
+    progress.has_changed |= !step.gone.is_empty();
+    let has_more = !has_gap && rows.len() == WINDOW;
+    progress.state = match (has_gap || has_more, progress.has_lost) {
+        (true, _) => PinState::Copying,
+        (false, true) => PinState::Lost,
+        (false, false) if progress.has_changed => PinState::Changing,
+        (false, false) => PinState::Ready,
+    };
+    if progress.state == PinState::Changing && progress.repeats < MAX_REPEATS {
+        let (walk, repeats) = (progress.walk, progress.repeats + 1);
+        *progress = Progress {
+            walk,
+            repeats,
+            ..Progress::default()
+        };
+    }
+    if progress.state == PinState::Ready {
+        progress.missing_bytes = 0;
+    }
+    if !absent.is_empty() && awaits_backfill(tx, job).await? {
+        absent.clear();
+    }
+    Ok(PinWindow {
+        absent,
+        has_more,
+        step,
+    })
+}
+
+/// Whether a backfill may still queue the pin's blobs as full copies, which spend no budget.
+async fn awaits_backfill(tx: &mut Tx<'_>, job: &PinJob) -> Result<bool> {
+    let Some(bucket) = &job.bucket else {
+        return Ok(false);
+    };
+    let sql = "SELECT 1 FROM region_searches WHERE region = $1 AND bucket_id = $2 AND is_done = 1";
+    Ok(Policies::fetch(tx).await?.replicates(bucket, &job.region)
+        && !tx
+            .exists(sql, values![job.region.as_str(), bucket.id.0])
+            .await?)
+}
+
+static UNPIN: ListSql = ListSql::new(
+    BLOB,
+    "DELETE FROM pinned_blobs WHERE pin_id = $2 AND blob_id {IN_LIST}",
+);
+
+/// Marks the listed copies in the region `$2` that have no pin with the time `$3`.
+static MARK_RELEASED: ListSql = ListSql::new(
+    BLOB,
+    concat!(
+        "UPDATE demand_copies SET read_ms = $3 WHERE blob_id {IN_LIST} AND region || '' = $2 AND NOT ",
+        is_pinned!("demand_copies.blob_id", "$2")
+    ),
+);
+
+#[async_trait]
+impl Apply for PinStep {
+    type Outcome = Option<PinJob>;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<PinJob>> {
+        static PIN: ListSql = ListSql::new(
+            BLOB,
+            "INSERT INTO pinned_blobs (pin_id, blob_id, region) SELECT $2, blob_id, $3 FROM listed WHERE true \
+             ON CONFLICT (pin_id, blob_id) DO NOTHING",
+        );
+        static MARK: ListSql = ListSql::new(
+            BLOB,
+            "UPDATE demand_copies SET read_ms = $3 WHERE blob_id {IN_LIST} AND region || '' = $2 AND read_ms + 0 <> $3",
+        );
+        let (job, region) = (&self.job, self.job.region.as_str());
+        let stored = json(&job.progress)?;
+        let is_settled = u64::from(matches!(
+            job.state(),
+            PinState::Ready | PinState::Lost | PinState::Changing
+        ));
+        let sql =
+            "UPDATE pins SET progress = $3, is_settled = $4 WHERE pin_id = $1 AND progress = $2";
+        if tx
+            .execute(sql, values![&job.id, &job.stored, &stored, is_settled])
+            .await?
+            == 0
+        {
+            return Ok(None);
+        }
+        let (added, marked, gone) = (
+            blob_list(&self.added)?,
+            blob_list(&self.marked)?,
+            blob_list(&self.gone)?,
+        );
+        let writes = [
+            PIN.with(tx, values![&added, &job.id, region]),
+            MARK.with(tx, values![&marked, region, PINNED_MS]),
+            UNPIN.with(tx, values![&gone, &job.id]),
+            MARK_RELEASED.with(tx, values![&gone, region, RELEASED_MS]),
+        ];
+        tx.fetch_in_turn(&writes).await?;
+        Ok(Some(PinJob {
+            stored,
+            ..job.clone()
+        }))
+    }
+}
+
+/// Removes some rows of a pin that has ended, and at last the pin. Returns whether there are more.
+pub(crate) struct EndPin(pub(crate) PinJob);
+
+#[async_trait]
+impl Apply for EndPin {
+    type Outcome = bool;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
+        /// The listed blobs that wait for a copy on demand which no pin wants any more.
+        static UNWANTED: ListSql = ListSql::new(
+            BLOB,
+            concat!(
+                "SELECT blob_id FROM owed_copies WHERE blob_id {IN_LIST} AND region || '' = $2 AND bucket_id + 0 = 0 AND NOT ",
+                is_pinned!("owed_copies.blob_id", "$2"),
+                " ORDER BY blob_id"
+            ),
+        );
+        let (job, region) = (&self.0, self.0.region.as_str());
+        // A renewal has replaced the progress.
+        let sql = "SELECT 1 FROM pins WHERE pin_id = $1 AND progress = $2 FOR UPDATE";
+        if !tx.exists(sql, values![&job.id, &job.stored]).await? {
+            return Ok(false);
+        }
+        let sql = "SELECT blob_id FROM pinned_blobs WHERE pin_id = $1 ORDER BY blob_id LIMIT $2";
+        let rows = tx.fetch(sql, values![&job.id, RELEASED_AT_ONCE]).await?;
+        let blobs = rows
+            .iter()
+            .map(|row| row.blob(0))
+            .collect::<Result<Vec<_>, _>>()?;
+        let (listed, has_more) = (blob_list(&blobs)?, blobs.len() == RELEASED_AT_ONCE);
+        tx.execute_statement(&UNPIN.with(tx, values![&listed, &job.id]))
+            .await?;
+        let unwanted = tx
+            .fetch_statement(&UNWANTED.with(tx, values![&listed, region]))
+            .await?;
+        let unwanted = unwanted
+            .iter()
+            .map(|row| row.blob(0))
+            .collect::<Result<Vec<_>, _>>()?;
+        let mut writes = Vec::from_iter(unwanted.iter().map(crate::tables::blobs::locked_state));
+        for blob in &unwanted {
+            writes.extend(crate::regions::tables::demand::cancel(blob, &job.region));
+        }
+        writes.push(MARK_RELEASED.with(tx, values![&listed, region, RELEASED_MS]));
+        if !has_more {
+            writes.push(Statement::new(
+                "DELETE FROM pins WHERE pin_id = $1",
+                values![&job.id],
+            ));
+        }
+        tx.fetch_in_turn(&writes).await.map(|()| has_more)
+    }
+}

@@ -1,0 +1,268 @@
+//! Safe points: for each replicated bucket and region, the newest cut of which the region has every selected object.
+//!
+//! A point is a cut without a name, and a row of `safe_points` holds two at most: the point, and the next one. That one is
+//! kept until it has arrived, so a point advances even if every object is deleted before it is copied.
+//!
+//! - Rows change under their bucket's [`HistoryRow`], and exist only while the bucket's writes keep the undo log.
+//! - [`align`] adds and removes rows as the policies say, [`advance`] moves them on, and [`recover`] uses them after a loss.
+//! - Points rule out nothing: a command that history would block calls [`give_way`].
+
+pub(crate) mod advance;
+pub(crate) mod align;
+pub(crate) mod recover;
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+use holdfast_types::Region;
+
+use self::advance::Progress;
+use self::recover::Losses;
+use super::cuts::{Cut, is_point};
+use super::histories::{self, HistoryRow, request_review};
+use super::named::{self, Named};
+use super::{HistoryError, Kept, SnapshotName};
+use crate::commands::Apply;
+use crate::error::{MetadataError, Result};
+use crate::model::{Bucket, BucketId};
+use crate::regions::queries::regions::region;
+use crate::sql::{Row, Tx, values};
+
+/// The regions that have drives, as the worker sees them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reach {
+    /// All of them.
+    pub regions: BTreeSet<Region>,
+    /// Those that can't be read, or are declared down.
+    pub offline: BTreeSet<Region>,
+}
+
+/// The state of a bucket's safe point in a region.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SafePoint {
+    /// The bucket.
+    pub bucket: String,
+    /// Its id.
+    pub bucket_id: BucketId,
+    /// Its policy.
+    pub policy: String,
+    /// The region.
+    pub region: Region,
+    /// The point has every write that was acknowledged before. `None` while there is no point.
+    pub as_of_ms: Option<u64>,
+    /// Since when the next point is on its way, if one is.
+    pub next_since_ms: Option<u64>,
+    /// The first key of the next point that the region lacks.
+    pub waits_for: Option<Vec<u8>>,
+    /// Whether the policies have selected other objects since the point was checked, or none.
+    pub is_outdated: bool,
+    /// Since when the point is given up for lack of space.
+    pub dropped_ms: Option<u64>,
+    /// The removed versions that only the bucket's points hold, in all regions together.
+    pub kept: Kept,
+    /// The rows of the undo log since the point, up to [`SafePoint::MOST_CHANGES`].
+    pub changes: u64,
+    /// How many of the point's objects were lost with a region.
+    pub lost: u64,
+}
+
+impl SafePoint {
+    /// The most changes that are counted.
+    pub const MOST_CHANGES: u64 = 1000;
+}
+
+/// Up to `$limit` rows of the undo log since the point of the row `safe_points`.
+macro_rules! changes_since {
+    ($limit:literal) => {
+        concat!(
+            "(SELECT COALESCE(changed_ms, 0) AS changed_ms FROM history WHERE history.bucket_id = safe_points.bucket_id \
+             AND history.cut >= safe_points.cut ORDER BY history.cut, history.key LIMIT ", $limit, ") AS since"
+        )
+    };
+}
+
+/// The time `as_of_ms` of the row `safe_points`, raised to the bucket's first change since the point. So the point of
+/// an idle bucket does not age. `$1` is the present, and `$2` how far clocks may differ.
+macro_rules! as_of_ms {
+    ($limit:literal) => {
+        concat!(
+            "(SELECT CASE WHEN COUNT(*) = 0 THEN $1 - $2 WHEN COUNT(*) = ", $limit,
+            " OR MIN(changed_ms) NOT BETWEEN safe_points.as_of_ms + $2 AND $1 THEN safe_points.as_of_ms \
+             ELSE MIN(changed_ms) - $2 END FROM ",
+            $crate::snapshots::safe_points::changes_since!($limit), ")"
+        )
+    };
+}
+pub(crate) use {as_of_ms, changes_since};
+
+/// The statements that remove all rows of the region `$1`.
+pub(crate) const FORGET_REGION: [&str; 2] = [
+    "UPDATE histories SET review_due_ms = 0 WHERE bucket_id IN (SELECT bucket_id FROM safe_points WHERE region = $1)",
+    "DELETE FROM safe_points WHERE region = $1",
+];
+
+/// All points, by bucket and region. `now_ms` was read before the statement began.
+pub(crate) async fn all(tx: &mut Tx<'_>, now_ms: u64) -> Result<Vec<SafePoint>> {
+    let sql = concat!(
+        "SELECT buckets.name, buckets.bucket_id, buckets.policy, region, CASE WHEN cut IS NOT NULL THEN ",
+        as_of_ms!("$3"),
+        " END, CASE WHEN next_cut IS NOT NULL THEN begun_ms END, progress, is_outdated, dropped_ms, \
+         COALESCE(point_versions, 0), COALESCE(point_bytes, 0), (SELECT COUNT(*) FROM ",
+        changes_since!("$3"),
+        "), cut FROM safe_points JOIN buckets ON buckets.bucket_id = safe_points.bucket_id \
+         JOIN histories ON histories.bucket_id = safe_points.bucket_id ORDER BY buckets.name, region"
+    );
+    let apart_ms = tx.dates_apart_ms();
+    let rows = tx
+        .fetch(sql, values![now_ms, apart_ms, SafePoint::MOST_CHANGES])
+        .await?;
+    let losses = Losses::read(tx, !rows.is_empty()).await?;
+    rows.iter().map(|row| read(row, &losses)).collect()
+}
+
+fn read(row: &Row, losses: &Losses) -> Result<SafePoint> {
+    Ok(SafePoint {
+        bucket: row.text(0)?,
+        bucket_id: BucketId(row.signed(1)?),
+        policy: row.text(2)?,
+        region: region(row, 3)?,
+        as_of_ms: row.optional_number(4)?,
+        next_since_ms: row.optional_number(5)?,
+        waits_for: row
+            .optional_json::<Progress>(6)?
+            .and_then(|it| it.waits_for),
+        is_outdated: row.truth(7)?,
+        dropped_ms: row.optional_number(8)?,
+        kept: Kept {
+            versions: row.number(9)?,
+            bytes: row.number(10)?,
+        },
+        changes: row.number(11)?,
+        lost: losses.in_cut(
+            BucketId(row.signed(1)?),
+            row.optional_number(12)?.unwrap_or(0),
+        ),
+    })
+}
+
+/// The cut of a bucket's point in a region.
+pub(super) async fn cut_in(tx: &mut Tx<'_>, bucket: &Bucket, region: &Region) -> Result<u64> {
+    let sql =
+        "SELECT cut FROM safe_points WHERE bucket_id = $1 AND region = $2 AND cut IS NOT NULL";
+    match tx
+        .fetch_one(sql, values![bucket.id.0, region.as_str()])
+        .await?
+    {
+        Some(row) => recover::check_not_lost(tx, bucket, row.number(0)?)
+            .await
+            .and(row.number(0)),
+        None => Err(MetadataError::conflict(format!(
+            "bucket {} has no safe point in region {region}: see `holdfast admin replication status`",
+            bucket.name
+        ))),
+    }
+}
+
+/// Has the versions that a cut holds counted again, if it is a point. A name or a fork moves them between the totals
+/// of history and of points. The caller holds the bucket's [`HistoryRow`].
+pub(super) async fn recount(tx: &mut Tx<'_>, cut: Cut) -> Result<()> {
+    let sql = concat!(
+        "INSERT INTO dropped_cuts (bucket_id, cut, until_cut, after_cut, after_key) \
+         SELECT $1, $2, (SELECT last_cut + 1 FROM histories WHERE bucket_id = $1), $2, $3 \
+         FROM cuts WHERE bucket_id = $1 AND cut = $2 AND ",
+        is_point!("cuts"),
+        " ON CONFLICT (bucket_id, cut) DO UPDATE SET until_cut = excluded.until_cut, after_cut = $2, after_key = $3"
+    );
+    let values = values![cut.bucket.0, cut.number, &b""[..]];
+    tx.execute(sql, values).await.map(drop)
+}
+
+/// Makes a snapshot of a bucket's current point in a region.
+pub(crate) struct NamePoint {
+    pub(crate) bucket: String,
+    pub(crate) region: Region,
+    pub(crate) name: SnapshotName,
+}
+
+#[async_trait]
+impl Apply for NamePoint {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        named::check_name(&self.name)?;
+        let (bucket, _) = named::lock_bucket(tx, &self.bucket).await?;
+        named::check_count(tx, &bucket).await?;
+        let number = cut_in(tx, &bucket, &self.region).await?;
+        let cut = Cut {
+            bucket: bucket.id,
+            number,
+        };
+        if !give_name(tx, cut, &self.name).await? {
+            let (bucket, name) = (bucket.name, self.name.to_string());
+            return Err(HistoryError::SnapshotExists { bucket, name }.into());
+        }
+        Ok(())
+    }
+}
+
+/// Returns `false` if the name is taken. The caller holds the bucket's [`HistoryRow`].
+async fn give_name(tx: &mut Tx<'_>, cut: Cut, name: &SnapshotName) -> Result<bool> {
+    let named = Named {
+        name,
+        locked_until_ms: None,
+        every_seconds: None,
+        regions: &[],
+    };
+    recount(tx, cut).await?;
+    named.insert(tx, cut).await
+}
+
+/// Drops a bucket's points. The review frees their space.
+pub(crate) async fn drop_all(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
+    request_review(tx, bucket).await?;
+    let sql = "DELETE FROM safe_points WHERE bucket_id = $1";
+    tx.execute(sql, values![bucket.0]).await.map(drop)
+}
+
+/// Drops the points of a bucket that has no other history, and returns whether that is so. The caller holds the bucket's
+/// lock exclusively.
+pub(crate) async fn give_way(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
+    if HistoryRow::lock(tx, bucket).await?.is_none() {
+        return Ok(true);
+    }
+    if histories::is_used_by_user(tx, bucket).await? {
+        return Ok(false);
+    }
+    drop_all(tx, bucket).await.map(|()| true)
+}
+
+/// Drops the points of a bucket that is being deleted, also those that a loss has named, unless they were locked since.
+pub(super) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
+    drop_all(tx, bucket).await?;
+    let sql = concat!(
+        "SELECT name, cut FROM snapshots WHERE bucket_id = $1 AND COALESCE(locked_until_ms, 0) <= $2 AND ",
+        recover::is_loss_point!()
+    );
+    let now_ms = tx.trusted_ms();
+    for row in tx.fetch(sql, values![bucket.0, now_ms]).await? {
+        let number = row.number(1)?;
+        named::delete(tx, Cut { bucket, number }, row.str(0)?).await?;
+    }
+    Ok(())
+}
+
+/// Gives up a point and the next one for lack of space, or lets a new one be taken.
+pub(crate) async fn set_dropped(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    region: Region,
+    is_dropped: bool,
+) -> Result<()> {
+    request_review(tx, bucket).await?;
+    let dropped_ms = is_dropped.then(|| tx.now_ms());
+    let sql = "UPDATE safe_points SET cut = NULL, next_cut = NULL, progress = NULL, dropped_ms = $3 \
+               WHERE bucket_id = $1 AND region = $2";
+    let values = values![bucket.0, region.as_str(), dropped_ms];
+    tx.execute(sql, values).await.map(drop)
+}

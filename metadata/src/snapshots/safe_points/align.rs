@@ -1,0 +1,146 @@
+//! Which buckets have safe points in which regions: those that their policy or their rules name.
+//!
+//! A point that is no longer wanted stays, without advancing, while any region is offline. An operator removes a lost
+//! region's rules before giving it up, and then needs the point.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use holdfast_types::Region;
+
+use super::Reach;
+use crate::commands::buckets::{self, bucket_columns};
+use crate::commands::{Apply, json};
+use crate::error::Result;
+use crate::model::{Bucket, BucketId};
+use crate::regions::queries::regions::region;
+use crate::regions::tables::copies::Policies;
+use crate::snapshots::histories::{self, HistoryRow, request_review};
+use crate::sql::{Tx, values};
+
+/// The column `selection` of each of a bucket's rows.
+type Selections = BTreeMap<Region, String>;
+
+/// The rows that a bucket should have, given those that it has.
+fn wanted(
+    bucket: &Bucket,
+    policies: &Policies,
+    reach: &Reach,
+    found: &Selections,
+) -> Result<Selections> {
+    let mut wanted = Selections::new();
+    if bucket.replication.has_no_safe_points
+        || bucket.mode.is_importing()
+        || bucket.mode.is_deleting()
+    {
+        return Ok(wanted);
+    }
+    if !reach.offline.is_empty() {
+        wanted.extend(found.keys().map(|region| (region.clone(), String::new())));
+    }
+    for region in reach.regions.iter().filter(|_| reach.regions.len() > 1) {
+        if policies.replicates(bucket, region) {
+            let rules = bucket
+                .replication
+                .rules
+                .iter()
+                .filter(|it| it.region == *region);
+            let rules = Vec::from_iter(rules.map(|it| (&it.filter, it.from_ms)));
+            // Any policy can be an object's storage class.
+            let filters = policies.naming(region).map(|it| (&it.name, &it.filters));
+            let filters = BTreeMap::from_iter(filters);
+            let selection = match filters.get(&bucket.policy) {
+                Some(own) if own.is_empty() => json(&"all")?,
+                _ => json(&(&bucket.policy, filters, rules))?,
+            };
+            wanted.insert(region.clone(), selection);
+        }
+    }
+    Ok(wanted)
+}
+
+async fn stored(tx: &mut Tx<'_>, first: i64, last: i64) -> Result<BTreeMap<BucketId, Selections>> {
+    let sql =
+        "SELECT bucket_id, region, selection FROM safe_points WHERE bucket_id BETWEEN $1 AND $2";
+    let mut stored = BTreeMap::<_, Selections>::new();
+    for row in tx.fetch(sql, values![first, last]).await? {
+        let of_bucket = stored.entry(BucketId(row.signed(0)?)).or_default();
+        of_bucket.insert(region(&row, 1)?, row.text(2)?);
+    }
+    Ok(stored)
+}
+
+/// A command for each bucket whose rows are not as they should be.
+pub(crate) async fn plan(tx: &mut Tx<'_>, reach: &Reach) -> Result<Vec<Align>> {
+    let policies = Policies::fetch(tx).await?;
+    let (mut stored, mut commands) = (stored(tx, 0, i64::MAX).await?, Vec::new());
+    let sql = concat!(
+        "SELECT ",
+        bucket_columns!(),
+        " FROM buckets ORDER BY bucket_id"
+    );
+    // One damaged row must not stop the others.
+    for bucket in tx
+        .fetch(sql, values![])
+        .await?
+        .iter()
+        .flat_map(buckets::read)
+    {
+        let found = stored.remove(&bucket.id).unwrap_or_default();
+        if wanted(&bucket, &policies, reach, &found)? != found {
+            commands.push(Align {
+                bucket: bucket.id,
+                starts_history: !bucket.mode.has_history(),
+                reach: reach.clone(),
+            });
+        }
+    }
+    Ok(commands)
+}
+
+/// Adds, changes and removes the rows of one bucket.
+pub(crate) struct Align {
+    bucket: BucketId,
+    /// Only then do the bucket's writes wait for it.
+    starts_history: bool,
+    reach: Reach,
+}
+
+#[async_trait]
+impl Apply for Align {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let id = self.bucket;
+        let bucket = match self.starts_history {
+            true => buckets::lock_alone_by_id(tx, id).await?,
+            false => buckets::lock_by_id(tx, id).await?,
+        };
+        let Some(bucket) = bucket.filter(|it| self.starts_history || it.mode.has_history()) else {
+            return Ok(());
+        };
+        HistoryRow::lock(tx, id).await?;
+        let found = stored(tx, id.0, id.0)
+            .await?
+            .remove(&id)
+            .unwrap_or_default();
+        let wanted = wanted(&bucket, &Policies::fetch(tx).await?, &self.reach, &found)?;
+        if self.starts_history && !wanted.is_empty() {
+            histories::switch_on(tx, &bucket.name).await?;
+        }
+        for region in found.keys().filter(|it| !wanted.contains_key(it)) {
+            let sql = "DELETE FROM safe_points WHERE bucket_id = $1 AND region = $2";
+            tx.execute(sql, values![id.0, region.as_str()]).await?;
+        }
+        for (region, selection) in &wanted {
+            tx.execute(
+                "INSERT INTO safe_points (bucket_id, region, selection, as_of_ms, is_outdated, begun_ms) \
+                 VALUES ($1, $2, $3, 0, 0, 0) ON CONFLICT (bucket_id, region) DO UPDATE SET selection = $3, \
+                 is_outdated = 1, progress = NULL WHERE safe_points.selection <> $3",
+                values![id.0, region.as_str(), selection],
+            )
+            .await?;
+        }
+        request_review(tx, id).await
+    }
+}

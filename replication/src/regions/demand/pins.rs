@@ -1,0 +1,115 @@
+//! Brings pinned prefixes to this region: see [`holdfast_metadata::regions::pins`].
+//!
+//! A pinned blob displaces any copy that is not pinned, however recently that was read.
+
+use std::time::Duration;
+
+use holdfast_erasure::Blobs;
+use holdfast_metadata::regions::pins::{PinJob, PinState, PinWindow};
+use holdfast_metadata::{Metadata, MetadataError};
+use tokio::time::Instant;
+
+use super::plan::Wanted;
+use super::{Demand, MAX_PENDING, own_budgets, place};
+
+/// How long one step lists or releases, for all pins together. Each gets one page at least.
+const STEP: Duration = Duration::from_secs(1);
+
+impl Demand {
+    /// Does a step of each pin. Returns whether another should follow at once.
+    pub(super) async fn advance_pins(
+        &self,
+        metadata: &Metadata,
+        blobs: &Blobs,
+        jobs: Vec<PinJob>,
+    ) -> Result<bool, MetadataError> {
+        let (deadline, mut has_more) = (Instant::now() + STEP, false);
+        // The space of a released pin is free only a few steps later.
+        let is_releasing = jobs.iter().any(|it| it.policy().is_none());
+        for job in jobs {
+            if job.policy().is_none() {
+                while metadata.end_pin(job.clone()).await? && Instant::now() < deadline {}
+                has_more = true;
+                continue;
+            }
+            let Some(job) = listed(metadata, job, deadline).await? else {
+                has_more = true;
+                continue;
+            };
+            let window = metadata.pin_window(&job).await?;
+            let space = self.queue_absent(metadata, blobs, &job, &window).await?;
+            has_more |= window.has_more || space == Fit::Freeing;
+            let is_over_budget = space == Fit::Never || (space == Fit::NotNow && !is_releasing);
+            metadata
+                .record_pin_window(&job, window, is_over_budget)
+                .await?;
+        }
+        Ok(has_more)
+    }
+
+    async fn queue_absent(
+        &self,
+        metadata: &Metadata,
+        blobs: &Blobs,
+        job: &PinJob,
+        window: &PinWindow,
+    ) -> Result<Fit, MetadataError> {
+        if window.absent.is_empty() {
+            return Ok(Fit::Fits);
+        }
+        let budgets = own_budgets(metadata).await?;
+        let usage = budgets
+            .iter()
+            .find(|it| Some(it.policy.as_str()) == job.policy());
+        // A pin that can never fit must not empty the cache first.
+        let Some(usage) = usage.filter(|it| job.needed_bytes().max(1) <= it.budget_bytes()) else {
+            return Ok(Fit::Never);
+        };
+        if usage.pending >= MAX_PENDING {
+            return Ok(Fit::Fits);
+        }
+        let wanted = window.absent.iter().map(|&(blob, len)| Wanted {
+            blob,
+            len,
+            first_ms: u64::MAX,
+        });
+        let placed = place(metadata, blobs, &self.heat, usage, &Vec::from_iter(wanted)).await?;
+        Ok(if placed.has_dropped {
+            Fit::Freeing
+        } else if placed.queued > 0 || usage.awaits_backfill || usage.has_released {
+            Fit::Fits
+        } else {
+            Fit::NotNow
+        })
+    }
+}
+
+/// Whether the absent blobs of a pin fit into the budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fit {
+    /// As far as is known yet.
+    Fits,
+    /// Copies were dropped for them, and more may have to be.
+    Freeing,
+    /// The budget is taken by copies that can't be dropped.
+    NotNow,
+    /// The pin is larger than the budget.
+    Never,
+}
+
+/// The pin, once its listing has ended.
+async fn listed(
+    metadata: &Metadata,
+    mut job: PinJob,
+    deadline: Instant,
+) -> Result<Option<PinJob>, MetadataError> {
+    while job.state() == PinState::Listing {
+        match metadata.list_pinned(&job).await? {
+            Some(next) if next.state() != PinState::Listing || Instant::now() < deadline => {
+                job = next
+            }
+            _ => return Ok(None),
+        }
+    }
+    Ok(Some(job))
+}
