@@ -1,9 +1,10 @@
 //! The [spool](holdfast_types::spool) on the storage nodes of this process's region.
 //!
-//! Rendezvous hashing gives each chunk a node, so all processes agree while they see the same nodes. A node that is late,
+//! Rendezvous hashing gives each chunk a node, so all processes agree while they see the same nodes. A node that is silent,
 //! failing or of an older release is left alone for a while, and its chunks are read from their source.
 
 use std::collections::{BTreeMap, HashSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use holdfast_types::{BlobId, DriveState, Region};
 use http::Method;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Shared;
 use super::batch::Batch;
@@ -30,8 +31,11 @@ use crate::spool::{
 const RENEW_EVERY: Duration = Duration::from_millis(250);
 const _: () = assert!(4 * RENEW_EVERY.as_millis() <= CLAIM_TIMEOUT.as_millis());
 
-/// For a request that does not wait for another reader.
-const DEADLINE: Duration = Duration::from_secs(2);
+/// How long a node may deliver nothing to this process, unless the request waits for another reader.
+const MAX_SILENCE: Duration = Duration::from_secs(2);
+
+/// For one request to a node that keeps delivering. Many readers of one chunk share that node's network.
+const DEADLINE: Duration = Duration::from_secs(15);
 
 /// How long a node is left alone after a failure.
 const COOLDOWN: Duration = Duration::from_secs(10);
@@ -57,6 +61,7 @@ struct NodeState {
     /// The next renewal, without its `held`.
     news: Renewal,
     is_renewing: bool,
+    delivered_at: Option<Instant>,
     failed_at: Option<Instant>,
 }
 
@@ -119,16 +124,12 @@ impl Spool for RemoteSpool {
             blocks: blocks.to_vec(),
             wait,
         };
-        let deadline = DEADLINE
-            + if wait == Wait::ForFirst {
-                LONGEST_WAIT
-            } else {
-                Duration::ZERO
-            };
-        let Ok(Some(found)) = timeout(deadline, claim.node.look_up(blob, &lookup)).await else {
-            claim.node.fail();
-            return None;
+        let silence = match wait {
+            Wait::ForFirst => MAX_SILENCE + LONGEST_WAIT,
+            Wait::No => MAX_SILENCE,
         };
+        let request = claim.node.look_up(blob, &lookup);
+        let found = claim.node.unless_failing(silence, request).await?;
         claim.is_held = found.contains(&Spooled::Claimed);
         if claim.is_held {
             claim.node.tell(|state| state.held.extend([claim.id]));
@@ -146,6 +147,36 @@ impl Spool for RemoteSpool {
 }
 
 impl SpoolNode {
+    /// Leaves the node alone if the request fails, or if the node is silent. A busy node is waited for: without it, each
+    /// of its readers would cross the link.
+    async fn unless_failing<T>(
+        &self,
+        silence: Duration,
+        request: impl Future<Output = Option<T>>,
+    ) -> Option<T> {
+        let (began, mut request) = (Instant::now(), pin!(request));
+        let mut deadline = began + silence;
+        let done = loop {
+            if let Ok(done) = timeout_at(deadline, &mut request).await {
+                break done;
+            }
+            let delivered_at = self.state.lock().delivered_at.unwrap_or(began);
+            deadline = (delivered_at + silence).min(began + DEADLINE);
+            if deadline <= Instant::now() {
+                break None;
+            }
+        };
+        match done {
+            Some(_) => self.note_delivery(),
+            None => self.fail(),
+        }
+        done
+    }
+
+    fn note_delivery(&self) {
+        self.state.lock().delivered_at = Some(Instant::now());
+    }
+
     async fn look_up(self: &Arc<Self>, blob: BlobId, lookup: &Lookup) -> Option<Vec<Spooled>> {
         let (path, sent) = (
             path_of(blob),
@@ -178,6 +209,7 @@ impl SpoolNode {
                 CLAIMED => Spooled::Claimed,
                 _ => Spooled::Pending,
             });
+            self.note_delivery();
         }
         Some(found)
     }
@@ -204,7 +236,7 @@ impl SpoolNode {
         let stored = self
             .link
             .ask_long(Method::PUT, &path, |_| {}, Sent::made(batches, len));
-        timeout(2 * DEADLINE, stored).await.ok()?.ok().map(drop)
+        stored.await.ok().map(drop)
     }
 
     fn fail(&self) {
@@ -235,7 +267,7 @@ impl SpoolNode {
                 return;
             };
             let _claims_pass_to_others =
-                timeout(DEADLINE, self.link.tell::<()>("spool", &renewal)).await;
+                timeout(MAX_SILENCE, self.link.tell::<()>("spool", &renewal)).await;
         }
     }
 
@@ -277,10 +309,9 @@ impl Claim for RemoteClaim {
         };
         tokio::spawn(async move {
             let _until_done = memory;
-            match self.node.upload(self.blob, self.id, blocks).await {
-                Some(()) => self.is_held = false,
-                None => self.node.fail(),
-            }
+            let upload = self.node.upload(self.blob, self.id, blocks);
+            let stored = self.node.unless_failing(2 * MAX_SILENCE, upload).await;
+            self.is_held &= stored.is_none();
             drop(self);
         });
     }

@@ -22,7 +22,7 @@ const MAX_CHUNKS: usize = 100_000;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Downloads look for the region's own copy every two seconds.
+/// The idle time of a blob that the region has. Downloads look for that copy every two seconds, but slow ones find it later.
 const RELEASE_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) type Checksum = [u8; CHECKSUM_LEN];
@@ -51,7 +51,7 @@ struct Chunk {
     file: PathBuf,
     stored: Vec<(Extent, Checksum)>,
     claimed: Vec<(Extent, u64)>,
-    /// Reads postpone it until the blob is released.
+    /// Each read postpones it.
     expires: Instant,
     is_released: bool,
 }
@@ -171,9 +171,10 @@ impl Index {
                 is_released: false,
             }
         });
-        if !chunk.is_released {
-            chunk.expires = now + IDLE_TIMEOUT;
-        }
+        chunk.expires = match chunk.is_released {
+            true => now + RELEASE_DELAY,
+            false => now + IDLE_TIMEOUT,
+        };
         Some(chunk.file.clone())
     }
 
@@ -357,6 +358,8 @@ mod tests {
             Found::Stored(SUM)
         );
         index.maintain(&drive(40_000), start + RELEASE_DELAY);
+        assert_eq!(index.bytes, 800);
+        index.maintain(&drive(40_000), start + 2 * RELEASE_DELAY);
         assert_eq!(index.bytes, 400);
         index.maintain(&drive(40_000), start + IDLE_TIMEOUT);
         assert_eq!(index.bytes, 0);

@@ -217,9 +217,17 @@ fn run_replication_commands(shell: &Shell, page: &mut Page) {
         "Rules of a bucket",
         "What is not copied yet",
         "Bandwidth limits",
+        "Pins",
     ] {
         shell.run(&page.commands(heading));
     }
+    shell.run("echo frame | aws s3 cp - s3://films/set-7/frame");
+    let pinned = shell.run(&page.commands("Pins"));
+    assert!(pinned.contains("west has all 1 object"), "{pinned}");
+    shell.run("aws s3 rm s3://films/set-7/frame");
+    shell.run("holdfast admin policy update video --no-copies-on-demand");
+    let status = shell.run(&page.commands("Safe points"));
+    assert!(status.contains("safe points:"), "{status}");
 }
 
 fn a_refused_write_names_drives_only_in_the_log(server: &mut Server) {

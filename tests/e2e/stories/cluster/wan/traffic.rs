@@ -55,11 +55,6 @@ pub(super) fn a_remote_range_costs_the_range(lab: &Lab) {
     let bytes = Body::new(8 << 20).bytes();
     lab.client(East).create_bucket("uncopied");
     retry(
-        &lab.client(East),
-        &Call::object("PUT", "uncopied", "film").body(&bytes),
-        200,
-    );
-    retry(
         &lab.client(West),
         &Call::object("PUT", "uncopied", "local").body(&bytes[..300_000]),
         200,
@@ -68,6 +63,9 @@ pub(super) fn a_remote_range_costs_the_range(lab: &Lab) {
         let get = Call::object("GET", "uncopied", "film")
             .header("range", &format!("bytes={first}-{}", first + len - 1));
         eventually("a remote range costs about its length", || {
+            // A new blob, because an earlier attempt has left its blocks in the spool.
+            let put = Call::object("PUT", "uncopied", "film").body(&bytes);
+            retry(&lab.client(East), &put, 200);
             read_locally(lab);
             let before = lab.network.bytes_to(West, Traffic::Storage);
             assert!(retry(&lab.client(West), &get, 206).body == bytes[first..first + len]);
