@@ -29,7 +29,7 @@ impl Metadata {
     /// The pins of one bucket or of all, in all regions.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn pins(&self, bucket: Option<BucketId>) -> Result<Vec<PinStatus>> {
         query!(self.reader, pins::list(bucket))
@@ -38,7 +38,7 @@ impl Metadata {
     /// The pins in this handle's region that have work, those that have ended first.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn pin_jobs(&self) -> Result<Vec<PinJob>> {
         query!(self.reader, steps::jobs(self.region()))
@@ -47,7 +47,7 @@ impl Metadata {
     /// Lists and records a pin's next objects. Returns the pin as it is then, or `None` if it was renewed meanwhile.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn list_pinned(&self, job: &PinJob) -> Result<Option<PinJob>> {
         match query!(self.snapshot, steps::list_next(job))? {
@@ -59,7 +59,7 @@ impl Metadata {
     /// The next blobs of a listed pin that are not known to be here.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn pin_window(&self, job: &PinJob) -> Result<PinWindow> {
         query!(self.snapshot, steps::window(job))
@@ -68,7 +68,7 @@ impl Metadata {
     /// Records what a window has found, after its absent blobs were queued as far as they fit.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn record_pin_window(
         &self,
@@ -85,7 +85,7 @@ impl Metadata {
     /// Removes some rows of a pin that has ended; whether there are more.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn end_pin(&self, job: PinJob) -> Result<bool> {
         self.run(EndPin(job)).await

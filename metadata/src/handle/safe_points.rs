@@ -21,7 +21,7 @@ impl Metadata {
     /// Whether safe points and pins are on.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn is_upgrade_finished(&self) -> Result<bool> {
         query!(self.reader, oldest_binary::is_upgrade_finished())
@@ -48,7 +48,7 @@ impl Metadata {
     /// All safe points, by bucket and region.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn safe_points(&self) -> Result<Vec<SafePoint>> {
         let now_ms = self.now_ms();
@@ -75,10 +75,10 @@ impl Metadata {
         .await
     }
 
-    /// What the worker has to do.
+    /// The pending work of the worker `safe-points`.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn due_safe_points(&self) -> Result<DuePoints> {
         query!(self.reader, advance::due())
@@ -87,7 +87,7 @@ impl Metadata {
     /// Adds and removes the points of some buckets as the policies say. Returns whether all buckets were right already.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn align_safe_points(&self, reach: &Reach) -> Result<bool> {
         let commands = query!(self.snapshot, align::plan(reach))?;
@@ -101,7 +101,7 @@ impl Metadata {
     /// Takes the cuts that become the next points of these buckets.
     ///
     /// # Errors
-    /// See the module. The worker `history-cuts` confirms a cut that is left behind.
+    /// If the database fails. The worker `history-cuts` confirms a cut that is left behind.
     #[boxed]
     pub async fn begin_safe_points(&self, buckets: Vec<BucketId>) -> Result<()> {
         let cuts = self.run(BeginPoints(buckets)).await?;
@@ -111,7 +111,7 @@ impl Metadata {
     /// Checks some more of a bucket's next point, and makes it the point if the region has all of it.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn check_safe_point(&self, bucket: BucketId, region: &Region) -> Result<Arrival> {
         let Some(step) = query!(self.snapshot, advance::check(bucket, region))? else {
@@ -127,7 +127,7 @@ impl Metadata {
     /// Gives up a point for lack of space, or lets a new one be taken.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn set_safe_point_dropped(
         &self,
@@ -142,7 +142,7 @@ impl Metadata {
     /// the region's drives and [`Self::forget_region`].
     ///
     /// # Errors
-    /// See the module: it may be repeated.
+    /// If the database fails. It may be repeated.
     #[boxed]
     pub async fn keep_loss_points(&self, region: &Region) -> Result<()> {
         for (bucket, survivor) in query!(self.reader, recover::losing(region))? {
@@ -154,7 +154,7 @@ impl Metadata {
     /// The snapshots that losses have named: by bucket, the oldest first.
     ///
     /// # Errors
-    /// See the module.
+    /// If the database fails.
     #[boxed]
     pub async fn loss_points(&self) -> Result<Vec<LossPoint>> {
         query!(self.reader, recover::loss_points())
