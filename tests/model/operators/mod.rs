@@ -56,10 +56,13 @@ impl Run {
         self.server.restart();
         self.buckets = known;
         self.replace_ended_sessions();
-        for admin in self.admin_of_each_region() {
-            self.poll(|_| try_admin(admin, &["metadata", "reconcile"]));
-        }
-        self.admin("POST", "metadata/reconciled", Value::Null);
+        // A worker that finds a restore point after the comparison has begun requires another one.
+        self.poll(|run| {
+            for admin in run.admin_of_each_region() {
+                run.poll(|_| try_admin(admin, &["metadata", "reconcile"]));
+            }
+            run.try_admin("POST", "metadata/reconciled", Value::Null)
+        });
         self.server.release_restore_points();
         self.admin(
             "DELETE",
