@@ -57,12 +57,17 @@ impl Run {
         self.buckets = known;
         self.replace_ended_sessions();
         // A worker that finds a restore point after the comparison has begun requires another one.
-        self.poll(|run| {
+        let may_pass = |it: &str| it.starts_with("503") || it.contains("have not been compared");
+        let confirmed = self.poll(|run| {
             for admin in run.admin_of_each_region() {
                 run.poll(|_| try_admin(admin, &["metadata", "reconcile"]));
             }
-            run.try_admin("POST", "metadata/reconciled", Value::Null)
+            match run.try_admin("POST", "metadata/reconciled", Value::Null) {
+                Err(error) if run.server.is_cluster() && may_pass(&error) => Err(error),
+                outcome => Ok(outcome),
+            }
         });
+        confirmed.expect("the restore is confirmed");
         self.server.release_restore_points();
         self.admin(
             "DELETE",
