@@ -78,6 +78,9 @@ const KINDS: &[Kind] = kinds! {
     rotate_keys: PerRun(1), [KeyRotations];
     drive_fault: PerRun(24), [DriveFaults];
     compare_regions: PerRun(3), [Regions];
+    break_spools: PerRun(1), [Regions];
+    hold_parts: PerRun(1), [Regions, Multipart];
+    pin: PerRun(1), [Regions];
     lose_region: PerRun(1), [Regions];
 };
 
@@ -100,12 +103,12 @@ fn draw(plan: &Plan) -> Vec<(&'static Kind, u64)> {
     for kind in rare {
         // The first steps fill the buckets, and most steps should see both regions.
         let len = kinds.len() as u64;
-        let earliest = if kind.name == "lose_region" {
-            len * 3 / 4
-        } else {
-            len / 10
+        let (earliest, latest) = match kind.name {
+            "lose_region" => (len * 3 / 4, len),
+            "break_spools" | "hold_parts" | "pin" => (len / 10, len * 2 / 3),
+            _ => (len / 10, len),
         };
-        kinds.insert(random.between(earliest, len) as usize, kind);
+        kinds.insert(random.between(earliest, latest) as usize, kind);
     }
     kinds
         .into_iter()
@@ -194,6 +197,7 @@ impl Run {
                 "ListChanges" => self.change_feed(),
                 "DeleteObjects" => self.delete_batch(),
                 "PostObject" => self.form(),
+                "CreatePin" | "ListPins" | "DeletePin" => self.pin(),
                 _ if self.random.percent(10) => self.traffic(None, 1),
                 _ if has(&["ObjectTagging", "PartCopy", "GetObjects", "Attributes"]) => self.edge(),
                 _ if has(&["Retention", "LegalHold", "ObjectLock"]) => self.locks(),

@@ -503,6 +503,11 @@ impl Process {
         self.drives[number - 1].clone()
     }
 
+    /// The folders of a node's drives.
+    pub fn drives(&self) -> &[PathBuf] {
+        &self.drives
+    }
+
     /// Whether `bytes` are in any of its files, those on its drives included.
     pub fn has_bytes(&self, bytes: &[u8]) -> bool {
         let mut folders = self.drives.clone();

@@ -10,18 +10,10 @@ use crate::support::client::Call;
 const STEPS: &str = include_str!("../../model/operations.txt");
 
 /// Operations that work and are no step, each with the reason.
-const LEFT_OUT: &[(&str, &str)] = &[
-    (
-        "RestoreObject",
-        "it changes nothing: see `tests/clients/test_storage_classes.py`",
-    ),
-    ("CreatePin", PINS),
-    ("ListPins", PINS),
-    ("DeletePin", PINS),
-];
-
-const PINS: &str =
-    "pins change no response: `tests/operations/test_crossings.py` counts their bytes on the link";
+const LEFT_OUT: &[(&str, &str)] = &[(
+    "RestoreObject",
+    "it changes nothing: see `tests/clients/test_storage_classes.py`",
+)];
 
 /// AWS's name of what a request asks for.
 pub(crate) fn name_of(call: &Call) -> &'static str {

@@ -1,5 +1,6 @@
 //! Operators' actions on the whole store. Only a rollback and the loss of a region may change what clients see.
 
+mod crossings;
 mod drives;
 mod regions;
 pub(crate) mod safe_points;

@@ -20,7 +20,7 @@ use crate::support::server::postgres;
 pub(super) const EAST: &str = "us-east-1";
 
 /// A bucket or an alias, a key, and a version id.
-type Place = [String; 3];
+pub(super) type Place = [String; 3];
 
 impl Run {
     pub(crate) fn add_west(&mut self) {
@@ -40,7 +40,7 @@ impl Run {
         [self.server.admin].into_iter().chain(west).collect()
     }
 
-    fn await_copies(&mut self) {
+    pub(super) fn await_copies(&mut self) {
         self.await_report("replication", |it| {
             it["owed"] == json!([]) && it["unsearched"] == json!([])
         });
@@ -114,11 +114,20 @@ impl Run {
         self.await_pruning();
     }
 
-    fn write_without_copies(&mut self, bucket: &str) {
-        self.admin("POST", "workers/copy/pause", Value::Null);
-        self.await_report("workers", |it| {
-            items(&it["workers"]).any(|it| it["name"] == "copy" && it["state"] == "paused")
+    /// Pauses the copies into the region of this admin listener.
+    pub(super) fn pause_copies(&mut self, admin: SocketAddr) {
+        self.poll(|run| {
+            run.try_admin_at(admin, "POST", "workers/copy/pause", Value::Null)?;
+            let report = run.try_admin_at(admin, "GET", "workers", Value::Null)?;
+            items(&report["workers"])
+                .any(|it| it["name"] == "copy" && it["state"] == "paused")
+                .then_some(())
+                .ok_or_else(|| report.to_string())
         });
+    }
+
+    fn write_without_copies(&mut self, bucket: &str) {
+        self.pause_copies(self.server.admin);
         self.traffic(None, 40);
         self.traffic(Some(bucket), 20);
         let snapshot = self.take_snapshot(bucket);
@@ -178,22 +187,32 @@ impl Run {
     }
 
     /// Reads each version that has bytes.
-    fn read_all(&mut self, method: &str, views: &[String]) -> Vec<(Place, Version, Response)> {
+    pub(super) fn read_all(
+        &mut self,
+        method: &str,
+        views: &[String],
+    ) -> Vec<(Place, Version, Response)> {
         let mut all = Vec::new();
         for view in views {
             for (key, versions) in self.buckets[view].keys.clone() {
                 for version in versions.into_iter().filter(|it| !it.body.is_empty()) {
-                    let call = Call::object(method, view, &key).query("versionId", &version.id);
-                    let response = self.call(&with_key(call, version.customer_key));
-                    all.push((
-                        [view.clone(), key.clone(), version.id.clone()],
-                        version,
-                        response,
-                    ));
+                    let place = [view.clone(), key.clone(), version.id.clone()];
+                    let response = self.read_version(method, &place, &version);
+                    all.push((place, version, response));
                 }
             }
         }
         all
+    }
+
+    pub(super) fn read_version(
+        &mut self,
+        method: &str,
+        [view, key, id]: &Place,
+        version: &Version,
+    ) -> Response {
+        let call = Call::object(method, view, key).query("versionId", id);
+        self.call(&with_key(call, version.customer_key))
     }
 
     /// All pages of a list of versions. Those that name no bucket are in `bucket`.
@@ -217,7 +236,10 @@ impl Run {
     }
 }
 
+pub(super) fn durable_in(response: &Response) -> &str {
+    response.header("x-holdfast-durable-in").unwrap_or_default()
+}
+
 fn is_durable_in(response: &Response, region: &str) -> bool {
-    let regions = response.header("x-holdfast-durable-in").unwrap_or_default();
-    regions.split(',').any(|it| it == region)
+    durable_in(response).split(',').any(|it| it == region)
 }

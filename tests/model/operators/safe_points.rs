@@ -34,11 +34,15 @@ impl Run {
     }
 
     /// Waits until the point is the bucket's present state.
-    pub(super) fn begin_trail(&mut self, bucket: &str) {
+    pub(super) fn await_current_point(&mut self, bucket: &str) {
         self.await_report("replication", |it| {
             Self::safe_point(it, bucket)
                 .is_some_and(|it| it["as_of_ms"].is_u64() && it["changes"] == 0)
         });
+    }
+
+    pub(super) fn begin_trail(&mut self, bucket: &str) {
+        self.await_current_point(bucket);
         self.trail = Some(Trail {
             bucket: bucket.to_owned(),
             states: Vec::new(),

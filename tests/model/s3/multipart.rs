@@ -39,6 +39,19 @@ impl Run {
         }
     }
 
+    /// Tries to add a part to an open upload, or to open one. Returns the bytes of all parts of the bucket's open uploads.
+    pub(crate) fn add_part(&mut self, bucket: &str) -> usize {
+        match self.buckets[bucket].open_uploads().first() {
+            Some((_, id)) => self.upload_part(bucket, id),
+            None => self.create_upload(bucket),
+        }
+        let uploads = self.buckets[bucket].uploads.values();
+        let open = uploads.filter(|it| it.state == UploadState::Open);
+        open.flat_map(|it| it.parts.values())
+            .map(|it| it.body.len())
+            .sum()
+    }
+
     fn create_upload(&mut self, bucket: &str) {
         let key = self.some_key(bucket);
         let (wish, algorithm) = (self.some_wish(bucket), self.some_algorithm());
