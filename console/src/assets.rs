@@ -67,6 +67,7 @@ const FILES: &[(&str, &str)] = files![
     "operations/loss.js",
     "operations/overview.js",
     "operations/replication.js",
+    "operations/safe_points.js",
     "operations/services.js",
     "operations/topology.js",
     "operations/work.js",

@@ -33,6 +33,10 @@ export function holdfast(...words) {
   return line(["holdfast", "admin", { endpoint, region: region() }, ...words]);
 }
 
+export function holdfastPin(...words) {
+  return line(["holdfast", "pin", { endpoint: session.s3_url }, ...words]);
+}
+
 /** Gives a command a document on its standard input. */
 export function piped(input, command) {
   return `printf %s ${quote(input)} | ${command}`;

@@ -16,10 +16,10 @@ import {
   notice,
   objectLink,
   pager,
-  progress,
   prose,
   table,
 } from "../lib/ui.js";
+import { pins, safePoints } from "./safe_points.js";
 
 const PAGE = 100;
 /** A worker reads the lag every 30 s, and less often if that is slow. */
@@ -109,7 +109,6 @@ export async function replicationPage(params) {
       "Backlog": holdfast("replication", "status"),
       "Objects that a region lacks": holdfast("replication", "pending", params.region ?? "REGION"),
       "Continue from a safe point": holdfast("fork", "create", "BUCKET", "@REGION", "NEW-BUCKET"),
-      "Turn a bucket's safe points off": holdfast("bucket", "safe-points", "BUCKET", "off"),
     }),
   ];
 }
@@ -193,60 +192,6 @@ function backlog(view) {
     view.totals.owed > PAGE &&
     h("small.muted", `The first ${PAGE} of ${number(view.totals.owed)}: missed objectives, then the largest lags.`),
   ];
-}
-
-function safePoints({ safe_points: points, as_of_ms: now }) {
-  if (!points) return null;
-  const age = (it) => [
-    it.as_of_ms !== null
-      ? `${duration(Math.max(0, now - it.as_of_ms) / 1000)} ago`
-      : it.dropped_ms !== null
-      ? badge("Dropped for space", "warning")
-      : "None yet",
-    it.as_of_ms !== null && it.is_outdated && badge("By earlier rules"),
-    it.lost > 0 && badge(`${number(it.lost)} lost`, "critical"),
-    it.is_damaged && badge("Damaged copies", "warning"),
-  ];
-  return card(
-    "Safe points",
-    null,
-    h("p.muted", "If the other regions are lost, a bucket can return to this moment. The oldest come first."),
-    table([
-      ["Bucket", (it) => name(it.bucket), "main"],
-      ["Region", (it) => it.region],
-      ["Whole as of", age, "number"],
-      ["Bucket's points hold", (it) => bytes(it.kept.bytes), "number"],
-      ["Waits for", (it) => it.waits_for === null ? "" : name(it.waits_for), "wide"],
-    ], points),
-  );
-}
-
-const PIN_BADGES = {
-  "listing": ["Listing"],
-  "ready": ["Ready", "good"],
-  "over-budget": ["Over budget", "warning"],
-  "lost": ["Objects lost", "critical"],
-  "changing": ["Objects keep changing", "warning"],
-};
-
-function pins(view) {
-  if (!view.pins) return null;
-  const state = (it) =>
-    it.state === "copying"
-      ? progress({ done: it.ready_bytes, total: it.bytes, unit: "bytes" })
-      : badge(...PIN_BADGES[it.state]);
-  return card(
-    "Pins",
-    null,
-    table([
-      ["Prefix", (it) => name(`${it.bucket}/${it.prefix}`), "main"],
-      ["Region", (it) => it.region],
-      ["Name", (it) => it.name, "wide"],
-      ["Size", (it) => bytes(it.bytes), "number"],
-      ["State", state],
-      ["Expires", (it) => date(it.expires_ms), "wide"],
-    ], view.pins),
-  );
 }
 
 function atRisk(params, { versions, next }) {

@@ -105,7 +105,7 @@ function encryption(bucket) {
   });
 }
 
-function storagePolicy({ name: bucket, policy: current }) {
+function storagePolicy({ name: bucket, policy: current, has_no_safe_points: isOptedOut }) {
   const load = async () => may("ListStoragePolicies") ? (await admin("GET", "policies")).policies : [];
   return setting("Storage policy", load, (policies) => {
     const own = policies.find((it) => it.name === current);
@@ -133,8 +133,22 @@ function storagePolicy({ name: bucket, policy: current }) {
         run: () => admin("POST", `buckets/${bucket}/reencode`, { body: {} }),
         then: () => go("work"),
       });
+    const verb = isOptedOut ? "on" : "off";
+    const switchPoints = () =>
+      ask({
+        title: `Turn safe points ${verb}`,
+        text: isOptedOut
+          ? "Each region that the bucket is copied to keeps the newest moment of which it has every object."
+          : "This frees the space that the points hold. If a region is then lost, objects that were deleted meanwhile can't be brought back.",
+        submit: `Turn ${verb}`,
+        danger: !isOptedOut,
+        command: () => holdfast("bucket", "safe-points", bucket, verb),
+        run: () => admin("PUT", `buckets/${bucket}/safe-points`, { body: { enabled: Boolean(isOptedOut) } }),
+      });
+    const showsPoints = isOptedOut || own?.regions?.length > 0;
     return [
       [
+        showsPoints && may("SetBucketSafePoints") && button(`Turn safe points ${verb}`, switchPoints),
         may("StartReencode") && button("Re-encode", reencode),
         own && may("SetBucketStoragePolicy") && button("Change", change),
       ],
