@@ -11,6 +11,7 @@ mod links;
 mod load;
 mod nodes;
 mod phases;
+mod pins;
 mod store;
 
 use load::Size;
@@ -52,6 +53,10 @@ fn sizes() -> Vec<Size> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_cost_per_unit_grows_with_the_store() {
+    compare_sizes(Store::run_all_phases).await;
+}
+
+async fn compare_sizes(phases: impl AsyncFn(&mut Store)) {
     let (mut smaller, mut faults) = (Vec::new(), Vec::new());
     for size in sizes() {
         println!(
@@ -64,7 +69,7 @@ async fn no_cost_per_unit_grows_with_the_store() {
             return;
         };
         println!("{}", cost::HEADING);
-        store.run_all_phases().await;
+        phases(&mut store).await;
         for (cost, smaller) in store.costs.iter().zip(&smaller) {
             faults.extend(cost.growth_since(smaller));
         }

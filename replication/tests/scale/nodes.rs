@@ -97,8 +97,12 @@ impl Nodes {
 
     /// Adds a node with empty drives.
     pub(crate) fn add_node(&self, node: usize) {
+        self.add_node_in(node, &self.shared.region);
+    }
+
+    pub(crate) fn add_node_in(&self, node: usize, region: &Region) {
         for mut drive in MemoryStore::with_drives(self.shared.size.drives_per_node, 1).drives() {
-            drive.node = format!("node-{node}");
+            (drive.node, drive.region) = (format!("node-{node}"), region.clone());
             let contents = Contents {
                 state: drive.state,
                 tuples: Vec::new(),

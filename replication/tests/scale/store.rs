@@ -7,7 +7,7 @@ use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, NoObserver};
 use holdfast_metadata::Metadata;
 use holdfast_replication::{Progress, Worker};
-use holdfast_types::{Clock, FailureDomain, FragmentStore};
+use holdfast_types::{Clock, FailureDomain, FragmentStore, Region};
 use sqlx::{Connection as _, PgConnection};
 
 use crate::cost::{self, Cost, Counters};
@@ -17,6 +17,8 @@ use crate::nodes::Nodes;
 
 pub(crate) struct Store {
     pub(crate) size: Size,
+    /// Where new processes run.
+    pub(crate) region: Region,
     pub(crate) nodes: Nodes,
     pub(crate) database: Database,
     pub(crate) costs: Vec<Cost>,
@@ -42,6 +44,7 @@ impl Store {
         database.vacuum("").await;
         Some(Self {
             size,
+            region: load::region(),
             nodes,
             meter: database.connect().await,
             database,
@@ -53,7 +56,7 @@ impl Store {
         let fragments: Arc<dyn FragmentStore> = Arc::new(nodes);
         let (codec, observer) = (Arc::new(Vectorized::new()), Arc::new(NoObserver));
         Process {
-            metadata: self.database.open(load::region()).await,
+            metadata: self.database.open(self.region.clone()).await,
             blobs: Blobs::with_seed(
                 Arc::clone(&fragments),
                 codec,

@@ -1,0 +1,81 @@
+//! A pin costs the same for each object, whatever their number.
+
+use holdfast_metadata::regions::demand::DemandRule;
+use holdfast_metadata::regions::pins::{PinKey, PinState};
+use holdfast_replication::Copier;
+use holdfast_types::{FragmentStore as _, Region};
+
+use crate::load::WIDTH;
+use crate::store::{Process, Store};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_cost_per_object_grows_with_a_pin() {
+    crate::compare_sizes(Store::pin_and_release).await;
+}
+
+impl Store {
+    async fn pin_and_release(&mut self) {
+        let key = PinKey {
+            bucket: "b".to_owned(),
+            region: Region::parse("west").unwrap(),
+            prefix: "objects/".to_owned(),
+            name: String::new(),
+        };
+        self.move_to_new_region(&key.region).await;
+        let (objects, clock) = (u64::from(self.size.objects), self.database.clock.clone());
+        // A new worker does not wait for its next turn, and a queued copy waits for two seconds.
+        let round = async |process: &Process| {
+            clock.advance_ms(3000);
+            let mut copier = Copier::new(process.metadata.clone(), process.blobs.clone());
+            process.run(&mut copier).await;
+        };
+        let most_rounds = 10 + objects / 100;
+        self.measure("pin", "objects", async |process, nodes| {
+            let metadata = &process.metadata;
+            metadata.create_pin(key.clone(), 1 << 24).await.unwrap();
+            for _ in 0..most_rounds {
+                round(process).await;
+                let pin = metadata.pins(None).await.unwrap().remove(0);
+                if pin.state == PinState::Ready {
+                    assert_eq!(nodes.written(), objects * WIDTH as u64);
+                    return pin.objects;
+                }
+            }
+            panic!("the pin is never ready");
+        })
+        .await;
+        self.measure("release", "objects", async |process, _| {
+            assert!(process.metadata.release_pin(key.clone()).await.unwrap());
+            for _ in 0..most_rounds {
+                round(process).await;
+                let usage = process.metadata.demand_usage().await.unwrap().remove(0);
+                if usage.blobs == 0 {
+                    return usage.dropped;
+                }
+            }
+            panic!("the copies are never dropped");
+        })
+        .await;
+    }
+
+    /// Adds a region with a budget for pins. Later processes run there.
+    async fn move_to_new_region(&mut self, region: &Region) {
+        for node in 0..WIDTH {
+            self.nodes.add_node_in(self.size.nodes() + node, region);
+        }
+        self.region = region.clone();
+        let metadata = self.database.open(region.clone()).await;
+        metadata.upsert_drives(self.nodes.drives()).await.unwrap();
+        metadata.finish_upgrade().await.unwrap();
+        let mut policy = metadata.policy("default").await.unwrap().unwrap();
+        policy.generation += 1;
+        policy.on_demand = vec![DemandRule {
+            region: region.clone(),
+            reads: DemandRule::NEVER,
+            budget_bytes: 1 << 50,
+        }];
+        metadata.update_policy(policy).await.unwrap();
+        while metadata.update_placement_index().await.unwrap() {}
+        metadata.close().await;
+    }
+}
