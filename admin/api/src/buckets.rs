@@ -62,7 +62,7 @@ pub struct BucketView {
     /// The regions that it is confined to; absent if it is not confined.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<String>,
-    /// Whether it has opted out of safe points.
+    /// Whether the bucket has opted out of safe points.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_no_safe_points: bool,
     /// Whether its bucket policy or its ACL grants something to everyone.

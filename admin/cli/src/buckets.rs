@@ -52,7 +52,7 @@ pub enum BucketCommand {
         /// The bucket.
         #[arg(value_name = "NAME")]
         name: String,
-        /// Whether it keeps them. They are on by default.
+        /// Whether the bucket keeps safe points. They are on by default.
         #[arg(value_parser = ["on", "off"])]
         state: String,
     },

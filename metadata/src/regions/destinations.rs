@@ -24,7 +24,7 @@ pub struct BucketReplication {
     pub rules: Vec<ReplicationRule>,
     /// Regions that are down and that its writes do not wait for. They are still owed the bytes.
     pub waived: Vec<Region>,
-    /// Whether it has opted out of safe points.
+    /// Whether the bucket has opted out of safe points.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_no_safe_points: bool,
 }

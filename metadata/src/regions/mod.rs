@@ -77,7 +77,7 @@ pub enum Turn {
     Awaited,
     /// What was written.
     Written,
-    /// What was there before its policy named the region; also copies on demand, and the parts of open uploads.
+    /// Objects from before their policy named the region; also copies on demand, and the parts of open uploads.
     Older,
 }
 

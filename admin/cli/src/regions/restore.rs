@@ -38,7 +38,7 @@ pub struct RestoreArgs {
     dry_run: bool,
 }
 
-/// What the command has done, for programs.
+/// The output of `--json`.
 #[derive(Debug, Default, Serialize)]
 struct Restored {
     restored: u64,

@@ -56,7 +56,7 @@ pub struct DuePoints {
     pub has_dropped: bool,
 }
 
-/// What a check of the next point has found.
+/// The result of a check of the next point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
     /// It is the point now.

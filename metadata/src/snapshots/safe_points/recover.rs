@@ -209,7 +209,7 @@ pub(crate) async fn name_loss_point(
     Ok(())
 }
 
-/// What to put back from a snapshot.
+/// A request to put back objects from a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovery {
     /// The snapshot.
