@@ -3,7 +3,8 @@
 //! `metadata/src/snapshots/safe_points.rs` has the rules. This worker adds what the database can't know: which regions
 //! are offline, and which pools are full.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -35,6 +36,9 @@ const SPACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// A younger point will free its space by itself.
 const DROPPED_AFTER_MS: u64 = 60_000;
+
+/// The space of a dropped point is free after this time, on a drive that is nearly full.
+const FREED_WITHIN_MS: u64 = 120_000;
 
 /// The least time without a point. A new one would fill the pool again before the operator has noticed.
 const DROPPED_FOR_MS: u64 = 10 * 60_000;
@@ -168,24 +172,32 @@ impl SafePoints {
         );
         let full = policies
             .iter()
-            .filter(|it| is_out_of_space(it, &reach, &drives));
-        let full = BTreeSet::from_iter(full.map(|it| &it.name));
-        let now_ms = self.metadata.now_ms();
-        for point in self.metadata.safe_points().await? {
-            if let Some(is_dropped) = decide(&point, full.contains(&point.policy), &reach, now_ms) {
-                let SafePoint {
-                    bucket,
-                    bucket_id,
-                    region,
-                    ..
-                } = &point;
+            .map(|it| (it.name.as_str(), full_drives(it, &reach, &drives)));
+        let full = BTreeMap::from_iter(full.filter(|it| !it.1.is_empty()));
+        let (points, now_ms) = (self.metadata.safe_points().await?, self.metadata.now_ms());
+        for point in &points {
+            let is_due = point
+                .dropped_ms
+                .is_some_and(|it| now_ms.abs_diff(it) >= DROPPED_FOR_MS);
+            if is_due
+                && !full.contains_key(&*point.policy)
+                && !reach.offline.contains(&point.region)
+            {
                 self.metadata
-                    .set_safe_point_dropped(*bucket_id, region, is_dropped)
+                    .set_safe_point_dropped(point.bucket_id, &point.region, false)
                     .await?;
-                if is_dropped {
-                    tracing::warn!(bucket, %region, bytes = point.kept.bytes, "dropped a safe point to free space");
-                }
             }
+        }
+        let drives =
+            BTreeMap::from_iter(full.values().flatten().map(|it| (it.id, useful_bytes(it))));
+        let in_full_pools =
+            Vec::from_iter(points.iter().filter(|it| full.contains_key(&*it.policy)));
+        for point in to_drop(&in_full_pools, drives.values().sum(), &reach, now_ms) {
+            let SafePoint { bucket, region, .. } = point;
+            self.metadata
+                .set_safe_point_dropped(point.bucket_id, region, true)
+                .await?;
+            tracing::warn!(bucket, %region, bytes = point.kept.bytes, "dropped a safe point to free space");
         }
         Ok(())
     }
@@ -195,32 +207,50 @@ fn is_full(drive: &Drive) -> bool {
     drive.reason.starts_with(Drive::FULL)
 }
 
-/// Whether a pool of the policy refuses writes in some online region, and has a full drive.
-fn is_out_of_space(policy: &Policy, reach: &Reach, drives: &[Drive]) -> bool {
-    let online = reach.regions.difference(&reach.offline);
-    online
-        .flat_map(|region| policy.schemes_in(region))
-        .any(|scheme| {
-            drives
-                .iter()
-                .any(|it| scheme.pool.admits(it) && is_full(it))
-                && WhatIf::new(drives, &scheme).writes() == Writes::Blocked
-        })
+/// The least space that is worth a point.
+fn useful_bytes(drive: &Drive) -> u64 {
+    (drive.capacity_bytes / 100).min(1 << 30)
 }
 
-/// Whether a point is to be dropped, or to begin again. `None` if it stays as it is.
-fn decide(point: &SafePoint, is_out_of_space: bool, reach: &Reach, now_ms: u64) -> Option<bool> {
-    if let Some(dropped_ms) = point.dropped_ms {
-        let may_begin = !is_out_of_space && !reach.offline.contains(&point.region);
-        return (may_begin && now_ms.abs_diff(dropped_ms) >= DROPPED_FOR_MS).then_some(false);
+/// The full drives of the policy's pools that refuse writes, in online regions.
+fn full_drives<'a>(policy: &Policy, reach: &Reach, drives: &'a [Drive]) -> Vec<&'a Drive> {
+    let online = reach.regions.difference(&reach.offline);
+    let mut schemes = Vec::from_iter(online.flat_map(|region| policy.schemes_in(region)));
+    schemes.retain(|scheme| WhatIf::new(drives, scheme).writes() == Writes::Blocked);
+    let is_in_pool = |drive| schemes.iter().any(|it| it.pool.admits(drive));
+    Vec::from_iter(drives.iter().filter(|it| is_full(it) && is_in_pool(it)))
+}
+
+/// The old points of the fewest buckets that together hold `wanted_bytes`. None if all of them hold less, because the
+/// pool would stay full, or while an earlier drop may still free its space.
+fn to_drop<'a>(
+    points: &[&'a SafePoint],
+    wanted_bytes: u64,
+    reach: &Reach,
+    now_ms: u64,
+) -> Vec<&'a SafePoint> {
+    let mut drops = points.iter().filter_map(|it| it.dropped_ms);
+    if drops.any(|it| now_ms.abs_diff(it) < FREED_WITHIN_MS) {
+        return Vec::new();
     }
-    // While another region is offline, this point may be all that is left of the bucket.
-    let is_source_offline = reach.offline.iter().any(|it| *it != point.region);
-    let is_old = point
-        .as_of_ms
-        .or(point.next_since_ms)
-        .is_some_and(|it| it + DROPPED_AFTER_MS <= now_ms);
-    (is_out_of_space && is_old && point.kept.bytes > 0 && !is_source_offline).then_some(true)
+    let may_drop = |point: &&SafePoint| {
+        // While another region is offline, this point may be all that is left of the bucket.
+        let is_source_offline = reach.offline.iter().any(|it| *it != point.region);
+        let since_ms = point.as_of_ms.or(point.next_since_ms);
+        since_ms.is_some_and(|it| it + DROPPED_AFTER_MS <= now_ms) && !is_source_offline
+    };
+    let mut old = Vec::from_iter(points.iter().copied().filter(may_drop));
+    old.sort_by_key(|it| (Reverse(it.kept.bytes), it.bucket_id));
+    let (mut chosen, mut bytes) = (Vec::new(), 0);
+    // The points of one bucket share their total.
+    for of_bucket in old.chunk_by(|a, b| a.bucket_id == b.bucket_id) {
+        chosen.extend(of_bucket);
+        bytes += of_bucket[0].kept.bytes;
+        if bytes >= wanted_bytes.max(1) {
+            return chosen;
+        }
+    }
+    Vec::new()
 }
 
 #[async_trait]
@@ -294,11 +324,10 @@ mod tests {
         }
     }
 
-    #[test]
-    fn only_an_old_point_that_frees_space_and_has_its_source_is_dropped() {
-        let point = SafePoint {
-            bucket: "runs".to_owned(),
-            bucket_id: BucketId(1),
+    fn point(bucket: i64, bytes: u64) -> SafePoint {
+        SafePoint {
+            bucket: bucket.to_string(),
+            bucket_id: BucketId(bucket),
             policy: "both".to_owned(),
             region: Region::parse("west").unwrap(),
             as_of_ms: Some(0),
@@ -306,37 +335,36 @@ mod tests {
             waits_for: None,
             is_outdated: false,
             dropped_ms: None,
-            kept: Kept {
-                versions: 1,
-                bytes: 1,
-            },
+            kept: Kept { versions: 1, bytes },
             changes: 1,
             lost: 0,
-        };
-        let later_ms = DROPPED_FOR_MS;
-        assert_eq!(
-            decide(&point, true, &reach(&["west"]), later_ms),
-            Some(true)
-        );
-        assert_eq!(decide(&point, false, &reach(&["west"]), later_ms), None);
-        assert_eq!(decide(&point, true, &reach(&["east"]), later_ms), None);
-        assert_eq!(
-            decide(&point, true, &reach(&["west"]), DROPPED_AFTER_MS - 1),
-            None
-        );
-        let empty = SafePoint {
-            kept: Kept::default(),
-            ..point.clone()
-        };
-        assert_eq!(decide(&empty, true, &reach(&[]), later_ms), None);
+        }
+    }
 
-        let dropped = SafePoint {
-            dropped_ms: Some(0),
-            ..point
+    #[test]
+    fn only_the_largest_old_points_are_dropped_and_only_if_that_frees_enough() {
+        let mut points = [point(1, 10), point(2, 500), point(3, 700), point(4, 0)];
+        let dropped = |points: &[SafePoint], wanted_bytes, offline: &[&str], now_ms| {
+            let chosen = to_drop(
+                &Vec::from_iter(points),
+                wanted_bytes,
+                &reach(offline),
+                now_ms,
+            );
+            String::from_iter(chosen.iter().map(|it| it.bucket.as_str()))
         };
-        assert_eq!(decide(&dropped, false, &reach(&[]), later_ms), Some(false));
-        assert_eq!(decide(&dropped, false, &reach(&[]), later_ms - 1), None);
-        assert_eq!(decide(&dropped, true, &reach(&[]), later_ms), None);
-        assert_eq!(decide(&dropped, false, &reach(&["west"]), later_ms), None);
+        assert_eq!(dropped(&points, 600, &["west"], DROPPED_AFTER_MS), "3");
+        assert_eq!(dropped(&points, 1000, &[], DROPPED_AFTER_MS), "32");
+        assert_eq!(dropped(&points, 2000, &[], DROPPED_AFTER_MS), "");
+        assert_eq!(dropped(&points, 600, &["east"], DROPPED_AFTER_MS), "");
+        assert_eq!(dropped(&points, 600, &[], DROPPED_AFTER_MS - 1), "");
+
+        (
+            points[2].as_of_ms,
+            points[2].next_since_ms,
+            points[2].dropped_ms,
+        ) = (None, None, Some(0));
+        assert_eq!(dropped(&points, 400, &[], FREED_WITHIN_MS - 1), "");
+        assert_eq!(dropped(&points, 400, &[], FREED_WITHIN_MS), "2");
     }
 }

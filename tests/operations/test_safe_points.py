@@ -69,3 +69,28 @@ def test_replication_events_get_a_warning(cluster):
     response = cluster.s3.put_bucket_notification_configuration(
         Bucket="events", NotificationConfiguration={"QueueConfigurations": [rule]}, SkipDestinationValidation=True)
     assert response["ResponseMetadata"]["HTTPHeaders"]["x-holdfast-warning"].startswith("s3:Replication:* is never sent. To wait")
+
+
+def test_a_transition_that_selects_a_region_holds_up_its_point(cluster):
+    cluster.admin("policy create cold --copies 2 --region-copy us-east-1 --region-copy west --copy-filter class=GLACIER")
+    cluster.admin("bucket create aging --policy cold")
+    east = cluster.client("s3", url=cluster.east.s3_url)
+    east.put_object(Bucket="aging", Key="old", Body=bytes(200_000))
+    cluster.await_current_point("aging")
+    cluster.stop_copying()
+    east.put_bucket_lifecycle_configuration(Bucket="aging", LifecycleConfiguration={"Rules": [
+        {"Status": "Enabled", "Filter": {}, "Transitions": [{"Date": "2020-01-01T00:00:00Z", "StorageClass": "GLACIER"}]}]})
+    wait("the check", lambda: cluster.point("aging")["waits_for"] == "old")
+    cluster.admin("worker resume copy")
+    cluster.await_current_point("aging")
+
+
+def test_an_interrupted_forget_is_reported():
+    with RegionLoss() as cluster:
+        cluster.kill_east()
+        cluster.sql("CREATE RULE interrupted AS ON DELETE TO layout_checks DO ALSO SELECT 1 / 0")
+        cluster.admin("region forget us-east-1 --yes || true")
+        advice = Advice(cluster, "versions-lost", "partly")
+        cluster.sql("DROP RULE interrupted ON layout_checks")
+        advice.run_advised("region forget {} --yes")
+        advice.await_end()

@@ -428,7 +428,10 @@ fn policy(policy: &PolicyView) -> String {
         let _ = write!(text, ", acknowledged with {quorum} fragments");
     }
     let protect = format!("{:?}", policy.protect).to_lowercase();
-    let _ = writeln!(text, "; each write survives the loss of one {protect}");
+    let _ = match policy.layout.parse::<holdfast_types::Layout>() {
+        Ok(layout) if layout.m() == 0 => writeln!(text, "; it has no redundancy"),
+        _ => writeln!(text, "; each write survives the loss of one {protect}"),
+    };
     let _ = writeln!(text, "  small objects: {}", small(policy));
     for rule in &policy.rules {
         let which = copies::describe_filter(&ObjectFilter {

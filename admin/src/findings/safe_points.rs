@@ -1,5 +1,7 @@
 //! Facts and findings about safe points.
 
+use std::collections::BTreeSet;
+
 use holdfast_admin_api::findings::Severity::{Info, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_admin_api::units::duration;
@@ -21,12 +23,20 @@ pub(crate) struct PointFacts {
     pub(crate) late: Vec<(String, Region, u64)>,
     /// The buckets with a point that was given up for lack of space.
     pub(crate) dropped: Vec<String>,
+    /// The regions for which `region forget` has begun and not ended.
+    pub(crate) partly_forgotten: Vec<Region>,
 }
 
 pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError> {
     let mut facts = PointFacts::default();
     if metadata.regions().await?.is_empty() {
         return Ok(facts);
+    }
+    let drives = metadata.drive_records().await?.into_iter();
+    for region in BTreeSet::from_iter(drives.filter_map(|it| Some(it.drive?.region))) {
+        if metadata.is_partly_forgotten(&region).await? {
+            facts.partly_forgotten.push(region);
+        }
     }
     facts.are_off = !metadata.is_upgrade_finished().await?;
     let now_ms = metadata.clock_status().shown_ms;
@@ -49,6 +59,7 @@ pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError
 pub(super) fn findings(points: &PointFacts, facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(points.are_off.then(off));
     findings.extend(dropped(points));
+    findings.extend(points.partly_forgotten.iter().map(partly_forgotten));
     // An offline region's own finding covers the points that wait for it, there or elsewhere.
     let regions = facts.regions();
     if regions.iter().all(|it| !facts.is_offline(it)) {
@@ -71,13 +82,24 @@ fn off() -> Finding {
     )
 }
 
+fn partly_forgotten(region: &Region) -> Finding {
+    Finding::new(
+        Warning,
+        Code::VersionsLost,
+        format!("region {region} is only partly given up"),
+        "Objects that only it had can't be read, and are not listed as lost yet.",
+        format!("Unless the command is still running, repeat `holdfast admin region forget {region} --yes`."),
+    )
+    .about(Subject::region(region))
+}
+
 fn dropped(points: &PointFacts) -> Option<Finding> {
     let names = Vec::from_iter(points.dropped.iter().map(String::as_str));
     (!names.is_empty()).then(|| {
         Finding::new(
             Warning,
             Code::SafePointDropped,
-            format!("a safe point of {} was dropped, because its space kept a pool from taking writes", buckets(&names)),
+            format!("a safe point of {} was dropped, to free space in a pool that refused writes", buckets(&names)),
             "If a region is lost now, such a bucket can't return to a consistent moment.",
             "Add drives or free space. A new point is taken once the pool takes writes and the point's region is online, \
              after ten minutes at the earliest. `holdfast admin replication status` shows the points.",

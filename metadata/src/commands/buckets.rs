@@ -178,6 +178,9 @@ pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region
                 values![bucket.id.0],
             )
             .await?;
+        if left.is_none() {
+            safe_points::recover::refuse_if_kept(tx, &bucket).await?;
+        }
         if left.is_some() || !safe_points::give_way(tx, bucket.id).await? {
             return Err(MetadataError::BucketNotEmpty);
         }

@@ -169,7 +169,22 @@ impl Metadata {
         if after.is_none() {
             command!(self, await_publishers())?;
         }
-        command!(self, forget_region(region, after))
+        let unfinished = forgetting_setting(&region);
+        let forgotten = command!(self, forget_region(region, after))?;
+        if forgotten.next.is_none() {
+            self.put_setting(&unfinished, "").await?;
+        }
+        Ok(forgotten)
+    }
+
+    /// Whether the region was [marked](Self::mark_forgotten), and [`Self::forget_region`] has not reached its end since.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn is_partly_forgotten(&self, region: &Region) -> Result<bool> {
+        let since = self.setting(&forgetting_setting(region)).await?;
+        Ok(since.is_some_and(|it| !it.is_empty()))
     }
 
     /// Records that a region is being given up, which stops its gateways and workers.
@@ -179,6 +194,8 @@ impl Metadata {
     #[boxed]
     pub async fn mark_forgotten(&self, region: &Region) -> Result<()> {
         let now_ms = self.now_ms().to_string();
+        self.put_setting(&forgetting_setting(region), &now_ms)
+            .await?;
         self.put_setting(&forgotten_setting(region), &now_ms).await
     }
 
@@ -356,6 +373,10 @@ impl Metadata {
 
 fn forgotten_setting(region: &Region) -> String {
     format!("region_forgotten_ms:{region}")
+}
+
+fn forgetting_setting(region: &Region) -> String {
+    format!("region_forgetting_ms:{region}")
 }
 
 /// Transactions at once: they share commits, and another region's database may be far.

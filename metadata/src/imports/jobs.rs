@@ -44,6 +44,7 @@ pub(crate) async fn check_importable(tx: &mut Tx<'_>, bucket: &Bucket) -> Result
     if !list(tx, Some(bucket.id)).await?.is_empty() {
         return Err(bucket.not_importable("already has an import"));
     }
+    safe_points::recover::refuse_if_kept(tx, bucket).await?;
     let mut without_points = bucket.clone();
     if !histories::is_used_by_user(tx, bucket.id).await? {
         without_points.mode.history = HistoryMode::Off;

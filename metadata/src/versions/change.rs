@@ -105,7 +105,7 @@ pub(crate) struct KeyChange<'c> {
     pub(super) removed_lock: Option<String>,
     removed: Option<(Unlocked, Disposal)>,
     classes: Option<(ClassChange, Uuid)>,
-    copies: Option<(Owed, BytesOf, Turn)>,
+    pub(super) copies: Option<(Owed, BytesOf, Turn)>,
 }
 
 impl<'c> KeyChange<'c> {

@@ -78,10 +78,13 @@ impl KeyChange<'_> {
 
     /// Records the key's visible object for snapshots, if it changes.
     pub(super) fn undo_log(&self) -> Option<Statement<'_>> {
+        let gains_region = self.copies.as_ref().is_some_and(|it| !it.0.to.is_empty());
         let visible = match self.kind {
             Write(_, before, _) => before.current.and_then(|old| old.object_uid()),
             Remove(old, ..) if old.is_current => old.object_uid(),
             Update(old, Tags(..) | Acl(_)) if old.is_current => Some(&old.uid),
+            // That region's safe point must wait for the object.
+            Update(old, Class(..)) if old.is_current && gains_region => Some(&old.uid),
             // The visible object stays the same.
             Remove(..) | Update(_, Tags(..) | Acl(_)) | Inherit(_) | Reorder(_) => return None,
             Adopt(_, Position::NoncurrentSince(_)) => return None,

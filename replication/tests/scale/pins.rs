@@ -37,7 +37,8 @@ impl Store {
                 round(process).await;
                 let pin = metadata.pins(None).await.unwrap().remove(0);
                 if pin.state == PinState::Ready {
-                    assert_eq!(nodes.written(), objects * WIDTH as u64);
+                    // Small objects are stored as three copies.
+                    assert_eq!(nodes.written(), objects * 3);
                     return pin.objects;
                 }
             }

@@ -1,6 +1,7 @@
 //! `holdfast admin replication restore`: brings objects back after the loss of a region.
 //!
-//! First come the fallbacks, which may be newer than a safe point, and then each bucket's `loss-TIME` snapshots, the newest first.
+//! First come the fallbacks, which may be newer than a safe point, and then each bucket's `loss-TIME` snapshots, the newest first
+//! and up to one that has no lost object.
 //! Both go a page at a time, so the command can be interrupted and repeated.
 
 use std::fmt::Write as _;
@@ -82,7 +83,9 @@ impl Admin {
         let last_loss_ms = points.iter().map(|it| it.named_ms).max().unwrap_or(0);
         points.sort_by(|a, b| (&a.bucket, b.taken_ms).cmp(&(&b.bucket, a.taken_ms)));
         for point in points {
-            match point.named_ms + ONE_LOSS_MS >= last_loss_ms {
+            // A slower region's point would also revive what was deleted before the newer one.
+            let is_whole = |it: &FromPoint| it.point.bucket == point.bucket && it.point.lost == 0;
+            match point.named_ms + ONE_LOSS_MS >= last_loss_ms && !all.points.iter().any(is_whole) {
                 true => self.recover(point, &args, &mut all, &progress).await?,
                 false => all.of_earlier_losses.push(point),
             }
@@ -169,7 +172,7 @@ fn describe(all: &Restored, args: &RestoreArgs) -> String {
     );
     let unused = |it: &LossPointView| {
         format!(
-            "bucket {}: snapshot {} is of an earlier loss, and was not used",
+            "bucket {}: snapshot {} is of an earlier loss or older than a whole one, and was not used",
             it.bucket, it.snapshot
         )
     };

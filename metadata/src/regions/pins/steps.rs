@@ -42,7 +42,7 @@ pub struct PinJob {
     id: Uuid,
     region: Region,
     prefix: Vec<u8>,
-    /// `None` once the pin or its bucket has ended.
+    /// `None` once the pin or its bucket has ended, or the bucket was confined to other regions.
     bucket: Option<Bucket>,
     stored: String,
     progress: Progress,
@@ -96,7 +96,7 @@ pub(crate) async fn jobs(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<PinJob>
             id: row.uuid(0)?,
             region: region.clone(),
             prefix: row.bytes(1)?,
-            bucket: known[&id].clone(),
+            bucket: known[&id].clone().filter(|it| it.admits(region)),
             stored: row.text(2)?,
             progress: row.json(2)?,
         });
@@ -111,7 +111,7 @@ pub(crate) struct PinStep {
     added: Vec<BlobId>,
     /// Blobs whose copies are marked as pinned.
     marked: Vec<BlobId>,
-    /// Blobs that no object has any more.
+    /// Blobs that no current object has any more.
     gone: Vec<BlobId>,
 }
 
@@ -126,6 +126,11 @@ pub(crate) async fn list_next(tx: &mut Tx<'_>, job: &PinJob) -> Result<Option<Pi
         ),
     );
     let Some(bucket) = &job.bucket else {
+        return Ok(None);
+    };
+    // It may have been confined and filled since the job was read.
+    let bucket = buckets::of_id(tx, bucket.id).await?;
+    let Some(bucket) = bucket.as_ref().filter(|it| it.admits(&job.region)) else {
         return Ok(None);
     };
     let (view, mut progress) = (View::at(tx, bucket, None).await?, job.progress.clone());
@@ -212,7 +217,8 @@ pub(crate) async fn window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
         "SELECT page.blob_id, COALESCE((SELECT len FROM blobs WHERE blobs.blob_id = page.blob_id), 0), CAST(CASE \
          WHEN (SELECT 1 WHERE ",
         is_in_use!("page.blob_id"),
-        ") IS NULL THEN 0 \
+        ") IS NULL OR $5 <> 0 AND (SELECT 1 FROM slices WHERE slices.blob_id = page.blob_id AND (SELECT bucket_id \
+         FROM versions WHERE versions.uid = slices.owner AND is_current + 0 = 1) = $5 LIMIT 1) IS NULL THEN 0 \
          WHEN (SELECT 1 WHERE ",
         is_readable!("page.blob_id", "= $2"),
         ") = 1 THEN 1 \
@@ -225,8 +231,14 @@ pub(crate) async fn window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
          ORDER BY page.blob_id"
     );
     let after: &[u8] = job.progress.after.as_ref().map_or(&[], |it| it.as_bytes());
+    // The objects of a fork may be anywhere in its base's history.
+    let owner = job.bucket.as_ref().filter(|it| !it.mode.is_fork());
+    let owner = owner.map_or(0, |it| it.id.0);
     let rows = tx
-        .fetch(sql, values![&job.id, job.region.as_str(), after, WINDOW])
+        .fetch(
+            sql,
+            values![&job.id, job.region.as_str(), after, WINDOW, owner],
+        )
         .await?;
     let (mut step, mut absent) = (job.step(job.progress.clone()), Vec::new());
     let (progress, mut has_gap, mut behind_gap_bytes) = (&mut step.job.progress, false, 0);

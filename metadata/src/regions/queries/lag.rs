@@ -38,11 +38,7 @@ pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, most: u64) -> Result<La
         as_of_ms,
         missed: missed(tx, &owed, as_of_ms).await?,
         owed,
-        damaged: damage
-            .copies
-            .keys()
-            .map(|(region, bucket, _)| (region.clone(), bucket.clone()))
-            .collect(),
+        damaged: damage.buckets,
         unsearched,
         lost_versions: lost_versions(tx).await?,
     })

@@ -2,7 +2,7 @@
 //!
 //! Lost objects don't hold up the next point, so giving up a region first makes a snapshot `loss-TIME` of each point that
 //! a recovery may need. The recovery puts back that snapshot's objects where the current one is lost, and on request
-//! where the key was deleted. It never changes a readable object.
+//! where the key was deleted. A newer version that has survived takes precedence. It never changes a readable object.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::RangeInclusive;
@@ -15,7 +15,8 @@ use super::give_name;
 use crate::commands::{Apply, buckets};
 use crate::error::{MetadataError, Result};
 use crate::links::mirror;
-use crate::model::{Bucket, BucketId, ChangeCause, Origin, Version};
+use crate::model::{Bucket, BucketId, ChangeCause, Origin, Version, Versioning};
+use crate::queries::versions::{self, version_columns};
 use crate::regions::MOST_LOST_COUNTED;
 use crate::regions::queries::regions::region as read_region;
 use crate::regions::tables::intact::is_held;
@@ -142,6 +143,25 @@ pub(super) async fn check_not_lost(tx: &mut Tx<'_>, bucket: &Bucket, cut: u64) -
         }
     }
     Ok(())
+}
+
+/// Names a snapshot of a loss as the reason why the bucket can't be changed. The operator has not taken it, and may
+/// not know of it.
+pub(crate) async fn refuse_if_kept(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<()> {
+    let sql = concat!(
+        "SELECT name FROM snapshots WHERE bucket_id = $1 AND ",
+        is_loss_point!(),
+        " LIMIT 1"
+    );
+    match tx.fetch_one(sql, values![bucket.id.0]).await? {
+        None => Ok(()),
+        Some(row) => Err(MetadataError::conflict(format!(
+            "bucket {0} has the snapshot {1} from the loss of a region. Once you have recovered from it, run \
+             `holdfast admin snapshot delete {0} {1}`",
+            bucket.name,
+            row.str(0)?
+        ))),
+    }
 }
 
 /// The points in other regions after which their bucket got an object that is lost with `region`. None once a loss of
@@ -276,18 +296,53 @@ pub(crate) async fn plan(
         let Some(old) = entry.from.filter(|it| !lost.contains(&it.uid)) else {
             continue;
         };
-        match entry.to {
-            Some(current) if lost.contains(&current.uid) => {
-                step.objects.push((old, Some(current.uid)))
+        let replaced = entry.to.map(|it| it.uid);
+        if replaced.is_some_and(|it| !lost.contains(&it)) {
+            continue;
+        }
+        let (source, was_deleted) = newest_survivor(tx, bucket, old).await?;
+        if replaced.is_some() && !was_deleted {
+            step.objects.push((source, replaced));
+        } else if entry.key.starts_with(recovery.prefix.as_bytes()) {
+            match recovery.undeletes {
+                true => step.objects.push((source, replaced)),
+                false => step.found.left_deleted += 1,
             }
-            Some(_) => {}
-            None if !entry.key.starts_with(recovery.prefix.as_bytes()) => {}
-            None if recovery.undeletes => step.objects.push((old, None)),
-            None => step.found.left_deleted += 1,
         }
     }
     step.objects.sort_by(|a, b| a.0.key.cmp(&b.0.key));
     Ok(step)
+}
+
+/// The key's newest object that is not lost, from the snapshot's `old` one on, and whether a client has deleted it.
+async fn newest_survivor(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    old: Version,
+) -> Result<(Version, bool)> {
+    if bucket.versioning == Versioning::Unversioned {
+        return Ok((old, false));
+    }
+    let sql = concat!(
+        "SELECT ",
+        version_columns!(),
+        " FROM versions WHERE bucket_id = $1 AND key = $2 AND sequence >= $3 AND is_marker + 0 <= $4 \
+         AND (SELECT 1 FROM slices JOIN lost_blobs ON lost_blobs.blob_id = slices.blob_id \
+         WHERE slices.owner = versions.uid LIMIT 1) IS NULL ORDER BY sequence DESC LIMIT 1"
+    );
+    let mut is_behind_marker = false;
+    for with_markers in [1_u64, 0] {
+        let values = values![bucket.id.0, &old.key, old.sequence, with_markers];
+        let row = tx.fetch_one(sql, values).await?;
+        match row.as_ref().map(versions::read).transpose()? {
+            Some(newest) if newest.is_delete_marker => is_behind_marker = true,
+            Some(newest) => return Ok((newest, is_behind_marker)),
+            None => break,
+        }
+    }
+    // Only a null version goes without a delete.
+    let was_deleted = is_behind_marker || !old.version_id.is_null();
+    Ok((old, was_deleted))
 }
 
 async fn lost_among(tx: &mut Tx<'_>, uids: Vec<Uuid>) -> Result<HashSet<Uuid>> {

@@ -1,12 +1,13 @@
 //! A pinned copy stays until its last pin has ended.
 
 use holdfast_metadata::MetadataError;
+use holdfast_metadata::model::Versioning;
 use holdfast_metadata::regions::pins::{PinKey, PinState, PinStatus};
 use holdfast_types::BlobId;
 
 use super::demand::demanded_bucket;
 use super::{West, west};
-use crate::world::on_postgres;
+use crate::world::{on_postgres, region};
 
 fn key(prefix: &str, name: &str) -> PinKey {
     PinKey {
@@ -118,5 +119,45 @@ fn a_renewal_adds_newer_objects_and_a_release_cancels_pending_copies() {
         other.0.release_pin(key("", "")).await.unwrap();
         other.step_pins().await;
         assert_eq!(other.usage().await, (before.0 - 70, before.1 - 1));
+    });
+}
+
+#[test]
+fn a_pin_ends_when_its_bucket_is_confined_to_other_regions() {
+    on_postgres(|world| async move {
+        let other = demanded_bucket(&world).await;
+        world.metadata.finish_upgrade().await.unwrap();
+        other.0.create_pin(key("", ""), 60).await.unwrap();
+        let earlier = other.0.pin_jobs().await.unwrap().remove(0);
+        world
+            .metadata
+            .confine_bucket("b", vec![region()])
+            .await
+            .unwrap();
+        world.put("b", "patient", 100, "e").await;
+        assert_eq!(other.0.list_pinned(&earlier).await.unwrap(), None);
+        assert_eq!(other.step_pins().await, []);
+        assert_eq!(other.0.pins(None).await.unwrap(), []);
+    });
+}
+
+#[test]
+fn a_pin_follows_an_overwrite_although_the_old_version_is_kept() {
+    on_postgres(|world| async move {
+        let other = demanded_bucket(&world).await;
+        world.metadata.finish_upgrade().await.unwrap();
+        world
+            .metadata
+            .set_versioning("b", Versioning::Enabled)
+            .await
+            .unwrap();
+        world.put("b", "1", 100, "old").await;
+        other.0.create_pin(key("", ""), 60).await.unwrap();
+        other.step_pins().await;
+        other.receive(&world, "1").await;
+        world.put("b", "1", 70, "new").await;
+        other.step_pins().await;
+        other.step_pins().await;
+        assert_eq!(other.first_pin().await, (PinState::Copying, 0, 70));
     });
 }

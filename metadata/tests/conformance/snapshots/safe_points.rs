@@ -1,7 +1,7 @@
 //! Safe points: how they advance, what they hold, what they don't block, and the recovery from them.
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::model::{Bucket, Detail};
+use holdfast_metadata::model::{Bucket, Detail, Versioning};
 use holdfast_metadata::regions::destinations::ObjectFilter;
 use holdfast_metadata::snapshots::{
     Arrival, HistorySettings, Point, Reach, Recovered, Recovery, SafePoint,
@@ -362,6 +362,64 @@ fn a_recovery_replaces_only_lost_objects_and_revives_keys_only_on_request() {
         }
         survivor.delete_bucket("b").await.unwrap();
         lab.advance().await;
+    });
+}
+
+#[test]
+fn a_recovery_prefers_a_newer_version_and_revives_no_deleted_one_unasked() {
+    on_postgres(|world| async move {
+        let lab = Lab::new(world).await;
+        let (world, survivor) = (&lab.world, &lab.other.0);
+        survivor
+            .set_versioning("b", Versioning::Enabled)
+            .await
+            .unwrap();
+        for key in ["marked", "newer"] {
+            lab.put_copied(key, "1").await;
+        }
+        lab.advance().await;
+        for key in ["marked", "newer"] {
+            lab.put_copied(key, "2").await;
+        }
+        world.delete("b", "marked").await;
+        for key in ["marked", "newer"] {
+            world.put("b", key, 10, "3").await;
+        }
+        survivor.mark_forgotten(&region()).await.unwrap();
+        survivor.keep_loss_points(&region()).await.unwrap();
+        assert!(survivor.is_partly_forgotten(&region()).await.unwrap());
+        survivor.forget_region(region(), None).await.unwrap();
+        assert!(!survivor.is_partly_forgotten(&region()).await.unwrap());
+        assert_eq!(lab.recover(false, "", false).await.left_deleted, 1);
+        assert_eq!(shown(survivor, "b", None).await, "marked=3 newer=2");
+        lab.recover(true, "", false).await;
+        assert_eq!(shown(survivor, "b", None).await, "marked=2 newer=2");
+        let refused = survivor
+            .check_importable(&lab.bucket, false)
+            .await
+            .unwrap_err();
+        assert!(
+            refused.to_string().contains("snapshot delete b loss-"),
+            "{refused}"
+        );
+    });
+}
+
+#[test]
+fn damage_to_an_object_that_only_the_point_holds_is_reported() {
+    on_postgres(|world| async move {
+        let lab = Lab::new(world).await;
+        lab.put_copied("step-1", "1").await;
+        lab.advance().await;
+        lab.world.delete("b", "step-1").await;
+        let damage = "INSERT INTO debts SELECT blob_id, region, generation, fragment, 1, 'missing', 0 \
+                      FROM placements, generate_series(0, LENGTH(drives) / 4 - 1) AS fragment WHERE region = 'west'";
+        sql(&lab.world, damage).await;
+        let lags = lab.other.0.lags().await.unwrap();
+        assert_eq!(
+            (lags.damaged, lags.owed),
+            ([(west(), "b".to_owned())].into(), Vec::new())
+        );
     });
 }
 

@@ -17,6 +17,8 @@ use crate::sql::{Reads, Row, Statement, Tx, values};
 pub(super) struct Damage {
     /// Length and time of writing, by region, bucket name and blob.
     pub(super) copies: BTreeMap<(Region, String, BlobId), (u64, u64)>,
+    /// The regions and buckets of those, and of the damaged copies that only history has.
+    pub(super) buckets: BTreeSet<(Region, String)>,
     /// Regions that may have more of them.
     pub(super) incomplete: BTreeSet<Region>,
 }
@@ -25,14 +27,15 @@ pub(super) struct Damage {
 macro_rules! damaged_among {
     ($candidates:expr) => {
         concat!(
-            "SELECT DISTINCT hurt.region, buckets.name, hurt.blob_id, blobs.len, blobs.since_ms \
+            "SELECT DISTINCT hurt.region, buckets.name, hurt.blob_id, blobs.len, blobs.since_ms, versions.bucket_id \
              FROM (SELECT blob_id, region FROM (",
             $candidates,
             ") AS candidate WHERE ",
             is_damaged_copy!("candidate.blob_id", "candidate.region"),
             " ORDER BY blob_id LIMIT $1) AS hurt JOIN blobs ON blobs.blob_id = hurt.blob_id \
-             JOIN slices ON slices.blob_id = hurt.blob_id JOIN versions ON versions.uid = slices.owner \
-             JOIN buckets ON buckets.bucket_id = versions.bucket_id"
+             JOIN slices ON slices.blob_id = hurt.blob_id LEFT JOIN versions ON versions.uid = slices.owner \
+             JOIN buckets ON buckets.bucket_id = COALESCE(versions.bucket_id, \
+             (SELECT bucket_id FROM history WHERE history.uid = slices.owner LIMIT 1))"
         )
     };
 }
@@ -120,7 +123,10 @@ impl Damage {
     fn add(&mut self, rows: &[Row]) -> Result<()> {
         for row in rows {
             let copy = (region(row, 0)?, row.text(1)?, row.blob(2)?);
-            self.copies.insert(copy, (row.number(3)?, row.number(4)?));
+            self.buckets.insert((copy.0.clone(), copy.1.clone()));
+            if row.optional_signed(5)?.is_some() {
+                self.copies.insert(copy, (row.number(3)?, row.number(4)?));
+            }
         }
         Ok(())
     }
