@@ -7,6 +7,7 @@ use std::time::{Instant, SystemTime};
 
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
+use holdfast_gateway::ops::Gateway;
 use holdfast_gateway::rate::RateLimitKeeper;
 use holdfast_iam::oidc::Issuers;
 use holdfast_metadata::Metadata;
@@ -25,6 +26,8 @@ pub struct Catalog {
     pub facts: AdminFacts,
     /// The database.
     pub metadata: Metadata,
+    /// The S3 operations.
+    pub operations: Gateway,
     /// Holds requests to rate limits.
     pub rate_limits: Arc<RateLimitKeeper>,
     /// Checks signatures for [`crate::ADMIN_SERVICE`].

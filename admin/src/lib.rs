@@ -51,6 +51,7 @@ mod readiness;
 mod reencodes;
 mod regions;
 mod response;
+mod retention;
 mod room;
 mod route;
 mod router;

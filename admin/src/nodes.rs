@@ -1,22 +1,26 @@
 //! Storage nodes: machines with drives, which join and leave while clients read and write.
 
 pub(crate) mod ownership;
+mod readiness;
+mod safety;
 pub(crate) mod set;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::nodes::{AddedNodeView, NodeView, NodesView};
+use holdfast_admin_api::nodes::{AddedNodeView, NodeStopView, NodeView, NodesView};
 use holdfast_admin_api::route::DoneView;
 use holdfast_types::Drive;
 
+pub use self::readiness::NodeReadiness;
 pub use self::set::NodeSet;
 use self::set::described;
+use crate::error::AdminError;
 use crate::orders::NotDone;
 use crate::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
-handlers!(Admin: list, add, remove, drain, undrain);
+handlers!(Admin: list, add, remove, drain, undrain, check_stop);
 
 async fn list(admin: &Admin, _: &Call<api::ListNodes>) -> Reply<NodesView> {
     let nodes = match &admin.nodes {
@@ -50,6 +54,35 @@ async fn undrain(admin: &Admin, call: &Call<api::UndrainNode>) -> Reply<DoneView
     done(format!(
         "the {drives} drives of node {name} are in use again"
     ))
+}
+
+async fn check_stop(admin: &Admin, call: &Call<api::CheckNodeStop>) -> Reply<NodeStopView> {
+    let (set, names) = (nodes(admin)?, call.params.nodes.as_deref());
+    let stopping = BTreeSet::from_iter(names.unwrap_or_default().split_terminator(','));
+    if stopping.is_empty() {
+        return Err(AdminError::invalid("`nodes` must name a storage node"));
+    }
+    let (known, records) = (
+        admin.metadata.nodes().await?,
+        admin.metadata.drives().await?,
+    );
+    for name in &stopping {
+        if known.iter().all(|it| it.name != *name) {
+            return Err(AdminError::not_found(format!("there is no node {name}")));
+        }
+        let mut own = records.iter().filter(|it| it.node == *name);
+        if let Some(Drive { region, .. }) = own.find(|it| it.region != set.region) {
+            return Err(AdminError::exists(format!(
+                "node {name} is in region {region}: ask there, with --endpoint"
+            )));
+        }
+    }
+    let (survey, _) = set.survey(admin.marks.as_ref()).await?;
+    let reasons = survey.obstacles(&admin.metadata, &stopping).await?;
+    Ok(NodeStopView {
+        may_stop: reasons.is_empty(),
+        reasons,
+    })
 }
 
 fn nodes(admin: &Admin) -> Result<&NodeSet, NotDone> {

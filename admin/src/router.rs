@@ -37,6 +37,7 @@ const ON_CATALOG: &[&[Binding<Catalog>]] = &[
     crate::read_modes::HANDLERS,
     crate::regions::safe_points::HANDLERS,
     crate::reencodes::HANDLERS,
+    crate::retention::HANDLERS,
     crate::snapshots::changes::HANDLERS,
     crate::snapshots::forks::HANDLERS,
     crate::snapshots::history::HANDLERS,

@@ -100,10 +100,10 @@ impl Marks {
     }
 
     /// Those of `drives` that are behind now, whether or not the marker has recorded it yet.
-    pub(crate) async fn behind_now(
-        &self,
-        drives: Vec<DriveId>,
-    ) -> Result<Vec<DriveId>, MetadataError> {
+    ///
+    /// # Errors
+    /// If the database fails.
+    pub async fn behind_now(&self, drives: Vec<DriveId>) -> Result<Vec<DriveId>, MetadataError> {
         let before = self.records().await?;
         let marks = self.store.read_all(drives.clone()).await;
         // The marker may have noted a drive and marked it again between the two reads.

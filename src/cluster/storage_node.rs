@@ -15,6 +15,9 @@ use crate::cli::RoleArgs;
 use crate::config::{Config, PeersConfig, Role, StorageNodeConfig, reachable};
 use crate::start::{process, stop};
 
+/// The Helm chart sets it. It is no setting, because older releases refuse a file with an unknown one.
+const REPLACE_EMPTY_DRIVES: &str = "HOLDFAST_REPLACE_EMPTY_DRIVES";
+
 /// Runs `holdfast storage-node`.
 pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
     let role = Role::StorageNode;
@@ -58,6 +61,7 @@ impl OpenNode {
             region,
             folders: config.drives.clone(),
             may_share_disk: config.shared_disk,
+            replaces_empty_drives: std::env::var(REPLACE_EMPTY_DRIVES).is_ok_and(|it| it == "true"),
             store: config.store_of_node(),
         })
         .await?;

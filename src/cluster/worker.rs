@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_admin::drives::{DriveHost, NodeDrives};
+use holdfast_admin::nodes::NodeReadiness;
 use holdfast_admin::{Admin, Api};
 use holdfast_replication::{Copier, CopyHelper, NodeWatch, SafePoints};
 
@@ -64,6 +65,11 @@ impl ClusterWorker {
             metrics_readers: settings.metrics_readers.clone(),
         }
         .api();
+        if let Some(nodes) = admin.nodes.clone() {
+            worker
+                .workers
+                .start(NodeReadiness::new(nodes, admin.marks.clone()));
+        }
         Ok(Self { worker, admin })
     }
 

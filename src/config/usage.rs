@@ -254,7 +254,7 @@ const USAGE: &[Group] = &[
         reason: "it has no drives. `holdfast cluster run` runs all roles in one process",
     },
     Group {
-        names: "storage_node.listen",
+        names: "storage_node.listen HOLDFAST_REPLACE_EMPTY_DRIVES",
         roles: &[StorageNode, Cluster],
         reason: "it does not serve drives to other processes",
     },

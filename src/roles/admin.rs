@@ -88,6 +88,7 @@ impl Administered<'_> {
                     store,
                     cluster: cluster.id,
                     region: cluster.region.clone(),
+                    first_region: cluster.first_region.clone(),
                     upkeep: Arc::clone(&worker.upkeep),
                 })
             }),
@@ -126,6 +127,7 @@ pub(crate) fn catalog(facts: AdminFacts, cluster: &Cluster, gateway: &Gateway) -
     Arc::new(Catalog {
         facts,
         metadata: cluster.metadata.clone(),
+        operations: gateway.operations.clone(),
         rate_limits: Arc::clone(&gateway.rate_limits),
         verifier: gateway.verifier(ADMIN_SERVICE),
         traffic: Arc::clone(&gateway.traffic),

@@ -28,7 +28,7 @@ use crate::host;
 
 /// See the module.
 pub(crate) struct Worker {
-    workers: Workers,
+    pub(crate) workers: Workers,
     /// Writes the journal's last segment at the stop.
     journal: Option<JournalWriter>,
     pub(crate) upkeep: Arc<Upkeep>,

@@ -164,6 +164,11 @@ impl Server {
         self.cluster.as_mut().expect("it is a cluster")
     }
 
+    /// The same processes, for reading.
+    pub fn processes(&self) -> impl Iterator<Item = &crate::cluster::Process> {
+        self.cluster.iter().flat_map(|it| &it.processes)
+    }
+
     /// The name of its PostgreSQL database.
     pub fn database(&self) -> String {
         format!("test_{}", self.s3.port())

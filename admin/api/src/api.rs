@@ -44,6 +44,7 @@ topics![
     regions,
     regions::outage,
     regions::safe_points,
+    retention,
     snapshots::changes,
     snapshots::forks,
     snapshots::history,

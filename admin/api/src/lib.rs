@@ -32,6 +32,7 @@ pub mod rate_limits;
 pub mod read_modes;
 pub mod reencodes;
 pub mod regions;
+pub mod retention;
 pub mod route;
 pub mod snapshots;
 pub mod status;

@@ -27,6 +27,19 @@ endpoints! {
     /// Cancels the drain of a node.
     UndrainNode(name): POST "/admin/v1/nodes/{name}/undrain",
         () => DoneView, slow();
+    /// Says whether `nodes`, separated by commas, may stop together: objects stay readable, and writes continue.
+    CheckNodeStop(; nodes): GET "/admin/v1/node-stop",
+        () => NodeStopView, slow();
+}
+
+/// `GET /admin/v1/node-stop`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NodeStopView {
+    /// Whether the nodes may stop now. Nothing is reserved, so stop them before you ask about others.
+    pub may_stop: bool,
+    /// The effects that forbid it, and then their causes.
+    pub reasons: Vec<String>,
 }
 
 /// `GET /admin/v1/nodes`.

@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use self::file::ClusterFile;
+use self::file::{BucketEntry, ClusterFile};
 use self::plan::history::BucketHistory;
 use self::plan::regions::remote_region;
 use self::plan::{Allowed, Change, Cluster, Plan, Stage, notes, plan};
@@ -74,7 +74,7 @@ struct Run<'a> {
 
 /// The storage nodes that a file describes: names, and addresses where it gives them.
 pub fn nodes_in(file: &std::path::Path) -> anyhow::Result<Vec<(String, Option<String>)>> {
-    let nodes = ClusterFile::read(file)?.node.into_iter();
+    let nodes = ClusterFile::read_alone(file)?.node.into_iter();
     Ok(nodes
         .map(|node| (node.name().to_owned(), node.address))
         .collect())
@@ -285,8 +285,13 @@ impl Run<'_> {
             cluster.workers = Some(self.get(api::ListWorkers.request()).await?);
         }
         for bucket in &cluster.buckets {
-            let mut entries = self.file.bucket.iter();
-            if entries.any(|it| it.read_mode.is_some() && it.name() == bucket.name) {
+            let entry = self.file.bucket.iter().find(|it| it.name() == bucket.name);
+            let has_read_mode = entry.is_some_and(|it| it.read_mode.is_some());
+            if entry.is_some_and(BucketEntry::has_retention) {
+                let view = self.get(api::GetBucketRetention::new(&bucket.name).request());
+                cluster.retention.insert(bucket.name.clone(), view.await?);
+            }
+            if has_read_mode {
                 let view = self.get(api::GetBucketReadMode::new(&bucket.name).request());
                 cluster
                     .read_modes

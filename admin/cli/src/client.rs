@@ -85,6 +85,23 @@ impl Client {
         self.send_once(&request).await
     }
 
+    /// Whether the server refuses a signature with this secret. The key needs no rights.
+    pub(super) async fn is_secret_wrong(&self, access_key: &str, secret_key: &str) -> bool {
+        let key = Key {
+            access_key: access_key.to_owned(),
+            secret_key: secret_key.to_owned(),
+        };
+        let (token, source) = (None, String::new());
+        let client = Self {
+            endpoint: self.endpoint.clone(),
+            region: self.region.clone(),
+            credentials: Some(Credentials { key, token, source }),
+        };
+        let answer = client.send(holdfast_admin_api::api::GetApplied).await;
+        let error = answer.map(|it| serde_json::from_slice::<ErrorView>(&it.body));
+        matches!(error, Ok(Ok(it)) if it.error.code == "SignatureDoesNotMatch")
+    }
+
     async fn send_once<V>(&self, request: &ApiRequest<V>) -> anyhow::Result<Answer<V>> {
         let deadline = if request.is_slow {
             LONG_DEADLINE

@@ -16,6 +16,7 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::nodes::NodeView;
 use holdfast_admin_api::policies::{DemandRuleView, PolicyView, RuleView};
 use holdfast_admin_api::regions::RegionsView;
+use holdfast_admin_api::retention::{ObjectLockView, RetentionView};
 use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
 use holdfast_identity::FIRST_NAME;
 use holdfast_model::bandwidth::DailyWindow;
@@ -146,6 +147,18 @@ impl Admin {
         let name = &bucket.name;
         let mode = self.fetch(api::GetBucketReadMode::new(name)).await?.mode;
         let access = self.fetch(api::GetBucketAccess::new(name)).await?;
+        let retention = self.client.send(api::GetBucketRetention::new(name)).await?;
+        // Keys and servers from before 0.19.0 have no such action, and their exports must still work.
+        let (retention, gap) = match retention.is_denied_or_missing() {
+            true => (RetentionView::default(), Some(NO_RETENTION)),
+            false => (retention.good()?.json()?, None),
+        };
+        // Applying some of the rules would remove the others.
+        let rules = retention
+            .lifecycle
+            .iter()
+            .filter(|_| !retention.has_other_rules);
+        let rules = rules.map(Value::try_from).collect::<Result<Vec<_>, _>>()?;
         let public = match &access.published[..] {
             // Applying these prefixes would lift the block.
             _ if access.blocked => None,
@@ -166,11 +179,27 @@ impl Admin {
                 Some(mode).filter(|it| *it != ReadMode::default().to_string()),
             )
             .with("safe_points", bucket.has_no_safe_points.then_some(false))
+            .with("versioning", retention.versioning.then_some(true))
+            .with("object_lock", object_lock(retention.object_lock))
+            .with("lifecycle", list(rules))
+            .with_comment(gap.or(retention.has_other_rules.then_some(OTHER_RULES)))
             .with("quota", quota(bucket.quota))
             .with("rate_limit", rate_limit(bucket.rate_limit))
             .with("public", public)
             .with("access_policy", access.policy)
             .with_comment(access.blocked.then_some(blocked)))
+    }
+}
+
+const NO_RETENTION: &str = "Versioning, lock and lifecycle are left out: the server is too old, or the key may not read them.";
+const OTHER_RULES: &str =
+    "Its lifecycle rules are left out, because some can be set only through S3.";
+
+/// As a cluster file spells it; `None` without an object lock.
+pub(crate) fn object_lock(lock: Option<ObjectLockView>) -> Option<Value> {
+    match lock? {
+        lock if lock == ObjectLockView::default() => Some(true.into()),
+        lock => Value::try_from(lock).ok(),
     }
 }
 

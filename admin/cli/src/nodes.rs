@@ -1,12 +1,13 @@
 //! `holdfast admin node`: the machines with drives.
 
 use std::fmt::Write as _;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::nodes::{AddNode, AddedNodeView, NodeView, NodesView};
+use holdfast_admin_api::nodes::{AddNode, AddedNodeView, NodeStopView, NodeView, NodesView};
 use holdfast_types::DriveClass;
 
 use super::show::{headed, number};
@@ -28,7 +29,19 @@ pub enum NodeCommand {
     },
     /// Remove a node that `node list` shows as empty.
     Remove(NodeArgs),
+    /// Exit 0 if these nodes may stop together: every object stays readable, and writes continue.
+    MayStop {
+        /// The nodes' names, as shown by `node list`.
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+        /// Wait until they may.
+        #[arg(long)]
+        wait: bool,
+    },
 }
+
+const POLL: Duration = Duration::from_secs(2);
+const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub struct AddNodeArgs {
@@ -78,6 +91,31 @@ impl Admin {
                 self.show(request, done).await
             }
             NodeCommand::Remove(node) => self.show(api::RemoveNode::new(node.name), done).await,
+            NodeCommand::MayStop { names, wait } => self.may_stop(&names, wait).await,
+        }
+    }
+
+    async fn may_stop(&self, names: &[String], waits: bool) -> anyhow::Result<()> {
+        let request = api::CheckNodeStop::new().nodes(Some(names.join(",")));
+        let (names, mut next_report) = (names.join(", "), Instant::now());
+        loop {
+            let answer = self.client.call(request.request()).await?;
+            let view: NodeStopView = answer.json()?;
+            let reasons = view.reasons.join("; ");
+            if view.may_stop {
+                return self.print(&answer, |_| format!("{names} may stop\n"));
+            }
+            if !waits {
+                self.print(&answer, |_| String::new())?;
+                anyhow::bail!(
+                    "{names} may not stop now: {reasons}. `holdfast admin status` shows the repair, and --wait waits for it"
+                );
+            }
+            if Instant::now() >= next_report {
+                eprintln!("waiting, because without {names} {reasons}");
+                next_report = Instant::now() + REPORT_EVERY;
+            }
+            tokio::time::sleep(POLL).await;
         }
     }
 }

@@ -26,6 +26,8 @@ pub struct NodeSet {
     pub cluster: ClusterId,
     /// The region that they must be in.
     pub region: Region,
+    /// The region of processes that name none.
+    pub first_region: Region,
     /// Adds and removes their drives.
     pub upkeep: Arc<Upkeep>,
 }
@@ -244,7 +246,7 @@ impl NodeSet {
 
 /// The folders of a node that could become drives. One that was formatted and never recorded, because the
 /// process that did it died in between, is among them: it is taken up as it is.
-fn new_folders(node: &SeenNode, records: &[DriveRecord]) -> Vec<String> {
+pub(super) fn new_folders(node: &SeenNode, records: &[DriveRecord]) -> Vec<String> {
     let is_recorded = |drive: &&Drive| records.iter().any(|record| record.id == drive.id);
     let formatted = node.drives.iter().filter(|it| !is_recorded(it));
     let mut folders: Vec<String> = formatted.map(|drive| drive.path.clone()).collect();

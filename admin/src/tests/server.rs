@@ -231,6 +231,7 @@ impl Server {
                     Arc::clone(&clock),
                 ),
                 issuers: Arc::default(),
+                operations: backups.gateway.clone(),
                 kms_failure: holdfast_gateway::kms::RecentFailure::default(),
                 audit: holdfast_gateway::audit::AuditLog::in_memory(
                     String::new(),

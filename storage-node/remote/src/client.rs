@@ -44,8 +44,8 @@ use self::sent::Sent;
 use self::spool::RemoteSpool;
 use self::zones::{Zone, Zones};
 use crate::message::{
-    BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, PROTOCOL, SLOW_WRITE,
-    TakeFolders, describe, described, fragment_path, fragments_path, io_error,
+    Assessment, BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, PROTOCOL,
+    SLOW_WRITE, TakeFolders, describe, described, fragment_path, fragments_path, io_error,
 };
 use crate::server::{BadFragment, NodeApi};
 use crate::wanted::WantedFragment;
@@ -350,6 +350,22 @@ impl RemoteStore {
         match link {
             Some(link) => link.tell("findings/noted", &findings).await,
             None => Ok(()),
+        }
+    }
+
+    /// Tells a node why it is not whole, or with no `problems` that it is. A failure is not reported: the node's previous
+    /// assessment expires.
+    #[boxed]
+    pub async fn assess(&self, node: &NodeView, problems: Vec<String>) {
+        let link = self.shared.links.read().get(&node.node).cloned();
+        let session = node.session;
+        if let Some(link) = link {
+            let assessment = Assessment { session, problems };
+            let sent = timeout(
+                FINDINGS_DEADLINE,
+                link.tell::<()>("assessment", &assessment),
+            );
+            let _repeated_soon = sent.await;
         }
     }
 

@@ -79,6 +79,24 @@ pub struct NodeView {
     /// cluster is its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unopened: Vec<UnopenedDrive>,
+    /// Whether it was recently asked if it is whole, and so needs a worker's assessment.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_probed: bool,
+    /// See [`crate::NodeConfig::replaces_empty_drives`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces_empty_drives: bool,
+}
+
+/// The query of a poll by a release whose workers send an [`Assessment`].
+pub(crate) const ASSESSES: &str = "assesses=";
+
+/// Tells a node whether it is whole.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Assessment {
+    /// The start of the node that was assessed.
+    pub(crate) session: u64,
+    /// Empty if it is whole.
+    pub(crate) problems: Vec<String>,
 }
 
 /// A drive that a node has found and not opened.

@@ -7,6 +7,7 @@ mod folders;
 mod fragments;
 mod marks;
 mod node;
+mod readiness;
 mod slips;
 mod spool;
 
@@ -29,7 +30,7 @@ use tracing::Level;
 
 use self::answer::Answer;
 use self::marks::Marks;
-use crate::message::{Failure, PROTOCOL, SLOW_WRITE, SLOW_WRITE_PAUSE, TakeFolders};
+use crate::message::{ASSESSES, Failure, PROTOCOL, SLOW_WRITE, SLOW_WRITE_PAUSE, TakeFolders};
 
 pub use self::findings::BadFragment;
 pub(crate) use self::marks::{AdvanceMark, EPOCH};
@@ -89,11 +90,22 @@ impl NodeApi {
         Ok(store)
     }
 
+    fn health(&self, query: Option<&str>) -> Response<Answer> {
+        let asks_whole = query.is_some_and(|it| it.trim_end_matches('=') == "whole");
+        if !asks_whole || self.node.readiness.probe(self.node.store().is_some()) {
+            return Response::new(Answer::text("ok\n"));
+        }
+        let text = "not whole, or not assessed by a worker yet: see this node's log\n";
+        let mut response = Response::new(Answer::text(text));
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+        response
+    }
+
     async fn answer(&self, request: Request<RequestBody>) -> Result<Response<Answer>, Failure> {
         let (head, mut body) = request.into_parts();
         let path = head.uri.path();
         if path == HEALTH {
-            return Ok(Response::new(Answer::text("ok\n")));
+            return Ok(self.health(head.uri.query()));
         }
         if self.peers.admit(&head).is_err() {
             return Err(Failure::Refused);
@@ -163,7 +175,16 @@ impl NodeApi {
                 let blob = blob.parse().map_err(Failure::invalid)?;
                 self.node.spool.store(blob, body).await
             }
+            (&Method::POST, ["assessment"]) => {
+                self.node
+                    .readiness
+                    .record(read(body).await?, self.session());
+                Ok(Answer::json(&()))
+            }
             (&Method::GET, ["node"]) => {
+                if head.uri.query() != Some(ASSESSES) {
+                    self.node.readiness.note_older_poll();
+                }
                 let mut view = self.node.view();
                 if let Some(certificate) = self.peers.certificate_status() {
                     view.certificate_seconds = Some(certificate.seconds_left);

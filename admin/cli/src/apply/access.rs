@@ -9,8 +9,10 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::entities::{EntityKind, EntityView};
 
 use super::Run;
+use super::file::KeyEntry;
 use super::plan::Cluster;
 use super::plan::iam::note_of;
+use super::plan::keys::note_of_user;
 
 impl Run<'_> {
     pub(super) async fn read_access(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -42,6 +44,38 @@ impl Run<'_> {
                 .get(api::GetAccountLimits::new(&name).request())
                 .await?;
             cluster.account_limits.insert(name, limits);
+        }
+        self.read_keys(cluster).await
+    }
+
+    async fn read_keys(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        for user in self.file.user.clone() {
+            let note = note_of_user(&user);
+            let Some(wanted) = user.keys.filter(|_| cluster.entity(&note).is_some()) else {
+                continue;
+            };
+            let list = api::ListIamKeys::new().account(user.account);
+            let found = self
+                .get(list.user(Some(user.name.get_ref())).request())
+                .await?
+                .keys;
+            for KeyEntry { pair, .. } in wanted {
+                let id = &pair.access_key;
+                if found
+                    .iter()
+                    .any(|it| it.access_key == *id && it.state == "enabled")
+                    && self
+                        .admin
+                        .client
+                        .is_secret_wrong(id, &pair.secret_key)
+                        .await
+                {
+                    cluster.keys_with_other_secrets.push(id.clone());
+                }
+            }
+            cluster
+                .keys
+                .insert(note, found.into_iter().map(|it| it.access_key).collect());
         }
         Ok(())
     }

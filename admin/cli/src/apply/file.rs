@@ -2,8 +2,10 @@
 
 mod history;
 mod iam;
+mod keys;
 mod links;
 mod regions;
+mod retention;
 mod roles;
 mod values;
 
@@ -14,6 +16,7 @@ use holdfast_admin_api::gateway_settings::GatewaySettingsView;
 use holdfast_admin_api::policies::{DemandRuleView, PolicyChange, PolicyRegionView, RuleView};
 use holdfast_admin_api::quotas::QuotaView;
 use holdfast_admin_api::rate_limits::RateLimitView;
+use holdfast_admin_api::retention::{LifecycleRuleView, ObjectLockView};
 use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
 use holdfast_model::bucket_name::is_bucket_name;
 use holdfast_model::policy::CommitMode;
@@ -26,6 +29,7 @@ use toml::Spanned;
 
 use self::iam::IamPolicyEntry;
 pub(super) use self::iam::{AccountEntry, HolderEntry};
+pub(super) use self::keys::KeyEntry;
 pub(super) use self::links::LinkEntry;
 pub(super) use self::regions::BandwidthEntry;
 use self::regions::RegionEntry;
@@ -136,6 +140,11 @@ pub(super) struct BucketEntry {
     #[serde(default, deserialize_with = "values::canonical::<_, ReadMode>")]
     pub(super) read_mode: Option<String>,
     pub(super) safe_points: Option<bool>,
+    versioning: Option<bool>,
+    /// `Some(None)`: it must have no object lock.
+    #[serde(default, deserialize_with = "retention::object_lock")]
+    pub(super) object_lock: Option<Option<ObjectLockView>>,
+    pub(super) lifecycle: Option<Vec<LifecycleRuleView>>,
     /// The regions that its bytes never leave; empty: they may be anywhere.
     pub(super) regions: Option<BTreeSet<Region>>,
     /// The published prefixes. The empty one stands for the whole bucket.
@@ -197,19 +206,24 @@ impl BucketEntry {
 }
 
 impl ClusterFile {
-    pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
+    /// Without the documents and secrets that it refers to.
+    pub(super) fn read_alone(file: &Path) -> anyhow::Result<Self> {
         let name = file.display();
         let bytes =
             std::fs::read(file).map_err(|error| anyhow::anyhow!("can't read {name}: {error}"))?;
         let text = decode(&bytes).ok_or_else(|| {
             anyhow::anyhow!("{name} is not text in UTF-8 or UTF-16; save it as UTF-8")
         })?;
-        let mut parsed =
-            Self::parse(&text).map_err(|invalid| anyhow::anyhow!("{name}: {invalid}"))?;
+        Self::parse(&text).map_err(|invalid| anyhow::anyhow!("{name}: {invalid}"))
+    }
+
+    pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
+        let (name, mut parsed) = (file.display(), Self::read_alone(file)?);
         let folder = file.parent().unwrap_or(Path::new("."));
         let loaded = parsed
             .load_documents(folder)
-            .and_then(|()| parsed.load_links(folder));
+            .and_then(|()| parsed.load_links(folder))
+            .and_then(|()| parsed.load_keys(folder));
         loaded.map_err(|error| anyhow::anyhow!("{name}: {error:#}"))?;
         Ok(parsed)
     }
@@ -268,6 +282,9 @@ impl ClusterFile {
             }
             let history = bucket.history(&HistorySettingsView::default()).validate();
             history.map_err(|error| at(text, &bucket.name, error.to_string()))?;
+            if let Some(reason) = bucket.retention_problem() {
+                return Err(at(text, &bucket.name, reason.to_owned()));
+            }
             if bucket.account.as_deref() == Some("") {
                 let reason = "`account` is empty; leave it out for the first account".to_owned();
                 return Err(at(text, &bucket.name, reason));

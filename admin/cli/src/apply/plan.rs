@@ -14,10 +14,12 @@ mod buckets;
 mod gateway;
 pub(super) mod history;
 pub(super) mod iam;
+pub(super) mod keys;
 pub(super) mod links;
 mod nodes;
 mod policies;
 pub(super) mod regions;
+mod retention;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -34,6 +36,7 @@ use holdfast_admin_api::links::registry::LinkView;
 use holdfast_admin_api::nodes::NodeView;
 use holdfast_admin_api::policies::PolicyView;
 use holdfast_admin_api::regions::{RegionView, RegionsView};
+use holdfast_admin_api::retention::RetentionView;
 use holdfast_admin_api::workers::WorkersView;
 use serde::Serialize;
 use serde_json::Value;
@@ -68,6 +71,12 @@ pub(super) struct Cluster {
     pub(super) accounts: Vec<EntityView>,
     /// The access settings of the buckets for which the file has some, by name.
     pub(super) access: BTreeMap<String, BucketAccessView>,
+    /// The versioning, lock and lifecycle of the buckets for which the file has some, by name.
+    pub(super) retention: BTreeMap<String, RetentionView>,
+    /// The ids of the keys of the users for which the file has keys, by the names of their notes.
+    pub(super) keys: BTreeMap<String, Vec<String>>,
+    /// The file's keys that exist with another secret.
+    pub(super) keys_with_other_secrets: Vec<String>,
     /// Accounts, users, groups and IAM policies by the names of their notes; `None` if the file has none.
     pub(super) iam: Option<BTreeMap<String, EntityView>>,
     /// The limits of the accounts for which the file has some, by their names in the file.
@@ -115,6 +124,7 @@ pub(super) enum Stage {
     Bucket,
     BucketSetting,
     BucketAccess,
+    Key,
     Link,
     Prune,
 }
@@ -145,7 +155,9 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed) -> P
     buckets::plan(file, cluster, allowed, &mut plan);
     bucket_access::plan(file, cluster, allowed, &mut plan);
     history::plan(file, cluster, allowed, &mut plan);
+    retention::plan(file, cluster, allowed, &mut plan);
     iam::plan(file, cluster, allowed, &mut plan);
+    keys::plan(file, cluster, allowed, &mut plan);
     account_limits::plan(file, cluster, allowed, &mut plan);
     bandwidth::plan(file, cluster, allowed, &mut plan);
     links::plan(file, cluster, allowed, &mut plan);
@@ -169,6 +181,8 @@ pub(super) fn notes(file: &ClusterFile, cluster: &Cluster) -> BTreeMap<String, O
     bucket_access::note(file, cluster, &mut is_so);
     history::note(file, cluster, &mut is_so);
     iam::note(file, cluster, &mut is_so);
+    keys::note(file, cluster, &mut is_so);
+    retention::note(file, cluster, &mut is_so);
     account_limits::note(file, cluster, &mut is_so);
     let is_gone = |name: &&String| !named(file, name) && !cluster.has(name);
     let gone = cluster.applied.keys().filter(is_gone);

@@ -10,7 +10,7 @@ use toml::Value;
 const HEADER: &str = "\
 # Written by `holdfast admin export`. Apply it with `holdfast admin apply FILE`.
 # Not included: access keys, webhooks, snapshots, locks of history windows, the base of a fork,
-# and bucket settings of the S3 API such as versioning and lifecycle rules.
+# and bucket settings of the S3 API such as CORS and encryption.
 ";
 
 /// The only section that is a single table.
@@ -24,7 +24,7 @@ pub(super) struct Document(Vec<Entry>);
 pub(super) struct Entry {
     section: &'static str,
     fields: Vec<(&'static str, Value)>,
-    comment: Option<&'static str>,
+    comments: Vec<&'static str>,
 }
 
 impl Document {
@@ -57,7 +57,7 @@ impl fmt::Display for Document {
             for (key, value) in &entry.fields {
                 writeln!(f, "{key} = {value}")?;
             }
-            if let Some(comment) = entry.comment {
+            for comment in &entry.comments {
                 writeln!(f, "# {comment}")?;
             }
         }
@@ -70,7 +70,7 @@ impl Entry {
         Self {
             section,
             fields: Vec::new(),
-            comment: None,
+            comments: Vec::new(),
         }
     }
 
@@ -84,8 +84,9 @@ impl Entry {
         self
     }
 
-    pub(super) fn with_comment(self, comment: Option<&'static str>) -> Self {
-        Self { comment, ..self }
+    pub(super) fn with_comment(mut self, comment: Option<&'static str>) -> Self {
+        self.comments.extend(comment);
+        self
     }
 }
 

@@ -31,7 +31,7 @@ use super::round_trips::RoundTrips;
 use super::sent::Sent;
 use super::{AskError, Member};
 use crate::message::{
-    DELETE_WANTED_FOR, Failure, NodeView, PROTOCOL, SENT, WANTED_UNTIL, io_error,
+    ASSESSES, DELETE_WANTED_FOR, Failure, NodeView, PROTOCOL, SENT, WANTED_UNTIL, io_error,
 };
 use crate::server::EPOCH;
 
@@ -259,7 +259,7 @@ impl Link {
     }
 
     pub(super) async fn ask_view(&self) -> Result<NodeView, Unreached> {
-        let asked = timeout(LOOK_DEADLINE, self.read_json("node")).await;
+        let asked = timeout(LOOK_DEADLINE, self.read_json(&format!("node?{ASSESSES}"))).await;
         let view: NodeView = asked.map_err(|_| self.silent(LOOK_DEADLINE))??;
         if view.node == self.member.name {
             Ok(view)

@@ -48,6 +48,7 @@ impl Served {
             region: Region::parse("local").unwrap(),
             folders: folders.iter().map(|it| machine.join(it)).collect(),
             may_share_disk: true,
+            replaces_empty_drives: false,
             store: StoreConfig {
                 node: name.to_owned(),
                 reserve_bytes: 0,

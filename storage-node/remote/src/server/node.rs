@@ -22,6 +22,7 @@ use tokio_util::task::TaskTracker;
 use super::fences::Fences;
 use super::findings::Findings;
 use super::folders::{self, DriveFolder};
+use super::readiness::Readiness;
 use super::spool::Spool;
 use crate::message::{Failure, NodeView, PROTOCOL, UnopenedDrive};
 
@@ -36,6 +37,8 @@ pub struct NodeConfig {
     pub folders: Vec<PathBuf>,
     /// Whether several of them may be on one file system.
     pub may_share_disk: bool,
+    /// Whether an empty folder replaces the drive that was there. Safe only where a folder is never an unmounted disk.
+    pub replaces_empty_drives: bool,
     /// The node's name and zone, and how its drives are kept.
     pub store: StoreConfig,
 }
@@ -71,6 +74,7 @@ pub struct Node {
     pub(crate) findings: Arc<Findings>,
     pub(super) fences: Arc<Fences>,
     pub(super) spool: Spool,
+    pub(super) readiness: Readiness,
     file_systems: FileSystems,
     /// What was said of each folder last, so that it is said once.
     told: Mutex<BTreeMap<PathBuf, String>>,
@@ -106,6 +110,7 @@ impl Node {
             findings: Arc::default(),
             fences: Arc::new(Fences::new(rand::random())),
             spool: Spool::new(),
+            readiness: Readiness::default(),
             told: Mutex::default(),
             unopened: Mutex::default(),
             file_systems: FileSystems::default(),
@@ -165,6 +170,8 @@ impl Node {
             new_folders: new_folders.map(|it| it.display().to_string()).collect(),
             drives,
             unopened,
+            is_probed: self.readiness.is_probed(),
+            replaces_empty_drives: self.config.replaces_empty_drives,
         }
     }
 

@@ -21,6 +21,7 @@ mod operators;
 mod partitions;
 mod patroni;
 mod processes;
+mod readiness;
 mod recovered;
 mod regions;
 mod released;

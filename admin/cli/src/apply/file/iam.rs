@@ -38,6 +38,8 @@ pub(in crate::apply) struct HolderEntry {
     pub(in crate::apply) account: Option<String>,
     /// Only for users.
     pub(in crate::apply) groups: Option<Vec<String>>,
+    /// Only for users.
+    pub(in crate::apply) keys: Option<Vec<super::KeyEntry>>,
     pub(in crate::apply) policies: Option<Vec<String>>,
     /// Documents by name.
     pub(in crate::apply) inline: Option<BTreeMap<String, String>>,
@@ -118,11 +120,15 @@ impl ClusterFile {
             };
             return Err(at(text, place, reason));
         }
-        match self.group.iter().find(|it| it.groups.is_some()) {
+        match self
+            .group
+            .iter()
+            .find(|it| it.groups.is_some() || it.keys.is_some())
+        {
             Some(group) => Err(at(
                 text,
                 &group.name,
-                "only a [[user]] can have `groups`".to_owned(),
+                "only a [[user]] can have `groups` or `keys`".to_owned(),
             )),
             None => Ok(()),
         }

@@ -90,7 +90,7 @@ impl ClusterFile {
     }
 }
 
-fn read(file: &Path) -> anyhow::Result<String> {
+pub(super) fn read(file: &Path) -> anyhow::Result<String> {
     let name = file.display();
     let bytes = std::fs::read(file).with_context(|| format!("can't read {name}"))?;
     let text = decode(&bytes).with_context(|| format!("{name} is not text: save it as UTF-8"))?;

@@ -74,6 +74,7 @@ impl RoleEntry {
             name: self.name.clone(),
             account: self.account.clone(),
             groups: None,
+            keys: None,
             policies: self.policies.clone(),
             inline: self.inline.clone(),
         }

@@ -17,8 +17,8 @@ use holdfast_identity::builtin;
 use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change, digest};
 use crate::apply::file::{ClusterFile, HolderEntry};
 
-const PRESENT: &str = "present";
-const ABSENT: &str = "absent";
+pub(super) const PRESENT: &str = "present";
+pub(super) const ABSENT: &str = "absent";
 
 /// The name of an entity in notes and in [`Cluster::iam`]. The first account's name is empty.
 pub(in crate::apply) fn note_of(kind: &str, account: Option<&str>, name: &str) -> String {
@@ -179,7 +179,7 @@ fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<Wanted> {
 
 /// An item of a list: its value for comparing, and the request that adds it (in the file) or removes it (in the
 /// cluster).
-type Item = (String, IamRequest);
+pub(super) type Item = (String, IamRequest);
 
 fn holder(entry: &HolderEntry, kind: fn(String) -> HolderName, cluster: &Cluster) -> Wanted {
     let (name, account) = (entry.name.get_ref(), entry.account.as_deref());
@@ -289,7 +289,7 @@ fn policy_key(policy: &str) -> String {
 }
 
 /// One setting for each item that the cluster has, the file has, or an earlier run has noted.
-fn compare(
+pub(super) fn compare(
     prefix: &str,
     mut found: BTreeMap<String, Item>,
     mut wanted: BTreeMap<String, Item>,

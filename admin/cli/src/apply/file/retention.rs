@@ -1,0 +1,48 @@
+//! The values of a bucket's versioning, object lock and lifecycle rules.
+
+use holdfast_admin_api::retention::{LifecycleRuleView, ObjectLockView};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+
+use super::BucketEntry;
+
+impl BucketEntry {
+    pub(in crate::apply) const fn has_retention(&self) -> bool {
+        self.versioning.is_some() || self.object_lock.is_some() || self.lifecycle.is_some()
+    }
+
+    /// An object lock implies it.
+    pub(in crate::apply) fn versioning(&self) -> Option<bool> {
+        self.versioning.or(self.object_lock.flatten().map(|_| true))
+    }
+
+    pub(super) fn retention_problem(&self) -> Option<&'static str> {
+        match self.object_lock.flatten() {
+            Some(_) if self.versioning == Some(false) => {
+                Some("`object_lock` needs versioning: remove `versioning = false`")
+            }
+            Some(lock) if !lock.is_valid() => Some(ObjectLockView::RULE),
+            _ => self
+                .lifecycle
+                .iter()
+                .flatten()
+                .find_map(LifecycleRuleView::contradiction),
+        }
+    }
+}
+
+pub(super) fn object_lock<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Option<ObjectLockView>>, D::Error> {
+    match toml::Value::deserialize(deserializer)? {
+        toml::Value::Boolean(is_on) => Ok(Some(is_on.then(ObjectLockView::default))),
+        value @ toml::Value::Table(_) => {
+            let lock = ObjectLockView::deserialize(value);
+            lock.map(|it| Some(Some(it)))
+                .map_err(|error| D::Error::custom(error.message()))
+        }
+        _ => Err(D::Error::custom(
+            "`object_lock` is true, or a default retention such as { mode = \"governance\", days = 30 }",
+        )),
+    }
+}

@@ -1,0 +1,94 @@
+//! The access keys of users. They are added once the buckets have their settings, so that no write precedes those.
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::iam::changes::{IamRequest, ImportedKey};
+
+use super::iam::{ABSENT, Item, PRESENT, compare, note_of};
+use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
+use crate::apply::file::{ClusterFile, HolderEntry, KeyEntry};
+
+/// Runs after the users and buckets are planned.
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    for user in file.user.iter().filter(|it| it.keys.is_some()) {
+        let what = format!("keys of user {}", user.name.get_ref());
+        let note = note_of_user(user);
+        if cluster.entity(&note).is_none() && cluster.was_applied(&note) && !allowed.by_hand {
+            continue;
+        }
+        for key in user.keys.iter().flatten() {
+            let id = &key.pair.access_key;
+            if cluster.keys_with_other_secrets.contains(id) {
+                let reason = format!(
+                    "key {id} has another secret than its file, and a secret can't be changed: give the new secret a new access key"
+                );
+                plan.warn(what.clone(), reason);
+            }
+        }
+        let (mut added, mut removed) = (Vec::new(), Vec::new());
+        for (setting, request) in settings(user, cluster) {
+            match request.filter(|_| !setting.is_as_wanted()) {
+                None => {}
+                Some(request) if !setting.may_change(cluster, allowed) => {
+                    let reason = format!("they were changed by hand, and the file would {request}");
+                    plan.leave_by_hand(what.clone(), &reason);
+                }
+                Some(request) if setting.wanted() == ABSENT => removed.push(request),
+                Some(request) => added.push(request),
+            }
+        }
+        // The old key stays until the new one works.
+        for request in if added.is_empty() { removed } else { added } {
+            let call = api::ChangeIam::new().account(user.account.as_ref());
+            plan.changes
+                .push(change(Stage::Key, request.to_string(), call.with(&request)));
+        }
+    }
+}
+
+pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
+    let listed = |it: &&HolderEntry| cluster.keys.contains_key(&note_of_user(it));
+    for user in file.user.iter().filter(listed) {
+        for (setting, _) in settings(user, cluster) {
+            setting.note(cluster, notes);
+        }
+    }
+}
+
+pub(in crate::apply) fn note_of_user(user: &HolderEntry) -> String {
+    note_of("user", user.account.as_deref(), user.name.get_ref())
+}
+
+fn settings(user: &HolderEntry, cluster: &Cluster) -> Vec<(Setting, Option<IamRequest>)> {
+    let note = note_of_user(user);
+    let import = |entry: &KeyEntry| -> (String, Item) {
+        let key = ImportedKey {
+            access_key: entry.pair.access_key.clone(),
+            secret_key: entry.pair.secret_key.clone(),
+            description: "from the cluster file".to_owned(),
+            expires_ms: None,
+            document: None,
+            disabled: false,
+        };
+        let (id, user) = (key.access_key.clone(), user.name.get_ref().clone());
+        (
+            id,
+            (PRESENT.to_owned(), IamRequest::ImportKey { user, key }),
+        )
+    };
+    let delete = |id: &String| {
+        let access_key = id.clone();
+        (
+            id.clone(),
+            (PRESENT.to_owned(), IamRequest::DeleteKey { access_key }),
+        )
+    };
+    let found = cluster.keys.get(&note).into_iter().flatten().map(delete);
+    let wanted = user.keys.iter().flatten().map(import);
+    compare(
+        &format!("{note}/key/"),
+        found.collect(),
+        wanted.collect(),
+        cluster,
+    )
+}

@@ -1,0 +1,107 @@
+//! The versioning, object lock and lifecycle rules of buckets. They change in one request.
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::retention::{
+    LifecycleRuleView, ObjectLockView, RetentionChange, RetentionView,
+};
+use holdfast_admin_api::units::count;
+
+use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change, digest};
+use crate::apply::file::{BucketEntry, ClusterFile};
+
+/// Runs after the buckets are planned.
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    for entry in &file.bucket {
+        let (name, new) = (entry.name(), RetentionView::default());
+        let what = format!("bucket {name}");
+        let is_not_created = plan.left.iter().any(|it| it.what == what);
+        let now = match cluster.retention.get(name) {
+            // It may belong to another account.
+            _ if plan.has_problem(&what) => continue,
+            Some(now) => now,
+            None if is_not_created => continue,
+            None => &new,
+        };
+        if entry.object_lock == Some(None) && now.object_lock.is_some() {
+            let reason = "its object lock can't be turned off. `object_lock = true` removes the default retention";
+            plan.warn(what, reason);
+            continue;
+        }
+        let settings = settings(entry, now);
+        let (mut request, mut words) = (RetentionChange::default(), Vec::new());
+        for setting in plan.changing(&what, &settings, cluster, allowed) {
+            words.push(format!("{} = {}", setting.name(), setting.wanted()));
+            match setting.name() {
+                "versioning" => request.versioning = entry.versioning(),
+                "object_lock" => request.object_lock = entry.object_lock.flatten(),
+                _ => request.lifecycle.clone_from(&entry.lifecycle),
+            }
+        }
+        if !words.is_empty() {
+            let words = format!("set the retention of {what}: {}", words.join(", "));
+            let request = api::ChangeBucketRetention::new(name).with(&request);
+            plan.changes
+                .push(change(Stage::BucketSetting, words, request));
+        }
+    }
+}
+
+pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
+    for entry in &file.bucket {
+        let found = cluster.retention.get(entry.name());
+        for setting in found.into_iter().flat_map(|now| settings(entry, now)) {
+            setting.note(cluster, notes);
+        }
+    }
+}
+
+fn settings(entry: &BucketEntry, now: &RetentionView) -> Vec<Setting> {
+    let setting = |name: &str, now: String, wanted: Option<String>, untouched: String| {
+        wanted.map(|wanted| Setting {
+            note: format!("bucket/{}/{name}", entry.name()),
+            now,
+            wanted: Some(wanted),
+            untouched: Some(untouched),
+        })
+    };
+    let versioning = entry.versioning().map(|it| it.to_string());
+    let stored_rules = match now.has_other_rules {
+        true => "rules that only S3 can show".to_owned(),
+        false => rules(&now.lifecycle),
+    };
+    let settings = [
+        setting(
+            "versioning",
+            now.versioning.to_string(),
+            versioning,
+            false.to_string(),
+        ),
+        setting(
+            "object_lock",
+            lock(now.object_lock),
+            entry.object_lock.map(lock),
+            lock(None),
+        ),
+        setting(
+            "lifecycle",
+            stored_rules,
+            entry.lifecycle.as_deref().map(rules),
+            rules(&[]),
+        ),
+    ];
+    settings.into_iter().flatten().collect()
+}
+
+/// As the file spells it.
+fn lock(lock: Option<ObjectLockView>) -> String {
+    crate::export::object_lock(lock).map_or_else(|| false.to_string(), |it| it.to_string())
+}
+
+fn rules(rules: &[LifecycleRuleView]) -> String {
+    let text = serde_json::to_string(rules).expect("rules are maps with text keys");
+    match rules.len() as u64 {
+        0 => "no rules".to_owned(),
+        len => format!("{} ({})", count(len, "rule"), digest(&text)),
+    }
+}

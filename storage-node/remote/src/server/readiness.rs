@@ -1,0 +1,103 @@
+//! Whether this node is whole, for `GET /health?whole`.
+//!
+//! Only a worker can tell, because the node has no database. It sends its assessment while the node is being probed.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::message::Assessment;
+
+/// How long a probe, an assessment or a poll counts. Another worker takes over within 50 s.
+const VALID_FOR: Duration = Duration::from_secs(60);
+
+/// An assessment counts fragments, so it changes all the time during a repair.
+const LOG_EVERY: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Readiness(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    probed_at: Option<Instant>,
+    assessed_at: Option<Instant>,
+    problems: Vec<String>,
+    logged_at: Option<Instant>,
+    /// When a process of a release without assessments last polled the node.
+    older_poll_at: Option<Instant>,
+}
+
+fn is_recent(at: Option<Instant>) -> bool {
+    at.is_some_and(|at| at.elapsed() < VALID_FOR)
+}
+
+impl Readiness {
+    /// Beside an older release, a node that has drives counts as whole.
+    pub(super) fn probe(&self, has_drives: bool) -> bool {
+        let mut state = self.0.lock();
+        state.probed_at = Some(Instant::now());
+        match is_recent(state.assessed_at) {
+            true => state.problems.is_empty(),
+            false => has_drives && is_recent(state.older_poll_at),
+        }
+    }
+
+    pub(super) fn is_probed(&self) -> bool {
+        is_recent(self.0.lock().probed_at)
+    }
+
+    pub(super) fn note_older_poll(&self) {
+        self.0.lock().older_poll_at = Some(Instant::now());
+    }
+
+    /// Ignores an assessment of an earlier start of the node.
+    pub(super) fn record(&self, assessment: Assessment, session: u64) {
+        if assessment.session != session {
+            return;
+        }
+        let (mut state, problems) = (self.0.lock(), assessment.problems);
+        let has_flipped =
+            state.assessed_at.is_none() || problems.is_empty() != state.problems.is_empty();
+        let may_log = state.logged_at.is_none_or(|at| at.elapsed() >= LOG_EVERY);
+        if has_flipped || (may_log && problems != state.problems) {
+            state.logged_at = Some(Instant::now());
+            match problems.is_empty() {
+                true => tracing::info!("this node is whole"),
+                false => tracing::info!("this node is not whole: {}", problems.join("; ")),
+            }
+        }
+        (state.assessed_at, state.problems) = (Some(Instant::now()), problems);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn assessment(session: u64, problems: &[&str]) -> Assessment {
+        let problems = problems.iter().map(ToString::to_string).collect();
+        Assessment { session, problems }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_recent_assessment_of_this_start_counts() {
+        let readiness = Readiness::default();
+        assert!(!readiness.is_probed() && !readiness.probe(true) && readiness.is_probed());
+        readiness.record(assessment(1, &[]), 2);
+        assert!(!readiness.probe(true));
+        readiness.record(assessment(2, &[]), 2);
+        assert!(readiness.probe(true));
+        tokio::time::advance(VALID_FOR).await;
+        assert!(!readiness.is_probed() && !readiness.probe(true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn beside_an_older_release_drives_are_enough_until_a_worker_objects() {
+        let readiness = Readiness::default();
+        readiness.note_older_poll();
+        assert!(readiness.probe(true) && !readiness.probe(false));
+        readiness.record(assessment(2, &["a drive is missing"]), 2);
+        assert!(!readiness.probe(true));
+    }
+}
