@@ -76,11 +76,9 @@ impl Lab {
             is_dry_run,
             principal: None,
         };
-        self.other
-            .0
-            .recover_objects(&self.bucket, &recovery, None)
-            .await
-            .unwrap()
+        let bucket = self.other.0.bucket("b").await.unwrap();
+        let recovered = self.other.0.recover_objects(&bucket, &recovery, None);
+        recovered.await.unwrap()
     }
 }
 
