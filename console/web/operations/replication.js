@@ -6,19 +6,7 @@ import { holdfast } from "../lib/commands.js";
 import { h, name } from "../lib/dom.js";
 import { bytes, count, date, duration, number } from "../lib/format.js";
 import { href } from "../lib/router.js";
-import {
-  badge,
-  card,
-  commands,
-  empty,
-  header,
-  live,
-  notice,
-  objectLink,
-  pager,
-  prose,
-  table,
-} from "../lib/ui.js";
+import { badge, card, commands, empty, header, live, notice, objectLink, pager, prose, table } from "../lib/ui.js";
 import { pins, safePoints } from "./safe_points.js";
 
 const PAGE = 100;
