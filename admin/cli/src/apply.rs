@@ -162,6 +162,16 @@ impl Run<'_> {
                 return Ok(plan);
             };
             let next = untried.into_iter().filter(|it| it.stage == stage);
+            let is_of_bucket = |it: &&Change| (Stage::Bucket..Stage::Key).contains(&it.stage);
+            let mut open = plan.changes.iter().filter(is_of_bucket);
+            if stage == Stage::Key && open.any(|it| report.has_failed(it)) {
+                let reason =
+                    "not tried, so that nothing is written to a bucket that lacks its settings";
+                for change in next {
+                    report.add(change, Outcome::Failed(reason.to_owned()))?;
+                }
+                continue;
+            }
             self.make(next.collect(), &cluster, report).await?;
             zones_are_fresh |= stage == Stage::Node;
         }

@@ -112,7 +112,7 @@ impl Admin {
                 );
             }
             if Instant::now() >= next_report {
-                eprintln!("waiting, because without {names} {reasons}");
+                eprintln!("waiting, because {names} may not stop: {reasons}");
                 next_report = Instant::now() + REPORT_EVERY;
             }
             tokio::time::sleep(POLL).await;

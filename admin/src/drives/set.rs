@@ -243,7 +243,7 @@ impl DriveSet {
     }
 
     /// The same; refused where it means the loss of data.
-    async fn stake_of(&self, drive: DriveId) -> Result<Stake, NotDone> {
+    pub(crate) async fn stake_of(&self, drive: DriveId) -> Result<Stake, NotDone> {
         let at_stake = self.look_at_stake(drive).await?;
         if at_stake.lost() > 0 {
             return Err(NotDone::Conflict(format!(

@@ -3,6 +3,7 @@
 //!
 //! Nodes ask for both in their descriptions of themselves, so other clusters pay nothing.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ pub struct NodeReadiness {
     marks: Option<Marks>,
     probed: usize,
     whole: usize,
+    /// By node, why its missing drives were not replaced. That is no error, which would delay the next assessments.
+    refusals: HashMap<String, Vec<String>>,
 }
 
 impl NodeReadiness {
@@ -40,16 +43,18 @@ impl NodeReadiness {
             marks,
             probed: 0,
             whole: 0,
+            refusals: HashMap::new(),
         }
     }
 
     async fn assess(&mut self) -> Result<(), WorkError> {
         let (survey, mut views) = self.nodes.survey(self.marks.as_ref()).await?;
         let unrepaired = survey.unrepaired(&self.nodes.metadata).await?;
-        views.retain(|it| it.is_probed);
+        views.retain(is_assessed);
         let (store, mut whole) = (&self.nodes.store, 0);
         let reports = Vec::from_iter(views.iter().map(|view| {
-            let problems = survey.problems(view, *unrepaired.get(&view.node).unwrap_or(&0));
+            let mut problems = survey.problems(view, *unrepaired.get(&view.node).unwrap_or(&0));
+            problems.extend(self.refusals.get(&view.node).into_iter().flatten().cloned());
             whole += usize::from(problems.is_empty());
             store.assess(view, problems)
         }));
@@ -58,44 +63,62 @@ impl NodeReadiness {
         Ok(())
     }
 
-    /// Also completes a replacement that was interrupted after the new drive was recorded.
-    async fn replace_missing(&self, node: &NodeView, drives: &[Drive]) -> Result<(), WorkError> {
+    /// Also completes a replacement that was interrupted after the new drive was recorded. Returns the refusals.
+    ///
+    /// A disk that is not mounted looks like a new volume. So a drive is replaced only if no blob needs it, and one that
+    /// returns takes its place again.
+    async fn replace_missing(
+        &self,
+        node: &NodeView,
+        drives: &[Drive],
+    ) -> Result<Vec<String>, WorkError> {
         let own = drives.iter().filter(|it| it.node == node.node);
         let missing = Vec::from_iter(own.clone().filter(|it| it.state == DriveState::Missing));
         if missing.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
-        let (records, upkeep) = (
-            self.nodes.metadata.drive_records().await?,
-            &self.nodes.upkeep,
-        );
-        let is_in_use = |drive: &Drive| {
+        let records = self.nodes.metadata.drive_records().await?;
+        let is_in_use = |drive: &&Drive| {
             let mut records = records.iter();
             records.any(|it| it.id == drive.id && it.duty == DriveDuty::InUse)
         };
-        for old in missing.into_iter().filter(|it| is_in_use(it)) {
-            let path = old.path.clone();
-            let is_successor = |it: &Drive| it.path == path && it.state.readable() && is_in_use(it);
-            let replaced: Result<(), NotDone> = if own.clone().any(is_successor) {
-                upkeep.drain_drives(vec![old.id], true).await
-            } else if new_folders(node, &records).contains(&path) {
-                let new = AddDrive {
-                    path,
-                    node: Some(node.node.clone()),
-                    shared_disk: false,
-                    class: None,
-                };
-                upkeep.replace_drive(old.id, new).await.map(drop)
-            } else {
+        let mut refusals = Vec::new();
+        for old in missing.into_iter().filter(is_in_use) {
+            let is_in_its_place = |it: &&Drive| it.path == old.path && it.state.readable();
+            let successor = own.clone().find(is_in_its_place);
+            if successor.is_none() && !new_folders(node, &records).contains(&old.path) {
                 continue;
-            };
+            }
             let what = format!("drive {} of node {}", old.path, old.node);
-            replaced
-                .map_err(|error| WorkError::Waiting(format!("can't replace {what}: {error}")))?;
-            tracing::warn!(drive = %old.id, "an empty volume has replaced {what}");
+            match self.replace(old, successor).await {
+                Ok(()) => tracing::warn!(drive = %old.id, "another volume has replaced {what}"),
+                Err(error) => refusals.push(format!("can't replace {what}: {error}")),
+            }
         }
-        Ok(())
+        Ok(refusals)
     }
+
+    /// Without a successor, the old drive's folder becomes one.
+    async fn replace(&self, old: &Drive, successor: Option<&Drive>) -> Result<(), NotDone> {
+        let upkeep = &self.nodes.upkeep;
+        upkeep.drives.stake_of(old.id).await?;
+        if let Some(successor) = successor {
+            upkeep.drain_drives(vec![successor.id], false).await?;
+            return upkeep.drain_drives(vec![old.id], true).await;
+        }
+        let new = AddDrive {
+            path: old.path.clone(),
+            node: Some(old.node.clone()),
+            shared_disk: false,
+            class: None,
+        };
+        upkeep.replace_drive(old.id, new).await.map(drop)
+    }
+}
+
+/// A node that replaces drives is assessed before its first probe, which could otherwise pass beside an older release.
+fn is_assessed(node: &NodeView) -> bool {
+    node.is_probed || node.replaces_empty_drives
 }
 
 #[async_trait]
@@ -115,15 +138,17 @@ impl Worker for NodeReadiness {
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let store = self.nodes.store.in_region(self.nodes.region.clone());
         let views = Vec::from_iter(store.nodes().into_iter().filter_map(|it| it.1.ok()));
-        let (drives, mut replaced) = (store.known_drives(), Ok(()));
-        for view in views.iter().filter(|it| it.replaces_empty_drives) {
-            replaced = replaced.and(self.replace_missing(view, &drives).await);
-        }
-        match views.iter().any(|it| it.is_probed) {
+        match views.iter().any(is_assessed) {
             true => self.assess().await?,
             false => (self.probed, self.whole) = (0, 0),
         }
-        replaced.map(|()| Progress::Idle)
+        let (drives, mut refusals) = (store.known_drives(), HashMap::new());
+        for view in views.iter().filter(|it| it.replaces_empty_drives) {
+            let refused = self.replace_missing(view, &drives).await?;
+            refusals.insert(view.node.clone(), refused);
+        }
+        self.refusals = refusals;
+        Ok(Progress::Idle)
     }
 
     async fn wait(&mut self) {

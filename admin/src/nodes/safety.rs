@@ -40,6 +40,8 @@ pub(super) struct Survey {
     behind: HashSet<DriveId>,
     /// The online nodes that some gateway does not reach, each with that gateway.
     unreached: BTreeMap<String, String>,
+    /// The nodes that a gateway reaches, but this process does not.
+    unseen: BTreeSet<String>,
 }
 
 impl NodeSet {
@@ -68,6 +70,12 @@ impl NodeSet {
         survey
             .offline
             .extend(ids.filter(|it| store.is_on_offline_node(*it)));
+        for drive in drives.iter().filter(|it| survey.offline.contains(&it.id)) {
+            let mut gateways = processes.iter().filter(|it| self.is_own_gateway(it));
+            if gateways.any(|it| it.process.reaches.contains(&drive.node)) {
+                survey.unseen.insert(drive.node.clone());
+            }
+        }
         if let Some(marks) = marks {
             let readable = drives.iter().filter(|it| it.state.readable());
             let readable = readable.map(|it| it.id).collect();
@@ -180,7 +188,9 @@ impl Survey {
                     "drive {path} has gone back in time, and is being checked"
                 ));
             } else if !state.readable() && !self.leaving.contains(id) {
-                problems.push(format!("drive {path} is {state}"));
+                problems.push(format!(
+                    "drive {path} is {state} (`holdfast admin drive list` has the next step)"
+                ));
             }
         }
         let unreached = self.unreached.get(&node.node);
@@ -198,6 +208,10 @@ impl Survey {
         metadata: &Metadata,
         stopping: &BTreeSet<&str>,
     ) -> Result<Vec<String>, MetadataError> {
+        if !self.unseen.is_empty() {
+            let unknown = |node| format!("a gateway reaches node {node}, but this worker does not");
+            return Ok(self.unseen.iter().map(unknown).collect());
+        }
         let own = self
             .drives
             .values()

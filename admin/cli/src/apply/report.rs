@@ -56,6 +56,11 @@ impl Report {
         self.changes.iter().any(|(it, _)| it.words == change.words)
     }
 
+    pub(super) fn has_failed(&self, change: &Change) -> bool {
+        let mut tried = self.changes.iter().filter(|it| it.0.words == change.words);
+        tried.any(|it| matches!(it.1, Outcome::Failed(_)))
+    }
+
     pub(super) fn add(&mut self, change: Change, outcome: Outcome) -> anyhow::Result<()> {
         let words = &change.words;
         self.say(&match &outcome {

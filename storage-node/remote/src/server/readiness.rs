@@ -23,6 +23,7 @@ struct State {
     probed_at: Option<Instant>,
     assessed_at: Option<Instant>,
     problems: Vec<String>,
+    logged: Vec<String>,
     logged_at: Option<Instant>,
     /// When a process of a release without assessments last polled the node.
     older_poll_at: Option<Instant>,
@@ -60,8 +61,8 @@ impl Readiness {
         let has_flipped =
             state.assessed_at.is_none() || problems.is_empty() != state.problems.is_empty();
         let may_log = state.logged_at.is_none_or(|at| at.elapsed() >= LOG_EVERY);
-        if has_flipped || (may_log && problems != state.problems) {
-            state.logged_at = Some(Instant::now());
+        if has_flipped || (may_log && problems != state.logged) {
+            (state.logged_at, state.logged) = (Some(Instant::now()), problems.clone());
             match problems.is_empty() {
                 true => tracing::info!("this node is whole"),
                 false => tracing::info!("this node is not whole: {}", problems.join("; ")),

@@ -1,5 +1,7 @@
 //! "Is this node whole?" and "May this node stop?", as Kubernetes and an operator ask them.
 
+use std::fs;
+
 use serde_json::json;
 
 use super::{DEADLINE, start};
@@ -99,6 +101,46 @@ fn an_empty_volume_replaces_its_drive_and_the_next_node_waits_for_the_repair() {
     }
 }
 
+/// Restarts the nodes with their drives' folders exchanged for others, which are empty at first.
+fn swap_volumes(server: &mut Server, names: &[&str]) {
+    for name in names {
+        let node = server.cluster().process(name);
+        node.kill();
+        for drive in node.drives() {
+            let [other, aside] = ["other", "aside"].map(|it| drive.with_extension(it));
+            fs::create_dir_all(&other).unwrap();
+            for (from, to) in [(drive, &aside), (&other, drive), (&aside, &other)] {
+                fs::rename(from, to).unwrap();
+            }
+        }
+        node.set_variable("HOLDFAST_REPLACE_EMPTY_DRIVES", "true");
+    }
+    for name in names {
+        server.cluster().process(name).restart();
+    }
+}
+
+#[test]
+fn an_unmounted_disk_is_kept_if_it_is_needed_and_otherwise_takes_its_place_again() {
+    let mut server = start("unmounted");
+    let (client, body) = (server.client(), Random::new(1).bytes(1000));
+    client.create_bucket("films");
+    let keys = Vec::from_iter((0..90).map(|it| it.to_string()));
+    for key in &keys {
+        client.put("films", key, &body);
+    }
+    swap_volumes(&mut server, &NODES);
+    await_problem(&mut server, "n1", "can't be read without drive");
+    assert!(NODES.iter().all(|it| !is_whole(&server, it)));
+    for names in [&NODES[..], &["n1"], &["n1"]] {
+        swap_volumes(&mut server, names);
+        await_whole(&mut server);
+    }
+    for key in &keys {
+        assert_eq!(client.get("films", key).body, body, "{key}");
+    }
+}
+
 #[test]
 fn a_node_that_one_gateway_does_not_reach_is_not_whole_and_does_not_count() {
     let mut server = Server::prepare("unreached").in_cluster().with_links();
@@ -121,6 +163,15 @@ fn a_node_that_one_gateway_does_not_reach_is_not_whole_and_does_not_count() {
         said.contains("writes of policy default would fail") && said.contains("reaches node n1"),
         "{said}"
     );
+    server.cluster().heal();
+    await_whole(&mut server);
+    for worker in ["w1", "w2"] {
+        server.cluster().cut_from_zone(worker, "a", Cut::Everything);
+    }
+    server.wait_until("the worker does not judge", DEADLINE, |server| {
+        let said = server.admin(&["node", "may-stop", "n1", "--json"]);
+        String::from_utf8_lossy(&said.stdout).contains("but this worker does not")
+    });
     server.cluster().heal();
     await_whole(&mut server);
 

@@ -37,11 +37,16 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
                 Some(request) => added.push(request),
             }
         }
-        // The old key stays until the new one works.
-        for request in if added.is_empty() { removed } else { added } {
+        // A user has at most two keys, so an old one goes first, unless none of the file's works yet.
+        let has_one = added.len() < user.keys.as_ref().map_or(0, Vec::len);
+        let (stage, requests) = match added.is_empty() || (has_one && !removed.is_empty()) {
+            true => (Stage::Revoke, removed),
+            false => (Stage::Key, added),
+        };
+        for request in requests {
             let call = api::ChangeIam::new().account(user.account.as_ref());
             plan.changes
-                .push(change(Stage::Key, request.to_string(), call.with(&request)));
+                .push(change(stage, request.to_string(), call.with(&request)));
         }
     }
 }
