@@ -46,16 +46,25 @@ class Bench:
         for kind, name in enumerate(["a new key", "an overwrite"]):
             report(f"CPU-ms for {name}", totals["off"][kind], totals["on"][kind])
 
-    def buckets(self, count: int) -> None:
-        names = [f"many-{it}" for it in range(count)]
-        self.cluster.admin("policy update default --no-region-copies")
+    def create(self, names: list[str], has_points: bool) -> None:
         for name in names:
             self.s3.create_bucket(Bucket=name)
-        # Another policy names the regions, so that both runs have the same backfill.
-        self.cluster.admin("policy create other --copies 2 --region-copy us-east-1 --region-copy west")
-        without = self.idle(0)
-        self.cluster.admin("policy update default --region-copy us-east-1 --region-copy west")
-        report(f"CPU-ms a second with {count} idle buckets", without, self.idle(count))
+            if not has_points:
+                self.cluster.admin(f"bucket safe-points {name} off")
+        points = 2 * len(names) * has_points
+        lab.wait("the points", lambda: int(self.cluster.sql("SELECT COUNT(*) FROM safe_points")) == points, 600)
+        time.sleep(10)
+        lab.wait("the backfill", lambda: not self.cluster.sql("SELECT 1 FROM region_searches WHERE is_done = 0").strip(), 600)
+        self.settle()
+
+    def buckets(self, count: int) -> None:
+        """A second cluster, whose buckets have opted out, is measured at the same time."""
+        names = [f"many-{it}" for it in range(count)]
+        with lab.RegionLoss(binary=self.cluster.binary) as other, concurrent.futures.ThreadPoolExecutor() as pool:
+            both = [Bench(other), self]
+            list(pool.map(lambda it: it.create(names, it is self), both))
+            time.sleep(20)
+            report(f"CPU-ms a second with {count} idle buckets", *pool.map(lambda it: it.cpu_ms(lambda: time.sleep(60)) / 60, both))
         began = time.monotonic()
         while time.monotonic() - began < 120:
             self.put((name, str(time.time())) for name in names)
@@ -63,14 +72,6 @@ class Bench:
         oldest = status["as_of_ms"] - min(it["as_of_ms"] for it in status["safe_points"])
         print(f"oldest point of {count} busy buckets: {oldest / 1000:.0f} s; "
               f"cuts to prune: {self.cluster.sql('SELECT COUNT(*) FROM dropped_cuts').strip()}")
-
-    def idle(self, with_points: int) -> float:
-        lab.wait("the points", lambda: int(self.cluster.sql("SELECT COUNT(*) FROM safe_points")) >= 2 * with_points, 600)
-        time.sleep(10)
-        lab.wait("the backfill", lambda: not self.cluster.sql("SELECT 1 FROM region_searches WHERE is_done = 0").strip(), 600)
-        self.settle()
-        time.sleep(20)
-        return self.cpu_ms(lambda: time.sleep(60)) / 60
 
 
 def report(what: str, without: float, with_points: float) -> None:
