@@ -17,6 +17,7 @@ spec:
             spec:
               type: object
               properties:
+                topologySpreadConstraints: {type: array, items: {type: object, x-kubernetes-preserve-unknown-fields: true}}
                 instances: {type: integer}
                 affinity:
                   type: object

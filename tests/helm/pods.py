@@ -144,7 +144,12 @@ class Pod:
         for name, process in self.processes.items():
             assert process.poll() is None, self.log(name)
         probes = [self.spec["containers"][0][f"{kind}Probe"] for kind in ["startup", "readiness", "liveness"]]
+        # A storage node is ready only after the Job has added it.
+        del probes[1 : 1 + ("-node-" in self.name)]
         return all(self.get(**probe["httpGet"]) == 200 for probe in probes)
+
+    def is_ready(self):
+        return self.get(**self.spec["containers"][0]["readinessProbe"]["httpGet"]) == 200
 
     def stop(self):
         """Sends SIGTERM to each container's first process, which must exit cleanly within the grace period."""
@@ -215,7 +220,7 @@ class Site:
         self.hosts.chmod(0o644)
 
     def run_job(self):
-        ((name, spec),) = self.specs("Job").items()
+        ((name, spec),) = [it for it in self.specs("Job").items() if "-apply-" in it[0]]
         return Pod(self, name, spec["template"]).execute()
 
     def check_admission(self):

@@ -99,7 +99,10 @@ def test_cloudnativepg_cluster_serves_without_a_node_and_grows(namespace, postgr
     site.other_hosts = [f"{GATEWAY} holdfast-db-rw"]
     site.start()
     site.check_admission()
+    nodes = site.behind("holdfast-nodes")
+    assert not any(it.is_ready() for it in nodes)
     site.run_job()
+    wait_until("the nodes are whole", lambda: all(it.is_ready() for it in nodes))
     put(site.s3(0), "first")
     assert_stored(site.s3(1), "first")
     wait_until("three drives make a gateway ready", lambda: site.pods["holdfast-gateway-0"].get("admin", "/readyz") == 200)
@@ -119,7 +122,7 @@ def test_cloudnativepg_cluster_serves_without_a_node_and_grows(namespace, postgr
     values["config"] = values.get("config", {}) | {"kms": {"key_file": "/etc/holdfast/secrets/kms"}, "audit": {"target": "s3://logs"}}
     values["nodes"]["zones"] = [{"name": zone, "replicas": 2 if zone == "c" else 1} for zone in "abc"]
     (namespace.folder / "values.yaml").write_text(json.dumps(values))
-    assert "restart them, one at a time" in namespace.follow("Upgrade")
+    assert "A Job restarts the storage nodes" in namespace.follow("Upgrade")
     # New pods have new addresses.
     site.stop(*[name for name in site.pods if "-node-" not in name])
     site.start()
@@ -206,6 +209,40 @@ def test_rendering_without_a_cluster_never_generates_keys(namespace):
     assert [it["kind"] for it in staged if "holdfast:next" in str(it)] == ["StatefulSet"] * 3
 
 
+def test_overrides_are_merged_by_name_and_names_are_fixed(namespace):
+    overrides, zones = (yaml.safe_load(manual(it, "yaml")) for it in ["Fit it into your cluster", "Zones"])
+    values = example() | zones | overrides | {
+        "fullnameOverride": "store",
+        "commonLabels": {"owner": "lab"},
+        "consoleIngress": {"enabled": True, "hosts": ["console.example"]},
+    }
+    values["podOverride"]["spec"]["containers"] = [{"name": "sidecar", "image": "sidecar"}]
+    values["podOverride"]["spec"]["initContainers"] = [{"name": "prepare", "workingDir": "/tmp"}]
+    namespace.helm("install", values)
+    objects = namespace.objects("deployments,statefulsets,jobs,services,ingresses,clusters")
+    assert all(it["metadata"]["labels"]["owner"] == "lab" and name.startswith("store") for (_, name), it in objects.items())
+    pods = {name: it["spec"]["template"]["spec"] for (_, name), it in objects.items() if "template" in it["spec"]}
+    assert {it["priorityClassName"] for it in pods.values()} == {"storage"}
+    assert {it["serviceAccountName"] for it in pods.values()} == {"holdfast", "store-roll"}
+    assert [objects["Deployment", f"store-gateway{it}"]["spec"]["replicas"] for it in ["", "-b", "-c"]] == [1, 1, 0]
+    assert pods["store-gateway-b"]["nodeSelector"] == pods["store-node-b"]["nodeSelector"] == {zones["zoneKey"]: "eu-west-1b"}
+    assert objects["Cluster", "store-db"]["spec"]["topologySpreadConstraints"][0]["topologyKey"] == zones["zoneKey"]
+    main, _credentials, _sidecar = pods["store-gateway"]["containers"]
+    assert {len(pods[name]["containers"]) for kind, name in objects if kind == "Job"} == {1}
+    assert {"TZ", "HOLDFAST_CONFIG"} <= {it["name"] for it in main["env"]} and "TZ" not in str(pods["store-worker"])
+    assert {"/audit", "/data"} <= {it["mountPath"] for it in main["volumeMounts"]}
+    assert pods["store-worker"]["initContainers"][0]["workingDir"] == "/tmp"
+    assert objects["Service", "store"]["spec"]["ports"][0].items() >= {"nodePort": 30900, "port": 9000}.items()
+    (path,) = objects["Ingress", "store-console"]["spec"]["rules"][0]["http"]["paths"]
+    assert (path["path"], path["backend"]["service"]["name"]) == ("/console", "store-admin")
+    assert "can't be changed" in namespace.helm("upgrade", values | OWN_SECRETS | {"fullnameOverride": "other"}, fails=True)
+
+    rendered = yaml.safe_load_all(namespace.helm("template", OWN_SECRETS | {"serve": {"existingClaim": "mine"}}))
+    (spec,) = [it["spec"] for it in rendered if it["kind"] == "StatefulSet"]
+    assert {"name": "data", "persistentVolumeClaim": {"claimName": "mine"}} in spec["template"]["spec"]["volumes"]
+    assert "volumeClaimTemplates" not in spec
+
+
 def test_wrong_values_are_refused_with_the_reason(namespace):
     two = {"name": "a", "replicas": 2}
     for values, reason in [
@@ -216,6 +253,9 @@ def test_wrong_values_are_refused_with_the_reason(namespace):
         ({"nodes": {"zones": [two, two]}}, "two zones named a"),
         ({"nodes": {"zones": [two]}, "apply": {"protect": "zone"}}, "needs a nodeSelector for zone a"),
         ({"config": {"storage_node": {"drives": ["/mnt"]}}}, "config.storage_node.drives is set by the chart"),
+        ({"tls": {"existingSecret": "tls"}}, "needs peers.type=certificates"),
+        ({key: {"enabled": True, "hosts": ["s3"]} for key in ["ingress", "consoleIngress"]}, "a name of its own"),
+        ({"podOverride": {"priorityClassName": "high"}}, "'priorityClassName' not allowed"),
     ]:
         assert reason in namespace.helm("template", example() | OWN_SECRETS | values, fails=True)
 

@@ -48,6 +48,7 @@ DEBIAN = {
 # Installing these packages would start a server.
 UNPACKED = {"etcd": "etcd-server", "prometheus": "prometheus"}
 CONDA = {
+    "kubelets": "kubernetes-node=1.34.3 coredns=1.8.4",
     "kubernetes": "etcd=3.4.16 kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0",
     "linters": "actionlint=1.7.12 cargo-deny=0.19.0",
     "minio": "minio-server=2025.01.20.14.49.07 minio-client=2025.08.13.08.35.41",

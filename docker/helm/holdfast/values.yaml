@@ -3,6 +3,28 @@
 # serve: one pod on one volume. cluster: gateways, workers and storage nodes, with PostgreSQL.
 mode: serve
 
+# Replace `holdfast`, or the whole prefix, in the names of all objects. They are fixed at the installation.
+nameOverride: ""
+fullnameOverride: ""
+
+# For all objects and pods.
+commonLabels: {}
+
+# Merged into the template of every pod, such as {spec: {priorityClassName: high}}. Each role has one of its own too.
+# The main container is named holdfast. Containers, variables, volumes, mounts and ports are merged by name.
+podOverride: {}
+
+# More objects for this release. They are templates, as maps or as text.
+extraObjects: []
+
+# The label of machines that names their zone, such as topology.kubernetes.io/zone. It places each of nodes.zones, and
+# spreads gateways, workers and CloudNativePG over them.
+zoneKey: ""
+
+tls:
+  # A Secret of type kubernetes.io/tls, with which S3 and the admin API serve HTTPS. A cluster needs peers.type=certificates.
+  existingSecret: ""
+
 image:
   # Build docker/Dockerfile and push it to your registry.
   repository: holdfast
@@ -69,6 +91,8 @@ secretFiles: ""
 env: {}
 
 serve:
+  # A PersistentVolumeClaim to use in place of a new one.
+  existingClaim: ""
   size: 100Gi
   storageClass: ""
   resources:
@@ -76,6 +100,7 @@ serve:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podOverride: {}
 
 gateways:
   replicas: 2
@@ -86,6 +111,7 @@ gateways:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podOverride: {}
 
 workers:
   replicas: 2
@@ -95,10 +121,11 @@ workers:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podOverride: {}
 
 nodes:
-  # One StatefulSet each. If a zone has several replicas, give it a nodeSelector, such as
-  # {topology.kubernetes.io/zone: eu-west-1a}. Drain a node before you lower replicas.
+  # One StatefulSet each. With zoneKey, a zone runs on the machines whose label is its `label`, by default its name.
+  # A zone can also have a nodeSelector. Drain a node before you lower replicas.
   zones:
     - {name: a, replicas: 1}
     - {name: b, replicas: 1}
@@ -112,12 +139,17 @@ nodes:
   storageClass: ""
   # Never schedule two storage nodes on one machine. Turn it off only for a trial.
   onePerMachine: true
+  # By default a Job restarts changed nodes one at a time, and needs a Role that may evict their pods.
+  restartByHand: false
+  # Restart or remove nodes without asking the cluster or the disruption budget. Objects may become unreadable, so set it for one upgrade only.
+  force: false
   imageTag: ""
   resources:
     requests: {cpu: 100m, memory: 256Mi}
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podOverride: {}
 
 # A Job runs `holdfast admin apply` at each install and upgrade.
 apply:
@@ -128,18 +160,48 @@ apply:
   regionCopies: []
   # More of the cluster file (docs/cluster-file.md) as TOML: buckets, users, and policies other than `default`.
   file: ""
+  # Names of Secrets that the file refers to, as /secrets/NAME/KEY.
+  secrets: []
+
+# Stops gateways and workers, and rebuilds a lost database from the drives: see "A lost database" in docs/kubernetes.md.
+recover:
+  enabled: false
+  # For `holdfast admin metadata recover-backup`, such as [--point, NAME].
+  options: []
+
+# The Jobs, and the containers that prepare a pod's configuration and credentials.
+helpers:
+  resources:
+    requests: {cpu: 5m, memory: 32Mi}
+    limits: {memory: 256Mi}
+  # For the Jobs.
+  podOverride: {}
 
 service:
   type: ClusterIP
   port: 9000
   annotations: {}
+  # Merged into the Service, such as {spec: {ports: [{name: s3, nodePort: 30900}]}}.
+  override: {}
 
-# For S3 only. The admin API is never exposed.
+# The Service of the admin API and the console. Its port is named admin.
+adminService:
+  override: {}
+
+# For S3.
 ingress:
   enabled: false
   className: ""
   hosts: []
   # A Secret of type kubernetes.io/tls.
+  tlsSecret: ""
+  annotations: {}
+
+# For /console only, on other hosts than S3. The admin API and the metrics are not exposed.
+consoleIngress:
+  enabled: false
+  className: ""
+  hosts: []
   tlsSecret: ""
   annotations: {}
 

@@ -16,7 +16,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* The configuration of a process. Takes a dict of root, component and, for a node, zone. prepare.sh fills in the @WORDS@. */}}
+{{/* The configuration of a process. Takes a dict of root, component and perhaps zone. prepare.sh fills in the @WORDS@. */}}
 {{- define "holdfast.config" -}}
 {{- $values := .root.Values -}}
 {{- $config := deepCopy $values.config -}}
@@ -26,6 +26,12 @@
 {{- end -}}
 {{- if $values.database.cloudnativepg.enabled -}}
   {{- $_ := set $own "metadata" (dict "failover" "standbys") -}}
+{{- end -}}
+{{- if ($values.tls).existingSecret -}}
+  {{- $_ := set $own "tls" (dict "cert" "/etc/holdfast/tls/tls.crt" "key" "/etc/holdfast/tls/tls.key") -}}
+{{- end -}}
+{{- with .zone -}}
+  {{- $_ := set $own.cluster "zone" . -}}
 {{- end -}}
 {{- if eq .component "node" -}}
   {{- $drives := list -}}

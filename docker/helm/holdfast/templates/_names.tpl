@@ -1,6 +1,7 @@
 {{/* The prefix of all names. A StatefulSet's name, with its zone, may have 52 characters. */}}
 {{- define "holdfast.name" -}}
-{{- $name := ternary .Release.Name (printf "%s-holdfast" .Release.Name) (contains "holdfast" .Release.Name) -}}
+{{- $app := .Values.nameOverride | default "holdfast" -}}
+{{- $name := .Values.fullnameOverride | default (ternary .Release.Name (printf "%s-%s" .Release.Name $app) (contains $app .Release.Name)) -}}
 {{- if gt (len $name) 30 -}}
 {{- $name = printf "%s-%s" (trunc 23 $name | trimSuffix "-") (sha256sum $name | trunc 6) -}}
 {{- end -}}
@@ -26,7 +27,7 @@
 
 {{/* Takes (list $ COMPONENT). Selectors can't be changed later, so these hold no version. */}}
 {{- define "holdfast.selector" -}}
-app.kubernetes.io/name: holdfast
+app.kubernetes.io/name: {{ (first .).Values.nameOverride | default "holdfast" | quote }}
 app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 app.kubernetes.io/component: {{ last . }}
 {{- end -}}
@@ -40,4 +41,21 @@ labels:
   {{- include "holdfast.selector" (list $root (last .)) | nindent 2 }}
   app.kubernetes.io/version: {{ $root.Chart.AppVersion | quote }}
   app.kubernetes.io/managed-by: {{ $root.Release.Service }}
+  {{- with $root.Values.commonLabels }}{{ toYaml . | nindent 2 }}{{ end }}
+{{- end -}}
+
+{{/* The pods of all storage nodes, which are also their names, separated by spaces. */}}
+{{- define "holdfast.nodes" -}}
+{{- $names := list -}}
+{{- range $zone := .Values.nodes.zones -}}
+  {{- range until (int $zone.replicas) -}}
+    {{- $names = append $names (printf "%s-node-%s-%d" (include "holdfast.name" $) $zone.name .) -}}
+  {{- end -}}
+{{- end -}}
+{{- join " " $names -}}
+{{- end -}}
+
+{{/* Of S3 and the admin API. */}}
+{{- define "holdfast.scheme" -}}
+{{- if (.Values.tls).existingSecret }}https{{ else }}http{{ end -}}
 {{- end -}}

@@ -61,8 +61,7 @@ env:
   - name: PEERS_FILE
     value: {{ ternary "secret" "authority-key.pem" (eq .root.Values.peers.type "secret") }}
   {{- end }}
-resources:
-  requests: {cpu: 5m, memory: 16Mi}
+resources: {{ include "holdfast.helperResources" .root }}
 volumeMounts:
   - {name: chart, mountPath: /etc/holdfast/chart, readOnly: true}
   - {name: run, mountPath: /run/holdfast}
@@ -72,18 +71,24 @@ volumeMounts:
   {{- end }}
 {{- end -}}
 
-{{/* The pod template of a process. Takes a dict of root, component, values (the component's) and, for a node, zone. */}}
+{{/* The pod template of a process. Takes a dict of root, component, values (the component's) and perhaps zone. */}}
 {{- define "holdfast.pod" -}}
+{{- include "holdfast.overridden" (list (include "holdfast.plainPod" .) .root.Values.podOverride .values.podOverride) -}}
+{{- end -}}
+
+{{- define "holdfast.plainPod" -}}
 {{- $root := .root -}}
 {{- $isNode := eq .component "node" -}}
 {{- $servesS3 := has .component (list "serve" "gateway") -}}
 {{- $hasToken := and (not $isNode) $root.Values.monitoring.serviceMonitor -}}
 {{- $databaseCa := ternary "" (include "holdfast.databaseCaSecret" $root) $isNode -}}
 {{- $secretFiles := ternary "" $root.Values.secretFiles $isNode -}}
+{{- $tls := ternary "" ($root.Values.tls).existingSecret $isNode -}}
 {{- $selector := include "holdfast.selector" (list $root .component) -}}
 metadata:
   labels:
     {{- $selector | nindent 4 }}
+    {{- with $root.Values.commonLabels }}{{ toYaml . | nindent 4 }}{{ end }}
     {{- with .zone }}
     holdfast/zone: {{ quote . }}
     {{- end }}
@@ -114,7 +119,7 @@ spec:
             matchLabels: {{- $selector | nindent 14 }}
   {{- else if ne .component "serve" }}
   topologySpreadConstraints:
-    {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+    {{- range list "kubernetes.io/hostname" ($root.Values.zoneKey | default "topology.kubernetes.io/zone") }}
     - topologyKey: {{ . }}
       maxSkew: 1
       whenUnsatisfiable: ScheduleAnyway
@@ -136,7 +141,9 @@ spec:
         - {name: HOLDFAST_DATA, value: ""}
         - {name: HOLDFAST_LISTEN, value: ""}
         - {name: HOLDFAST_ADMIN_LISTEN, value: ""}
-        {{- if not $isNode }}
+        {{- if $isNode }}
+        - {name: HOLDFAST_REPLACE_EMPTY_DRIVES, value: "true"}
+        {{- else }}
         {{- include "holdfast.rootKeyEnv" $root | nindent 8 }}
         - name: HOLDFAST_MASTER_KEYS
           valueFrom: {secretKeyRef: {name: {{ include "holdfast.keysSecret" $root | quote }}, key: master-keys}}
@@ -165,13 +172,14 @@ spec:
         - {name: admin, containerPort: 9001}
         {{- end }}
       {{- /* No probe uses /readyz. It fails on all pods at once while the database or the drives are offline. */}}
-      {{- $check := dict "path" "/healthz" "port" "admin" }}
+      {{- $check := dict "path" "/healthz" "port" "admin" "scheme" (include "holdfast.scheme" $root | upper) }}
       {{- if $isNode }}
       {{- $check = dict "path" "/health" "port" "drives" "scheme" (ternary "HTTP" "HTTPS" (eq $root.Values.peers.type "secret")) }}
       {{- end }}
       {{- /* A start may migrate the schema or rebuild the metadata from the drives. */}}
       startupProbe: {httpGet: {{ toJson $check }}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 1800}
-      {{- $ready := ternary (dict "path" "/healthz?balancer" "port" "admin") $check (eq .component "gateway") }}
+      {{- /* Images before 0.19.0 ignore ?whole. */}}
+      {{- $ready := merge (dict "path" (print $check.path (get (dict "gateway" "?balancer" "node" "?whole") .component))) $check }}
       readinessProbe: {httpGet: {{ toJson $ready }}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 2}
       livenessProbe: {httpGet: {{ toJson $check }}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
       {{- if $servesS3 }}
@@ -194,6 +202,9 @@ spec:
         {{- end }}
         {{- if $secretFiles }}
         - {name: secret-files, mountPath: /etc/holdfast/secrets, readOnly: true}
+        {{- end }}
+        {{- if $tls }}
+        - {name: tls, mountPath: /etc/holdfast/tls, readOnly: true}
         {{- end }}
         {{- if $databaseCa }}
         - {name: database, mountPath: /etc/holdfast/database, readOnly: true}
@@ -219,6 +230,12 @@ spec:
     {{- if $secretFiles }}
     - {name: secret-files, secret: {secretName: {{ quote $secretFiles }}}}
     {{- end }}
+    {{- if $tls }}
+    - {name: tls, secret: {secretName: {{ quote $tls }}}}
+    {{- end }}
+    {{- with .values.existingClaim }}
+    - {name: data, persistentVolumeClaim: {claimName: {{ quote . }}}}
+    {{- end }}
     {{- if $databaseCa }}
     - name: database
       secret: {secretName: {{ quote $databaseCa }}, items: [{key: ca.crt, path: ca.crt}]}
@@ -236,4 +253,9 @@ spec:
     {{- end }}
     resources:
       requests: {storage: {{ (last .).size }}}
+{{- end -}}
+
+{{/* The values of an earlier chart lack `helpers`, and --reuse-values adds no defaults. */}}
+{{- define "holdfast.helperResources" -}}
+{{- (.Values.helpers).resources | default (dict "requests" (dict "cpu" "5m" "memory" "32Mi")) | toJson -}}
 {{- end -}}

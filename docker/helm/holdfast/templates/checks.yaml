@@ -7,8 +7,25 @@
 {{- if and .Values.monitoring.alerts (not .Values.monitoring.serviceMonitor) -}}
   {{- fail "monitoring.alerts needs monitoring.serviceMonitor, which adds the labels that the rules select" -}}
 {{- end -}}
-{{- if and .Values.ingress.enabled (not .Values.ingress.hosts) -}}
-  {{- fail "ingress.enabled needs at least one name in ingress.hosts" -}}
+{{- range $key, $ingress := pick .Values "ingress" "consoleIngress" -}}
+  {{- if and $ingress.enabled (not $ingress.hosts) -}}
+    {{- fail (printf "%s.enabled needs at least one name in %s.hosts" $key $key) -}}
+  {{- end -}}
+{{- end -}}
+{{- if and .Values.ingress.enabled (.Values.consoleIngress).enabled -}}
+  {{- range .Values.consoleIngress.hosts -}}
+    {{- if has . $.Values.ingress.hosts -}}
+      {{- fail (printf "%s is in ingress.hosts and consoleIngress.hosts: give the console a name of its own, or an uploaded page could use its sessions" .) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- if and .Release.IsUpgrade (not (lookup "v1" "ConfigMap" .Release.Namespace $name)) -}}
+  {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
+    {{- $labels := .metadata.labels | default dict -}}
+    {{- if and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (has (get $labels "app.kubernetes.io/name") (list "holdfast" $.Values.nameOverride)) (has (get $labels "app.kubernetes.io/component") (list "node" "serve")) (not (hasPrefix (print $name "-node-") .metadata.name)) (ne $name .metadata.name) -}}
+      {{- fail (printf "this release has the StatefulSet %s, and the name %s would replace it with an empty store: nameOverride and fullnameOverride can't be changed" .metadata.name $name) -}}
+    {{- end -}}
+  {{- end -}}
 {{- end -}}
 {{- if and (eq .Values.mode "serve") (or .Values.join .Values.apply.regionCopies) -}}
   {{- fail "join and apply.regionCopies need mode=cluster: to copy the buckets of one pod, see docs/links.md" -}}
@@ -27,6 +44,9 @@
   {{- end -}}
 {{- end -}}
 {{- if eq .Values.mode "serve" -}}
+  {{- if (.Values.recover).enabled -}}
+    {{- fail "recover.enabled needs mode=cluster: one pod rebuilds a missing SQLite database when it starts" -}}
+  {{- end -}}
   {{- if lookup "v1" "Service" .Release.Namespace (printf "%s-nodes" $name) -}}
     {{- fail "this release is a cluster, and mode=serve would replace it with an empty store: pass the values that you installed it with" -}}
   {{- end -}}
@@ -40,6 +60,9 @@
   {{- if and (eq .Values.peers.type "certificates") (not .Values.peers.existingSecret) -}}
     {{- fail "peers.type=certificates needs peers.existingSecret, with the authority of `holdfast admin certs intermediate`" -}}
   {{- end -}}
+  {{- if and (.Values.tls).existingSecret (ne .Values.peers.type "certificates") -}}
+    {{- fail "in a cluster, tls.existingSecret needs peers.type=certificates: pods call each other by their addresses, which your certificate does not cover" -}}
+  {{- end -}}
   {{- $zones := dict -}}
   {{- range .Values.nodes.zones -}}
     {{- if hasKey $zones .name -}}
@@ -52,8 +75,8 @@
         {{- fail (printf "nodes.drives was %d, and the volumes of a StatefulSet can't change: see \"Grow and shrink\" in docs/kubernetes.md" (len .spec.volumeClaimTemplates)) -}}
       {{- end -}}
     {{- end -}}
-    {{- if and (eq $.Values.apply.protect "zone") (gt (int .replicas) 1) (not .nodeSelector) -}}
-      {{- fail (printf "apply.protect=zone needs a nodeSelector for zone %s: without one its pods may run anywhere" .name) -}}
+    {{- if and (eq $.Values.apply.protect "zone") (gt (int .replicas) 1) (not .nodeSelector) (not $.Values.zoneKey) -}}
+      {{- fail (printf "apply.protect=zone needs a nodeSelector for zone %s, or zoneKey: without one its pods may run anywhere" .name) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

@@ -8,7 +8,11 @@ data:
   {{ . }}.toml: | {{- include "holdfast.config" (dict "root" $ "component" .) | trim | nindent 4 }}
   {{- end }}
   {{- if eq .Values.mode "cluster" }}
-  {{- range .Values.nodes.zones }}
-  node-{{ .name }}.toml: | {{- include "holdfast.config" (dict "root" $ "component" "node" "zone" .name) | trim | nindent 4 }}
+  roll.sh: {{ .Files.Get "files/roll.sh" | toYaml | indent 2 | trim }}
+  recover.sh: {{ .Files.Get "files/recover.sh" | toYaml | indent 2 | trim }}
+  {{- range $zone := .Values.nodes.zones }}
+  {{- range ternary (list "node") (list "node" "gateway" "worker") (not $.Values.zoneKey) }}
+  {{ . }}-{{ $zone.name }}.toml: | {{- include "holdfast.config" (dict "root" $ "component" . "zone" $zone.name) | trim | nindent 4 }}
+  {{- end }}
   {{- end }}
   {{- end }}

@@ -16,6 +16,10 @@ postgresql:
 {{- with .Values.database.cloudnativepg }}
 {{- if .enabled }}
 {{- $spec := include "holdfast.databaseDefaults" . | fromYaml }}
+{{- with $.Values.zoneKey }}
+  {{- $pods := dict "matchLabels" (dict "cnpg.io/cluster" (printf "%s-db" (include "holdfast.name" $))) }}
+  {{- $_ := set $spec "topologySpreadConstraints" (list (dict "topologyKey" . "maxSkew" 1 "whenUnsatisfiable" "DoNotSchedule" "labelSelector" $pods)) }}
+{{- end }}
 {{- /* A Cluster has one way to bootstrap, such as a recovery. */}}
 {{- if .spec.bootstrap }}{{ $_ := unset $spec "bootstrap" }}{{ end }}
 apiVersion: postgresql.cnpg.io/v1

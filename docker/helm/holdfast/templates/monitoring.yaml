@@ -14,6 +14,11 @@ spec:
   endpoints:
     - port: admin
       path: /metrics
+      {{- if ($.Values.tls).existingSecret }}
+      {{- /* The certificate names no pod. */}}
+      scheme: https
+      tlsConfig: {insecureSkipVerify: true}
+      {{- end }}
       authorization:
         credentials: {name: {{ include "holdfast.keysSecret" $ | quote }}, key: metrics-token}
       {{- /* Holdfast's `node` and `zone` labels name a drive's place, not the scraped pod's. */}}

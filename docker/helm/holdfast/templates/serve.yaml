@@ -8,5 +8,7 @@ spec:
   selector:
     matchLabels: {{- include "holdfast.selector" (list . "serve") | nindent 6 }}
   template: {{- include "holdfast.pod" (dict "root" . "component" "serve" "values" .Values.serve) | nindent 4 }}
+  {{- if not .Values.serve.existingClaim }}
   volumeClaimTemplates: {{- include "holdfast.claim" (list "data" .Values.serve) | nindent 4 }}
+  {{- end }}
 {{- end }}

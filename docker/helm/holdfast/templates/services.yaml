@@ -1,22 +1,55 @@
-{{- $front := include "holdfast.front" . -}}
+{{- /* Takes (list $ NAME-SUFFIX COMPONENT PORT-NAME PORT). */ -}}
+{{- define "holdfast.frontService" -}}
+{{- $root := first . -}}
 apiVersion: v1
 kind: Service
+metadata: {{- include "holdfast.metadata" (slice . 0 3) | nindent 2 }}
+spec:
+  selector: {{- include "holdfast.selector" (list $root (include "holdfast.front" $root)) | nindent 4 }}
+  ports:
+    - name: {{ index . 3 }}
+      port: {{ last . }}
+      targetPort: {{ index . 3 }}
+      {{- if ($root.Values.tls).existingSecret }}
+      appProtocol: https
+      {{- end }}
+{{- end -}}
+
+{{- /* Takes (list $ NAME-SUFFIX VALUES PATH SERVICE-SUFFIX PORT-NAME). */ -}}
+{{- define "holdfast.ingress" -}}
+{{- $root := first . -}}
+{{- $values := index . 2 -}}
+apiVersion: networking.k8s.io/v1
+kind: Ingress
 metadata:
-  {{- include "holdfast.metadata" (list . "" "s3") | nindent 2 }}
-  {{- with .Values.service.annotations }}
+  {{- include "holdfast.metadata" (list $root (index . 1) (last .)) | nindent 2 }}
+  {{- with $values.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ .Values.service.type }}
-  selector: {{- include "holdfast.selector" (list . $front) | nindent 4 }}
-  ports: [{name: s3, port: {{ .Values.service.port }}, targetPort: s3}]
+  {{- with $values.className }}
+  ingressClassName: {{ quote . }}
+  {{- end }}
+  {{- with $values.tlsSecret }}
+  tls: [{secretName: {{ quote . }}, hosts: {{ toJson $values.hosts }}}]
+  {{- end }}
+  rules:
+    {{- range $values.hosts }}
+    - host: {{ quote . }}
+      http:
+        paths:
+          - path: {{ index $ 3 }}
+            pathType: Prefix
+            backend: {service: {name: {{ include "holdfast.name" $root }}{{ index $ 4 }}, port: {name: {{ last $ }}}}}
+    {{- end }}
+{{- end -}}
+
+{{- $service := .Values.service -}}
+{{- $chosen := dict "spec" (dict "type" $service.type) -}}
+{{- with $service.annotations }}{{ $_ := set $chosen "metadata" (dict "annotations" .) }}{{ end -}}
+{{- include "holdfast.overridden" (list (include "holdfast.frontService" (list . "" "s3" "s3" $service.port)) $chosen $service.override) }}
 ---
-apiVersion: v1
-kind: Service
-metadata: {{- include "holdfast.metadata" (list . "-admin" $front) | nindent 2 }}
-spec:
-  selector: {{- include "holdfast.selector" (list . $front) | nindent 4 }}
-  ports: [{name: admin, port: 9001, targetPort: admin}]
+{{ include "holdfast.overridden" (list (include "holdfast.frontService" (list . "-admin" (include "holdfast.front" .) "admin" 9001)) (.Values.adminService).override) }}
 {{- if eq .Values.mode "cluster" }}
 ---
 apiVersion: v1
@@ -39,27 +72,9 @@ spec:
 {{- end }}
 {{- if .Values.ingress.enabled }}
 ---
-apiVersion: networking.k8s.io/v1
-kind: Ingress
-metadata:
-  {{- include "holdfast.metadata" (list . "" "s3") | nindent 2 }}
-  {{- with .Values.ingress.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
-spec:
-  {{- with .Values.ingress.className }}
-  ingressClassName: {{ quote . }}
-  {{- end }}
-  {{- with .Values.ingress.tlsSecret }}
-  tls: [{secretName: {{ quote . }}, hosts: {{ toJson $.Values.ingress.hosts }}}]
-  {{- end }}
-  rules:
-    {{- range .Values.ingress.hosts }}
-    - host: {{ quote . }}
-      http:
-        paths:
-          - path: /
-            pathType: Prefix
-            backend: {service: {name: {{ include "holdfast.name" $ }}, port: {name: s3}}}
-    {{- end }}
+{{ include "holdfast.ingress" (list . "" .Values.ingress "/" "" "s3") }}
+{{- end }}
+{{- if (.Values.consoleIngress).enabled }}
+---
+{{ include "holdfast.ingress" (list . "-console" .Values.consoleIngress "/console" "-admin" "admin") }}
 {{- end }}

@@ -1,0 +1,10 @@
+#!/bin/sh
+# Rebuilds the database from the journal on the drives. The arguments go to `metadata recover-backup`.
+set -eu
+trap 'exit 1' TERM
+image=/data/metadata.image
+holdfast admin metadata recover-backup --config "$HOLDFAST_CONFIG" --cluster-file /etc/holdfast/chart/cluster.toml --to $image "$@"
+until holdfast admin metadata restore $image --into "$HOLDFAST_METADATA_URL"; do
+    echo 'trying again; the database must be empty: see "A lost database" in docs/kubernetes.md'
+    sleep 10
+done

@@ -1,0 +1,95 @@
+#!/bin/sh
+# Restarts the storage pods that have an outdated template, one at a time.
+# A pod is evicted, so the disruption budget applies, and only if the cluster says that its node may stop.
+#
+# NODES names the pods. With FORCE=true they are deleted, and neither the cluster nor the budget is asked.
+set -u
+account=/var/run/secrets/kubernetes.io/serviceaccount
+namespace=$(cat $account/namespace)
+case $KUBERNETES_SERVICE_HOST in
+*:*) server="https://[$KUBERNETES_SERVICE_HOST]:$KUBERNETES_SERVICE_PORT" ;;
+*) server=https://$KUBERNETES_SERVICE_HOST:$KUBERNETES_SERVICE_PORT ;;
+esac
+pods=$server/api/v1/namespaces/$namespace/pods
+
+# The kubelet renews the token.
+call() {
+    echo "Authorization: Bearer $(cat $account/token)" |
+        curl -sS --fail-with-body --noproxy '*' --max-time 30 --cacert $account/ca.crt -H @- "$@" 2>&1
+}
+
+# The first value of a field in indented JSON.
+field() { # NAME JSON
+    printf '%s\n' "$2" | sed -n "s/^ *\"$1\": \"\?\([^\"]*[^\",]\).*/\1/p" | head -n 1
+}
+
+evict() { # POD QUERY
+    eviction="{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\", \"metadata\": {\"name\": \"$1\"}}"
+    said=$(call -H 'Content-Type: application/json' -d "$eviction" "$pods/$1/eviction?pretty=true$2") && return
+    reason=$(field message "$said")
+    case $reason in
+    *"disruption budget"*) reason="another storage pod is not ready, and its log says why. If only a restart can fix that, set nodes.force" ;;
+    esac
+    reason=${reason:-$said}
+    return 1
+}
+
+may_stop() { # POD
+    reason=$(holdfast admin node may-stop "$1" 2>&1) && return
+    # It has not joined, and so has no data.
+    case $reason in *"there is no node $1 "*) return 0 ;; esac
+    return 1
+}
+
+# Gives the new pod two minutes to become ready.
+delete() { # POD UID
+    reason=$(call -X DELETE "$pods/$1") || return 1
+    echo "restarting $1"
+    for _ in $(seq 40); do
+        sleep 3
+        pod=$(call "$pods/$1?pretty=true") || continue
+        case $pod in
+        *"$2"* | *'"ready": false'*) ;;
+        *'"phase": "Running"'*) return ;;
+        esac
+    done
+}
+
+# Succeeds if the pod is up to date. Otherwise restarts it if that is possible, and sets `reason`.
+update() { # POD
+    set=$(call "$server/apis/apps/v1/namespaces/$namespace/statefulsets/${1%-*}?pretty=true") || { reason=$set && return 1; }
+    reason="its StatefulSet or pod is changing"
+    [ "$(field generation "$set")" = "$(field observedGeneration "$set")" ] || return 1
+    pod=$(call "$pods/$1?pretty=true") || return 1
+    [ -z "$(field deletionTimestamp "$pod")" ] || return 1
+    [ "$(field controller-revision-hash "$pod")" != "$(field updateRevision "$set")" ] || return 0
+    if [ "$FORCE" = true ]; then
+        delete "$1" "$(field uid "$pod")" && reason="it was restarted"
+    else
+        evict "$1" '&dryRun=All' && may_stop "$1" && evict "$1" '' && echo "restarting $1"
+    fi
+    return 1
+}
+
+if ! holdfast admin node may-stop --help >/dev/null 2>&1; then
+    echo "The workers' image is older than 0.19.0, and can't say whether a node may stop. No storage pod is restarted."
+    exit 0
+fi
+trap 'exit 1' TERM
+reported=0
+while :; do
+    left=0 reasons=
+    for name in $NODES; do
+        update "$name" && continue
+        left=$((left + 1))
+        [ $left -gt 3 ] || reasons="$reasons
+  $name: $reason"
+    done
+    [ $left != 0 ] || break
+    if [ $(($(date +%s) - reported)) -ge 30 ]; then
+        printf '%s\n' "$left storage pods are left:$reasons"
+        reported=$(date +%s)
+    fi
+    sleep 3
+done
+echo "all storage pods are up to date"
