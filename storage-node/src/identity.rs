@@ -16,7 +16,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_runtime::durable;
-use holdfast_types::{ClusterId, DriveId};
+use holdfast_types::{ClusterId, DriveId, shell_word};
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+use rustix::process::{getgid, getuid};
 
 use crate::checksum;
 use crate::counters::Counters;
@@ -106,6 +109,21 @@ pub enum FormatError {
         /// Something that is there.
         found: String,
     },
+    /// The folder belongs to another user.
+    #[error(
+        "Holdfast can't write to {}, which belongs to another user, as a new file system does. On its \
+         machine, run `sudo chown {user}:{group} {}`. Then repeat the command",
+        path.display(),
+        shell_word(&path.to_string_lossy())
+    )]
+    NotWritable {
+        /// The folder.
+        path: PathBuf,
+        /// The id of this process's user.
+        user: u32,
+        /// The id of its group.
+        group: u32,
+    },
     /// The disk failed.
     #[error("{}: {source}", path.display())]
     Io {
@@ -120,12 +138,19 @@ pub enum FormatError {
 /// there; an empty one, or one whose formatting was interrupted, is taken; any other is refused.
 ///
 /// # Errors
-/// `AlreadyFormatted`, `NotEmpty`, `Io`.
+/// `AlreadyFormatted`, `NotEmpty`, `NotWritable`, `Io`.
 pub fn format_drive(path: &Path, cluster: ClusterId, drive: DriveId) -> Result<(), FormatError> {
     durable::create_folders(path, 0o777).map_err(|source| FormatError::Io {
         path: path.to_owned(),
         source,
     })?;
+    if access(path, Access::WRITE_OK) == Err(Errno::ACCESS) {
+        return Err(FormatError::NotWritable {
+            path: path.to_owned(),
+            user: getuid().as_raw(),
+            group: getgid().as_raw(),
+        });
+    }
     format_disk(&RealDisk::new(path), DriveIdentity { cluster, drive })
 }
 

@@ -197,7 +197,8 @@ fn drive_group(facts: &Facts, trouble: Trouble, drives: &[&Drive]) -> Finding {
         false => "",
     };
     let replace = format!(
-        "`holdfast admin drive replace {} PATH{node_option}`.{path_rule}{others}",
+        "mount an empty one, give it to the user that runs Holdfast, and run \
+         `holdfast admin drive replace {} PATH{node_option}`.{path_rule}{others}",
         first.id
     );
     let add = format!(
@@ -218,7 +219,7 @@ fn drive_group(facts: &Facts, trouble: Trouble, drives: &[&Drive]) -> Finding {
             ),
             false => (
                 repair_start(facts, drives, false),
-                format!("{first_aid} If the disk is dead, mount an empty one and run {replace}"),
+                format!("{first_aid} If the disk is dead, {replace}"),
             ),
         };
         let risk = format!("{}{repair}", readability(facts, &first.region));
@@ -232,8 +233,7 @@ fn drive_group(facts: &Facts, trouble: Trouble, drives: &[&Drive]) -> Finding {
         }
         Trouble::Failed => {
             let next_step = format!(
-                "Check the kernel's log. If the disk is healthy, restart its process. If not, mount an \
-                 empty one and run {replace}"
+                "Check the kernel's log. If the disk is healthy, restart its process. If not, {replace}"
             );
             Finding::new(Warning, Code::DriveReadOnly, &state, no_writes, next_step)
         }
@@ -245,7 +245,7 @@ fn drive_group(facts: &Facts, trouble: Trouble, drives: &[&Drive]) -> Finding {
             format!(
                 "Run `holdfast admin worker run scrub` and `holdfast admin worker run inventory` to find \
                  all damage, and check the kernel's log. If the disk is healthy, restart its process \
-                 after the repair. If not, mount an empty one and run {replace}"
+                 after the repair. If not, {replace}"
             ),
         ),
         Trouble::Full => Finding::new(Warning, Code::SpaceLow, &state, no_writes, add),

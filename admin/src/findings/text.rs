@@ -1,5 +1,7 @@
 //! Formats names for the text of findings.
 
+pub(super) use holdfast_types::shell_word as quoted;
+
 /// The first few of `names`, and how many more there are.
 pub(super) fn listed(names: &[impl AsRef<str>]) -> String {
     const SHOWN: usize = 8;
@@ -7,14 +9,5 @@ pub(super) fn listed(names: &[impl AsRef<str>]) -> String {
     match names.len() - shown.len() {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),
-    }
-}
-
-/// A name as one word of a shell command.
-pub(super) fn quoted(name: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./".contains(it);
-    match name.chars().all(is_plain) {
-        true => name.to_owned(),
-        false => format!("'{}'", name.replace('\'', r"'\''")),
     }
 }

@@ -15,6 +15,7 @@ pub mod mark;
 pub mod mutant;
 pub mod pool;
 pub mod shelf;
+mod shell;
 pub mod spool;
 pub mod topology;
 
@@ -32,4 +33,5 @@ pub use layout::{Block, Layout, LayoutError, SizeRule};
 pub use location::BlobLocation;
 pub use pool::{DriveClass, Pool, Scheme};
 pub use shelf::{Shelf, ShelfFile, ShelfRead};
+pub use shell::shell_word;
 pub use topology::{Drive, DriveState, FailureDomain, Placement, Topology, ZoneTraffic};
