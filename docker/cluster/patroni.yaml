@@ -12,6 +12,8 @@ bootstrap:
     ttl: 20
     loop_wait: 5
     retry_timeout: 5
+    # A crashed leader that is not back by then is replaced too. The default is five minutes.
+    primary_start_timeout: 20
     # No commit is answered before one other server has it, whichever that is.
     synchronous_mode: quorum
     synchronous_mode_strict: true

@@ -191,6 +191,20 @@ def test_preferred_site_gets_the_lead_after_each_interruption(cluster, name, lea
         check_commits_need_one_standby(sites)
 
 
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_a_reinstalled_server_does_not_take_the_lead_back(cluster, is_upgraded):
+    sites = cluster("e1", "e1 w1 x", leader="w1")
+    if is_upgraded:
+        sites.write("has-led")
+    else:
+        assert serve(sites) == "" and sites.store.keys["leader"] == "e1"
+        move_leader(Machine(), "west")
+    assert serve(sites) == ""
+    (sites.state / "has-led").unlink()
+    assert serve(sites) == "" and sites.store.keys["leader"] == "w1"
+    assert sites.store.keys["config"]["primary_start_timeout"] == 20
+
+
 def test_settings_of_a_move_stay_while_it_runs(cluster):
     sites = cluster("x", "e1 w1 x", leader="x")
     sites.write("moving-leader")

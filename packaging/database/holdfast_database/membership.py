@@ -39,7 +39,9 @@ DEAD_AFTER_SECONDS = 30
 # Writes wait while a new leader replays what it lacks.
 MAX_LAG_BYTES = 16 << 20
 # Settings in patroni.yaml that the databases of earlier releases lack.
-NEW_SETTINGS = {"maximum_lag_on_failover": 10**12}
+NEW_SETTINGS = {"maximum_lag_on_failover": 10**12, "primary_start_timeout": 20}
+# In Patroni's configuration: the preferred server that has taken the lead. Unlike HAS_LED, it outlives a reinstall.
+LED_BY = "holdfast_led_by"
 CLIENTS = "SELECT jsonb_agg(DISTINCT jsonb_build_array(host(client_addr), application_name)) FROM pg_stat_activity WHERE usename = 'holdfast'"
 
 T = TypeVar("T")
@@ -197,14 +199,17 @@ class Membership:
             self.machine.patroni.configure(missing)
 
     def take_lead(self) -> None:
-        """Only once, so that a leader that was moved on purpose stays."""
+        """Only once, so that a leader that was moved on purpose or by a failover stays."""
         if not self.plan["has_sites"] or self.me != self.planned[0]:
             HAS_LED.unlink(missing_ok=True)
-        elif not HAS_LED.exists():
-            if (patroni := self.patroni(self.me)).leader != self.name:
+            return
+        if self.machine.patroni.get("/config").get(LED_BY) != self.name:
+            if not HAS_LED.exists() and (patroni := self.patroni(self.me)).leader != self.name:
                 patroni.move_leader([self.me])
                 # Patroni also reports success if another server took the lead.
                 raise Refused("the other servers must follow the new leader")
+            self.machine.patroni.configure({LED_BY: self.name})
+        if not HAS_LED.exists():
             save(HAS_LED)
 
     def sites_in_change(self, patroni: PatroniView) -> set[str]:

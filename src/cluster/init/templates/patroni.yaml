@@ -33,6 +33,8 @@ bootstrap:
     ttl: 20
     loop_wait: 5
     retry_timeout: 5
+    # A crashed leader that is not back by then is replaced too. The default is five minutes.
+    primary_start_timeout: 20
     # A commit is acknowledged only when one standby has it, whichever is faster.
     synchronous_mode: quorum
     synchronous_mode_strict: true
