@@ -25,7 +25,6 @@ use clap::{Args, Subcommand};
 use holdfast_types::Layout;
 use tokio::net::TcpListener;
 
-pub(crate) use self::init::shell_word;
 pub(crate) use self::saved_certificate::SavedCertificate;
 use crate::block_on;
 use crate::cli::{GatewayArgs, RoleArgs, ServeArgs};
@@ -36,6 +35,10 @@ use crate::start::{Settings, process};
 pub(crate) enum ClusterCommand {
     /// Plan a cluster of three or more machines, and write a folder to install on each.
     Init(init::InitArgs),
+    /// Install, change or upgrade the planned machines over ssh, one at a time.
+    Apply(init::apply::ApplyArgs),
+    /// Rebuild the folder of `cluster init` from the machines, after it was lost.
+    Recover(init::recover::RecoverArgs),
     /// Run this machine's part of a cluster: a gateway, a worker and a storage node in one process.
     Run(RunArgs),
 }
@@ -54,6 +57,8 @@ pub(crate) struct RunArgs {
 pub(crate) fn command(command: ClusterCommand) -> anyhow::Result<()> {
     match command {
         ClusterCommand::Init(args) => init::run(&args),
+        ClusterCommand::Apply(args) => init::apply::run(&args),
+        ClusterCommand::Recover(args) => init::recover::run(&args),
         ClusterCommand::Run(args) => run(async {
             let args = ServeArgs {
                 layout: args.layout,

@@ -13,13 +13,13 @@ use clap::{Args, Subcommand};
 use holdfast_admin_cli::dates;
 use holdfast_admin_cli::show::headed;
 use holdfast_net::peers::{Peer, PeerCertificate, PeerRole};
+use holdfast_types::shell_word;
 use serde::Serialize;
 
 pub(crate) use self::folder::CertsFolder;
 use self::folder::Done;
 use self::holder::Holder;
 use crate::cli::folder as folder_value;
-use crate::cluster::shell_word;
 
 #[derive(Debug, Args)]
 pub(crate) struct CertsArgs {
@@ -145,9 +145,7 @@ fn delivery(path: &Path, folder: &CertsFolder) -> anyhow::Result<String> {
     let mut text = String::new();
     if let Some(out) = path.parent().filter(|it| it.join("plan.toml").exists()) {
         let out = shell_word(&Path::new(".").join(out).to_string_lossy());
-        text = format!(
-            "To copy the files, run `holdfast cluster init --out {out}` and install each machine's folder again.\n"
-        );
+        text = format!("To copy the files, run `holdfast cluster apply --out {out}`.\n");
     }
     if folder.intermediate()?.is_some() {
         let from = path.join("intermediate");
@@ -253,6 +251,10 @@ fn revoke(folder: &CertsFolder, target: &str) -> anyhow::Result<String> {
 }
 
 fn replace(folder: &CertsFolder, step: ReplaceCommand) -> anyhow::Result<String> {
+    anyhow::ensure!(
+        !folder.is_replacing_lost_authority(),
+        "the lost authority is not replaced yet: run `holdfast cluster apply`"
+    );
     let next = match step {
         ReplaceCommand::Begin => {
             folder.begin_replacement()?;

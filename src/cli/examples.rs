@@ -48,6 +48,16 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         ],
     ),
     (
+        "holdfast cluster apply",
+        &[
+            ("Show which machines would restart", "--dry-run"),
+            (
+                "Log in as admin, and leave out a dead machine",
+                "--ssh 'ssh -l admin' --skip m3",
+            ),
+        ],
+    ),
+    (
         "holdfast admin status",
         &[(
             "For scripts: exit 3 on a warning and 4 on a critical finding",

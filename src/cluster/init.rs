@@ -1,6 +1,7 @@
 //! `holdfast cluster init`: plans a cluster and writes a folder for each of its machines.
 //!
-//! The command contacts no machine. Its output folder is its only state:
+//! The command contacts no machine: [`apply`] installs the folders, and [`recover`] rebuilds a lost one. The output
+//! folder is the only state:
 //!
 //! ```text
 //! plan.toml        machines, drives and layout; later runs add to it
@@ -8,11 +9,14 @@
 //! certs/           the authority of Holdfast's own processes
 //! database/        the certificates and passwords of PostgreSQL, Patroni and etcd; only added to
 //! https.pem        the certificate and key of --https
+//! history          a digest of each state of the files above
+//! unapplied        exists from a change of nodes, drives or layout until `cluster apply` has applied it
 //! root-key.env     the root key for S3 clients
 //! machines/NAME/   everything one machine needs; rewritten by every run
 //! ```
 
 mod alerts;
+pub(super) mod apply;
 mod database;
 mod edge;
 mod failover;
@@ -21,16 +25,19 @@ mod layout;
 mod machine;
 mod peers;
 mod plan;
+mod plan_copy;
+pub(super) mod recover;
 mod regions;
 mod report;
 mod secrets;
 mod servers;
 mod sites;
+mod ssh;
 #[cfg(test)]
 mod tests;
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use holdfast_types::{FailureDomain, Region};
@@ -39,9 +46,10 @@ use self::machine::MachineArg;
 use self::plan::Plan;
 use self::regions::LayoutArg;
 use self::secrets::Secrets;
+use crate::admin::certs::folder::{PRIVATE, write_changed};
 use crate::cli::folder as folder_value;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct InitArgs {
     /// A machine, as NAME=IP. Append `,region=NAME` for its site, `,zone=ZONE` for its rack or room, and
     /// `,drive=FOLDER` for each drive if its drives differ from --drive. `,witness` makes it a third site
@@ -90,12 +98,12 @@ pub(crate) struct InitArgs {
 }
 
 pub(super) fn run(args: &InitArgs) -> anyhow::Result<()> {
-    let text = plan_and_write(args)?;
+    let (_, text) = plan_and_write(args)?;
     Ok(std::io::stdout().write_all(text.as_bytes())?)
 }
 
-/// Returns the text for the user. All input is validated before the first file is written.
-fn plan_and_write(args: &InitArgs) -> anyhow::Result<String> {
+/// Returns the plan, and the text for the user. All input is validated before the first file is written.
+fn plan_and_write(args: &InitArgs) -> anyhow::Result<(Plan, String)> {
     let saved = Plan::read(&args.out)?;
     let mut plan = Plan::new(saved.clone(), args)?;
     plan.edge = edge::Edge::new(saved.as_ref(), &plan, &args.edge, &args.out)?;
@@ -112,7 +120,7 @@ fn plan_and_write(args: &InitArgs) -> anyhow::Result<String> {
     let mut text = report::proposal(&plan, saved.as_ref());
     if args.dry_run {
         text.push_str("\nNothing was written (--dry-run).\n");
-        return Ok(text);
+        return Ok((plan, text));
     }
     match &saved {
         None => Secrets::create(&args.out, &plan, url.as_deref())?,
@@ -128,6 +136,12 @@ fn plan_and_write(args: &InitArgs) -> anyhow::Result<String> {
     }
     edge::write(&args.out, &plan)?;
     text.push_str(&peers::revoke_removed(&secrets.certs, &args.remove)?);
+    if saved
+        .as_ref()
+        .is_none_or(|it| folder::needs_cluster_file(it, &plan))
+    {
+        write_changed(&args.out.join(UNAPPLIED), UNAPPLIED_TEXT, PRIVATE)?;
+    }
     plan.write(&args.out)?;
     let changed = folder::write_all(&args.out, &plan, &secrets)?;
     text.push_str(&report::next_steps(
@@ -137,14 +151,17 @@ fn plan_and_write(args: &InitArgs) -> anyhow::Result<String> {
         &changed,
     ));
     text.push_str(&edge::next_steps(&args.out, &plan));
-    Ok(text)
+    Ok((plan, text))
 }
 
-/// Quotes `text` as one word for a shell.
-pub(crate) fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+/// Writes the machines' folders from the saved plan, with this release's templates.
+fn rewrite(out: &Path) -> anyhow::Result<Plan> {
+    let args = InitArgs {
+        out: out.to_owned(),
+        ..InitArgs::default()
+    };
+    Ok(plan_and_write(&args)?.0)
 }
+
+const UNAPPLIED: &str = "unapplied";
+const UNAPPLIED_TEXT: &str = "The next `holdfast cluster apply` also applies the cluster file.\n";

@@ -1,6 +1,7 @@
 /* Routes IPv4 packets between TUN devices, with delay, a rate limit and loss. Many kernels have no netem.
  *
  * usage: wan FD...    The host behind the Nth descriptor has an address that ends in N.
+ *        wan -b FD FD Passes all Ethernet frames between two TAP devices. LOSS must be 0.
  *
  * Each host has a link of its own to the first one; packets between the others pass at once. Each line of standard input
  * sets all links: ROUND_TRIP_SECONDS BYTES_PER_SECOND LOSS. The devices pass TCP segments in bundles of up to 64 KiB.
@@ -15,7 +16,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { MAX_HOSTS = 8, HEAD = sizeof(struct virtio_net_hdr), MAX_LEN = HEAD + 65536 };
+enum { MAX_HOSTS = 8, HEAD = sizeof(struct virtio_net_hdr), MAX_LEN = HEAD + 14 + 65536 };
 /* A large router buffer, so that a sender without restraint delays all others. */
 static const double MAX_QUEUE_SECONDS = 2;
 
@@ -35,7 +36,7 @@ static struct link {
 } links[MAX_HOSTS][MAX_HOSTS];
 static struct pollfd polled[MAX_HOSTS + 1];
 static double round_trip, rate = 1e12, loss;
-static int hosts;
+static int hosts, is_bridge;
 
 static char *bytes_of(struct packet *it) { return (char *)it + offsetof(struct packet, bundle); }
 
@@ -59,8 +60,8 @@ static int lose_segment(struct packet *it) {
 
 /* Returns 0 if the packet is dropped. */
 static int enqueue(int from, struct packet *it) {
-    int to = (int)(ntohl(it->ip.daddr) & 255) - 1;
-    if (it->ip.version != 4 || to < 0 || to >= hosts) return 0;
+    int to = is_bridge ? !from : (int)(ntohl(it->ip.daddr) & 255) - 1;
+    if (!is_bridge && (it->ip.version != 4 || to < 0 || to >= hosts)) return 0;
     struct link *link = &links[from][to];
     it->due = now();
     if (!from || !to) {
@@ -96,6 +97,7 @@ static int deliver(struct link *link, int to, double until) {
 }
 
 int main(int count, char **arguments) {
+    if ((is_bridge = count > 1 && *arguments[1] == '-')) count--, arguments++;
     if ((hosts = count - 1) > MAX_HOSTS) return 2;
     setbuf(stdin, NULL);
     for (int host = 0; host <= hosts; host++)

@@ -1,6 +1,6 @@
 """Builds the Debian roots that the machines share.
 
-"bare" has only apt, systemd, iproute2 and sudo. In "prepared", install-packages.sh has run, which saves a database machine a minute.
+"bare" has only apt, systemd, iproute2, sudo and a disabled sshd. In "prepared", install-packages.sh has run, which saves a database machine a minute.
 """
 
 import fcntl
@@ -17,14 +17,16 @@ PREPARE = """
 export PIP_CERT=/tmp/authorities.crt REQUESTS_CA_BUNDLE=/tmp/authorities.crt
 exec >/dev/null
 bash /tmp/install-packages.sh
+apt-get install -qqy --download-only --reinstall etcd-server
 apt-get install -qqy --download-only adduser ca-certificates haproxy keepalived curl rsync
 mkdir /mirror
 mv /var/cache/apt/archives/*.deb /mirror
-/opt/holdfast-patroni/bin/pip wheel -qq --use-pep517 --wheel-dir /mirror "$(cat /opt/holdfast-patroni/installed)"
+/opt/holdfast-patroni/bin/pip wheel -qq --use-pep517 --wheel-dir /mirror $(cat /opt/holdfast-patroni/installed)
 """
 CONFIGURE = """
 apt-get update -qq
 useradd --create-home --uid 1000 --shell /bin/bash admin
+systemctl disable --quiet ssh.service
 systemctl mask --quiet apt-daily.timer apt-daily-upgrade.timer console-getty.service
 """
 FILES = {
@@ -59,7 +61,7 @@ def cached_images(release):
 def bootstrap(release, image, *options):
     unused = "\n".join(f"path-exclude=/usr/share/{it}/*" for it in ["doc", "man", "locale"])
     run(
-        *["mmdebstrap", "--quiet", "--variant=apt", "--include=systemd,iproute2,sudo,passwd", *options],
+        *["mmdebstrap", "--quiet", "--variant=apt", "--include=systemd,iproute2,sudo,passwd,openssh-server", *options],
         f"--dpkgopt=force-unsafe-io\n{unused}",
         *[release, image, f"deb http://deb.debian.org/debian {release} main"],
         stdout=subprocess.DEVNULL,

@@ -3,10 +3,12 @@
 The test runs in mount, network and PID namespaces of its own, so it reaches no other host and leaves no process behind.
 """
 
+import fcntl
 import ipaddress
 import os
 import shutil
 import signal
+import struct
 import subprocess
 import time
 from pathlib import Path
@@ -37,6 +39,13 @@ ENTER = r"""#!/usr/bin/env bash
 read -r pid _ <"/proc/$(cat {work}/pid)/task/$(cat {work}/pid)/children"
 exec nsenter -t "$pid" -m -n -p env -i {environment} bash -c "cd; ${{*:-bash}}"
 """
+SSH_CONFIG = """User admin
+IdentityFile {work}/key
+UserKnownHostsFile /dev/null
+StrictHostKeyChecking no
+LogLevel ERROR
+"""
+TUNSETIFF, TAP_WITH_BUNDLES, TUNSETOFFLOAD, CHECKSUMS_AND_TSO = 0x400454CA, 0x5002, 0x400454D0, 7
 COMPUTER = "10.0.0.250"
 # Generous, because the machine may be busy. It only ends a test that would hang.
 DEADLINE_SECONDS = 300
@@ -84,6 +93,8 @@ class Lab:
         # These machines start with PostgreSQL, Patroni and etcd installed. All others start from the bare image.
         self.prepared = set()
         self.boots = 0
+        # The bridges of distant sites, by the start of their addresses.
+        self.switches, self.links = {}, []
         run("mount", "-t", "tmpfs", "tmpfs", "/run")
         for folder in ["home", "bin", "pids"]:
             (work / folder).mkdir()
@@ -111,6 +122,25 @@ class Lab:
         """Gives the operator the command and the package of the "current" or the "released" version."""
         self.do(f"rm -f holdfast_*.deb; ln ../{release}/*.deb .; ln -sf ../{release}/usr/bin/holdfast ../bin/")
 
+    def move_away(self, network, round_trip_ms):
+        """Machines that are created later with an address in this network, such as "10.0.1", are far from all others."""
+        switch, devices = self.switches.setdefault(network, f"switch{len(self.switches)}"), []
+        run("ip", "link", "add", switch, "up", "type", "bridge")
+        for end, bridge in [(f"{switch}-near", "switch"), (f"{switch}-far", switch)]:
+            devices.append(os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK))
+            fcntl.ioctl(devices[-1], TUNSETIFF, struct.pack("16sH22x", end.encode(), TAP_WITH_BUNDLES))
+            fcntl.ioctl(devices[-1], TUNSETOFFLOAD, CHECKSUMS_AND_TSO)
+            run("ip", "link", "set", end, "master", bridge, "txqueuelen", "20000", "up")
+        run("cc", "-O2", "-o", self.work / switch, REPOSITORY / "tests/lab/wan.c")
+        self.links.append(subprocess.Popen([self.work / switch, "-b", *map(str, devices)], pass_fds=devices, stdin=subprocess.PIPE, text=True))
+        print(round_trip_ms / 1000, 50e6, 0, file=self.links[-1].stdin, flush=True)
+
+    def use_openssh(self):
+        """`holdfast cluster` then logs in through real servers, on the machines that are installed later."""
+        run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.work / "key")
+        (self.work / "ssh-config").write_text(SSH_CONFIG.format(work=self.work))
+        self.environment["HOLDFAST_SSH"] = f"/usr/bin/ssh -F {self.work}/ssh-config"
+
     def add_name(self, name, address):
         """Makes the name resolve on all machines. The address is in 10.0.0.0/8, and is translated in a lab with IPv6."""
         self.addresses[name] = as_ipv6(address) if self.ipv6 else address
@@ -131,12 +161,14 @@ class Lab:
         for name, address in ({it: f"10.0.0.{int(it.removeprefix('m'))}" for it in names} | addresses).items():
             self.add_name(name, address)
             run("ip", "netns", "add", name)
-            run("ip", "link", "add", "name", name, "master", "switch", "type", "veth", "peer", "eth0", "netns", name)
+            switch = self.switches.get(address.rpartition(".")[0], "switch")
+            run("ip", "link", "add", "name", name, "master", switch, "type", "veth", "peer", "eth0", "netns", name)
             run("ip", "-n", name, "address", "add", *self.interface_address(name), "dev", "eth0")
             for link in ["lo", "eth0"]:
                 run("ip", "-n", name, "link", "set", link, "up")
             for disk in ["disk1", "disk2"]:
                 run("mount", "--mkdir", "-t", "tmpfs", "-o", "size=8G,mode=755", "tmpfs", self.work / name / disk)
+                self.empty_disk(name, disk)
             self.install_system(name)
             self.boot(name)
 
@@ -153,6 +185,9 @@ class Lab:
         run("mount", "--mkdir", "-t", "overlay", "-o", layers, "overlay", root)
         (root / "etc/hostname").write_text(f"{name}\n")
         (root / "etc/machine-id").write_text(os.urandom(16).hex() + "\n")
+        if "HOLDFAST_SSH" in self.environment:
+            run("install", "-D", "-m", "0644", self.work / "key.pub", root / "home/admin/.ssh/authorized_keys")
+            run("chroot", root, "systemctl", "enable", "--quiet", "ssh.service")
 
     def leave_free(self, name, mib):
         """Resizes the machine's system disk."""
@@ -160,8 +195,12 @@ class Lab:
         run("mount", "-o", f"remount,size={shutil.disk_usage(system).used + (mib << 20)}", system)
 
     def empty_disk(self, name, disk):
-        run("find", self.work / name / disk, "-mindepth", "1", "-delete")
-        os.chown(self.work / name / disk, 0, 0)
+        """Leaves it as mkfs does."""
+        folder = self.work / name / disk
+        run("find", folder, "-mindepth", "1", "-delete")
+        (folder / "lost+found").mkdir(0o700)
+        os.chown(folder, 0, 0)
+        folder.chmod(0o755)
 
     def root(self, name):
         return self.work / name / "root"

@@ -42,6 +42,7 @@ DEBIAN = {
     "postgres": ("initdb /usr/lib/postgresql/*/bin/initdb", "postgresql"),
     "restic": ("restic", "restic"),
     "s3cmd": ("s3cmd", "s3cmd"),
+    "ssh": ("ssh-keygen", "openssh-client"),
     "shellcheck": ("shellcheck", "shellcheck"),
     "xz": ("xz", "xz-utils"),
 }

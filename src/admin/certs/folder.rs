@@ -4,6 +4,7 @@
 //! authority-key.pem        the authority that issues, with its key
 //! authority-key-next.pem   the one that will replace it
 //! authority-old.pem        the one that it replaced, without its key
+//! authority-lost           exists while `cluster apply` must replace an authority whose key is lost
 //! secret, secret-next, secret-old     the same for the cluster's secret
 //! revoked                  who is not trusted any more
 //! replaced                 lines of `NEW OLD`: the serial numbers of certificates and of their predecessors
@@ -17,6 +18,7 @@
 //! change finds a certificate without its key at worst, and looks again.
 
 mod delegation;
+mod lost;
 
 use std::fs;
 use std::io::ErrorKind;

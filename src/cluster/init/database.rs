@@ -68,6 +68,10 @@ impl DatabaseSecrets {
         Ok(Self(files))
     }
 
+    pub(super) const fn files(&self) -> &BTreeMap<String, String> {
+        &self.0
+    }
+
     /// Writes certificates for the servers that have none, or that reuse the name of a forgotten server.
     pub(super) fn add_servers(
         &self,
@@ -131,7 +135,7 @@ impl DatabaseSecrets {
     }
 
     /// No value contains `@` or needs quoting: names are validated, and the rest is generated.
-    fn template_values(&self, plan: &Plan, machine: &Machine) -> [(&'static str, String); 13] {
+    fn template_values(&self, plan: &Plan, machine: &Machine) -> [(&'static str, String); 14] {
         let [holdfast, superuser, replication] = PASSWORDS.map(|it| self.0[it].trim().to_owned());
         let rules = |it: &Machine| {
             let network = format!(
@@ -153,6 +157,7 @@ impl DatabaseSecrets {
             ("@REVISION@", plan.server_changes.revision.to_string()),
             ("@CLUSTER_ID@", plan.id.to_string()),
             ("@ETCD_MEMBERS@", for_each_server(plan, ",", member)),
+            ("@ETCD_TIMING@\n", failover::etcd_timing(plan).to_owned()),
             (
                 "@ETCD_HOSTS@",
                 failover::etcd_hosts(

@@ -20,7 +20,7 @@ use super::machine::Machine;
 use super::plan::Plan;
 use crate::admin::certs::folder::{PRIVATE, write_changed};
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct EdgeArgs {
     /// Serve HTTPS on all machines, with this certificate (and its intermediates) and key, as PEM. Renew it with
     /// `holdfast admin https set`.
@@ -161,10 +161,17 @@ impl Edge {
     }
 }
 
+/// The name and text of the file with the HTTPS certificate and its key.
+pub(super) fn file(plan: &Plan) -> Option<(String, String)> {
+    plan.edge
+        .https
+        .then(|| (PAIR.to_owned(), plan.edge.pem.clone()))
+}
+
 /// Writes the files outside the machines' folders.
 pub(super) fn write(out: &Path, plan: &Plan) -> anyhow::Result<()> {
-    if plan.edge.https {
-        write_changed(&out.join(PAIR), &plan.edge.pem, PRIVATE)?;
+    if let Some((name, pem)) = file(plan) {
+        write_changed(&out.join(name), &pem, PRIVATE)?;
     }
     for region in plan.regions() {
         if let Some(address) = plan.edge.address(region).filter(|it| it.shared.is_none()) {
@@ -237,4 +244,4 @@ const fn scheme(is_https: bool) -> &'static str {
 }
 
 /// One file for the certificate and its key, so that they change together.
-const PAIR: &str = "https.pem";
+pub(super) const PAIR: &str = "https.pem";

@@ -16,6 +16,18 @@ pub(super) fn add_files(files: &mut Files) {
     );
 }
 
+/// etcd's defaults suit one network. Its manual asks for a heartbeat of about one round trip, and an election timeout
+/// of ten. These allow 200 ms, and keep an election within Patroni's `retry_timeout`.
+pub(super) fn etcd_timing(plan: &Plan) -> &'static str {
+    match plan.has_database_sites() {
+        true => {
+            "# In milliseconds, for sites up to 200 ms apart. All members need the same values.\n\
+             ETCD_HEARTBEAT_INTERVAL=200\nETCD_ELECTION_TIMEOUT=2000\n"
+        }
+        false => "",
+    }
+}
+
 /// Which members of etcd the machine's Patroni uses, as YAML.
 pub(super) fn etcd_hosts(plan: &Plan, machine: &Machine, all_hosts: &str) -> String {
     if !machine.database || plan.database_machines().len() != 2 {

@@ -6,14 +6,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use holdfast_types::FailureDomain;
+use holdfast_types::{FailureDomain, shell_word};
 
 use super::database::{MAX_CONNECTIONS, MEMBERSHIP, servers_setting};
 use super::edge;
 use super::machine::Machine;
 use super::plan::Plan;
+use super::plan_copy::{self, PlanCopy};
 use super::secrets::Secrets;
-use super::shell_word;
 use crate::admin::certs::folder::{PRIVATE, make_folder, read, write_changed};
 
 const INSTALL: &str = "install.sh";
@@ -29,13 +29,15 @@ impl Files {
     }
 
     /// Returns whether the machine must be installed again. A new cluster file is no reason: it is applied from
-    /// one machine only. Neither is a new node in [`MEMBERSHIP`], whose other changes show in other files too.
+    /// one machine only. Neither is a new node in [`MEMBERSHIP`], whose other changes show in other files too,
+    /// nor a new copy of the plan.
     fn write(&self, folder: &Path) -> anyhow::Result<bool> {
         let mut is_changed = false;
         for (path, text) in &self.0 {
             let file = folder.join(path);
-            is_changed |=
-                path != CLUSTER_FILE && path != MEMBERSHIP && read(&file)?.as_ref() != Some(text);
+            is_changed |= ![CLUSTER_FILE, MEMBERSHIP, plan_copy::ON_MACHINE]
+                .contains(&path.as_str())
+                && read(&file)?.as_ref() != Some(text);
             make_folder(file.parent().unwrap_or(folder))?;
             write_changed(&file, text, if path == INSTALL { 0o700 } else { PRIVATE })?;
         }
@@ -53,9 +55,13 @@ pub(super) fn write_all<'a>(
     plan: &'a Plan,
     secrets: &Secrets,
 ) -> anyhow::Result<Vec<&'a Machine>> {
-    let mut changed = Vec::new();
+    let (mut changed, copy) = (Vec::new(), PlanCopy::record(out, plan, secrets)?);
     for machine in plan.machines.iter().chain(plan.removed_servers()) {
-        if files(plan, machine, secrets)?.write(&folder_of(out, machine))? {
+        let mut files = files(plan, machine, secrets)?;
+        if plan.has_machine(&machine.name) {
+            files.add(plan_copy::ON_MACHINE, &copy.text_for(machine)?);
+        }
+        if files.write(&folder_of(out, machine))? {
             changed.push(machine);
         }
     }
@@ -75,7 +81,7 @@ fn files(plan: &Plan, machine: &Machine, secrets: &Secrets) -> anyhow::Result<Fi
         include_str!("templates/install-database.sh"),
     );
     edge::add_files(plan, machine, &mut files);
-    files.add("machine.sh", &install_variables(plan, machine));
+    files.add("machine.sh", &install_variables(plan, machine, secrets));
     files.add(
         "install-servers.sh",
         include_str!("templates/install-servers.sh"),
@@ -174,6 +180,12 @@ fn connections(plan: &Plan) -> usize {
     }
 }
 
+/// Whether `holdfast admin apply` has something to do after this change of the plan.
+pub(super) fn needs_cluster_file(saved: &Plan, plan: &Plan) -> bool {
+    let drives = |plan: &Plan| Vec::from_iter(plan.nodes().into_iter().map(|it| it.drives.clone()));
+    cluster_file(saved) != cluster_file(plan) || drives(saved) != drives(plan)
+}
+
 fn cluster_file(plan: &Plan) -> String {
     let mut text = "# For `holdfast admin apply`. Written by `holdfast cluster init`.\n".to_owned();
     let regions = plan.regions();
@@ -212,7 +224,7 @@ fn cluster_file(plan: &Plan) -> String {
     )
 }
 
-fn install_variables(plan: &Plan, machine: &Machine) -> String {
+fn install_variables(plan: &Plan, machine: &Machine, secrets: &Secrets) -> String {
     let etcd_url = |machine: &Machine, port: u16| format!("https://{}:{port}", machine.host());
     let others = plan
         .database_machines()
@@ -230,6 +242,10 @@ fn install_variables(plan: &Plan, machine: &Machine) -> String {
             plan.server_changes.revision.to_string(),
         ),
         ("shared_disk", plan.shared_disk.to_string()),
+        (
+            "has_new_authority",
+            secrets.certs.is_replacing_lost_authority().to_string(),
+        ),
         ("etcd_client_url", etcd_url(machine, 2379)),
         ("etcd_peer_url", etcd_url(machine, 2380)),
         ("etcd_other_urls", others.join(",")),

@@ -55,7 +55,7 @@ impl Plan {
     }
 
     /// In the plans of earlier releases, machines have no region of their own.
-    fn parse(text: &str) -> anyhow::Result<Self> {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         let mut plan: toml::Table = toml::from_str(text)?;
         let region = plan.get("region").context("it has no region")?.clone();
         let machines = plan.get_mut("machine").and_then(|it| it.as_array_mut());
@@ -327,7 +327,7 @@ pub(super) mod layout_as_text {
     }
 }
 
-const FILE: &str = "plan.toml";
+pub(super) const FILE: &str = "plan.toml";
 const HEADER: &str =
     "# Written by `holdfast cluster init`. Run that command again to change it.\n\n";
 pub(super) const START_OVER: &str =

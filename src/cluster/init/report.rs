@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use comfy_table::{Table, presets};
-use holdfast_types::{Layout, SizeRule};
+use holdfast_types::{Layout, SizeRule, shell_word};
 
 use super::folder::folder_of;
 use super::layout::{Failure, Topology};
 use super::machine::Machine;
 use super::plan::Plan;
-use super::{regions, shell_word, sites};
+use super::{regions, sites};
 
 pub(super) fn proposal(plan: &Plan, saved: Option<&Plan>) -> String {
     let mut parts = vec![machines(plan)];
@@ -262,13 +262,17 @@ pub(super) fn next_steps(
             "install.sh gets PostgreSQL and etcd with apt, and Patroni 4 from PyPI (Debian 12's is too old).\n",
         );
     }
-    match changed[..] {
-        [] => text.push_str(
-            "\nNo machine's settings changed. If you changed the layout or --protect, run:\n",
-        ),
-        [_] => text.push_str("\nWith the Holdfast package installed on the machine, run:\n"),
-        _ => text.push_str("\nWith the Holdfast package installed on each machine, run:\n"),
-    }
+    let folder = match out == Path::new("holdfast-cluster") {
+        true => String::new(),
+        false => format!(" --out {}", shell_word(&out.to_string_lossy())),
+    };
+    text.push_str(&format!(
+        "\nWith the Holdfast package in the current folder, run:\n  holdfast cluster apply{folder}\n"
+    ));
+    text.push_str(match changed[..] {
+        [] => "\nNo machine's settings changed. If you changed the layout or --protect, this does the same by hand:\n",
+        _ => "\nOr do the same by hand, with the package installed on the machines:\n",
+    });
     let appliers = appliers(plan, &changed);
     let unchanged = appliers.iter().filter(|it| !changed.contains(it));
     for machine in changed.iter().chain(unchanged) {
@@ -300,9 +304,11 @@ pub(super) fn next_steps(
         ));
     }
     if servers_change {
-        text.push_str("If no machine of the cluster is installed yet, give each first install.sh the option --new-database.\n");
+        text.push_str("If no machine of the cluster is installed yet, give `cluster apply` or each first install.sh the option --new-database.\n");
     } else if saved.is_some() {
-        text.push_str("First run the commands that earlier runs printed, if you have not yet.\n");
+        text.push_str(
+            "By hand, first run the commands that earlier runs printed, if you have not yet.\n",
+        );
     }
     for machine in leaving.iter().filter(|it| !plan.has_machine(&it.name)) {
         text.push_str(&format!(

@@ -139,7 +139,7 @@ pub(super) fn check_unused(out: &Path) -> anyhow::Result<()> {
     ensure!(
         entries.next().is_none(),
         "{} is not empty and has no plan.toml. For a new cluster, name a new folder with --out. \
-         For an existing cluster, restore plan.toml from your backup",
+         For an existing cluster, restore plan.toml from your backup, or {RECOVER}",
         out.display()
     );
     Ok(())
@@ -149,7 +149,7 @@ pub(super) fn check_unused(out: &Path) -> anyhow::Result<()> {
 pub(super) fn read_existing(file: &Path) -> anyhow::Result<String> {
     let Some(text) = read(file)? else {
         bail!(
-            "{} is missing. A new one would not match the installed machines: restore it from your backup",
+            "{} is missing. A new one would not match the installed machines: restore it from your backup, or {RECOVER}",
             file.display()
         );
     };
@@ -157,6 +157,7 @@ pub(super) fn read_existing(file: &Path) -> anyhow::Result<String> {
 }
 
 pub(super) const ENVIRONMENT: &str = "environment";
-const CERTS: &str = "certs";
-const DATABASE: &str = "database";
+pub(super) const CERTS: &str = "certs";
+pub(super) const DATABASE: &str = "database";
+const RECOVER: &str = "move the folder away and run `holdfast cluster recover MACHINE`";
 const URL: &str = "HOLDFAST_METADATA_URL";

@@ -39,7 +39,9 @@ impl Out {
     fn init_with(&self, words: &[&str]) -> Result<String, String> {
         let start = ["init", "--out", self.0.path().to_str().unwrap()];
         let line = Line::try_parse_from(start.iter().chain(words)).map_err(|it| it.to_string())?;
-        plan_and_write(&line.args).map_err(|error| format!("{error:#}"))
+        plan_and_write(&line.args)
+            .map(|it| it.1)
+            .map_err(|error| format!("{error:#}"))
     }
 
     fn init(&self, line: &str) -> Result<String, String> {
@@ -251,9 +253,15 @@ fn another_run_keeps_all_secrets_and_adds_a_machine() {
     );
     let second = out.files();
     for (path, text) in &first {
-        let lists_machines = ["cluster.toml", "plan.toml", "membership.json"]
-            .iter()
-            .any(|it| path.ends_with(it));
+        let lists_machines = [
+            "cluster.toml",
+            "plan.toml",
+            "membership.json",
+            "plan-copy",
+            "history",
+        ]
+        .iter()
+        .any(|it| path.ends_with(it));
         assert_eq!(second[path] != *text, lists_machines, "{}", path.display());
     }
     assert_eq!(

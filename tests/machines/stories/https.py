@@ -22,6 +22,7 @@ class Story(BaseStory):
             self.holder_of_the_address_is_killed,
             self.certificate_is_replaced_while_a_machine_is_off,
             self.fifth_machine_joins,
+            self.debian_updates_haproxy,
             self.address_leaves_a_hanging_haproxy,
             self.own_balancer_takes_over,
         ]
@@ -127,11 +128,17 @@ class Story(BaseStory):
         self.lab.debian = "bookworm"
         self.lab.create("m5")
         self.lab.do(self.page("three-machines.md").blocks("Add a machine")[0].replace("m4", "m5").replace(self.lab.address("m4"), self.lab.address("m5")))
-        self.install(*FOUR)
         for name in [*FOUR, "m5"]:
             assert self.has_current_certificate(name), name
         requests = f"curl -sgk https://{self.lab.host('m5')}:9001/metrics | grep '^holdfast.*GetObject'"
         self.wait_for(f"{self.get}; ip netns exec m5 {requests}")
+
+    def debian_updates_haproxy(self):
+        holder = self.holder()
+        program = "sudo readlink /proc/$(sudo systemctl show --value --property MainPID holdfast-haproxy)/exe"
+        self.lab.do("sudo apt-get update; sudo apt-get install -y --reinstall haproxy", holder)
+        wait_until("the new program runs", lambda: self.lab.do(program, holder) == "/usr/sbin/haproxy\n")
+        self.address_serves()
 
     def address_leaves_a_hanging_haproxy(self):
         holder = self.holder()

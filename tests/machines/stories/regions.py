@@ -39,10 +39,7 @@ class Story(BaseStory):
     def machines_are_upgraded(self):
         self.lab.use("current")
         with self.load(*THREE, pause=3) as load:
-            for name in THREE:
-                self.lab.do(f"scp holdfast_*.deb {name}:; ssh {name} sudo apt-get install -y ./holdfast_*.deb")
-                load.wait_for_write(self.lab.host(name))
-                self.wait_for_drives(name)
+            assert self.lab.do("holdfast cluster apply").count("with a restart of Holdfast") == 3
         load.report("the upgrade")
 
     def new_machines_boot(self):

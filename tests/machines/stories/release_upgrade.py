@@ -50,13 +50,10 @@ class Story(BaseStory):
         self.follow(PAGE, "2. Take a backup")
         lab.use("current")
         with self.load(*THREE, pause=3) as load:
-            self.follow(PAGE, "3. Upgrade one machine")
-            self.wait_for(page.section("4. Wait until it serves"))
-            for name in ["m2", "m3"]:
-                lab.do(page.section("5. Upgrade the other machines").replace("m2", name))
-                load.wait_for_write(lab.host(name))
-                self.wait_for_drives(name)
+            assert self.follow("cluster-folder.md", "Apply it").count("upgrade from 0.16.0") == 6
+            assert self.follow(PAGE, "3. Upgrade the machines").count("without a restart") == 3
         load.report("the upgrade")
+        assert not [it for it in load.failures if ": 503 " in it]
         self.follow_until_over(PAGE)
         self.all_run_the_operators_release()
         for name in THREE:
@@ -82,7 +79,6 @@ class Story(BaseStory):
         self.serves("m3")
         lab.boot(leader)
         self.programs_work(leader)
-        assert not self.page(PAGE).untested()
 
     def old_folder_restores_the_old_programs(self):
         self.wait_for_database("m1")
@@ -110,7 +106,13 @@ class Story(BaseStory):
         self.serves("m1")
 
     def machines_are_upgraded_again(self):
-        self.install("m2", "m1", "m3")
+        lab, page = self.lab, self.page(PAGE)
+        self.install("m2")
+        self.follow(PAGE, "Upgrade one machine")
+        self.wait_for(page.section("Wait until it serves"))
+        lab.do(page.section("Upgrade the other machines").replace("m2", "m3"))
+        assert not page.untested()
+        self.update("m1", "m3")
         for name in THREE:
             self.has_packaged_programs(name)
         self.all_run_the_operators_release()

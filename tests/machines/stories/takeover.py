@@ -114,9 +114,10 @@ class Story(SitesStory):
         self.wait_for(self.page(LOST_SITE).section("5a. Declare the region up"), text="no replication backlog")
 
     def moves_the_leader(self):
-        # A newly installed machine of the preferred site takes the lead by itself.
+        # The reinstalled machine of the preferred site has decided not to take the lead.
         self.wait_for("sudo test -e /var/lib/holdfast-database/has-led", "e1")
-        self.wait_for_database("e1", servers=2)
+        assert self.wait_for_database("e1", servers=2) == "w1"
+        self.lab.do("sudo holdfast-database move-leader east", "e1")
         self.follow("failover.md", "Move the leader")
         assert self.wait_for_database("e1", servers=2) == "w1"
         self.serves("e1")

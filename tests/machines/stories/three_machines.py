@@ -70,13 +70,10 @@ class Story(BaseStory):
 
     def three_machines_serve(self):
         lab = self.lab
-        self.install(*THREE)
-        # `apply` waits too, but for only two minutes.
-        self.wait_for("sudo holdfast admin node list", "m1")
-        self.follow(PAGE, "3. Start the cluster")
+        assert "All machines have the plan" in self.follow(PAGE, "2. Install the machines")
+        assert self.follow(PAGE, "3. Use it").endswith("hello\n")
         for name in THREE:
-            self.wait_for("sudo holdfast admin ready --writes", name)
-        assert self.follow(PAGE, "4. Use it").endswith("hello\n")
+            assert lab.do("sudo grep -rlsD skip SECRET_KEY= /home /root /tmp /var/tmp /run/holdfast* || true", name) == ""
         self.bucket = Bucket("photos", (lab.home / "holdfast-cluster/root-key.env").read_text())
         self.bucket.objects["hello.txt"] = b"hello\n"
         # The running cluster agrees with the proposal.
@@ -171,6 +168,8 @@ class Story(BaseStory):
         self.shows_symptom(DRIVE, "drive /srv/disk1 on node m2 is missing")
         self.serves("m2")
         drive = self.missing_drive(page.section("1. Find the drive"), "m2:/srv/disk1")
+        refusal = lab.attempt(page.section("3. Replace the drive").replace("DRIVE", drive)).stdout
+        lab.do(re.search("`(sudo chown .*?)`", refusal)[1] + "; test $(stat -c %U /srv/disk1) = holdfast; sudo chown root: /srv/disk1", "m2")
         self.follow(DRIVE, "2. Mount an empty disk")
         assert "no object is lost" in lab.do(page.section("3. Replace the drive").replace("DRIVE", drive))
         self.wait_until_empty(page.section("4. Follow the repair"), drive)

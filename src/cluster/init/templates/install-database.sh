@@ -63,7 +63,7 @@ must_join() {
     member=$(etcd_member "$members")
     # Only a member that has run has a client address.
     [ -z "$member" ] || [[ $member = *"$etcd_client_url"* ]] || return 1
-    echo "$name was reinstalled: it joins the database cluster again."
+    echo "$name was reinstalled: it joins the database cluster again, and the leader stays where it is."
 }
 
 refuse_second_database() {
@@ -77,13 +77,24 @@ refuse_second_database() {
 
 etcd_is_healthy() { endpoints=$etcd_client_url ask_etcd endpoint health >/dev/null 2>&1; }
 
+# Without this member, etcd needs the others. Former servers don't count: they may be dead.
+print_etcd_obstacles() {
+    local entry server host members
+    etcd_is_healthy && members=$(endpoints=$etcd_client_url ask_etcd member list 2>/dev/null) || return 0
+    for entry in "${planned_servers[@]}"; do
+        read -r server host _ <<<"$entry"
+        [[ $members != *"https://$host:2379"* ]] || endpoints=https://$host:2379 ask_etcd endpoint health >/dev/null 2>&1 ||
+            echo "obstacle: etcd does not work on $server, and would lose its majority"
+    done
+}
+
 start_member() {
     local was_healthy=false
     if systemctl is-active --quiet holdfast-etcd && etcd_is_healthy; then was_healthy=true; fi
     start holdfast-etcd
     [ "$was_healthy" = false ] || retry retry etcd_is_healthy ||
         fail "etcd does not work after its restart. Before you install another machine, check: journalctl -u holdfast-etcd"
-    # A reload keeps the leader in place. `systemctl reload` needs /bin/kill, which a minimal Debian lacks.
+    # A reload keeps the leader in place. `systemctl reload` may fail if the unit was edited.
     if [ -e "$ORIGINALS/restart-patroni-settings" ] && systemctl is-active --quiet holdfast-patroni; then
         systemctl kill --kill-whom=main --signal=HUP holdfast-patroni
     fi
@@ -156,7 +167,10 @@ install_database() {
         needs_restart holdfast-patroni
     fi
     put etc/holdfast/database/patroni.yaml postgres 0600 patroni-settings
-    put etc/systemd/system/holdfast-patroni.service root 0644 holdfast-patroni
+    # A restart would move the leader.
+    ! would_restart holdfast-patroni etc/systemd/system/holdfast-patroni.service || [ -e "$ORIGINALS/restart-holdfast-patroni" ] ||
+        echo "The unit holdfast-patroni has changed. That takes full effect at its next start, such as after a reboot."
+    put etc/systemd/system/holdfast-patroni.service root 0644
     put usr/local/sbin/holdfast-patronictl root 0755
     [ -z "$deploy_programs" ] || "$deploy_programs"
     put etc/systemd/system/holdfast-membership.service root 0644

@@ -2,10 +2,14 @@
 # Installs this folder on the machine that it was written for, and starts the services. Run it as root.
 # Running it again is safe: it keeps all data and every file that you edited on the machine.
 #
-# usage: install.sh [--finish | --new-database]
+# usage: install.sh [--finish | --new-database | --check | --trust]
+#   --finish        drop former database servers from the settings, once they have left
+#   --new-database  create an empty database instead of joining one
+#   --check         change nothing, and print what would restart
+#   --trust         only trust this folder's authorities
 set -euo pipefail
 # Some files are adapted to the state of the cluster, in a private copy of the folder.
-copy=$(mktemp -d)
+copy=$(mktemp -d -p /run 2>/dev/null || mktemp -d)
 trap 'rm -rf "$copy"' EXIT
 cp -r "$(dirname "$(readlink -f "$0")")" "$copy/folder"
 cd "$copy/folder"
@@ -13,8 +17,8 @@ PATH=$PATH:/usr/sbin:/sbin
 umask 022
 
 # Set by machine.sh.
-declare cluster_id name address shared_disk runs_holdfast is_server
-declare -a drives
+declare cluster_id name address shared_disk runs_holdfast is_server has_new_authority
+declare -a drives leaving_servers
 # shellcheck source=/dev/null
 . ./machine.sh
 # shellcheck source=src/cluster/init/templates/install-database.sh
@@ -35,9 +39,9 @@ fail() {
 }
 
 case "$*" in
-"" | --finish) new_database=false ;;
+"" | --finish | --check | --trust) new_database=false ;;
 --new-database) new_database=true ;;
-*) fail "usage: install.sh [--finish | --new-database]" ;;
+*) fail "usage: install.sh [--finish | --new-database | --check | --trust]" ;;
 esac
 
 is_installed() { [ -e "$IDENTITY" ]; }
@@ -55,7 +59,8 @@ check_machine() {
     if is_installed; then
         [ "$(head -n 1 "$IDENTITY")" = "$cluster_id $name" ] ||
             fail "this machine belongs to another cluster than this folder. To change a cluster, run" \
-                "'holdfast cluster init' with the folder that created it. Nothing was changed."
+                "'holdfast cluster init' with the folder that created it, which 'holdfast cluster recover' can rebuild." \
+                "Nothing was changed."
         [ -d /etc/holdfast/database ] || check_database_ports
         return
     fi
@@ -158,9 +163,67 @@ start() {
     rm -f "$ORIGINALS/restart-$1"
 }
 
+# would_restart SERVICE FILE...
+would_restart() {
+    local file
+    systemctl is-active --quiet "$1" || return 1
+    [ ! -e "$ORIGINALS/restart-$1" ] || return 0
+    for file in "${@:2}"; do
+        # The file of an earlier install may have been edited, or deleted.
+        [ ! -e "$file" ] || { [ -e "/$file" ] && cmp -s "$file" "$ORIGINALS/${file//\//_}"; } || return 0
+    done
+    return 1
+}
+
+# `holdfast cluster apply` reads these lines.
+print_check() {
+    local server
+    ! would_restart holdfast-cluster etc/holdfast/{environment,holdfast.toml} || echo "restarts: holdfast-cluster"
+    if would_restart holdfast-etcd etc/holdfast/{database-authority.pem,database/etcd.env} etc/systemd/system/holdfast-etcd.service; then
+        echo "restarts: holdfast-etcd"
+        print_etcd_obstacles
+    fi
+    for server in "${leaving_servers[@]}"; do echo "leaving: ${server%% *}"; done
+}
+
+has_newer_certificates() {
+    local revision=etc/holdfast/peers/revision
+    [ -s "/$revision" ] && [ "$(cut -d ' ' -f 1 "/$revision")" -gt "$(cut -d ' ' -f 1 "$revision")" ]
+}
+
+trust_authorities() {
+    [ -d /etc/holdfast/peers ] && [ "$runs_holdfast" = true ] || return 0
+    ! has_newer_certificates ||
+        fail "the certificates on $name are newer than this folder's. Correct the clock where you ran 'holdfast cluster recover'," \
+            "and recover the folder again"
+    replace etc/holdfast/peers/authority.pem /etc/holdfast/peers/authority.pem holdfast 0600
+    echo "$name trusts the new authority."
+}
+
+# The other machines would refuse a certificate from an authority that they don't know.
+check_trust() {
+    local file=etc/holdfast/peers/authority.pem
+    [ "$has_new_authority" = false ] || [ ! -e "/$file" ] || [ ! -e "$file" ] || cmp -s "$file" "/$file" ||
+        fail "this folder was recovered, and the machines don't trust its authority yet: run 'holdfast cluster apply'." \
+            "Nothing was changed."
+}
+
+# For `holdfast cluster recover`. The first line is "revision = NUMBER".
+save_plan() {
+    local file=etc/holdfast/plan-copy installed planned
+    [ -e "$file" ] || return 0
+    installed=$(sed -n '1s/^revision = \([0-9]*\)$/\1/p' "/$file" 2>/dev/null || true)
+    read -r _ _ planned <"$file"
+    if [ "${installed:-0}" -gt "$planned" ] && [ -z "${HOLDFAST_BY_APPLY:-}" ]; then
+        echo "warning: this folder is from an older plan than the one that $name had. Install the current folder." >&2
+    else
+        replace "$file" "/$file" root 0600
+    fi
+}
+
 install_certificates() {
-    local file revision=etc/holdfast/peers/revision
-    if [ -s "/$revision" ] && [ "$(cut -d ' ' -f 1 "/$revision")" -gt "$(cut -d ' ' -f 1 "$revision")" ]; then
+    local file
+    if has_newer_certificates; then
         echo "warning: the certificates and revocations on this machine are newer than this folder's, and are kept." >&2
         return
     fi
@@ -231,14 +294,23 @@ was_serving() {
 }
 
 check_machine
-check_clock
 check_revision
-find_database_programs
+if [ "$*" = --trust ]; then
+    trust_authorities
+    exit
+fi
 find_leaving_servers
 [ "$*" != --finish ] || finish_change
 add_leaving_servers
 if [ "$runs_holdfast" = true ]; then check_shared_address; else drives=(); fi
 check_drives
+if [ "$*" = --check ]; then
+    print_check
+    exit
+fi
+check_clock
+check_trust
+find_database_programs
 prepare_drives
 if ! is_installed; then
     install -d -m 0700 "$ORIGINALS"
@@ -246,6 +318,7 @@ if ! is_installed; then
     echo "$cluster_id $name" >"$IDENTITY.tmp"
     mv "$IDENTITY.tmp" "$IDENTITY"
 fi
+save_plan
 install_database
 if [ "$runs_holdfast" = true ]; then
     serving_process=
@@ -258,4 +331,4 @@ if [ "$runs_holdfast" = true ]; then
 fi
 record_revision
 echo "$name is installed and its services are started. Its log: journalctl -u 'holdfast*'"
-print_next_step
+[ -n "${HOLDFAST_BY_APPLY:-}" ] || print_next_step

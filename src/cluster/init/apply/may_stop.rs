@@ -1,0 +1,131 @@
+//! Asks the cluster whether a machine may restart its storage node and its member of etcd.
+
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use holdfast_admin_api::nodes::{NodeStopView, NodesView};
+use holdfast_admin_api::status::StatusView;
+use holdfast_admin_api::units::count;
+
+use super::Run;
+use super::target::Target;
+
+enum Answer {
+    MayStop,
+    MustWait(String),
+    /// No machine of the region could say, for this reason.
+    Unknown(String),
+}
+
+impl Run<'_> {
+    pub(super) fn wait_until_it_may_stop(
+        &self,
+        target: &Target<'_>,
+        stops_node: bool,
+    ) -> anyhow::Result<()> {
+        if self.args.force {
+            return Ok(());
+        }
+        let mut answered = Instant::now();
+        let obstacle = self.wait(|| {
+            if target.check.restarts_etcd
+                && let Some(obstacle) = target.run_check(&self.args.out)?.etcd_obstacle
+            {
+                return Ok(Some(obstacle));
+            }
+            if !stops_node || !target.is_node(self.plan) {
+                return Ok(None);
+            }
+            Ok(match self.ask(target) {
+                Answer::MayStop => None,
+                Answer::MustWait(reason) => {
+                    answered = Instant::now();
+                    Some(reason)
+                }
+                // The restart may be what brings the region back.
+                Answer::Unknown(_)
+                    if answered.elapsed() > LONGEST_FAILOVER && !self.is_served(target) =>
+                {
+                    println!(
+                        "No machine of {} serves, so a restart interrupts nothing.",
+                        target.machine.region
+                    );
+                    None
+                }
+                Answer::Unknown(cause) => Some(cause),
+            })
+        })?;
+        if let Some(obstacle) = obstacle {
+            bail!(
+                "{} may not restart: {obstacle}. It and the following machines are left as they are. Run this command \
+                 again when `holdfast admin status` is healthy, or accept an interruption with --force",
+                target.machine.name
+            );
+        }
+        Ok(())
+    }
+
+    /// During an upgrade, only some machines may have `may-stop`.
+    fn ask(&self, target: &Target<'_>) -> Answer {
+        let name = &target.machine.name;
+        let members = || {
+            self.nodes_in(&target.machine.region)
+                .filter(|it| it.is_running())
+        };
+        let view = members().find_map(|it| {
+            it.host
+                .admin::<NodeStopView>(&["node", "may-stop", name])
+                .ok()
+        });
+        match view {
+            Some(view) if view.may_stop => return Answer::MayStop,
+            Some(view) => return Answer::MustWait(view.reasons.join("; ")),
+            None => {}
+        }
+        let mut cause = String::new();
+        for member in members() {
+            match member.host.admin::<StatusView>(&["status"]) {
+                Ok(status) => {
+                    return obstacle_in(&status, name).map_or(Answer::MayStop, Answer::MustWait);
+                }
+                Err(error) => cause = format!("{} has no status: {error}", member.machine.name),
+            }
+        }
+        Answer::Unknown(cause)
+    }
+
+    fn is_served(&self, target: &Target<'_>) -> bool {
+        let mut members = self.nodes_in(&target.machine.region);
+        members.any(|it| it.host.query(&["admin", "ready"], &[]).is_ok())
+    }
+
+    pub(super) fn is_online(&self, name: &str) -> bool {
+        let members = self.targets.iter().filter(|it| it.is_running());
+        let mut lists = members.filter_map(|it| it.host.admin::<NodesView>(&["node", "list"]).ok());
+        lists.any(|list| list.nodes.iter().any(|it| it.name == name && it.online))
+    }
+}
+
+/// For releases before 0.19.0, and for a node that the cluster does not have yet. It requires full redundancy.
+fn obstacle_in(status: &StatusView, name: &str) -> Option<String> {
+    if !status.nodes.iter().any(|it| it.name == name && it.online) {
+        return None;
+    }
+    let mut others = status.drives.iter().filter(|it| it.node != name);
+    if let Some(drive) = others.find(|it| !it.state.readable()) {
+        return Some(format!(
+            "drive {} on {} is {}",
+            drive.path, drive.node, drive.state
+        ));
+    }
+    match &status.at_risk {
+        None => Some("the blobs at risk are not counted yet".to_owned()),
+        Some(risk) if risk.at_risk > risk.unreadable => {
+            Some(format!("{} at risk", count(risk.at_risk, "blob")))
+        }
+        Some(_) => None,
+    }
+}
+
+/// The database has a new leader within this time.
+const LONGEST_FAILOVER: Duration = Duration::from_secs(40);

@@ -1,0 +1,215 @@
+//! One machine of a run: what it has, what it needs, and the steps that change it.
+
+use std::cmp::Ordering;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+
+use super::ApplyArgs;
+use crate::cluster::init::folder::folder_of;
+use crate::cluster::init::machine::Machine;
+use crate::cluster::init::plan::Plan;
+use crate::cluster::init::ssh::{Host, Installation, Ssh};
+
+pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+pub(super) struct Target<'a> {
+    pub(super) machine: &'a Machine,
+    pub(super) host: Host<'a>,
+    pub(super) installation: Installation,
+    pub(super) check: Check,
+    /// The length of its plan's history when the run began.
+    pub(super) revision: usize,
+    /// The package to install, if the machine lacks this release.
+    package: Option<PathBuf>,
+}
+
+/// What `install.sh --check` reports.
+#[derive(Debug, Default)]
+pub(super) struct Check {
+    restarts_holdfast: bool,
+    pub(super) restarts_etcd: bool,
+    /// Why its member of etcd may not restart now.
+    pub(super) etcd_obstacle: Option<String>,
+    /// The former database servers that its settings still name.
+    pub(super) leaving: Vec<String>,
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn examine(
+        machine: &'a Machine,
+        plan: &Plan,
+        history: &[String],
+        ssh: &'a Ssh,
+        args: &ApplyArgs,
+    ) -> anyhow::Result<Self> {
+        let name = &machine.name;
+        let host = ssh.connect_to("", machine);
+        let host = host.map_err(|error| match plan.has_machine(name) {
+            true => anyhow::anyhow!("{error:#}. If it is down, add --skip {name}"),
+            false => error,
+        })?;
+        let installation = host.installation(name, &machine.drives)?;
+        if let Some((cluster, known_as)) = &installation.identity {
+            ensure!(
+                *cluster == plan.id.to_string(),
+                "{name} belongs to another cluster than {}: name the right folder with --out",
+                args.out.display()
+            );
+            ensure!(
+                known_as == name,
+                "the machine with the address of {name} is installed as {known_as}"
+            );
+        }
+        // A damaged copy is replaced.
+        let copy = installation.copy().ok().flatten();
+        let installed = copy.map(|it| it.history).unwrap_or_default();
+        ensure!(
+            args.overwrite || history.starts_with(&installed),
+            "{name} has changes that {} lacks, from another copy of that folder. Use that copy, or move this one away \
+             and run `holdfast cluster recover {name}`",
+            args.out.display()
+        );
+        let mut target = Self {
+            package: package_for(name, &installation, &args.packages)?,
+            check: Check::default(),
+            revision: installed.len(),
+            machine,
+            host,
+            installation,
+        };
+        target.check = target.run_check(&args.out)?;
+        Ok(target)
+    }
+
+    /// `install.sh` needs the package, so a new machine is checked only when it is installed.
+    pub(super) fn run_check(&self, out: &Path) -> anyhow::Result<Check> {
+        if self.installation.version.is_none() {
+            return Ok(Check::default());
+        }
+        let report = self
+            .host
+            .query(&["install", "--check"], &self.archive(out)?);
+        let report = report.with_context(|| self.machine.name.clone())?;
+        let values = |kind| {
+            report
+                .lines()
+                .filter_map(move |it| it.strip_prefix(kind))
+                .map(str::to_owned)
+        };
+        Ok(Check {
+            restarts_holdfast: values("restarts: ").any(|it| it == "holdfast-cluster"),
+            restarts_etcd: values("restarts: ").any(|it| it == "holdfast-etcd"),
+            etcd_obstacle: values("obstacle: ").next(),
+            leaving: values("leaving: ").collect(),
+        })
+    }
+
+    pub(super) const fn is_installed(&self) -> bool {
+        self.installation.identity.is_some()
+    }
+
+    /// Whether Holdfast itself runs there.
+    pub(super) const fn is_running(&self) -> bool {
+        self.installation.is_running
+    }
+
+    pub(super) fn is_node(&self, plan: &Plan) -> bool {
+        plan.nodes().contains(&self.machine)
+    }
+
+    pub(super) const fn restarts_holdfast(&self) -> bool {
+        self.is_running() && (self.package.is_some() || self.check.restarts_holdfast)
+    }
+
+    pub(super) fn change(&self) -> String {
+        let action = match (&self.installation.version, &self.package) {
+            _ if !self.is_installed() => return "first installation".to_owned(),
+            (Some(version), Some(_)) => format!("upgrade from {version} to {VERSION}"),
+            _ => "update".to_owned(),
+        };
+        let restarts = match (self.restarts_holdfast(), self.check.restarts_etcd) {
+            (true, true) => "with a restart of Holdfast and etcd",
+            (true, false) => "with a restart of Holdfast",
+            (false, true) => "with a restart of etcd",
+            (false, false) => "without a restart",
+        };
+        format!("{action}, {restarts}")
+    }
+
+    pub(super) fn install_package(&mut self) -> anyhow::Result<()> {
+        let Some(file) = self.package.take() else {
+            return Ok(());
+        };
+        println!("Installing {}", file.display());
+        let package =
+            File::open(&file).with_context(|| format!("can't read {}", file.display()))?;
+        self.require(self.host.perform(&["package", VERSION], package)?)
+    }
+
+    pub(super) fn install(&self, out: &Path, options: &[&str]) -> anyhow::Result<()> {
+        let (action, archive) = ([&["install"], options].concat(), self.archive(out)?);
+        self.require(self.host.perform(&action, archive.as_slice())?)
+    }
+
+    pub(super) fn note_installed(&mut self, plan: &Plan, out: &Path) -> anyhow::Result<()> {
+        self.installation.identity = Some((plan.id.to_string(), self.machine.name.clone()));
+        self.installation.version = Some(VERSION.to_owned());
+        self.installation.is_running = self.is_node(plan);
+        // A new machine may have found former database servers.
+        self.check = match plan.server_changes.former.is_empty() {
+            true => Check::default(),
+            false => self.run_check(out)?,
+        };
+        Ok(())
+    }
+
+    fn require(&self, has_succeeded: bool) -> anyhow::Result<()> {
+        ensure!(
+            has_succeeded,
+            "stopped at {}, and left the following machines as they are. Fix the cause above, then run this command again",
+            self.machine.name
+        );
+        Ok(())
+    }
+
+    fn archive(&self, out: &Path) -> anyhow::Result<Vec<u8>> {
+        let (folder, mut archive) = (folder_of(out, self.machine), tar::Builder::new(Vec::new()));
+        let packed = archive
+            .append_dir_all(".", &folder)
+            .and_then(|()| archive.into_inner());
+        packed.with_context(|| format!("can't read {}", folder.display()))
+    }
+}
+
+/// The folder may have settings that an older release refuses, and lack those that a newer one needs.
+fn package_for(
+    name: &str,
+    installation: &Installation,
+    packages: &Path,
+) -> anyhow::Result<Option<PathBuf>> {
+    let numbers =
+        |version: &str| Vec::from_iter(version.split('.').map(|it| it.parse::<u64>().ok()));
+    let has = match &installation.version {
+        None => "does not have Holdfast".to_owned(),
+        Some(version) => match numbers(version).cmp(&numbers(VERSION)) {
+            Ordering::Equal => return Ok(None),
+            Ordering::Less => format!("has release {version}"),
+            Ordering::Greater => bail!(
+                "{name} has release {version}, and this command is {VERSION}: use the command of {version}. For a \
+                 downgrade, follow runbooks/upgrade.md"
+            ),
+        },
+    };
+    let file = packages.join(format!(
+        "holdfast_{VERSION}_{}.deb",
+        installation.architecture
+    ));
+    ensure!(
+        file.exists(),
+        "{name} {has}, and {} is missing: put that package there, or name its folder with --packages",
+        file.display()
+    );
+    Ok(Some(file))
+}

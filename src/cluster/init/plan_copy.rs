@@ -1,0 +1,102 @@
+//! The copy of the folder that each machine keeps, and the history that orders such copies.
+//!
+//! A machine's copy has the plan, and only secrets whose rights that machine has anyway. None has the authority's key.
+//! The history has a digest of each state of the folder, oldest first. A folder may change a machine if its history
+//! continues that of the machine's copy. So an old backup, or a second operator's folder, can't undo a change.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::Context;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::edge;
+use super::machine::Machine;
+use super::plan::{self, Plan};
+use super::secrets::{DATABASE, ENVIRONMENT, Secrets, read_existing};
+use crate::admin::certs::folder::{PRIVATE, read, write_changed};
+
+/// Where a machine keeps its copy, below `/`.
+pub(super) const ON_MACHINE: &str = "etc/holdfast/plan-copy";
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct PlanCopy {
+    /// The length of the history, on the first line for `install.sh`.
+    revision: usize,
+    pub(super) history: Vec<String>,
+    /// The certificates of the authorities that the machines trust.
+    pub(super) authorities: String,
+    pub(super) revoked: String,
+    /// By their path in the folder.
+    pub(super) files: BTreeMap<String, String>,
+}
+
+impl PlanCopy {
+    /// Copies the folder `out`, and adds its state to its history.
+    pub(super) fn record(out: &Path, plan: &Plan, secrets: &Secrets) -> anyhow::Result<Self> {
+        let mut files = BTreeMap::from([
+            (plan::FILE.to_owned(), read_existing(&out.join(plan::FILE))?),
+            (ENVIRONMENT.to_owned(), secrets.environment.clone()),
+        ]);
+        files.extend(edge::file(plan));
+        for (name, text) in secrets.database.iter().flat_map(|it| it.files()) {
+            files.insert(format!("{DATABASE}/{name}"), text.clone());
+        }
+        let (authorities, revoked) = secrets.certs.trust()?;
+        let state = Sha256::digest(serde_json::to_vec(&(&files, &authorities, &revoked))?);
+        let (state, mut history) = (hex::encode(&state[..8]), read_history(out)?);
+        if history.last() != Some(&state) {
+            history.push(state);
+            write_history(out, &history)?;
+        }
+        Ok(Self {
+            revision: history.len(),
+            history,
+            authorities,
+            revoked,
+            files,
+        })
+    }
+
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        // The parser's message would quote a line, which may be a secret.
+        let copy = toml::from_str(text).ok();
+        copy.with_context(|| format!("/{ON_MACHINE} is damaged"))
+    }
+
+    pub(super) fn plan(&self) -> anyhow::Result<Plan> {
+        let text = self.files.get(plan::FILE);
+        Plan::parse(text.with_context(|| format!("/{ON_MACHINE} has no plan"))?)
+    }
+
+    /// Any certificate of the database's authority gives full access to it, so a server may keep those of the others.
+    pub(super) fn text_for(&self, machine: &Machine) -> anyhow::Result<String> {
+        let mut copy = self.clone();
+        copy.files.retain(|path, _| match path.split_once('/') {
+            Some(_) => machine.database,
+            None => path == plan::FILE || !machine.is_witness(),
+        });
+        Ok(toml::to_string(&copy)?)
+    }
+}
+
+/// Whether a path from a machine's copy is one that [`PlanCopy::record`] writes.
+pub(super) fn is_copied(path: &str) -> bool {
+    match path.split_once('/') {
+        Some((folder, name)) => folder == DATABASE && !name.contains('/') && !name.starts_with('.'),
+        None => [plan::FILE, ENVIRONMENT, edge::PAIR].contains(&path),
+    }
+}
+
+pub(super) fn read_history(out: &Path) -> anyhow::Result<Vec<String>> {
+    let text = read(&out.join(HISTORY))?.unwrap_or_default();
+    let states = text.trim_start_matches('\u{feff}').split_whitespace();
+    Ok(states.map(str::to_owned).collect())
+}
+
+pub(super) fn write_history(out: &Path, history: &[String]) -> anyhow::Result<()> {
+    write_changed(&out.join(HISTORY), &(history.join("\n") + "\n"), PRIVATE)
+}
+
+const HISTORY: &str = "history";

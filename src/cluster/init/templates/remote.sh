@@ -1,0 +1,104 @@
+# shellcheck shell=bash
+# What `holdfast cluster apply` and `recover` do on a machine. The arguments are an action and its own arguments.
+# bash reads this script from standard input, and the action reads the rest. So the last line must stay the last.
+set -euo pipefail
+PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin
+
+fail() {
+    printf 'error: %s\n' "$*" >&2
+    exit 1
+}
+
+# greet ADDRESS: the only action that runs as the operator's user.
+do_greet() {
+    if ! command -v ip >/dev/null; then
+        echo no-ip
+    elif [ -n "$1" ] && [ -z "$(ip -o address show to "$1")" ]; then
+        echo other-address
+    elif [ "$(id -u)" = 0 ]; then
+        echo root
+    elif ! command -v sudo >/dev/null; then
+        echo no-sudo
+    elif sudo -k -n true 2>/dev/null; then
+        echo sudo
+    else
+        echo sudo-with-password
+    fi
+}
+
+version() { holdfast --version 2>/dev/null | cut -d ' ' -f 2; }
+
+# describe NAME DRIVE...
+do_describe() {
+    local drive home
+    home=$(getent passwd "${SUDO_USER:-root}" | cut -d : -f 6)
+    echo
+    echo "identity: $(head -n 1 /etc/holdfast/cluster-machine 2>/dev/null)"
+    echo "version: $(version)"
+    echo "architecture: $(dpkg --print-architecture 2>/dev/null)"
+    ! systemctl is-active --quiet holdfast-cluster || echo "running: yes"
+    [ ! -e "$home/$1/machine.sh" ] || echo "leftover: $home/$1"
+    for drive in "${@:2}"; do
+        # A disk may hang.
+        ! timeout -s KILL 5 test -e "$drive/holdfast-drive" || echo "used-drives: yes"
+    done
+    echo "plan-copy:"
+    [ ! -e /etc/holdfast/plan-copy ] || cat /etc/holdfast/plan-copy
+}
+
+do_admin() { holdfast admin "$@"; }
+
+is_serving() { timeout 20 holdfast admin ready >/dev/null 2>&1; }
+
+apt_install() {
+    DEBIAN_FRONTEND=noninteractive apt-get install -qy -o Dpkg::Options::=--force-confold -o DPkg::Lock::Timeout=300 "$1"
+}
+
+# install_package VERSION
+install_package() {
+    local was_serving=false deadline
+    if systemctl is-active --quiet holdfast-cluster && is_serving; then was_serving=true; fi
+    # A new system may have no lists of packages yet.
+    if ! { apt_install "$work/holdfast.deb" || { apt-get update -q && apt_install "$work/holdfast.deb"; }; } >"$work/apt" 2>&1; then
+        tail -n 20 "$work/apt"
+        fail "apt can't install the package"
+    fi
+    grep '^warning: ' "$work/apt" || true
+    hash -r
+    [ "$(version)" = "$1" ] || fail "the package is installed, but $(command -v holdfast) is release $(version): remove that file"
+    deadline=$((SECONDS + 300))
+    while [ "$was_serving" = true ] && ! is_serving; do
+        [ $SECONDS -lt $deadline ] ||
+            fail "this machine does not serve since its upgrade. Read 'journalctl -u holdfast-cluster' there, and runbooks/upgrade.md"
+        sleep 1
+    done
+}
+
+# begin_work PARENT
+begin_work() {
+    exec 9>/run/holdfast-apply.lock
+    flock -n 9 || fail "another 'holdfast cluster apply' is at work on this machine, or an interrupted one is finishing its step"
+    work=$(mktemp -d -p "$1" holdfast-apply.XXXXXX)
+    trap 'rm -rf "$work"' EXIT
+}
+
+# If the connection breaks, tee keeps reading, so that the step is not cut off.
+to_the_end() { "$@" </dev/null 2>&1 9>&- | tee -p "$work/log"; }
+
+# package VERSION <PACKAGE
+do_package() {
+    begin_work /var/tmp
+    chmod 0755 "$work"
+    cat >"$work/holdfast.deb"
+    to_the_end install_package "$1"
+}
+
+# install OPTION... <ARCHIVE. /run is in memory, so the keys reach no disk.
+do_install() {
+    begin_work /run
+    mkdir "$work/folder"
+    tar -x --no-same-owner -m -C "$work/folder"
+    to_the_end env HOLDFAST_BY_APPLY=yes bash "$work/folder/install.sh" "$@"
+}
+
+{ "do_$1" "${@:2}"; exit; }

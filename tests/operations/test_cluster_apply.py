@@ -1,0 +1,165 @@
+"""The decisions of `cluster apply` and `cluster recover`, against the machines of fake_ssh.py. tests/machines has real ones."""
+
+import contextlib
+import json
+import pathlib
+import shutil
+import sys
+import tomllib
+
+import pytest
+from lab.store import Store
+
+THREE = "m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3"
+REGIONS = "x=10.0.2.1,witness " + " ".join(f"{it}{at}=10.0.{net}.{at},region={it}" for net, it in enumerate("ew") for at in (1, 2, 3))
+
+
+class Machines:
+    def __init__(self, store, plan):
+        self.store, self.folder = store, store.folder
+        self.version = store.shell("holdfast --version").split()[1]
+        store.environment["HOLDFAST_SSH"] = f"{sys.executable} -IS {pathlib.Path(__file__).with_name('fake_ssh.py')}"
+        self.package = self.folder / f"holdfast_{self.version}_amd64.deb"
+        self.package.write_text("package")
+        self.init(f"{plan} --drive /srv/disk1 --drive /srv/disk2")
+        for machine in tomllib.loads(self.read("holdfast-cluster/plan.toml"))["machine"]:
+            self.set(machine["name"], address=machine["address"])
+
+    def read(self, path):
+        return (self.folder / path).read_text()
+
+    def set(self, name, **facts):
+        file = self.folder / f"{name}.json"
+        file.write_text(json.dumps((json.loads(file.read_text()) if file.exists() else {}) | facts))
+
+    def init(self, options):
+        return self.store.shell(f"holdfast cluster init {options}")
+
+    def run(self, command, code=0):
+        """Keeps the output in `printed`, and returns the steps that changed a machine or asked whether one may stop."""
+        (self.folder / "steps").write_text("")
+        self.printed = self.store.shell(f"holdfast cluster {command} 2>&1 </dev/null; test $? = {code}")
+        return self.read("steps").splitlines()
+
+    def refuses(self, command, reason):
+        assert self.run(command, 1) == []
+        assert reason in self.printed
+
+
+@pytest.fixture
+def machines():
+    with contextlib.ExitStack() as stack:
+        yield lambda plan: Machines(stack.enter_context(contextlib.closing(Store())), plan)
+
+
+@pytest.fixture
+def three(machines):
+    three = machines(THREE)
+    three.run("apply")
+    return three
+
+
+def test_regions_are_installed_and_then_added_in_order(machines):
+    regions = machines(REGIONS)
+    assert regions.run("apply --dry-run") == [] and regions.printed.count("first installation") == 7
+    steps = regions.run("apply")
+    assert sorted(steps[:-2]) == sorted(f"{it} {step}" for it in "e1 e2 e3 w1 w2 w3 x".split() for step in ["package", "install"])
+    assert steps[-2:] == ["e1 apply --partial", "w1 apply"]
+    # What `holdfast admin` has set since then stays.
+    assert {it.split(" ", 1)[1] for it in regions.run("apply")} == {"install"}
+
+
+def test_a_problem_on_the_last_machine_changes_no_other(three):
+    three.init("--minio-compat")
+    for facts, reason in [
+        ({"is_down": True}, "add --skip m3"),
+        ({"address": "192.0.2.9"}, "does not have the address 10.0.0.3"),
+        ({"identity": "0000 m3"}, "belongs to another cluster"),
+        ({"version": "0.100.0"}, "use the command of 0.100.0"),
+        ({"version": "0.9.0", "architecture": "arm64"}, f"holdfast_{three.version}_arm64.deb is missing"),
+    ]:
+        before = three.read("m3.json")
+        three.set("m3", **facts)
+        three.refuses("apply", reason)
+        (three.folder / "m3.json").write_text(before)
+    three.refuses("apply --skip m9", "no machine named m9")
+
+
+def test_each_restart_waits_for_permission_and_a_failure_stops_the_run(three):
+    three.init("--minio-compat")
+    three.set("m2", reasons=["7 blobs would become unreadable"])
+    assert three.run("apply --timeout 0", 1) == ["m1 may-stop", "m1 install", "m2 may-stop"]
+    assert "m2 may not restart: 7 blobs would become unreadable" in three.printed
+    three.set("m2", fails=True)
+    assert three.run("apply --force", 1) == ["m2 install"]
+    three.set("m2", fails=False, reasons=[])
+    assert three.run("apply") == ["m2 may-stop", "m2 install", "m3 may-stop", "m3 install", "m1 install"]
+
+
+def test_an_upgrade_asks_too_and_a_silent_cluster_is_no_permission(three):
+    three.set("m3", version="0.19.0")
+    for name in ["m1", "m2", "m3"]:
+        three.set(name, is_silent=True)
+    assert three.run("apply --timeout 0", 1) == ["m1 install", "m2 install"]
+    three.set("m2", is_silent=False)
+    assert three.run("apply")[2:] == ["m3 may-stop", "m3 package", "m3 install"]
+
+
+def test_a_reinstalled_machine_comes_first_and_a_skipped_one_catches_up(three):
+    three.set("m3", identity="", version="", files={})
+    assert three.run("apply") == ["m3 package", "m3 install", "m1 install", "m2 install"]
+    three.init("--layout 3+3")
+    assert three.run("apply --skip m1") == ["m2 install", "m3 install", "m2 apply --partial"]
+    assert three.run("apply")[-1] == "m1 apply"
+
+
+def test_an_empty_database_beside_used_drives_gets_no_cluster_file(three):
+    three.init("--layout 3+3")
+    assert three.run("apply --new-database") == [f"{it} install --new-database" for it in ["m1", "m2", "m3"]]
+
+
+def test_another_copy_of_the_folder_can_not_undo_a_change(three):
+    shutil.copytree(three.folder / "holdfast-cluster", three.folder / "backup")
+    three.init("--minio-compat")
+    three.run("apply")
+    three.refuses("apply --out backup", "has changes that backup lacks")
+    for options in ["--layout 3+3", "--layout 2+2", "--layout 3+3"]:
+        three.init(f"--out backup {options}")
+    three.refuses("apply --out backup", "has changes that backup lacks")
+    assert "m3 install" in three.run("apply --out backup --overwrite")
+
+
+def test_a_recovered_folder_has_the_newest_plan_and_replaces_the_authority(machines):
+    regions = machines(REGIONS)
+    regions.run("apply")
+    regions.init("--minio-compat --alert-webhook https://alerts.example/hook")
+    regions.run("apply --skip x --skip w3")
+    regions.refuses("recover x", "exists already")
+    (regions.folder / "holdfast-cluster").rename(regions.folder / "lost")
+    regions.refuses("apply", "holdfast cluster recover MACHINE")
+    witness = json.loads(regions.read("x.json"))["files"]
+    assert "MASTER_KEYS" not in str(witness) and regions.read("lost/certs/authority-key.pem") not in str(witness)
+
+    for name in ["e1", "e2", "e3", "w1", "w2", "w3"]:
+        regions.set(name, is_down=True)
+    regions.refuses("recover x", "a witness has no master keys")
+    assert not list(regions.folder.glob("*holdfast-*"))
+    for name in ["e1", "e2", "e3", "w1", "w2"]:
+        regions.set(name, is_down=False)
+    assert regions.run("recover x") == [] and "continuing without w3" in regions.printed
+    for file in (regions.folder / "lost").rglob("*"):
+        path = file.relative_to(regions.folder / "lost")
+        if file.is_file() and not {"certs", "peers", "plan-copy", "history", "machine.sh", "unapplied"} & set(path.parts):
+            assert regions.read(f"holdfast-cluster/{path}") == file.read_text(), path
+    assert "run `holdfast cluster apply`" in regions.store.shell("! holdfast admin certs replace finish 2>&1")
+
+    # fake_ssh.py fails if two running machines ever distrust each other.
+    regions.set("w3", is_online=True)
+    regions.refuses("apply --skip w3", "the new authority would cut it off")
+    regions.set("w3", is_online=False)
+    assert "may-stop" not in str(regions.run("apply --skip w3"))
+    trusted = json.loads(regions.read("e2.json"))["files"]["etc/holdfast/peers/authority.pem"]
+    assert trusted.count("BEGIN") == 1 and trusted not in regions.read("lost/certs/authority-key.pem")
+    regions.set("w3", is_down=False)
+    regions.refuses("apply --out lost", "has changes that lost lacks")
+    assert regions.run("apply")[:2] == ["w3 may-stop", "w3 install"]
