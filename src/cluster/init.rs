@@ -15,6 +15,13 @@
 //! machines/NAME/   everything one machine needs; rewritten by every run
 //! ```
 
+/// Like `println!`, but a closed pipe does not interrupt the work.
+macro_rules! say {
+    ($($text:tt)*) => {
+        crate::cluster::announce(&format!($($text)*))
+    };
+}
+
 mod alerts;
 pub(super) mod apply;
 mod database;
@@ -136,10 +143,7 @@ fn plan_and_write(args: &InitArgs) -> anyhow::Result<(Plan, String)> {
     }
     edge::write(&args.out, &plan)?;
     text.push_str(&peers::revoke_removed(&secrets.certs, &args.remove)?);
-    if saved
-        .as_ref()
-        .is_none_or(|it| folder::needs_cluster_file(it, &plan))
-    {
+    if saved.as_ref().map(folder::cluster_digest) != Some(folder::cluster_digest(&plan)) {
         write_changed(&args.out.join(UNAPPLIED), UNAPPLIED_TEXT, PRIVATE)?;
     }
     plan.write(&args.out)?;

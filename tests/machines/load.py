@@ -11,6 +11,7 @@ import socket
 import ssl
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from lab import wait_until
 
@@ -73,9 +74,8 @@ class Bucket:
         return all(self.put(host, size)[0] == 200 for size in [30_000, 300_000])
 
     def read_all(self, host, keys=None):
-        for key in list(self.objects) if keys is None else keys:
-
-            def response(key=key):
+        def check(key):
+            def response():
                 """Retries a timeout or a 503, as an SDK does: a busy machine can cause a database failover."""
                 result = self.request(host, key)
                 return result[0] not in (NO_RESPONSE, 503) and result
@@ -83,6 +83,9 @@ class Bucket:
             status, body = wait_until(f"{host} answers a read of {key}", response)
             assert status == 200, f"{host} can't read {key}: {status} {body}"
             assert body == self.objects[key], f"{host} returns other bytes for {key}"
+
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(check, list(self.objects if keys is None else keys)))
 
 
 class Load:

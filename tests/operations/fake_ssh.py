@@ -24,6 +24,7 @@ def describe(machine):
     print(f"architecture: {machine.get('architecture', 'amd64')}")
     if SETTINGS[0] in files:
         print("running: yes\nused-drives: yes")
+    print(f"applied: {machine.get('applied', '')}\nbroken: {'yes' * machine.get('is_broken', False)}")
     print(f"plan-copy:\n{files.get('etc/holdfast/plan-copy', '')}", end="")
 
 
@@ -52,15 +53,17 @@ def install(name, machine, archive, options):
     if options == ["--check"]:
         if SETTINGS[0] in installed and any(files[it] != installed[it] for it in SETTINGS):
             print("restarts: holdfast-cluster")
+        print(*(f"unmerged: {it}" for it in machine.get("unmerged", [])))
         return
     log(name, "install", *options)
     if machine.get("fails"):
         sys.exit("error: it fails")
     if options == ["--trust"]:
-        installed[f"{PEERS}/authority.pem"] = files[f"{PEERS}/authority.pem"]
+        installed[f"{PEERS}/authority.pem"] += files[f"{PEERS}/authority.pem"]
         return
     variables = dict(it.split("=", 1) for it in files["machine.sh"].splitlines()[1:])
     machine["identity"] = f"{variables['cluster_id']} {variables['name']}"
+    machine["is_broken"] = "BREAK" in files.get(SETTINGS[0], "")
     installed.update(files)
 
 
@@ -81,6 +84,12 @@ def main(destination, command):
             print("Welcome\nsudo" if address in ("", machine["address"]) else "other-address")
         case ["describe", *_]:
             describe(machine)
+        case ["ready" | "serves_again", *_] if machine.get("is_broken"):
+            sys.exit("error: reads no, writes no")
+        case ["note_applied", digest]:
+            machine["applied"] = digest
+        case ["keys"]:
+            print("", *(machine["files"].get(it, "") for it in [SETTINGS[0], f"{PEERS}/authority.pem", f"{PEERS}/revoked"]), sep="\0", end="")
         case ["admin", *rest]:
             admin(name, machine, rest)
         case ["package", version]:

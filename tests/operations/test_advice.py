@@ -5,6 +5,7 @@ import glob
 import json
 import os
 import pathlib
+import re
 import shutil
 import socket
 import socketserver
@@ -426,3 +427,16 @@ def test_a_region_is_declared_down_returns_and_is_lost(regions):
     advice.run_advised("replication restore")
     advice.await_end()
     assert cluster.read("copied", "film") == b"old"
+
+
+def test_a_new_disk_that_belongs_to_root_is_refused_with_its_chown():
+    with contextlib.closing(BareServe()) as serve:
+        # The user nobody may not reach the build's folder.
+        serve.binary = shutil.copy(serve.binary, serve.folder / "holdfast")
+        serve.shell("mkdir data 'new disk' && mkdir -m 0700 'new disk/lost+found' && chown 65534 data")
+        serve.start(user=65534, group=65534)
+        serve.wait_until_ready()
+        add = f"holdfast admin --endpoint {serve.admin_url} drive add '{serve.folder}/new disk' --shared-disk"
+        serve.shell(re.search("`sudo (chown .*?)`", serve.shell(f"! {add} 2>&1"))[1])
+        serve.shell(add)
+        assert (serve.folder / "new disk/holdfast-drive").exists()

@@ -96,6 +96,34 @@ def test_each_restart_waits_for_permission_and_a_failure_stops_the_run(three):
     assert three.run("apply") == ["m2 may-stop", "m2 install", "m3 may-stop", "m3 install", "m1 install"]
 
 
+def test_a_change_that_breaks_a_machine_reaches_no_other_however_often_it_is_applied(three):
+    three.store.shell("cp holdfast-cluster/environment good && echo BREAK=1 >>holdfast-cluster/environment")
+    for _ in range(3):
+        assert three.run("apply --timeout 0", 1)[-1] == "m1 install" and "m2" not in three.read("steps")
+        assert "m1 does not serve: reads no" in three.printed
+    assert three.run("apply --timeout 0 --force", 1)[-1] == "m3 install" and "All machines" not in three.printed
+    three.store.shell("cp good holdfast-cluster/environment")
+    three.run("apply")
+    three.set("m2", unmerged=["/etc/holdfast/holdfast.toml.new"])
+    three.run("apply", 1)
+    assert "m2:/etc/holdfast/holdfast.toml.new" in three.printed and "All machines" not in three.printed
+
+
+def test_a_recovered_folder_has_the_keys_in_use_and_finishes_the_interrupted_change(three):
+    three.init("--layout 3+3")
+    three.set("m3", fails=True)
+    three.run("apply", 1)
+    old, new = three.read("holdfast-cluster/environment").split("MASTER_KEYS=")[1].split()[0], "A" * 43 + "="
+    # A rotation by hand, which has reached only one machine.
+    files = json.loads(three.read("m3.json"))["files"]
+    files["etc/holdfast/environment"] = files["etc/holdfast/environment"].replace(old, f"{new},{old}")
+    three.set("m3", fails=False, files=files)
+    shutil.rmtree(three.folder / "holdfast-cluster")
+    three.run("recover m1")
+    assert f"MASTER_KEYS={new},{old}\n" in three.read("holdfast-cluster/environment")
+    assert three.run("apply")[-1].endswith(" apply")
+
+
 def test_an_upgrade_asks_too_and_a_silent_cluster_is_no_permission(three):
     three.set("m3", version="0.19.0")
     for name in ["m1", "m2", "m3"]:
@@ -106,7 +134,7 @@ def test_an_upgrade_asks_too_and_a_silent_cluster_is_no_permission(three):
 
 
 def test_a_reinstalled_machine_comes_first_and_a_skipped_one_catches_up(three):
-    three.set("m3", identity="", version="", files={})
+    three.set("m3", identity="", version="", applied="", files={})
     assert three.run("apply") == ["m3 package", "m3 install", "m1 install", "m2 install"]
     three.init("--layout 3+3")
     assert three.run("apply --skip m1") == ["m2 install", "m3 install", "m2 apply --partial"]

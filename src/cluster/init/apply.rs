@@ -17,7 +17,8 @@ use holdfast_admin_api::units::duration;
 use holdfast_runtime::{durable, time_left};
 use holdfast_types::{Region, shell_word};
 
-use self::target::{Check, Target, VERSION};
+use self::target::{Target, VERSION};
+use super::folder::cluster_digest;
 use super::machine::Machine;
 use super::plan::Plan;
 use super::secrets::CERTS;
@@ -78,15 +79,19 @@ pub(crate) fn run(args: &ApplyArgs) -> anyhow::Result<()> {
     }
     run.install_all()?;
     if replaces_authority {
-        println!("\nAll machines have new certificates. Ending the trust in the lost authority.");
+        say!("\nAll machines have new certificates. Ending the trust in the lost authority.");
         certs.drop_lost_authority()?;
         rewrite(&args.out)?;
         run.install_all()?;
     }
     run.finish_change_of_servers()?;
-    run.apply_cluster_file()?;
-    run.print_result();
-    Ok(())
+    if run.must_apply_cluster_file() {
+        run.apply_cluster_file()?;
+    }
+    if !run.awaits_restore() {
+        run.confirm()?;
+    }
+    run.report()
 }
 
 fn lock(out: &Path) -> anyhow::Result<File> {
@@ -129,7 +134,7 @@ impl<'a> Run<'a> {
             }
             match examine(machine) {
                 Ok(target) => targets.extend(Some(target).filter(Target::is_installed)),
-                Err(error) => println!(
+                Err(error) => say!(
                     "Leaving out the removed server {}. If it is dead, keep it off. Cause: {}",
                     machine.name,
                     error.root_cause()
@@ -142,11 +147,17 @@ impl<'a> Run<'a> {
                 || targets.iter().any(Target::is_installed),
             "no machine is installed, so there is no database to join: add --new-database"
         );
-        // Machines that are down or have missed a change come first, because the others may have to wait for them.
+        // A machine that the last run broke comes first, so that the same change breaks no other. Then come those that
+        // are down or have missed a change, because the others may have to wait for them.
         // After a takeover, the surviving database server must know the new ones before they know it.
         targets.sort_by_key(|it| {
             let is_up = it.is_running() || it.machine.is_witness();
-            (is_up, it.revision, !it.machine.database)
+            (
+                !it.installation.is_broken,
+                is_up,
+                it.revision,
+                !it.machine.database,
+            )
         });
         Ok(Self {
             args,
@@ -157,27 +168,27 @@ impl<'a> Run<'a> {
 
     fn print_changes(&self, certs: &CertsFolder) {
         for target in &self.targets {
-            println!("{}: {}", target.machine.name, target.change());
+            say!("{}: {}", target.machine.name, target.change());
         }
         if certs.is_replacing_lost_authority() {
-            println!("All machines get certificates from a new authority.");
+            say!("All machines get certificates from a new authority.");
         }
         if self.must_apply_cluster_file() {
-            println!("The cluster file is applied.");
+            say!("The cluster file is applied.");
         }
-        println!("\nNo machine was changed (--dry-run).");
+        say!("\nNo machine was changed (--dry-run).");
     }
 
     /// No machine may get a new certificate before all trust its authority.
     fn trust_new_authority(&self) -> anyhow::Result<()> {
-        for name in &self.args.skip {
-            ensure!(
-                !self.is_online(name),
-                "{name} is serving, and the new authority would cut it off: make it reachable by ssh, or stop it. \
-                 Nothing was changed"
+        let is_target = |name: &String| self.targets.iter().any(|it| it.machine.name == *name);
+        if let Some(name) = self.online_nodes().iter().find(|it| !is_target(it)) {
+            bail!(
+                "the node {name} is skipped or not in the plan, and the new authority would cut it off while it serves: \
+                 include it, or stop it. Nothing was changed"
             );
         }
-        println!(
+        say!(
             "The authority's key is lost. Adding a new authority to those that the machines trust."
         );
         for target in self
@@ -203,18 +214,39 @@ impl<'a> Run<'a> {
             let left = time_left(began.elapsed(), at as u64, (count - at) as u64);
             let left = left.map(|it| format!(" (about {} left)", duration(it.as_secs())));
             let (name, change) = (&target.machine.name, target.change());
-            println!(
+            say!(
                 "\n[{}/{count}] {name}: {change}{}",
                 at + 1,
                 left.unwrap_or_default()
             );
             self.wait_until_it_may_stop(target, target.restarts_holdfast())?;
-            let target = &mut self.targets[at];
-            target.install_package()?;
-            target.install(&self.args.out, options)?;
-            target.note_installed(self.plan, &self.args.out)?;
+            self.targets[at].install_package()?;
+            // The folder may have the correction for a broken machine.
+            if !self.targets[at].installation.is_broken {
+                self.wait_until_it_serves_again(&self.targets[at])?;
+            }
+            self.install_folder(at, options)?;
         }
         Ok(())
+    }
+
+    fn install_folder(&mut self, at: usize, options: &[&str]) -> anyhow::Result<()> {
+        self.targets[at].install(&self.args.out, options)?;
+        self.wait_until_it_serves_again(&self.targets[at])?;
+        self.targets[at].note_installed(self.plan, &self.args.out)
+    }
+
+    fn wait_until_it_serves_again(&self, target: &Target<'_>) -> anyhow::Result<()> {
+        if self.args.force || self.args.new_database {
+            return Ok(());
+        }
+        let name = &target.machine.name;
+        let served = self.wait_for(target, &["serves_again"]);
+        served.with_context(|| {
+            format!(
+                "{name} served before its change, so no other machine is changed without --force"
+            )
+        })
     }
 
     fn finish_change_of_servers(&mut self) -> anyhow::Result<()> {
@@ -224,39 +256,47 @@ impl<'a> Run<'a> {
             if leaving.is_empty() || !self.plan.has_machine(name) {
                 continue;
             }
-            println!(
-                "\n{name}: dropping the former database servers ({leaving}) from its settings"
-            );
+            say!("\n{name}: dropping the former database servers ({leaving}) from its settings");
             self.wait_until_it_may_stop(target, true)?;
-            target.install(&self.args.out, &["--finish"])?;
-            self.targets[at].check = Check::default();
+            self.install_folder(at, &["--finish"])?;
         }
         Ok(())
     }
 
-    /// Only after a change of the plan: otherwise it would undo what was set by `holdfast admin`. An empty database
-    /// beside used drives waits for a restore.
+    /// An empty database beside used drives.
+    fn awaits_restore(&self) -> bool {
+        self.args.new_database
+            && self
+                .targets
+                .iter()
+                .any(|it| it.installation.has_used_drives)
+    }
+
+    /// Only after a change of the plan: otherwise it would undo what was set by `holdfast admin`. The machines record
+    /// what was applied. If none has a record, the folder knows whether it has changed.
     fn must_apply_cluster_file(&self) -> bool {
-        let has_data = self
-            .targets
-            .iter()
-            .any(|it| it.installation.has_used_drives);
-        self.args.out.join(UNAPPLIED).exists() && !(self.args.new_database && has_data)
+        let records = Vec::from_iter(
+            self.targets
+                .iter()
+                .filter_map(|it| it.installation.applied.as_ref()),
+        );
+        let has_changed = match records[..] {
+            [] => self.args.out.join(UNAPPLIED).exists(),
+            _ => records.iter().any(|it| **it != cluster_digest(self.plan)),
+        };
+        has_changed && !self.awaits_restore()
     }
 
     /// Each region adds its own nodes, and the first region adds the other regions.
     fn apply_cluster_file(&self) -> anyhow::Result<()> {
-        if !self.must_apply_cluster_file() {
-            return Ok(());
-        }
         let mut regions = self.plan.regions();
         regions.sort_by_key(|it| **it != self.plan.region);
         let appliers = Vec::from_iter(regions.iter().filter_map(|it| self.nodes_in(it).next()));
         for (at, target) in appliers.iter().enumerate() {
-            println!("\n{}: applying the cluster file", target.machine.name);
+            say!("\n{}: applying the cluster file", target.machine.name);
             self.wait_for(target, &["admin", "node", "list"])?;
             let mut action = vec!["admin", "apply", "/etc/holdfast/cluster.toml"];
-            if at + 1 < regions.len() || !self.args.skip.is_empty() {
+            if at + 1 < regions.len() || !self.skipped().is_empty() {
                 action.push("--partial");
             }
             ensure!(
@@ -266,12 +306,31 @@ impl<'a> Run<'a> {
             );
         }
         for target in regions.iter().flat_map(|it| self.nodes_in(it)) {
-            self.wait_for(target, &["admin", "ready", "--writes"])?;
+            self.wait_for(target, &["ready", "--writes"])?;
         }
-        if self.args.skip.is_empty() {
+        Ok(())
+    }
+
+    /// Checks that all machines serve. A skipped one may still need the cluster file.
+    fn confirm(&self) -> anyhow::Result<()> {
+        let is_complete = self.skipped().is_empty();
+        for target in self.targets.iter().filter(|it| it.is_node(self.plan)) {
+            self.wait_for(target, &["ready"])?;
+            if is_complete {
+                target
+                    .host
+                    .query(&["note_applied", &cluster_digest(self.plan)], &[])?;
+            }
+        }
+        if is_complete {
             durable::remove_if_exists(&self.args.out.join(UNAPPLIED))?;
         }
         Ok(())
+    }
+
+    fn skipped(&self) -> Vec<&str> {
+        let names = self.args.skip.iter().map(String::as_str);
+        names.filter(|it| self.plan.has_machine(it)).collect()
     }
 
     fn nodes_in(&self, region: &Region) -> impl Iterator<Item = &Target<'a>> {
@@ -280,18 +339,11 @@ impl<'a> Run<'a> {
     }
 
     fn wait_for(&self, target: &Target<'_>, action: &[&str]) -> anyhow::Result<()> {
-        let obstacle = || {
-            Ok(target
-                .host
-                .query(action, &[])
-                .err()
-                .map(|it| it.to_string()))
-        };
-        match self.wait(obstacle)? {
+        let describe = |error| format!("{} does not serve: {error}", target.machine.name);
+        match self.wait(|| Ok(target.host.query(action, &[]).err().map(describe)))? {
             None => Ok(()),
             Some(cause) => bail!(
-                "{} does not serve: {cause}. Read `journalctl -u 'holdfast*'` there, then run this command again",
-                target.machine.name
+                "{cause}. Read `journalctl -u 'holdfast*'` there, fix the cause, and run this command again"
             ),
         }
     }
@@ -307,7 +359,7 @@ impl<'a> Run<'a> {
                 return Ok(Some(cause));
             }
             if began.elapsed() >= next_report {
-                println!("waiting: {cause}");
+                say!("waiting: {cause}");
                 next_report = began.elapsed() + REPORT_EVERY;
             }
             std::thread::sleep(POLL);
@@ -315,35 +367,39 @@ impl<'a> Run<'a> {
         Ok(None)
     }
 
-    fn print_result(&self) {
-        println!();
+    fn report(&self) -> anyhow::Result<()> {
+        say!("");
         for target in &self.targets {
             if let Some(folder) = &target.installation.leftover {
                 let (host, remove) = (
                     &target.host.destination,
                     format!("rm -r {}", shell_word(folder)),
                 );
-                println!(
+                say!(
                     "warning: {folder} on {} has keys of the cluster, and is no longer needed: ssh {host} {}",
                     target.machine.name,
                     shell_word(&remove)
                 );
             }
         }
-        let skipped = Vec::from_iter(
-            self.args
-                .skip
-                .iter()
-                .filter(|it| self.plan.has_machine(it))
-                .map(String::as_str),
+        let mut unmerged = Vec::new();
+        for target in &self.targets {
+            let files = target.check.unmerged.iter();
+            unmerged.extend(files.map(|it| format!("{}:{it}", target.machine.name)));
+        }
+        ensure!(
+            unmerged.is_empty(),
+            "files that were edited on the machines lack changes of the plan, which are in {}. Merge each into the \
+             file beside it, delete it, and restart its service when the node may stop",
+            unmerged.join(", ")
         );
-        match skipped[..] {
-            [] => println!("All machines have the plan and release {VERSION}."),
-            _ => println!(
-                "All machines but {} have the plan and release {VERSION}. Apply again when they are back.",
-                skipped.join(", ")
+        match self.skipped().join(", ").as_str() {
+            "" => say!("All machines have the plan and release {VERSION}."),
+            skipped => say!(
+                "All machines but {skipped} have the plan and release {VERSION}. Apply again later without --skip."
             ),
         }
+        Ok(())
     }
 }
 

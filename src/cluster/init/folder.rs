@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use holdfast_types::{FailureDomain, shell_word};
+use sha2::{Digest, Sha256};
 
 use super::database::{MAX_CONNECTIONS, MEMBERSHIP, servers_setting};
 use super::edge;
@@ -81,7 +82,7 @@ fn files(plan: &Plan, machine: &Machine, secrets: &Secrets) -> anyhow::Result<Fi
         include_str!("templates/install-database.sh"),
     );
     edge::add_files(plan, machine, &mut files);
-    files.add("machine.sh", &install_variables(plan, machine, secrets));
+    files.add("machine.sh", &install_variables(plan, machine, secrets)?);
     files.add(
         "install-servers.sh",
         include_str!("templates/install-servers.sh"),
@@ -180,10 +181,14 @@ fn connections(plan: &Plan) -> usize {
     }
 }
 
-/// Whether `holdfast admin apply` has something to do after this change of the plan.
-pub(super) fn needs_cluster_file(saved: &Plan, plan: &Plan) -> bool {
-    let drives = |plan: &Plan| Vec::from_iter(plan.nodes().into_iter().map(|it| it.drives.clone()));
-    cluster_file(saved) != cluster_file(plan) || drives(saved) != drives(plan)
+/// Differs between two plans if `holdfast admin apply` has something to do.
+pub(super) fn cluster_digest(plan: &Plan) -> String {
+    let drives = plan
+        .nodes()
+        .into_iter()
+        .map(|it| it.drives.join("\n") + "\0");
+    let text = cluster_file(plan) + &drives.collect::<String>();
+    hex::encode(&Sha256::digest(text)[..8])
 }
 
 fn cluster_file(plan: &Plan) -> String {
@@ -224,7 +229,7 @@ fn cluster_file(plan: &Plan) -> String {
     )
 }
 
-fn install_variables(plan: &Plan, machine: &Machine, secrets: &Secrets) -> String {
+fn install_variables(plan: &Plan, machine: &Machine, secrets: &Secrets) -> anyhow::Result<String> {
     let etcd_url = |machine: &Machine, port: u16| format!("https://{}:{port}", machine.host());
     let others = plan
         .database_machines()
@@ -254,7 +259,8 @@ fn install_variables(plan: &Plan, machine: &Machine, secrets: &Secrets) -> Strin
     let server = |it: &Machine| format!("{} {} {}", it.name, it.host(), it.region);
     let former = plan.server_changes.former.iter();
     let former = former.map(|it| format!("{} {}", server(&it.machine), it.shared_site));
-    let lists: [(&str, Vec<String>); 3] = [
+    let lists: [(&str, Vec<String>); 4] = [
+        ("master_key_ids", secrets.master_key_ids()?),
         ("drives", machine.drives.clone()),
         (
             "planned_servers",
@@ -266,11 +272,11 @@ fn install_variables(plan: &Plan, machine: &Machine, secrets: &Secrets) -> Strin
         let words: Vec<_> = items.iter().map(|it| shell_word(it)).collect();
         format!("{name}=({})\n", words.join(" "))
     });
-    format!(
+    Ok(format!(
         "# Read by install.sh.\n{}{}",
         lines.concat(),
         lists.concat()
-    )
+    ))
 }
 
 fn client_variables(plan: &Plan, secrets: &Secrets) -> String {

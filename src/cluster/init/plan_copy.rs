@@ -25,9 +25,6 @@ pub(super) struct PlanCopy {
     /// The length of the history, on the first line for `install.sh`.
     revision: usize,
     pub(super) history: Vec<String>,
-    /// The certificates of the authorities that the machines trust.
-    pub(super) authorities: String,
-    pub(super) revoked: String,
     /// By their path in the folder.
     pub(super) files: BTreeMap<String, String>,
 }
@@ -43,8 +40,7 @@ impl PlanCopy {
         for (name, text) in secrets.database.iter().flat_map(|it| it.files()) {
             files.insert(format!("{DATABASE}/{name}"), text.clone());
         }
-        let (authorities, revoked) = secrets.certs.trust()?;
-        let state = Sha256::digest(serde_json::to_vec(&(&files, &authorities, &revoked))?);
+        let state = Sha256::digest(serde_json::to_vec(&(&files, secrets.certs.trust()?))?);
         let (state, mut history) = (hex::encode(&state[..8]), read_history(out)?);
         if history.last() != Some(&state) {
             history.push(state);
@@ -53,8 +49,6 @@ impl PlanCopy {
         Ok(Self {
             revision: history.len(),
             history,
-            authorities,
-            revoked,
             files,
         })
     }

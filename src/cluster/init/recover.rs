@@ -6,13 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use holdfast_types::shell_word;
 
 use super::plan_copy::{self, PlanCopy};
-use super::secrets::{CERTS, DATABASE, ENVIRONMENT};
-use super::ssh::{Ssh, SshArgs};
+use super::secrets::{
+    CERTS, DATABASE, ENVIRONMENT, MASTER_KEYS, master_keys, variable, with_variable,
+};
+use super::ssh::{Host, Installation, Ssh, SshArgs};
 use crate::admin::certs::CertsFolder;
 use crate::admin::certs::folder::{PRIVATE, make_folder, write_changed};
 use crate::cli::folder as folder_value;
@@ -36,7 +38,7 @@ pub(crate) fn run(args: &RecoverArgs) -> anyhow::Result<()> {
         "{} exists already: move it away, or name a new folder with --out",
         out.display()
     );
-    let copies = collect(&Ssh::new(&args.ssh)?, &args.machine)?;
+    let sources = collect(&Ssh::new(&args.ssh)?, &args.machine)?;
     // The folder appears complete or not at all.
     let parent = out
         .parent()
@@ -46,12 +48,12 @@ pub(crate) fn run(args: &RecoverArgs) -> anyhow::Result<()> {
     let staging = tempfile::TempDir::with_prefix_in(".holdfast-recover-", parent);
     let staging = staging.with_context(|| format!("can't write to {}", parent.display()))?;
     let folder = staging.path().join("folder");
-    write(&folder, &copies)?;
+    write(&folder, &sources)?;
     let plan = super::rewrite(&folder)
         .context("the machines that were reached do not have the whole plan")?;
     fs::rename(&folder, out).with_context(|| format!("can't create {}", out.display()))?;
     let names = Vec::from_iter(plan.machines.iter().map(|it| it.name.as_str()));
-    println!(
+    say!(
         "Wrote {} for {}. It holds all keys of the cluster: back it up and keep it private.\n\n\
          The authority's key was only in the lost folder. To replace the authority while the cluster serves, run:\n  \
          holdfast cluster apply --out {}",
@@ -62,54 +64,82 @@ pub(crate) fn run(args: &RecoverArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The copies of all machines that can be reached, the newest first. Machines that were skipped have older ones.
-fn collect(ssh: &Ssh, destination: &str) -> anyhow::Result<Vec<PlanCopy>> {
-    let installation = ssh.connect(destination)?.installation("-", &[])?;
-    let Some((cluster, name)) = installation.identity.clone() else {
-        anyhow::bail!(
+/// What one machine has.
+struct Source {
+    name: String,
+    copy: PlanCopy,
+    /// These are the files in use, which may have been edited. A witness has none.
+    environment: String,
+    authorities: String,
+    revoked: String,
+}
+
+impl Source {
+    fn read(host: &Host<'_>, installation: &Installation, name: &str) -> anyhow::Result<Self> {
+        let copy = installation.copy()?;
+        let files = host.query(&["keys"], &[])?;
+        let mut files = files.split('\0').skip(1).map(str::to_owned);
+        let mut next = || files.next().unwrap_or_default();
+        Ok(Self {
+            name: name.to_owned(),
+            copy: copy.context("it was installed from a folder of a release before 0.20.0")?,
+            environment: next(),
+            authorities: next(),
+            revoked: next(),
+        })
+    }
+}
+
+/// All machines that can be reached, those with the newest plan first.
+fn collect(ssh: &Ssh, destination: &str) -> anyhow::Result<Vec<Source>> {
+    let host = ssh.connect(destination)?;
+    let installation = host.installation("-", &[])?;
+    let Some((cluster, name)) = &installation.identity else {
+        bail!(
             "{destination} was not installed from a folder of `holdfast cluster init`: name another machine"
         );
     };
-    let first = installation
-        .copy()
-        .and_then(|it| it.context("it was installed from a folder of a release before 0.20.0"));
-    let first = first
-        .with_context(|| format!("{destination} has no copy of the plan. Try another machine"))?;
+    let first = Source::read(&host, &installation, name);
+    let first = first.with_context(|| format!("can't get the plan from {destination}"))?;
     let login = destination.rfind('@').map_or("", |at| &destination[..=at]);
-    let (mut copies, mut asked) = (vec![first], BTreeSet::from([name]));
+    let (mut sources, mut asked) = (vec![first], BTreeSet::from([name.clone()]));
     loop {
-        copies.sort_by_key(|it| std::cmp::Reverse(it.history.len()));
-        let mut machines = copies[0].plan()?.machines.into_iter();
+        sources.sort_by_key(|it| std::cmp::Reverse(it.copy.history.len()));
+        let mut machines = sources[0].copy.plan()?.machines.into_iter();
         let Some(machine) = machines.find(|it| asked.insert(it.name.clone())) else {
-            return Ok(copies);
+            return Ok(sources);
         };
-        let copy = ssh.connect_to(login, &machine).and_then(|host| {
-            let installation = host.installation(&machine.name, &[])?;
+        let name = &machine.name;
+        let source = ssh.connect_to(login, &machine).and_then(|host| {
+            let installation = host.installation(name, &[])?;
             let is_member = installation
                 .identity
                 .as_ref()
-                .is_some_and(|it| it.0 == cluster);
+                .is_some_and(|it| it.0 == *cluster);
             ensure!(is_member, "it is not installed in this cluster");
-            installation.copy()
+            Source::read(&host, &installation, name)
         });
-        match copy {
-            Ok(copy) => copies.extend(copy),
-            Err(error) => println!(
-                "warning: continuing without {}: {error:#}. If only it had the last change, that change is missing.",
-                machine.name
+        match source {
+            Ok(source) => sources.push(source),
+            Err(error) => say!(
+                "warning: continuing without {name}: {error:#}. A change that reached only {name} is missing."
             ),
         }
     }
 }
 
-/// Takes each file from the newest copy that has it.
-fn write(folder: &Path, copies: &[PlanCopy]) -> anyhow::Result<()> {
-    let (newest, files) = (&copies[0], copies.iter().rev().flat_map(|it| &it.files));
-    let files = BTreeMap::from_iter(files.filter(|it| plan_copy::is_copied(it.0)));
-    ensure!(
-        files.contains_key(&ENVIRONMENT.to_owned()),
-        "a witness has no master keys: start another machine, then run this command again"
+/// Takes each file from the newest copy that has it, and the keys from the files in use.
+fn write(folder: &Path, sources: &[Source]) -> anyhow::Result<()> {
+    let (newest, files) = (
+        &sources[0].copy,
+        sources.iter().rev().flat_map(|it| it.copy.files.clone()),
     );
+    let mut files = BTreeMap::from_iter(files.filter(|it| plan_copy::is_copied(&it.0)));
+    let environment = files.get_mut(ENVIRONMENT);
+    let environment = environment.context(
+        "a witness has no master keys: start another machine, then run this command again",
+    )?;
+    *environment = with_keys_in_use(environment, sources);
     ensure!(
         newest.plan()?.database_machines().is_empty()
             || files.keys().any(|it| it.starts_with(DATABASE)),
@@ -118,9 +148,60 @@ fn write(folder: &Path, copies: &[PlanCopy]) -> anyhow::Result<()> {
     for (path, text) in files {
         let file = folder.join(path);
         make_folder(file.parent().unwrap_or(folder))?;
-        write_changed(&file, text, PRIVATE)?;
+        write_changed(&file, &text, PRIVATE)?;
     }
     plan_copy::write_history(folder, &newest.history)?;
-    CertsFolder::new(folder.join(CERTS))
-        .replace_lost_authority(&newest.authorities, &newest.revoked)
+    for Source { name, .. } in sources
+        .iter()
+        .filter(|it| !newest.history.starts_with(&it.copy.history))
+    {
+        say!(
+            "warning: {name} has a change that the newer plan of {} lacks. `holdfast cluster apply --overwrite` undoes it.",
+            sources[0].name
+        );
+    }
+    // Halfway through a replacement of the authority, the machines differ.
+    let authorities = distinct(
+        sources
+            .iter()
+            .flat_map(|it| it.authorities.split_inclusive(END_OF_CERTIFICATE)),
+    );
+    let revoked = distinct(sources.iter().flat_map(|it| it.revoked.lines()));
+    let certs = CertsFolder::new(folder.join(CERTS));
+    certs.replace_lost_authority(
+        &(authorities.join("\n") + "\n"),
+        &(revoked.join("\n") + "\n"),
+    )
 }
+
+/// The root key of the newest machine, and the master keys of all.
+fn with_keys_in_use(environment: &str, sources: &[Source]) -> String {
+    let mut used = Vec::from_iter(
+        sources
+            .iter()
+            .map(|it| it.environment.as_str())
+            .filter(|it| !it.is_empty()),
+    );
+    let mut environment = environment.to_owned();
+    for name in ["HOLDFAST_ACCESS_KEY", "HOLDFAST_SECRET_KEY"] {
+        let value = used.first().map_or("", |it| variable(it, name));
+        if !value.is_empty() && value != variable(&environment, name) {
+            environment = with_variable(&environment, name, &shell_word(value));
+        }
+    }
+    // Halfway through a rotation, the longest list has the newest key first.
+    used.sort_by_key(|it| std::cmp::Reverse(master_keys(it).count()));
+    let keys = distinct(used.into_iter().flat_map(master_keys));
+    match keys.is_empty() || keys.iter().copied().eq(master_keys(&environment)) {
+        true => environment,
+        false => with_variable(&environment, MASTER_KEYS, &keys.join(",")),
+    }
+}
+
+/// Trimmed, and in the order of their first appearance.
+fn distinct<'a>(texts: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut seen = BTreeSet::from([""]);
+    texts.map(str::trim).filter(|it| seen.insert(it)).collect()
+}
+
+const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----";

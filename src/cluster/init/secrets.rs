@@ -60,7 +60,7 @@ impl Secrets {
         for name in [
             "HOLDFAST_ACCESS_KEY",
             "HOLDFAST_SECRET_KEY",
-            "HOLDFAST_MASTER_KEYS",
+            MASTER_KEYS,
             URL,
         ] {
             ensure!(
@@ -74,6 +74,7 @@ impl Secrets {
             "this cluster has another database. For a new password or host, edit {}. {START_OVER}",
             file.display()
         );
+        secrets.master_key_ids()?;
         Ok(secrets)
     }
 
@@ -99,22 +100,42 @@ impl Secrets {
             )
         })?;
         secrets.add_servers(&out.join(DATABASE), plan, forgotten)?;
-        let lines = self
-            .environment
-            .lines()
-            .map(|line| match line.split_once('=') {
-                Some((name, _)) if name.trim() == URL => format!("{URL}={url}\n"),
-                _ => format!("{line}\n"),
-            });
-        write_changed(&file, &lines.collect::<String>(), PRIVATE)
+        write_changed(&file, &with_variable(&self.environment, URL, &url), PRIVATE)
     }
 
     /// The value of a variable of the environment file; empty if it is not set.
     pub(super) fn variable(&self, name: &str) -> &str {
-        let pairs = self.environment.lines().filter_map(|it| it.split_once('='));
-        let last = pairs.rev().find(|(key, _)| key.trim() == name);
-        last.map_or("", |(_, value)| value.trim().trim_matches(['"', '\'']))
+        variable(&self.environment, name)
     }
+
+    pub(super) fn master_key_ids(&self) -> anyhow::Result<Vec<String>> {
+        let id = |key| Ok(MasterKey::parse(key, 0)?.id().as_str().to_owned());
+        let ids = master_keys(&self.environment)
+            .map(id)
+            .collect::<anyhow::Result<_>>();
+        ids.with_context(|| format!("{MASTER_KEYS} in the folder's file `{ENVIRONMENT}`"))
+    }
+}
+
+/// The value of a variable in the text of an environment file; empty if it is not set.
+pub(super) fn variable<'a>(environment: &'a str, name: &str) -> &'a str {
+    let pairs = environment.lines().filter_map(|it| it.split_once('='));
+    let last = pairs.rev().find(|(key, _)| key.trim() == name);
+    last.map_or("", |(_, value)| value.trim().trim_matches(['"', '\'']))
+}
+
+pub(super) fn master_keys(environment: &str) -> impl Iterator<Item = &str> {
+    let keys = variable(environment, MASTER_KEYS).split(',');
+    keys.map(str::trim).filter(|it| !it.is_empty())
+}
+
+/// `environment` with another value for a variable that it has.
+pub(super) fn with_variable(environment: &str, name: &str, value: &str) -> String {
+    let lines = environment.lines().map(|line| match line.split_once('=') {
+        Some((key, _)) if key.trim() == name => format!("{name}={value}\n"),
+        _ => format!("{line}\n"),
+    });
+    lines.collect()
 }
 
 /// Validates `--database`. Errors never show the URL, which has a password.
@@ -160,4 +181,5 @@ pub(super) const ENVIRONMENT: &str = "environment";
 pub(super) const CERTS: &str = "certs";
 pub(super) const DATABASE: &str = "database";
 const RECOVER: &str = "move the folder away and run `holdfast cluster recover MACHINE`";
+pub(super) const MASTER_KEYS: &str = "HOLDFAST_MASTER_KEYS";
 const URL: &str = "HOLDFAST_METADATA_URL";

@@ -57,6 +57,10 @@ pub(super) struct Installation {
     pub(super) architecture: String,
     pub(super) is_running: bool,
     pub(super) has_used_drives: bool,
+    /// Whether it has not served since a run of `cluster apply` changed it.
+    pub(super) is_broken: bool,
+    /// The digest of the nodes, drives and layout that `cluster apply` last applied.
+    pub(super) applied: Option<String>,
     /// A machine's folder that was copied to the user's home by hand.
     pub(super) leftover: Option<String>,
     copy: String,
@@ -179,6 +183,8 @@ impl Host<'_> {
             architecture: fact("architecture").unwrap_or_default(),
             is_running: fact("running").is_some(),
             has_used_drives: fact("used-drives").is_some(),
+            is_broken: fact("broken").is_some(),
+            applied: fact("applied"),
             leftover: fact("leftover"),
             copy: copy.to_owned(),
         })

@@ -22,7 +22,8 @@ class Story(BaseStory):
             self.server_moves,
             self.folder_is_lost,
             self.restart_waits_for_a_dead_machine,
-            self.crashed_leader_is_replaced_and_reinstalled,
+            self.crashed_leader_is_replaced,
+            self.reinstalled_server_leaves_the_lead,
             self.units_follow_their_programs_manuals,
             self.dead_witness_is_replaced,
             self.witness_leaves,
@@ -80,6 +81,7 @@ class Story(BaseStory):
         self.has_servers("e2", "w1", "x")
         assert not (lab.root("e1") / "var/lib/holdfast-database/postgresql").exists()
         lab.do("for file in environment holdfast.toml; do sudo grep -x '# mine' /etc/holdfast/$file; done", "w3")
+        lab.do("sudo sed -i '/^# mine/d' /etc/holdfast/holdfast.toml", "w3")
         lab.refuses("sudo old/install.sh", "older list of database servers", "w3")
         self.serves("w3")
 
@@ -123,7 +125,7 @@ class Story(BaseStory):
         (lab.root("e3") / "etc/sudoers.d/admin").write_text("admin ALL=(ALL) NOPASSWD: ALL\n")
         self.serves("e3")
 
-    def crashed_leader_is_replaced_and_reinstalled(self):
+    def crashed_leader_is_replaced(self):
         lab, data = self.lab, "/var/lib/holdfast-database/postgresql"
         self.has_servers("e2", "w1", "x")
         with self.load("w2") as load:
@@ -132,10 +134,13 @@ class Story(BaseStory):
             self.wait_for("sudo holdfast-patronictl list | grep 'w1 .* Leader'", "w1")
             load.wait_for_write(lab.host("w2"))
         load.report("the crash of the leader")
+
+    def reinstalled_server_leaves_the_lead(self):
+        lab = self.lab
         lab.kill("e2")
         lab.install_system("e2")
         lab.boot("e2")
-        assert "e2 was reinstalled" in lab.do("holdfast cluster apply")
+        assert "e2: first installation" in lab.do("holdfast cluster apply")
         self.wait_for("sudo test -e /var/lib/holdfast-database/has-led", "e2")
         self.has_servers("w1", "e2", "x")
         lab.do("sudo holdfast-database move-leader east", "e2")

@@ -21,6 +21,8 @@ class Story(BaseStory):
             self.three_machines_serve,
             self.database_needs_credentials,
             self.second_install_changes_nothing,
+            self.master_key_in_use_is_never_dropped,
+            self.bad_setting_stops_at_one_machine,
             self.each_machine_is_killed,
             self.lost_system_disk_is_replaced,
             self.dead_drive_is_replaced,
@@ -124,6 +126,38 @@ class Story(BaseStory):
         lab.do("for file in environment holdfast.toml; do sudo grep -x '# mine' /etc/holdfast/$file; done", "m1")
         lab.refuses("scp -r other/machines/m1 m1:; ssh m1 sudo m1/install.sh", "belongs to another cluster")
         assert self.process_ids("m1") == before
+        lab.refuses("holdfast cluster apply", "m1:/etc/holdfast/holdfast.toml.new")
+        lab.do("sudo rm /etc/holdfast/holdfast.toml.new", "m1")
+
+    def master_key_in_use_is_never_dropped(self):
+        lab, environment = self.lab, self.lab.home / "holdfast-cluster/environment"
+        old, new = environment.read_text(), "HOLDFAST_MASTER_KEYS=" + base64.b64encode(bytes(range(32))).decode()
+        environment.write_text(re.sub("HOLDFAST_MASTER_KEYS=.*", new, old))
+        lab.refuses("holdfast cluster apply", "which is in use")
+        lab.refuses("scp -r holdfast-cluster/machines/m2 m2:; ssh m2 sudo m2/install.sh", "which is in use")
+        # The new key also reaches the edited file on m1.
+        environment.write_text(old.replace("HOLDFAST_MASTER_KEYS=", f"{new},"))
+        lab.do("ssh m2 rm -r m2; holdfast cluster apply")
+
+        def uses_of_old_key():
+            return [it["blobs"] + it["secrets"] for it in self.admin("master-key list", "m1")["keys"] if it["state"] == "opens"]
+
+        wait_until("the old key is unused", lambda: uses_of_old_key() == [0])
+        environment.write_text(re.sub("HOLDFAST_MASTER_KEYS=.*", new, old))
+        lab.do("holdfast cluster apply")
+        self.serves("m1")
+
+    def bad_setting_stops_at_one_machine(self):
+        lab, environment = self.lab, self.lab.home / "holdfast-cluster/environment"
+        good = environment.read_text()
+        lab.do("sudo sed -i '/^# mine/d' /etc/holdfast/environment", "m1")
+        others = [self.process_ids(it) for it in ["m2", "m3"]]
+        environment.write_text(good.replace(":5432", ":5433"))
+        for _ in range(2):
+            lab.refuses("holdfast cluster apply --timeout 30", "m1 served before its change")
+        assert [self.process_ids(it) for it in ["m2", "m3"]] == others
+        environment.write_text(good)
+        lab.do("holdfast cluster apply")
 
     def each_machine_is_killed(self):
         lab, leaders = self.lab, set()

@@ -16,7 +16,7 @@ impl CertsFolder {
         Ok((self.trusted(&authority)?, self.revoked()?))
     }
 
-    /// Fills an empty folder from the result of [`Self::trust`] in the lost one.
+    /// Fills an empty folder from what the machines trust and have revoked.
     pub(crate) fn replace_lost_authority(
         &self,
         trusted: &str,

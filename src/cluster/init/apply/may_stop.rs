@@ -46,7 +46,7 @@ impl Run<'_> {
                 Answer::Unknown(_)
                     if answered.elapsed() > LONGEST_FAILOVER && !self.is_served(target) =>
                 {
-                    println!(
+                    say!(
                         "No machine of {} serves, so a restart interrupts nothing.",
                         target.machine.region
                     );
@@ -96,13 +96,14 @@ impl Run<'_> {
 
     fn is_served(&self, target: &Target<'_>) -> bool {
         let mut members = self.nodes_in(&target.machine.region);
-        members.any(|it| it.host.query(&["admin", "ready"], &[]).is_ok())
+        members.any(|it| it.host.query(&["ready"], &[]).is_ok())
     }
 
-    pub(super) fn is_online(&self, name: &str) -> bool {
+    pub(super) fn online_nodes(&self) -> Vec<String> {
         let members = self.targets.iter().filter(|it| it.is_running());
-        let mut lists = members.filter_map(|it| it.host.admin::<NodesView>(&["node", "list"]).ok());
-        lists.any(|list| list.nodes.iter().any(|it| it.name == name && it.online))
+        let lists = members.filter_map(|it| it.host.admin::<NodesView>(&["node", "list"]).ok());
+        let nodes = lists.flat_map(|it| it.nodes).filter(|it| it.online);
+        nodes.map(|it| it.name).collect()
     }
 }
 

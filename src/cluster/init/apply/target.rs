@@ -34,6 +34,8 @@ pub(super) struct Check {
     pub(super) etcd_obstacle: Option<String>,
     /// The former database servers that its settings still name.
     pub(super) leaving: Vec<String>,
+    /// The new versions of files that were edited on the machine.
+    pub(super) unmerged: Vec<String>,
 }
 
 impl<'a> Target<'a> {
@@ -68,7 +70,7 @@ impl<'a> Target<'a> {
         ensure!(
             args.overwrite || history.starts_with(&installed),
             "{name} has changes that {} lacks, from another copy of that folder. Use that copy, or move this one away \
-             and run `holdfast cluster recover {name}`",
+             and run `holdfast cluster recover {name}`. To undo those changes instead, add --overwrite",
             args.out.display()
         );
         let mut target = Self {
@@ -83,7 +85,7 @@ impl<'a> Target<'a> {
         Ok(target)
     }
 
-    /// `install.sh` needs the package, so a new machine is checked only when it is installed.
+    /// `install.sh` needs the package, so a machine without it is checked only later.
     pub(super) fn run_check(&self, out: &Path) -> anyhow::Result<Check> {
         if self.installation.version.is_none() {
             return Ok(Check::default());
@@ -103,6 +105,7 @@ impl<'a> Target<'a> {
             restarts_etcd: values("restarts: ").any(|it| it == "holdfast-etcd"),
             etcd_obstacle: values("obstacle: ").next(),
             leaving: values("leaving: ").collect(),
+            unmerged: values("unmerged: ").collect(),
         })
     }
 
@@ -133,7 +136,7 @@ impl<'a> Target<'a> {
             (true, true) => "with a restart of Holdfast and etcd",
             (true, false) => "with a restart of Holdfast",
             (false, true) => "with a restart of etcd",
-            (false, false) => "without a restart",
+            (false, false) => "without a restart of Holdfast or etcd",
         };
         format!("{action}, {restarts}")
     }
@@ -142,7 +145,7 @@ impl<'a> Target<'a> {
         let Some(file) = self.package.take() else {
             return Ok(());
         };
-        println!("Installing {}", file.display());
+        say!("Installing {}", file.display());
         let package =
             File::open(&file).with_context(|| format!("can't read {}", file.display()))?;
         self.require(self.host.perform(&["package", VERSION], package)?)
@@ -157,11 +160,8 @@ impl<'a> Target<'a> {
         self.installation.identity = Some((plan.id.to_string(), self.machine.name.clone()));
         self.installation.version = Some(VERSION.to_owned());
         self.installation.is_running = self.is_node(plan);
-        // A new machine may have found former database servers.
-        self.check = match plan.server_changes.former.is_empty() {
-            true => Check::default(),
-            false => self.run_check(out)?,
-        };
+        self.installation.is_broken = false;
+        self.check = self.run_check(out)?;
         Ok(())
     }
 

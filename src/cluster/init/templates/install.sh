@@ -6,7 +6,7 @@
 #   --finish        drop former database servers from the settings, once they have left
 #   --new-database  create an empty database instead of joining one
 #   --check         change nothing, and print what would restart
-#   --trust         only trust this folder's authorities
+#   --trust         only add this folder's authority to the trusted ones
 set -euo pipefail
 # Some files are adapted to the state of the cluster, in a private copy of the folder.
 copy=$(mktemp -d -p /run 2>/dev/null || mktemp -d)
@@ -18,7 +18,7 @@ umask 022
 
 # Set by machine.sh.
 declare cluster_id name address shared_disk runs_holdfast is_server has_new_authority
-declare -a drives leaving_servers
+declare -a drives leaving_servers master_key_ids
 # shellcheck source=/dev/null
 . ./machine.sh
 # shellcheck source=src/cluster/init/templates/install-database.sh
@@ -33,8 +33,12 @@ IDENTITY=/etc/holdfast/cluster-machine
 # The files as they were last installed, to recognize edits.
 ORIGINALS=/etc/holdfast/.installed
 
+is_by_apply() { [ -n "${HOLDFAST_BY_APPLY:-}" ]; }
+
 fail() {
-    printf 'error: %s\n' "$*" >&2
+    local message=$*
+    ! is_by_apply || message=${message//this script again/"'holdfast cluster apply' again"}
+    printf 'error: %s\n' "$message" >&2
     exit 1
 }
 
@@ -142,16 +146,14 @@ needs_restart() { touch "$ORIGINALS/restart-$1"; }
 # put FILE OWNER MODE [SERVICE]: installs FILE below /, unless it was edited there. SERVICE must restart if it changed.
 put() {
     local file=$1 target=/$1 original=$ORIGINALS/${1//\//_}
-    if ! cmp -s "$file" "$target"; then
-        if [ -e "$target" ] && [ -e "$original" ] && ! cmp -s "$original" "$target"; then
-            if ! cmp -s "$file" "$original"; then
-                replace "$file" "$target.new" "$2" "$3"
-                echo "warning: $target was edited on this machine and is kept. Merge $target.new into it." >&2
-            fi
-        else
-            [ -z "${4:-}" ] || needs_restart "$4"
-            replace "$file" "$target" "$2" "$3"
-        fi
+    if cmp -s "$file" "$target"; then
+        rm -f "$target.new"
+    elif [ ! -e "$target" ] || [ ! -e "$original" ] || cmp -s "$original" "$target"; then
+        [ -z "${4:-}" ] || needs_restart "$4"
+        replace "$file" "$target" "$2" "$3"
+    elif ! cmp -s "$file" "$original"; then
+        replace "$file" "$target.new" "$2" "$3"
+        echo "warning: $target was edited on this machine and is kept. Merge $target.new into it, and delete that file." >&2
     fi
     replace "$file" "$original" root 0600
 }
@@ -177,35 +179,60 @@ would_restart() {
 
 # `holdfast cluster apply` reads these lines.
 print_check() {
-    local server
+    local server file
     ! would_restart holdfast-cluster etc/holdfast/{environment,holdfast.toml} || echo "restarts: holdfast-cluster"
     if would_restart holdfast-etcd etc/holdfast/{database-authority.pem,database/etcd.env} etc/systemd/system/holdfast-etcd.service; then
         echo "restarts: holdfast-etcd"
         print_etcd_obstacles
     fi
     for server in "${leaving_servers[@]}"; do echo "leaving: ${server%% *}"; done
+    for file in /etc/holdfast/{,database/}*.new /etc/systemd/system/holdfast-*.new; do
+        [ ! -e "$file" ] || echo "unmerged: $file"
+    done
 }
 
 has_newer_certificates() {
     local revision=etc/holdfast/peers/revision
-    [ -s "/$revision" ] && [ "$(cut -d ' ' -f 1 "/$revision")" -gt "$(cut -d ' ' -f 1 "$revision")" ]
+    [ -s "/$revision" ] && [ -s "$revision" ] && [ "$(cut -d ' ' -f 1 "/$revision")" -gt "$(cut -d ' ' -f 1 "$revision")" ]
 }
 
-trust_authorities() {
-    [ -d /etc/holdfast/peers ] && [ "$runs_holdfast" = true ] || return 0
-    ! has_newer_certificates ||
-        fail "the certificates on $name are newer than this folder's. Correct the clock where you ran 'holdfast cluster recover'," \
-            "and recover the folder again"
-    replace etc/holdfast/peers/authority.pem /etc/holdfast/peers/authority.pem holdfast 0600
+# The first one in the folder's file has issued the folder's certificates.
+trusts_issuer() {
+    local file=etc/holdfast/peers/authority.pem
+    [ ! -e "/$file" ] || [ ! -e "$file" ] || [[ $(<"/$file") = *"$(sed '/END CERTIFICATE/q' "$file")"* ]]
+}
+
+trust_issuer() {
+    local file=etc/holdfast/peers/authority.pem
+    if ! trusts_issuer; then
+        sed '/END CERTIFICATE/q' "$file" | cat - "/$file" >trusted
+        replace trusted "/$file" holdfast 0600
+    fi
     echo "$name trusts the new authority."
 }
 
 # The other machines would refuse a certificate from an authority that they don't know.
 check_trust() {
-    local file=etc/holdfast/peers/authority.pem
-    [ "$has_new_authority" = false ] || [ ! -e "/$file" ] || [ ! -e "$file" ] || cmp -s "$file" "/$file" ||
+    [ "$has_new_authority" = false ] || trusts_issuer ||
         fail "this folder was recovered, and the machines don't trust its authority yet: run 'holdfast cluster apply'." \
             "Nothing was changed."
+}
+
+master_keys() { sed -n 's/^ *HOLDFAST_MASTER_KEYS *=//p' "$1" | tail -n 1 | tr -d "\"' \r" | tr , '\n'; }
+
+# This machine's file may be the last copy of a key.
+check_master_keys() {
+    local file=etc/holdfast/environment keys id problem=
+    [ -s "/$file" ] && [ -e "$file" ] && grep -qvxFf <(master_keys "$file" && echo) <(master_keys "/$file") || return 0
+    keys=$(timeout 60 holdfast admin --json master-key list 2>/dev/null) || problem="a master key of $name that may be in use"
+    while read -r id; do
+        [[ " ${master_key_ids[*]} " = *" $id "* ]] || problem="the master key $id, which is in use"
+    done < <(grep -o '"id":"[^}]*' <<<"$keys" | grep -v '"state":"retired"' | grep -E '"newest"|"(blobs|secrets)":[1-9]' | cut -d '"' -f 4)
+    [ -n "$problem" ] || return 0
+    problem="the cluster's folder lacks $problem. Copy the missing keys from /$file on $name into HOLDFAST_MASTER_KEYS in the folder's file 'environment'."
+    # An edit on the machine stays until the folder's keys change.
+    ! is_by_apply && [ "$(master_keys "$file")" = "$(master_keys "$ORIGINALS/${file//\//_}")" ] || fail "$problem Nothing was changed."
+    echo "warning: $problem" >&2
 }
 
 # For `holdfast cluster recover`. The first line is "revision = NUMBER".
@@ -214,7 +241,7 @@ save_plan() {
     [ -e "$file" ] || return 0
     installed=$(sed -n '1s/^revision = \([0-9]*\)$/\1/p' "/$file" 2>/dev/null || true)
     read -r _ _ planned <"$file"
-    if [ "${installed:-0}" -gt "$planned" ] && [ -z "${HOLDFAST_BY_APPLY:-}" ]; then
+    if [ "${installed:-0}" -gt "$planned" ] && ! is_by_apply; then
         echo "warning: this folder is from an older plan than the one that $name had. Install the current folder." >&2
     else
         replace "$file" "/$file" root 0600
@@ -242,12 +269,16 @@ install_certificates() {
 }
 
 install_holdfast() {
+    local variable
     install_certificates
     [ ! -e etc/holdfast/database-authority.pem ] || put etc/holdfast/database-authority.pem root 0644
     [ ! -e etc/holdfast/https.pem ] || put etc/holdfast/https.pem holdfast 0600
     update_edited_server_lists
+    for variable in HOLDFAST_{ACCESS_KEY,SECRET_KEY,MASTER_KEYS}; do update_line etc/holdfast/environment "$variable="; done
     put etc/holdfast/environment root 0600 holdfast-cluster
     put etc/holdfast/holdfast.toml root 0644 holdfast-cluster
+    # `cluster apply` can't know whether a new file is applied by hand.
+    is_by_apply || cmp -s {,/}etc/holdfast/cluster.toml || rm -f "$ORIGINALS/applied"
     put etc/holdfast/cluster.toml root 0644
     # The service of a one-machine store would compete with it at boot.
     systemctl disable --quiet holdfast
@@ -295,10 +326,14 @@ was_serving() {
 
 check_machine
 check_revision
+! is_by_apply || ! has_newer_certificates ||
+    fail "$name has newer certificates than this folder. Use the copy of the folder that issued them, or check this" \
+        "computer's clock, move the folder away and run 'holdfast cluster recover $name'."
 if [ "$*" = --trust ]; then
-    trust_authorities
+    trust_issuer
     exit
 fi
+check_master_keys
 find_leaving_servers
 [ "$*" != --finish ] || finish_change
 add_leaving_servers
@@ -322,7 +357,8 @@ save_plan
 install_database
 if [ "$runs_holdfast" = true ]; then
     serving_process=
-    if was_serving; then serving_process=$(process_id); fi
+    # `cluster apply` does its own waiting.
+    if ! is_by_apply && was_serving; then serving_process=$(process_id); fi
     install_holdfast
     check_started
     check_edge_settings
@@ -331,4 +367,4 @@ if [ "$runs_holdfast" = true ]; then
 fi
 record_revision
 echo "$name is installed and its services are started. Its log: journalctl -u 'holdfast*'"
-[ -n "${HOLDFAST_BY_APPLY:-}" ] || print_next_step
+is_by_apply || print_next_step

@@ -3,6 +3,9 @@
 # bash reads this script from standard input, and the action reads the rest. So the last line must stay the last.
 set -euo pipefail
 PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin
+INSTALLED=/etc/holdfast/.installed
+# Exists from before a change of a serving machine until it serves again.
+MUST_SERVE=$INSTALLED/must-serve
 
 fail() {
     printf 'error: %s\n' "$*" >&2
@@ -26,6 +29,8 @@ do_greet() {
     fi
 }
 
+is_serving() { systemctl is-active --quiet holdfast-cluster && timeout 20 holdfast admin ready >/dev/null 2>&1; }
+
 version() { holdfast --version 2>/dev/null | cut -d ' ' -f 2; }
 
 # describe NAME DRIVE...
@@ -37,6 +42,8 @@ do_describe() {
     echo "version: $(version)"
     echo "architecture: $(dpkg --print-architecture 2>/dev/null)"
     ! systemctl is-active --quiet holdfast-cluster || echo "running: yes"
+    [ ! -e "$MUST_SERVE" ] || is_serving || echo "broken: yes"
+    echo "applied: $(cat "$INSTALLED/applied" 2>/dev/null)"
     [ ! -e "$home/$1/machine.sh" ] || echo "leftover: $home/$1"
     for drive in "${@:2}"; do
         # A disk may hang.
@@ -48,7 +55,26 @@ do_describe() {
 
 do_admin() { holdfast admin "$@"; }
 
-is_serving() { timeout 20 holdfast admin ready >/dev/null 2>&1; }
+# ready [--writes]
+do_ready() {
+    local reasons
+    reasons=$(timeout 20 holdfast admin ready "$@" 2>&1) || fail "$(tr '\n' ' ' <<<"$reasons")"
+    rm -f "$MUST_SERVE"
+}
+
+do_serves_again() { [ ! -e "$MUST_SERVE" ] || do_ready "$@"; }
+
+# note_applied DIGEST
+do_note_applied() { echo "$1" >"$INSTALLED/applied"; }
+
+# The files that the machine uses, which may differ from its copy of the plan.
+do_keys() {
+    local file
+    for file in environment peers/authority.pem peers/revoked; do
+        printf '\0'
+        [ ! -e "/etc/holdfast/$file" ] || cat "/etc/holdfast/$file"
+    done
+}
 
 apt_install() {
     DEBIAN_FRONTEND=noninteractive apt-get install -qy -o Dpkg::Options::=--force-confold -o DPkg::Lock::Timeout=300 "$1"
@@ -56,8 +82,6 @@ apt_install() {
 
 # install_package VERSION
 install_package() {
-    local was_serving=false deadline
-    if systemctl is-active --quiet holdfast-cluster && is_serving; then was_serving=true; fi
     # A new system may have no lists of packages yet.
     if ! { apt_install "$work/holdfast.deb" || { apt-get update -q && apt_install "$work/holdfast.deb"; }; } >"$work/apt" 2>&1; then
         tail -n 20 "$work/apt"
@@ -66,12 +90,6 @@ install_package() {
     grep '^warning: ' "$work/apt" || true
     hash -r
     [ "$(version)" = "$1" ] || fail "the package is installed, but $(command -v holdfast) is release $(version): remove that file"
-    deadline=$((SECONDS + 300))
-    while [ "$was_serving" = true ] && ! is_serving; do
-        [ $SECONDS -lt $deadline ] ||
-            fail "this machine does not serve since its upgrade. Read 'journalctl -u holdfast-cluster' there, and runbooks/upgrade.md"
-        sleep 1
-    done
 }
 
 # begin_work PARENT
@@ -82,6 +100,8 @@ begin_work() {
     trap 'rm -rf "$work"' EXIT
 }
 
+expect_to_serve() { [ ! -d "$INSTALLED" ] || ! is_serving || touch "$MUST_SERVE"; }
+
 # If the connection breaks, tee keeps reading, so that the step is not cut off.
 to_the_end() { "$@" </dev/null 2>&1 9>&- | tee -p "$work/log"; }
 
@@ -90,6 +110,7 @@ do_package() {
     begin_work /var/tmp
     chmod 0755 "$work"
     cat >"$work/holdfast.deb"
+    expect_to_serve
     to_the_end install_package "$1"
 }
 
@@ -98,6 +119,7 @@ do_install() {
     begin_work /run
     mkdir "$work/folder"
     tar -x --no-same-owner -m -C "$work/folder"
+    [[ $* = --check || $* = --trust ]] || expect_to_serve
     to_the_end env HOLDFAST_BY_APPLY=yes bash "$work/folder/install.sh" "$@"
 }
 
