@@ -166,7 +166,9 @@ def test_a_recovered_folder_has_the_newest_plan_and_replaces_the_authority(machi
     (regions.folder / "holdfast-cluster").rename(regions.folder / "lost")
     regions.refuses("apply", "holdfast cluster recover MACHINE")
     witness = json.loads(regions.read("x.json"))["files"]
-    assert "MASTER_KEYS" not in str(witness) and regions.read("lost/certs/authority-key.pem") not in str(witness)
+    master_key = regions.read("lost/environment").split("MASTER_KEYS=")[1].split()[0]
+    authority_key = regions.read("lost/certs/authority-key.pem").splitlines()[-3]
+    assert master_key not in str(witness) and authority_key not in regions.read("e1.json")
 
     for name in ["e1", "e2", "e3", "w1", "w2", "w3"]:
         regions.set(name, is_down=True)

@@ -2,7 +2,8 @@
 
 usage: PYTHONPATH=tests target/venv/bin/python tests/perf/far_reader.py BINARY BASELINE
 
-Both builds run side by side and take turns. Each read is of a new object.
+Both builds run side by side and take turns. Each read is of a new object. A read takes several round trips longer
+if it gets a cold connection, so a median would jump between two values.
 """
 
 import contextlib
@@ -15,7 +16,7 @@ import time
 
 from lab.wan import EAST, WEST, Link, Network, TwoRegions
 
-SIZES, ROUNDS = [200_000, 8 << 20, 64 << 20], 9
+SIZES, ROUNDS = [200_000, 8 << 20, 64 << 20], 30
 
 
 def start(stack: contextlib.ExitStack, binary: str) -> TwoRegions:
@@ -45,8 +46,9 @@ def main(binaries: list[str]) -> None:
         clusters = [start(stack, it) for it in binaries]
         for size in SIZES:
             rounds = [[read_seconds(it, size) for it in clusters] for _ in range(ROUNDS)]
-            ours, baseline = (statistics.median(it) for it in zip(*rounds, strict=True))
-            print(f"{size} bytes: {ours:.3f} s, baseline {baseline:.3f} s, ratio {ours / baseline:.2f}", flush=True)
+            for name, summarize in [("mean", statistics.mean), ("fastest", min)]:
+                ours, baseline = (summarize(it) for it in zip(*rounds, strict=True))
+                print(f"{size} bytes, {name}: {ours:.3f} s, baseline {baseline:.3f} s, ratio {ours / baseline:.2f}", flush=True)
 
 
 if __name__ == "__main__":

@@ -74,9 +74,9 @@ class Story(BaseStory):
         lab = self.lab
         assert "All machines have the plan" in self.follow(PAGE, "2. Install the machines")
         assert self.follow(PAGE, "3. Use it").endswith("hello\n")
-        for name in THREE:
-            assert lab.do("sudo grep -rlsD skip SECRET_KEY= /home /root /tmp /var/tmp /run/holdfast* || true", name) == ""
         self.bucket = Bucket("photos", (lab.home / "holdfast-cluster/root-key.env").read_text())
+        for name in THREE:
+            assert lab.do(f"sudo grep -rlsD skip {self.bucket.key[1]} /home /root /tmp /var/tmp /run/holdfast* /run/tmp* || true", name) == ""
         self.bucket.objects["hello.txt"] = b"hello\n"
         # The running cluster agrees with the proposal.
         check = json.loads(lab.do("sudo holdfast admin --json policy check default", "m1"))
