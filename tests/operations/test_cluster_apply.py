@@ -124,6 +124,16 @@ def test_a_recovered_folder_has_the_keys_in_use_and_finishes_the_interrupted_cha
     assert three.run("apply")[-1].endswith(" apply")
 
 
+def test_a_node_that_serves_is_not_revoked(machines):
+    four = machines(f"{THREE} m4=10.0.0.4")
+    four.run("apply")
+    four.init("--remove m4")
+    four.set("m4", is_online=True)
+    four.refuses("apply", "holdfast admin node drain m4")
+    four.set("m4", is_online=False)
+    assert "m4" not in str(four.run("apply"))
+
+
 def test_an_upgrade_asks_too_and_a_silent_cluster_is_no_permission(three):
     three.set("m3", version="0.19.0")
     for name in ["m1", "m2", "m3"]:

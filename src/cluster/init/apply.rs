@@ -68,6 +68,7 @@ pub(crate) fn run(args: &ApplyArgs) -> anyhow::Result<()> {
     let _lock = lock(&args.out)?;
     let (plan, ssh) = (rewrite(&args.out)?, Ssh::new(&args.ssh)?);
     let mut run = Run::examine(args, &plan, &ssh)?;
+    run.check_removals()?;
     let certs = CertsFolder::new(args.out.join(CERTS));
     if args.dry_run {
         run.print_changes(&certs);
@@ -272,8 +273,8 @@ impl<'a> Run<'a> {
                 .any(|it| it.installation.has_used_drives)
     }
 
-    /// Only after a change of the plan: otherwise it would undo what was set by `holdfast admin`. The machines record
-    /// what was applied. If none has a record, the folder knows whether it has changed.
+    /// Only after a change of the plan: otherwise it would undo changes made with `holdfast admin`. The machines
+    /// record the last applied plan. If none has a record, the folder knows whether it has changed.
     fn must_apply_cluster_file(&self) -> bool {
         let records = Vec::from_iter(
             self.targets

@@ -64,7 +64,7 @@ pub(crate) fn run(args: &RecoverArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What one machine has.
+/// The plan and keys of one machine.
 struct Source {
     name: String,
     copy: PlanCopy,

@@ -47,7 +47,7 @@ pub(super) struct Host<'a> {
     password_line: String,
 }
 
-/// What is installed on a machine.
+/// The state of Holdfast on a machine.
 #[derive(Debug, Default)]
 pub(super) struct Installation {
     /// The id of its cluster, and its name there.

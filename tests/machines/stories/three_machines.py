@@ -298,11 +298,14 @@ class Story(BaseStory):
     def fourth_machine_leaves(self):
         lab = self.lab
         drain, remove, forget = self.page("cluster.md").blocks("Grow and shrink")
+        lab.do(f"holdfast cluster init m4={lab.address('m4')},drive=/srv/disk1")
+        lab.refuses("holdfast cluster apply", "/srv/disk2 of m4, which is in use")
         lab.do(drain, "m1")
         wait_until("m4 is empty", lambda: re.search(r"m4 .* empty", lab.do("sudo holdfast admin node list", "m1")))
         lab.do(remove, "m1")
         lab.kill("m4")
         assert "With --layout 2+2 they continue" in lab.do(forget)
+        lab.do("holdfast cluster apply")
         self.serves("m1")
         for name in THREE:
             lab.kill(name)

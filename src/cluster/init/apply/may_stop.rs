@@ -1,8 +1,10 @@
-//! Asks the cluster whether a machine may restart its storage node and its member of etcd.
+//! Asks the cluster whether a machine may restart its storage node and its member of etcd, or leave with its drives.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{Context, bail};
+use holdfast_admin_api::drives::DrivesView;
 use holdfast_admin_api::nodes::{NodeStopView, NodesView};
 use holdfast_admin_api::status::StatusView;
 use holdfast_admin_api::units::count;
@@ -97,6 +99,51 @@ impl Run<'_> {
     fn is_served(&self, target: &Target<'_>) -> bool {
         let mut members = self.nodes_in(&target.machine.region);
         members.any(|it| it.host.query(&["ready"], &[]).is_ok())
+    }
+
+    /// The folder revokes a removed machine's certificates, and takes a removed drive out of its node's settings.
+    pub(super) fn check_removals(&self) -> anyhow::Result<()> {
+        if self.args.force {
+            return Ok(());
+        }
+        let earlier = self.targets.iter().flat_map(|it| &it.earlier_machines);
+        let removed = BTreeSet::from_iter(
+            earlier
+                .map(|it| &it.name)
+                .filter(|it| !self.plan.has_machine(it)),
+        );
+        if !removed.is_empty()
+            && let Some(name) = self.online_nodes().iter().find(|it| removed.contains(it))
+        {
+            bail!(
+                "{name} is no longer in the plan, but still serves as a node: first run `holdfast admin node drain {name}` \
+                 and `holdfast admin node remove {name}`. Nothing was changed"
+            );
+        }
+        for target in self.targets.iter().filter(|it| it.is_running()) {
+            let (name, planned) = (&target.machine.name, &target.machine.drives);
+            let earlier = target.earlier_machines.iter().filter(|it| it.name == *name);
+            for path in earlier
+                .flat_map(|it| &it.drives)
+                .filter(|it| !planned.contains(it))
+            {
+                let list = target.host.admin::<DrivesView>(&["drive", "list"]);
+                let mut drives = list
+                    .with_context(|| format!("can't check whether {name} uses {path}"))?
+                    .drives
+                    .into_iter();
+                if let Some(drive) =
+                    drives.find(|it| it.node == *name && it.path == *path && it.state.readable())
+                {
+                    bail!(
+                        "the plan no longer has the drive {path} of {name}, which is in use: first run `holdfast admin \
+                         drive drain {0}` and `holdfast admin drive remove {0}`. Nothing was changed",
+                        drive.id
+                    );
+                }
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn online_nodes(&self) -> Vec<String> {

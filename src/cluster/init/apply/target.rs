@@ -21,11 +21,13 @@ pub(super) struct Target<'a> {
     pub(super) check: Check,
     /// The length of its plan's history when the run began.
     pub(super) revision: usize,
+    /// The machines of that plan.
+    pub(super) earlier_machines: Vec<Machine>,
     /// The package to install, if the machine lacks this release.
     package: Option<PathBuf>,
 }
 
-/// What `install.sh --check` reports.
+/// The report of `install.sh --check`.
 #[derive(Debug, Default)]
 pub(super) struct Check {
     restarts_holdfast: bool,
@@ -66,6 +68,7 @@ impl<'a> Target<'a> {
         }
         // A damaged copy is replaced.
         let copy = installation.copy().ok().flatten();
+        let earlier = copy.as_ref().and_then(|it| it.plan().ok());
         let installed = copy.map(|it| it.history).unwrap_or_default();
         ensure!(
             args.overwrite || history.starts_with(&installed),
@@ -77,6 +80,7 @@ impl<'a> Target<'a> {
             package: package_for(name, &installation, &args.packages)?,
             check: Check::default(),
             revision: installed.len(),
+            earlier_machines: earlier.map(|it| it.machines).unwrap_or_default(),
             machine,
             host,
             installation,

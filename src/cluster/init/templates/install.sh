@@ -231,7 +231,9 @@ check_master_keys() {
     [ -n "$problem" ] || return 0
     problem="the cluster's folder lacks $problem. Copy the missing keys from /$file on $name into HOLDFAST_MASTER_KEYS in the folder's file 'environment'."
     # An edit on the machine stays until the folder's keys change.
-    ! is_by_apply && [ "$(master_keys "$file")" = "$(master_keys "$ORIGINALS/${file//\//_}")" ] || fail "$problem Nothing was changed."
+    if is_by_apply || [ "$(master_keys "$file")" != "$(master_keys "$ORIGINALS/${file//\//_}")" ]; then
+        fail "$problem Nothing was changed."
+    fi
     echo "warning: $problem" >&2
 }
 

@@ -1,4 +1,6 @@
 # shellcheck shell=bash
+# The last line calls the actions by name.
+# shellcheck disable=SC2317
 # What `holdfast cluster apply` and `recover` do on a machine. The arguments are an action and its own arguments.
 # bash reads this script from standard input, and the action reads the rest. So the last line must stay the last.
 set -euo pipefail
@@ -58,7 +60,7 @@ do_admin() { holdfast admin "$@"; }
 # ready [--writes]
 do_ready() {
     local reasons
-    reasons=$(timeout 20 holdfast admin ready "$@" 2>&1) || fail "$(tr '\n' ' ' <<<"$reasons")"
+    reasons=$(timeout 20 holdfast admin ready "$@" 2>&1) || fail "$(sed -n 's/^! //p' <<<"$reasons" | paste -sd ';' | grep . || echo "$reasons")"
     rm -f "$MUST_SERVE"
 }
 
