@@ -63,7 +63,7 @@ def test_regions_are_installed_and_then_added_in_order(machines):
     regions = machines(REGIONS)
     assert regions.run("apply --dry-run") == [] and regions.printed.count("first installation") == 7
     steps = regions.run("apply")
-    assert sorted(steps[:-2]) == sorted(f"{it} {step}" for it in "e1 e2 e3 w1 w2 w3 x".split() for step in ["package", "install"])
+    assert sorted(steps[:-2]) == sorted(f"{it} {step}" for it in ["e1", "e2", "e3", "w1", "w2", "w3", "x"] for step in ["package", "install"])
     assert steps[-2:] == ["e1 apply --partial", "w1 apply"]
     # What `holdfast admin` has set since then stays.
     assert {it.split(" ", 1)[1] for it in regions.run("apply")} == {"install"}

@@ -4,13 +4,14 @@ To make another fixture: PYTHONPATH=tests target/venv/bin/python tests/released/
 """
 
 import contextlib
+import json
 import pathlib
 import sys
 import time
 import tomllib
 
 import pytest
-from lab import host
+from lab import ROOT, host
 from lab.store import Store
 
 FIXTURES = sorted(pathlib.Path(__file__).parent.glob("init-*.tar.xz"))
@@ -55,6 +56,23 @@ def test_a_released_folder_keeps_its_secrets_and_takes_a_machine(fixture, plan):
         store.shell(f"openssl verify -no_check_time -CAfile {old}/peers/authority.pem {new}/peers/cert.pem")
         before, after = old_settings[old / "cluster.toml"], settings(out)[new / "cluster.toml"]
         assert after["node"].pop()["address"] == "10.0.0.9:9100" and after == before
+
+
+@pytest.mark.parametrize("fixture", [it for it in FIXTURES if "8f9f6edb" not in it.name], ids=lambda it: it.name)
+def test_machines_of_a_release_rebuild_their_folder(fixture):
+    with contextlib.closing(Store()) as store:
+        store.shell(f"tar -xJf '{fixture}'")
+        out = store.folder / "regions"
+        plan = tomllib.loads((out / "plan.toml").read_text())
+        for machine in plan["machine"]:
+            folder = out / "machines" / machine["name"]
+            files = {str(it.relative_to(folder)): it.read_text() for it in folder.rglob("*") if it.is_file()}
+            state = {"address": machine["address"], "identity": f"{plan['id']} {machine['name']}", "files": files}
+            (store.folder / f"{machine['name']}.json").write_text(json.dumps(state))
+        store.shell(f"holdfast cluster recover x --ssh '{sys.executable} {ROOT}/tests/operations/fake_ssh.py'")
+        assert tomllib.loads((store.folder / "holdfast-cluster/plan.toml").read_text()) == plan
+        for file in [out / "environment", *(out / "database").iterdir()]:
+            assert (store.folder / "holdfast-cluster" / file.relative_to(out)).read_text() == file.read_text()
 
 
 def make(binary, fixture):

@@ -223,6 +223,8 @@ class Story(BaseStory):
         assert "Leader" in self.follow(MACHINE, "1. Check the database")
         assert re.search("m1 .* offline", self.follow(MACHINE, "2. Try to start the machine"))
         self.serves("m2")
+        question = self.page("cluster.md").section("Stop a node", "console").splitlines()[0].removeprefix("$ ")
+        lab.refuses(question, "node m1 is offline", "m2")
         for disk in ["disk1", "disk2"]:
             lab.empty_disk("m1", disk)
         lab.install_system("m1")
