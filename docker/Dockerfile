@@ -12,7 +12,8 @@ RUN apt-get update && apt-get install --yes --no-install-recommends acl ca-certi
     && rm -rf /var/lib/apt/lists/*
 RUN groupadd --gid 10001 holdfast \
     && useradd --uid 10001 --gid holdfast --home-dir /data --no-create-home --shell /usr/sbin/nologin holdfast \
-    && install --directory --owner=holdfast --group=holdfast --mode=0700 /data \
+    && install --directory --owner=holdfast --group=holdfast --mode=1777 /data \
+    && chmod 0711 /root \
     && install --directory --mode=1777 /run/holdfast \
     && echo 'permit nopass nolog holdfast as root cmd /usr/local/libexec/holdfast-prepare' >/etc/doas.conf \
     && ln -s holdfast /usr/local/sbin/mkdir \

@@ -51,14 +51,6 @@ impl Cli {
     }
 }
 
-impl ServeArgs {
-    /// The options that the environment alone gives.
-    pub(crate) fn from_environment() -> Result<Self, clap::Error> {
-        let line = without_empty_variables(Self::augment_args(Line::new("serve")));
-        Self::from_arg_matches(&line.try_get_matches_from(["serve"])?)
-    }
-}
-
 fn without_empty_variables(mut line: Line) -> Line {
     let is_empty = |name| std::env::var_os(name).is_some_and(|value| value.is_empty());
     let empty = line
@@ -91,6 +83,8 @@ pub(crate) enum Command {
     Serve(ServeArgs),
     /// Run `serve --minio-compat` with the arguments and variables of `minio server`.
     Server(ServerArgs),
+    /// Run the commands of MinIO's `mc` that set-up scripts use.
+    Mc(holdfast_admin_cli::mc::McArgs),
     /// Set up a cluster of several machines, or run one machine's part of it.
     #[command(subcommand)]
     Cluster(ClusterCommand),

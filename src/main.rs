@@ -34,6 +34,9 @@ fn main() -> ExitCode {
     let done = match cli.command {
         Command::Serve(args) => serve::run(args),
         Command::Server(args) => minio_server::run(args),
+        Command::Mc(args) => Runtime::new()
+            .map_err(Into::into)
+            .and_then(|it| block_on(&it, args.run())),
         Command::Cluster(command) => cluster::command(command),
         Command::Gateway(args) => cluster::gateway(args),
         Command::Worker(args) => cluster::worker(args),

@@ -1,83 +1,353 @@
-//! `holdfast server`: translates the command line and the variables of `minio server` to those of `serve`.
+//! `holdfast server`: translates the command line and the settings of `minio server` to those of `serve`, and takes
+//! over MinIO's volume. `holdfast_identity::minio_habits` decides what happens to each setting.
 
-mod default_buckets;
 mod folders;
+mod running;
+mod sizing;
+mod takeover;
 pub(crate) mod variables;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, anyhow};
 use clap::Args;
+use holdfast_admin_api::findings::{Code, Finding, Severity};
+use holdfast_admin_cli::mc::bucket_policy;
+use holdfast_minio::Volume;
+use holdfast_net::server::TlsFiles;
 use holdfast_types::Region;
 
-use self::folders::Folders;
 pub(crate) use self::folders::check_data_folder;
+use self::folders::{DATA, Folders, bucket_for};
+pub(crate) use self::running::MinioServer;
+use self::running::STORED_SETTINGS;
+use self::takeover::Takeover;
+use self::variables::{CERTS_DIR, DATA_DIR, VOLUMES, Variables};
 use crate::cli::ServeArgs;
-use crate::config::{ADMIN_LISTEN, listener};
+use crate::config::{ADMIN_LISTEN, Config, TLS_CERT, TLS_KEY, TlsConfig, listener};
 use crate::start::{ACCESS_KEY, Settings, buckets, has_store, root_key};
 
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {
-    /// One folder for the whole store, or one for each drive, such as /mnt/disk{1...4}. Empty folders in them become
-    /// buckets. MINIO_VOLUMES also sets them.
+    /// One folder for the whole store, or one for each drive, such as /mnt/disk{1...4}. They may be those of a stopped
+    /// MinIO. Empty folders in them become buckets. MINIO_VOLUMES also sets them.
     #[arg(value_name = "DIR")]
     folders: Vec<String>,
-    /// Address of the S3 API [default: :9000].
-    #[arg(long, value_name = "[HOST]:PORT", env = "MINIO_ADDRESS", value_parser = address)]
+    /// Address of the S3 API. MINIO_ADDRESS also sets it [default: :9000].
+    #[arg(long, value_name = "[HOST]:PORT", value_parser = address)]
     address: Option<SocketAddr>,
-    /// Address of the console and the admin API [default: 127.0.0.1:9001].
-    #[arg(long, value_name = "[HOST]:PORT", env = "MINIO_CONSOLE_ADDRESS", value_parser = address)]
+    /// Address of the console and the admin API. MINIO_CONSOLE_ADDRESS also sets it [default: 127.0.0.1:9001].
+    #[arg(long, value_name = "[HOST]:PORT", value_parser = address)]
     console_address: Option<SocketAddr>,
-    /// Refused, with the variables to use instead.
-    #[arg(long, short = 'S', hide = true)]
+    /// Serve HTTPS if this folder has public.crt and private.key [default: ~/.minio/certs].
+    #[arg(long, short = 'S', value_name = "DIR")]
     certs_dir: Option<PathBuf>,
     /// MinIO's options for its log, which only cause a warning.
     #[arg(long, aliases = ["json", "anonymous"], hide = true, overrides_with = "quiet")]
     quiet: bool,
-    /// For the image's entry point: print the admin address and the folders that the server writes to, and exit.
+    /// For the image's entry point: print the admin address, the certificate, its key and the folders that the server
+    /// writes to, and exit.
     #[arg(long, hide = true)]
     print_plan: bool,
+    #[command(flatten, next_help_heading = "Options of `serve`")]
+    serve: ServeArgs,
 }
 
 /// Serves until it is told to stop.
-pub(crate) fn run(args: ServerArgs) -> anyhow::Result<()> {
-    ensure!(
-        args.certs_dir.is_none(),
-        "--certs-dir is not supported: set HOLDFAST_TLS_CERT to its public.crt and HOLDFAST_TLS_KEY to its private.key"
-    );
-    let folders = Folders::new(&args.folders)?;
-    let mut serve = ServeArgs::from_environment()?;
-    let listen = args
-        .address
-        .or(serve.listen)
-        .unwrap_or(SocketAddr::from(([0, 0, 0, 0], 9000)));
-    let mut admin = args
-        .console_address
-        .or(serve.admin_listen)
-        .unwrap_or(ADMIN_LISTEN);
-    if args.console_address.is_none() && admin.port() == listen.port() && listen.port() != 0 {
-        admin.set_port(listen.port().wrapping_add(1));
-    }
-    let key = variables::root_key(variables::get)?;
+pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
+    let mut given = Variables::of_process();
+    // An older store keeps its folder, protocol and root key, whatever the newer variables say.
+    let (folders, mut used) = match args.folders(&given.of_older_store()) {
+        Ok(folders) if folders.is_older => (folders, given.of_older_store()),
+        _ => {
+            given = given.with_env_file()?;
+            (args.folders(&given)?, given.clone().without_ignored())
+        }
+    };
+    let (listen, admin) = args.addresses(&used)?;
+    let certs = certificates(args.certs_dir.as_deref(), &given);
+    let own_tls = own_tls(args.serve.config.as_deref())?;
+    let uses_certs = !folders.is_older || args.certs_dir.is_some();
+    let tls = own_tls.or(certs.clone().filter(|_| uses_certs));
     if args.print_plan {
-        println!("{admin}\n{}", folders.data.display());
-        for drive in folders.new_drives() {
-            println!("{}", drive.display());
+        let files = tls.map_or_else(Default::default, |it| [it.cert, it.key]);
+        println!("{admin}");
+        for path in files.iter().chain([&folders.data]).chain(&folders.drives) {
+            println!("{}", path.display());
         }
         return Ok(());
     }
 
     crate::logging::start()?;
-    variables::warn_of_unused();
+    given.warn_of_others(&used, "see migrate.md for those that this store uses");
     if args.quiet {
         tracing::warn!(
             "ignoring --quiet, --json and --anonymous: set HOLDFAST_LOG and HOLDFAST_LOG_FORMAT"
         );
     }
-    (serve.listen, serve.admin_listen) = (Some(listen), Some(admin));
-    let mut settings = settings(serve, &folders)?;
-    match (root_key::from_environment()?, key) {
+    let takeover = find_volume(&folders, &given, &used)?;
+    let stored = takeover
+        .as_ref()
+        .map(|it| it.volume.settings())
+        .transpose()?;
+    let stored = stored.map(|it| Variables::new(it).without_ignored());
+    let of_volume = stored
+        .clone()
+        .map_or_else(|| read_stored_settings(&folders.data), Ok)?;
+    let mut findings = Vec::new();
+    if folders.is_older {
+        let unused_certs = certs.filter(|_| tls.is_none());
+        findings = findings_of_older_store(&folders, given.over(of_volume), unused_certs);
+    } else {
+        used = used.over(of_volume);
+        used.refuse_untranslatable()?;
+    }
+    (args.serve.listen, args.serve.admin_listen) = (Some(listen), Some(admin));
+    let mut settings = settings(args.serve, &folders, &used)?;
+    settings.tls = tls;
+    sizing::fit(&mut settings, &folders, &used, takeover.is_some())?;
+    let subfolders = folders.subfolders();
+    let of_minio = takeover
+        .as_ref()
+        .map(|it| it.volume.buckets())
+        .transpose()?
+        .unwrap_or_default();
+    let others = subfolders
+        .iter()
+        .filter(|path| !of_minio.iter().any(|it| path.ends_with(it)));
+    settings
+        .buckets
+        .extend(others.filter_map(|it| bucket_for(it)));
+    settings.buckets = buckets::names(&settings.buckets, &[])?;
+    folders.create_drives()?;
+    let server = MinioServer {
+        folders,
+        takeover,
+        stored_settings: stored,
+        findings,
+        subfolders: subfolders.into_iter().collect(),
+    };
+    crate::serve::run_with(settings, Some(server))
+}
+
+impl ServerArgs {
+    fn folders(&self, variables: &Variables) -> anyhow::Result<Folders> {
+        let choices = [
+            self.folders.clone(),
+            variables.list(VOLUMES),
+            Vec::from_iter(variables.get(DATA_DIR)),
+        ];
+        // The image sets the variable for `serve`.
+        let of_variable =
+            std::env::var_os("HOLDFAST_DATA").map(|it| crate::config::with_home(it.into()));
+        let data = self
+            .serve
+            .data
+            .as_deref()
+            .filter(|it| Some(*it) != of_variable.as_deref());
+        Folders::new(
+            &choices
+                .into_iter()
+                .find(|it| !it.is_empty())
+                .unwrap_or_default(),
+            data,
+        )
+    }
+
+    /// Those of the S3 listener and of the admin listener.
+    fn addresses(&self, variables: &Variables) -> anyhow::Result<(SocketAddr, SocketAddr)> {
+        let of_variables = |name: &str, port: &str| {
+            let text = variables.get(name).map(|it| (name, it));
+            let text = text.or_else(|| Some((port, format!(":{}", variables.get(port)?))));
+            text.map(|(name, it)| address(&it).map_err(|error| anyhow!("{name}: {error}")))
+                .transpose()
+        };
+        let listen = self
+            .address
+            .or(of_variables("MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")?);
+        let listen = listen
+            .or(self.serve.listen)
+            .unwrap_or(SocketAddr::from(([0, 0, 0, 0], 9000)));
+        let console = self.console_address.or(of_variables(
+            "MINIO_CONSOLE_ADDRESS",
+            "MINIO_CONSOLE_PORT_NUMBER",
+        )?);
+        let mut admin = console.or(self.serve.admin_listen).unwrap_or(ADMIN_LISTEN);
+        if console.is_none() && admin.port() == listen.port() && listen.port() != 0 {
+            admin.set_port(listen.port().wrapping_add(1));
+        }
+        Ok((listen, admin))
+    }
+}
+
+/// The certificate of Holdfast's own variables or configuration file.
+fn own_tls(config: Option<&Path>) -> anyhow::Result<Option<TlsFiles>> {
+    let of_file = config
+        .map(Config::read)
+        .transpose()?
+        .unwrap_or_default()
+        .0
+        .tls;
+    let tls = TlsConfig::over(
+        std::env::var_os(TLS_CERT),
+        std::env::var_os(TLS_KEY),
+        of_file,
+    );
+    tls.files()
+        .map_err(|(field, reason)| anyhow!("tls.{field}: {reason}"))
+}
+
+/// The files in MinIO's folder of certificates. In a named folder that can't be read, they may exist.
+fn certificates(flag: Option<&Path>, variables: &Variables) -> Option<TlsFiles> {
+    let needs_https = variables
+        .get("MINIO_SCHEME")
+        .is_some_and(|it| it.eq_ignore_ascii_case("https"));
+    let named = flag
+        .map(Path::to_owned)
+        .or(variables.get(CERTS_DIR).map(PathBuf::from));
+    let named = named.or(needs_https.then(|| "/certs".into()));
+    let is_named = named.is_some();
+    let folder = named.or_else(|| Some(std::env::home_dir()?.join(".minio/certs")));
+    let files = folder.map(|it| TlsFiles {
+        cert: it.join("public.crt"),
+        key: it.join("private.key"),
+    });
+    let exists = |it: &TlsFiles| {
+        needs_https
+            || [&it.cert, &it.key]
+                .iter()
+                .any(|it| it.try_exists().unwrap_or(is_named))
+    };
+    files.filter(exists)
+}
+
+fn find_volume(
+    folders: &Folders,
+    given: &Variables,
+    used: &Variables,
+) -> anyhow::Result<Option<Takeover>> {
+    let unretired = Volume::unretired(&folders.given);
+    for folder in &unretired {
+        tracing::warn!(
+            "ignoring MinIO's files in {}, which the release of its volume did not reach: delete .minio.sys and the folders of buckets there",
+            folder.display()
+        );
+    }
+    if folders
+        .given
+        .iter()
+        .all(|it| !Volume::is_in(it) || unretired.contains(&it))
+    {
+        return Ok(None);
+    }
+    let kms_key = given.kms_key()?;
+    let takeover = Takeover {
+        volume: Volume::open(&folders.given, kms_key.clone())?,
+        kms_key,
+        root_user: used.root_key()?.map(|it| it.access_key),
+    };
+    takeover.address()?;
+    Ok(Some(takeover))
+}
+
+fn read_stored_settings(data: &Path) -> anyhow::Result<Variables> {
+    let file = data.join(STORED_SETTINGS);
+    if !file.exists() {
+        return Ok(Variables::default());
+    }
+    let text =
+        std::fs::read_to_string(&file).with_context(|| format!("can't read {}", file.display()))?;
+    Variables::parse(&text)
+        .map_err(|line| anyhow!("line {line} of {} is not NAME=VALUE", file.display()))
+}
+
+fn findings_of_older_store(
+    folders: &Folders,
+    mut variables: Variables,
+    unused_certs: Option<TlsFiles>,
+) -> Vec<Finding> {
+    variables.remove(&[CERTS_DIR, "MINIO_SCHEME"]);
+    if variables
+        .get(DATA_DIR)
+        .is_some_and(|it| folders.given.contains(&it.into()))
+    {
+        variables.remove(&[DATA_DIR]);
+    }
+    let variables = variables.over(Variables::new(
+        unused_certs.map(|it| (CERTS_DIR.to_owned(), it.cert.display().to_string())),
+    ));
+    let hidden =
+        Vec::from_iter(folders.hidden().iter().map(|it| it.display().to_string())).join(", ");
+    let next_step = match hidden.is_empty() {
+        true => "`holdfast serve` has created this store: use its settings, which configuration.md lists.".to_owned(),
+        false => format!(
+            "Stop the server, and replace the dot in the name of {hidden} by an underscore, as in {DATA}. All of MinIO's \
+             settings then apply: see upgrading.md."
+        ),
+    };
+    let mut findings = variables.missing_protections(&next_step);
+    if !hidden.is_empty() {
+        let risk = "A backup of DIR/* does not contain it.";
+        findings.push(Finding::new(
+            Severity::Info,
+            Code::HiddenFolder,
+            "the store is in a hidden folder",
+            risk,
+            next_step,
+        ));
+    }
+    findings
+}
+
+fn settings(
+    mut serve: ServeArgs,
+    folders: &Folders,
+    variables: &Variables,
+) -> anyhow::Result<Settings> {
+    serve.data = Some(folders.data.clone());
+    if !folders.drives.is_empty() {
+        serve.drive.clone_from(&folders.drives);
+        serve.shared_disk.get_or_insert(true);
+    }
+    serve.s3.minio_compat.get_or_insert(true);
+    serve.s3.domain.extend(variables.list(variables::DOMAIN));
+    serve.s3.public_url = serve.s3.public_url.or(variables.get("MINIO_SERVER_URL"));
+    let region = variables::REGION
+        .iter()
+        .find_map(|name| Some((name, variables.get(name)?)));
+    // A later change must not stop the start: every region is accepted anyway.
+    if let Some((name, region)) =
+        region.filter(|_| serve.region.is_none() && !has_store(&folders.data))
+    {
+        serve.region = Some(Region::parse(&region).map_err(|error| anyhow!("{name}: {error}"))?);
+    }
+    let mut settings = Settings::new(serve)?;
+    settings.copies_master_keys = !folders.drives.is_empty();
+    settings.has_console &= variables.switch("MINIO_BROWSER")? != Some(false);
+    settings.s3.cors_origins = variables.list("MINIO_API_CORS_ALLOW_ORIGIN");
+    if settings.s3.cors_origins.iter().any(|it| it == "*") {
+        settings.s3.cors_origins.clear();
+    }
+    settings.s3.encrypts_all = variables.switch("MINIO_KMS_AUTO_ENCRYPTION")? == Some(true);
+    settings.minio_kms_key = variables.kms_key()?;
+    if let Some(key) = &settings.minio_kms_key {
+        settings.kms.fall_back_on(key);
+    }
+    for entry in variables.list(variables::BUCKETS) {
+        let (name, access) = entry.split_once(':').unwrap_or((&entry, ""));
+        let policy = bucket_policy(name, access).map_err(|error| {
+            anyhow!(
+                "{} has `{entry}`: after the colon, {error}",
+                variables::BUCKETS
+            )
+        })?;
+        settings.buckets.push(name.to_owned());
+        settings
+            .bucket_policies
+            .extend(policy.map(|it| (name.to_owned(), it)));
+    }
+    match (root_key::from_environment()?, variables.root_key()?) {
         (None, None) => tracing::warn!(
             "there are no default credentials: use the generated root key, or set MINIO_ROOT_USER and MINIO_ROOT_PASSWORD"
         ),
@@ -87,36 +357,6 @@ pub(crate) fn run(args: ServerArgs) -> anyhow::Result<()> {
         }
         (Some(_), _) => {}
     }
-    folders.create_drives()?;
-    crate::serve::run_with(settings)
-}
-
-fn settings(mut serve: ServeArgs, folders: &Folders) -> anyhow::Result<Settings> {
-    serve.data = Some(folders.data.clone());
-    if !folders.drives.is_empty() {
-        serve.drive.clone_from(&folders.drives);
-        serve.shared_disk.get_or_insert(true);
-    }
-    serve.s3.minio_compat.get_or_insert(true);
-    serve.s3.domain.extend(variables::list(variables::DOMAIN));
-    let region = variables::REGION
-        .iter()
-        .find_map(|name| Some((name, variables::get(name)?)));
-    // A later change must not stop the start: every region is accepted anyway.
-    if let Some((name, region)) = region.filter(|_| !has_store(&folders.data)) {
-        serve.region = Some(Region::parse(&region).map_err(|error| anyhow!("{name}: {error}"))?);
-    }
-    let mut settings = Settings::new(serve)?;
-    settings.copies_master_keys = !folders.drives.is_empty();
-    for entry in variables::list(variables::BUCKETS) {
-        let (name, policy) = default_buckets::parse(&entry)?;
-        settings.buckets.push(name.to_owned());
-        settings
-            .bucket_policies
-            .extend(policy.map(|it| (name.to_owned(), it)));
-    }
-    settings.buckets.extend(folders.buckets());
-    settings.buckets = buckets::names(&settings.buckets, &[])?;
     Ok(settings)
 }
 

@@ -60,7 +60,7 @@ pub(crate) struct Roles {
     clock_watch: ClockWatch,
     gateway: Gateway,
     worker: Worker,
-    admin: Arc<Admin>,
+    pub(crate) admin: Arc<Admin>,
     alerts: Option<Alerts>,
 }
 

@@ -14,6 +14,8 @@ use holdfast_net::server::{Limits, Proxies, Transport};
 use tokio::net::TcpListener;
 
 use crate::cli::ServeArgs;
+use crate::minio_server::MinioServer;
+use crate::minio_server::variables::Variables;
 use crate::roles::Roles;
 use crate::roles::console::Addresses;
 use crate::start::{
@@ -24,14 +26,17 @@ use crate::{block_on, minio_server};
 /// Serves until it is told to stop.
 pub(crate) fn run(args: ServeArgs) -> anyhow::Result<()> {
     crate::logging::start()?;
-    minio_server::variables::warn_of_all();
+    Variables::of_process().warn_of_others(
+        &Variables::default(),
+        "only `holdfast server` reads MinIO's variables",
+    );
     let settings = Settings::new(args)?;
     minio_server::check_data_folder(&settings.data, &settings.asked.folders)?;
-    run_with(settings)
+    run_with(settings, None)
 }
 
 /// [`run`] with settings that are complete.
-pub(crate) fn run_with(settings: Settings) -> anyhow::Result<()> {
+pub(crate) fn run_with(settings: Settings, server: Option<MinioServer>) -> anyhow::Result<()> {
     process::raise_file_limit();
     process::raise_trim_threshold();
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -39,13 +44,13 @@ pub(crate) fn run_with(settings: Settings) -> anyhow::Result<()> {
         .thread_name("holdfast")
         .build()
         .context("can't start the runtime")?;
-    let served = block_on(&runtime, serve(settings));
+    let served = block_on(&runtime, serve(settings, server));
     // Disk calls of a drive that hangs must not keep the process alive.
     runtime.shutdown_timeout(Duration::from_secs(5));
     served
 }
 
-async fn serve(settings: Settings) -> anyhow::Result<()> {
+async fn serve(settings: Settings, mut server: Option<MinioServer>) -> anyhow::Result<()> {
     let stop = stop::on_signals()?;
     // What can't work is refused before the first folder is made.
     check_plan(&settings.data, &settings.asked)?;
@@ -70,11 +75,22 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
             stop.cancel();
         });
     }
-    let banner = Banner::new(&prepared, &settings, addresses).await;
-    let metadata = prepared.metadata.clone();
+    let mut banner = Banner::new(&prepared, &settings, addresses).await;
+    let (metadata, root) = (prepared.metadata.clone(), prepared.root.pair.clone());
     let roles = Roles::start(prepared, &settings, https).await?;
     roles.stop_when_refused(&stop);
+    if let Some(server) = &mut server {
+        match Box::pin(server.start(&roles.admin, &root)).await {
+            Ok(lines) => banner.minio_volume = lines,
+            Err(error) => {
+                drop(metadata);
+                roles.stop().await?;
+                return Err(error);
+            }
+        }
+    }
     banner.print(&buckets::create_missing(&metadata, &settings).await);
+    let folder_watch = server.map(|it| it.watch_folders(metadata.clone(), settings.clone()));
     drop((quiet, metadata));
 
     let renewing = tls.clone().map(|tls| tokio::spawn(tls.watch()));
@@ -105,6 +121,7 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
         stop,
     );
     let (s3, _) = tokio::join!(s3, admin);
+    drop(folder_watch);
     if let Some(renewing) = renewing {
         renewing.abort();
     }

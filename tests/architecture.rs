@@ -13,7 +13,7 @@ use std::path::Path;
 const MAY_IMPORT: &[(&str, &str)] = &[
     (
         "holdfast",
-        "admin admin-api admin-cli codec console erasure gateway iam identity links metadata \
+        "admin admin-api admin-cli codec console erasure gateway iam identity links metadata minio \
          model net remote replication s3 s3-client sealing storage-node types",
     ),
     (
@@ -22,12 +22,12 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ),
     (
         "admin",
-        "admin-api erasure gateway iam identity links metadata \
+        "admin-api erasure gateway iam identity links metadata minio \
          model net remote replication s3 sealing storage-node types",
     ),
     (
         "links",
-        "gateway identity metadata model net replication s3 s3-client types",
+        "gateway identity metadata minio model net replication s3 s3-client types",
     ),
     (
         "replication",
@@ -40,7 +40,10 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ("iam", "identity metadata model net sealing types"),
     ("metadata", "identity model sealing types"),
     // An edit in the metadata or the gateway rebuilds nothing from here on.
-    ("admin-cli", "admin-api identity model net s3-client types"),
+    (
+        "admin-cli",
+        "admin-api identity minio model net s3-client types",
+    ),
     ("admin-api", "identity model types"),
     ("s3", "digest identity model net sealing types"),
     ("erasure", "codec types"),
@@ -48,6 +51,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ("remote", "digest net storage-node types"),
     ("storage-node", "digest types"),
     ("s3-client", "net"),
+    ("minio", ""),
     ("net", ""),
     ("model", "types"),
     ("identity", ""),

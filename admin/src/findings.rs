@@ -18,6 +18,7 @@ pub(crate) mod history;
 mod https;
 pub(crate) mod links;
 mod maintenance;
+mod minio_volume;
 mod old_copies;
 mod old_transaction;
 mod passed_denies;
@@ -92,12 +93,13 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
         findings.extend(history::findings(facts));
         findings.extend(passed_denies::findings(facts));
         findings.extend(links::findings(facts));
+        findings.extend(minio_volume::findings(facts));
         findings.extend(samples::finding(facts));
         findings.extend(
             facts
                 .background
                 .iter()
-                .flat_map(|it| it.access_policies.clone()),
+                .flat_map(|it| it.access_policies.iter().chain(&it.of_start).cloned()),
         );
         findings.extend(maintenance::failing_workers(facts));
     }

@@ -1,15 +1,39 @@
 //! How much more each policy can take: a part of `GET /admin/v1/status`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use holdfast_admin_api::status::RoomView;
 use holdfast_erasure::room::{NodeRoom, room};
+use holdfast_links::Room;
 use holdfast_types::{Drive, Pool, Scheme};
 
 use crate::error::AdminError;
 use crate::state::Admin;
 
 impl Admin {
+    /// Lets imports from MinIO's volume see the free space of this region.
+    pub fn report_room_to_imports(self: &Arc<Self>) {
+        let weak = Arc::downgrade(self);
+        self.links.measure_room_with(Box::new(move |policy| {
+            let admin = weak.upgrade();
+            Box::pin(async move {
+                let admin = admin?;
+                let views = admin.room().await.ok()?.into_iter();
+                let of_policy = views.filter(|it| it.policy == policy);
+                Some(Room {
+                    free_bytes: of_policy.map(|it| it.bytes).min().unwrap_or(0),
+                    capacity_bytes: admin
+                        .upkeep
+                        .drives
+                        .host
+                        .space(&admin.drives.drives())
+                        .capacity_bytes,
+                })
+            })
+        }));
+    }
+
     pub(crate) async fn room(&self) -> Result<Vec<RoomView>, AdminError> {
         let policies = self.metadata.policies().await?;
         let (drives, free) = (self.drives.drives(), self.upkeep.drives.host.free_by_node());

@@ -19,6 +19,7 @@ mod decision;
 mod evaluate;
 mod key_limit;
 pub mod limits;
+pub mod minio_habits;
 pub mod minio_policy;
 mod policy;
 mod principal;

@@ -9,25 +9,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::limits::policy_chars;
+use crate::minio_habits::{ALSO_ALLOWED, ALSO_DENIED, DECIDED_BY, OWN_SESSION_ACTIONS};
 use crate::{AccessPolicy, PolicyError, PolicyKind, action_matches};
 
-/// MinIO decides the requests of the second action by the first. Allowing only the second has no effect there.
-const DECIDED_BY: [(&str, &str); 7] = [
-    ("s3:GetObject", "s3:GetObjectVersion"),
-    ("s3:DeleteObject", "s3:DeleteObjectVersion"),
-    ("s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
-    ("s3:PutObjectTagging", "s3:PutObjectVersionTagging"),
-    ("s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
-    ("s3:GetBucketPolicy", "s3:GetBucketAcl"),
-    ("s3:PutBucketPolicy", "s3:PutBucketAcl"),
-];
-const ALSO_ALLOWED: [(&str, &str); 1] = [("s3:ListBucket", "s3:ListBucketVersions")];
-const ALSO_DENIED: [(&str, &str); 3] = [
-    ALSO_ALLOWED[0],
-    // In MinIO only a bucket policy can make objects public. Here these settings let ACLs do that.
-    ("s3:PutBucketPolicy", "s3:PutBucketOwnershipControls"),
-    ("s3:PutBucketPolicy", "s3:PutBucketPublicAccessBlock"),
-];
 /// An Allow with `NotAction` must not grant these.
 const OTHER_SERVICES: [&str; 5] = ["admin:*", "holdfast:*", "iam:*", "kms:*", "sts:*"];
 
@@ -115,7 +99,14 @@ pub fn translate(
         serde_json::from_str(&text.replace("${aws:userid}", "${aws:username}"))?;
     let (mut kept, mut dropped) = (Vec::new(), Patterns::new());
     for statement in statements.into_iter().flatten() {
-        kept.extend(statement.translate(&mut dropped)?);
+        let mut of_statement = Patterns::new();
+        let sessions = statement
+            .session_deny()
+            .filter(|_| kind == PolicyKind::Identity);
+        kept.extend(statement.translate(&mut of_statement)?);
+        of_statement.retain(|it| sessions.is_none() || !action_matches(it, OWN_SESSION_ACTIONS[0]));
+        dropped.extend(of_statement);
+        kept.extend(sessions);
     }
     if kept.is_empty() {
         return Ok(Translation {
@@ -139,6 +130,26 @@ pub fn translate(
 }
 
 impl Statement {
+    /// The part that denies temporary keys. They need no Allow, so dropping it would grant a right.
+    fn session_deny(&self) -> Option<Self> {
+        let mut actions = self.action.iter().flatten();
+        let denies = self.effect == Effect::Deny
+            && actions
+                .any(|it| it.starts_with("sts:") && action_matches(it, OWN_SESSION_ACTIONS[0]));
+        let mut condition = self.condition.clone();
+        condition.iter_mut().for_each(sort_lists);
+        denies.then(|| Self {
+            sid: None,
+            effect: Effect::Deny,
+            principal: None,
+            action: Some(OWN_SESSION_ACTIONS.map(str::to_owned).into()),
+            not_action: None,
+            resource: Some(["*".to_owned()].into()),
+            not_resource: None,
+            condition,
+        })
+    }
+
     /// `None` if it is not about S3.
     fn translate(mut self, dropped: &mut Patterns) -> Result<Option<Self>, TranslationError> {
         // The effect of being listed in `NotAction` or `NotResource`.

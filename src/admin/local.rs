@@ -166,9 +166,8 @@ impl<'a> Local<'a> {
             let token = self.variables.get("AWS_SESSION_TOKEN").cloned();
             return Ok(Credentials { key, token, source });
         }
-        if let Some(pair) =
-            minio_server::variables::root_key(|name| self.variables.get(name).cloned())?
-        {
+        let of_minio = minio_server::variables::Variables::new(self.variables.clone());
+        if let Some(pair) = of_minio.with_env_file()?.root_key()? {
             let key = Key {
                 access_key: pair.access_key,
                 secret_key: pair.secret_key,

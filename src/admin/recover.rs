@@ -29,6 +29,7 @@ use holdfast_types::{
 };
 
 use self::nodes::Nodes;
+use crate::minio_server::variables::{Variables, master_key_of};
 use crate::start::{DataFolder, closed_shelves, look};
 
 /// The drives of a store whose metadata is lost.
@@ -114,7 +115,13 @@ pub(super) async fn backup_from_drives(
     let mut new = create_output(to)?;
     let is_sealed = slip.pieces.iter().any(|piece| piece.seal.is_some());
     let keys = match is_sealed {
-        true => Some(keys_to_read(&drives.master_keys())?),
+        true => {
+            let of_minio = Variables::of_process().with_env_file()?.kms_key()?;
+            Some(keys_to_read(
+                &drives.master_keys(),
+                of_minio.as_ref().map(master_key_of),
+            )?)
+        }
         false => None,
     };
     let store = drives.fragments().await?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use holdfast_gateway::kms::{KeyFile, KeyService, Kms, KmsKeyName, Vault};
 use holdfast_gateway::metrics::Metrics;
+use holdfast_minio::StaticKey;
 use holdfast_net::HttpUrl;
 use serde::Deserialize;
 
@@ -36,6 +37,9 @@ pub(crate) struct KmsConfig {
     /// Whether this process may lack the files.
     #[serde(skip)]
     pub(crate) is_optional: bool,
+    /// The key of a store that `holdfast server` runs without another key service.
+    #[serde(skip)]
+    minio_key: Option<StaticKey>,
 }
 
 impl Default for KmsConfig {
@@ -49,6 +53,7 @@ impl Default for KmsConfig {
             default_key: String::new(),
             cache_seconds: 300,
             is_optional: false,
+            minio_key: None,
         }
     }
 }
@@ -107,8 +112,25 @@ impl KmsConfig {
         }
     }
 
+    /// Lets requests name MinIO's static key, unless a key service is configured or the name is not valid here.
+    pub(crate) fn fall_back_on(&mut self, key: &StaticKey) {
+        if given(&self.key_file).is_none()
+            && self.vault_url.trim().is_empty()
+            && KmsKeyName::of_id(key.name()).is_some()
+        {
+            (self.default_key, self.minio_key) = (key.name().to_owned(), Some(key.clone()));
+        }
+    }
+
     /// Reads the local files. Vault is not called: a server starts while it is down.
     pub(crate) fn service(&self) -> anyhow::Result<Option<Box<dyn KeyService>>> {
+        if let Some(key) = &self.minio_key {
+            let line = format!("{}:{}", key.name(), key.derived("holdfast kms key"));
+            return Ok(Some(Box::new(KeyFile::of_variable(
+                "MINIO_KMS_SECRET_KEY",
+                line,
+            )?)));
+        }
         if let Some(file) = given(&self.key_file) {
             return Ok(Some(Box::new(
                 KeyFile::open(file).context("can't use the key file")?,

@@ -1,57 +1,74 @@
 //! The folders of `holdfast server`.
 //!
-//! The store is in hidden subfolders, so that every other name is free for a bucket, and so that a container does not
-//! have to own the mounted folder itself.
+//! The store is in subfolders whose names no bucket can have, so MinIO leaves them alone, and a container does not have to
+//! own the mounted folder itself. Releases up to 0.20 hid them, so that a backup of `DIR/*` missed them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use holdfast_minio::{Volume, expand};
 use holdfast_runtime::durable;
 use holdfast_s3::name::BucketName;
 use holdfast_storage_node::folders::paths_in;
 use holdfast_storage_node::read_identity;
 
-use super::variables;
 use crate::config::MAX_DRIVES;
 use crate::start::has_store;
 
-const DATA: &str = ".holdfast";
-const DRIVE: &str = ".holdfast-drive";
+pub(super) const DATA: &str = "_holdfast";
+const DRIVE: &str = "_holdfast-drive";
+const HIDDEN_DATA: &str = ".holdfast";
+const HIDDEN_DRIVE: &str = ".holdfast-drive";
 
+#[derive(Clone)]
 pub(super) struct Folders {
-    given: Vec<PathBuf>,
+    pub(super) given: Vec<PathBuf>,
     /// The data folder of `serve`.
     pub(super) data: PathBuf,
     /// Empty if only one folder was given.
     pub(super) drives: Vec<PathBuf>,
+    /// Whether `serve` or a release up to 0.20 has created the store.
+    pub(super) is_older: bool,
 }
 
 impl Folders {
-    /// Changes nothing.
-    pub(super) fn new(arguments: &[String]) -> anyhow::Result<Self> {
-        let of_variable = variables::list(variables::VOLUMES);
+    /// Changes nothing. `data` replaces the data folder.
+    pub(super) fn new(patterns: &[String], data: Option<&Path>) -> anyhow::Result<Self> {
         let mut given = Vec::new();
-        for pattern in if arguments.is_empty() {
-            &of_variable[..]
-        } else {
-            arguments
-        } {
+        for pattern in patterns {
             ensure!(
                 !pattern.contains("://"),
                 "{pattern} is a URL, but `server` runs on one machine: for several, use `holdfast cluster init --minio-compat`"
             );
             expand(pattern, &mut given)?;
         }
+        ensure!(
+            given.len() <= usize::from(MAX_DRIVES),
+            "a store has at most {MAX_DRIVES} drives: name fewer folders"
+        );
         let first = given
             .first()
             .context("name a folder for the store, as in `holdfast server /data`")?;
-        let existing = given.iter().find_map(|it| store_in(it));
-        if existing.is_none() {
-            given.iter().try_for_each(|it| refuse_minio_data(it))?;
+        let stores = given
+            .iter()
+            .map(|it| stores_in(it))
+            .find(|it| !it.is_empty());
+        if let (Some([one, other, ..]), None) = (stores.as_deref(), data) {
+            bail!(
+                "{} and {} are both stores, as after restoring a backup beside another one: move the one that you don't want away",
+                one.display(),
+                other.display()
+            );
         }
+        let existing = stores
+            .and_then(|mut it| it.pop())
+            .filter(|_| data.is_none());
         Ok(Self {
-            data: existing.unwrap_or_else(|| first.join(DATA)),
+            is_older: existing.as_ref().is_some_and(|it| !it.ends_with(DATA)),
+            data: existing
+                .or(data.map(Path::to_owned))
+                .unwrap_or_else(|| first.join(DATA)),
             drives: given
                 .iter()
                 .filter(|_| given.len() > 1)
@@ -61,56 +78,74 @@ impl Folders {
         })
     }
 
-    /// The drives of a first start. Later, a missing folder may be a disk that is not mounted.
-    pub(super) fn new_drives(&self) -> &[PathBuf] {
-        let exists =
-            has_store(&self.data) || self.drives.iter().any(|it| read_identity(it).is_ok());
-        if exists { &[] } else { &self.drives }
+    /// Whether neither the data folder nor a drive has a store.
+    pub(super) fn are_new(&self) -> bool {
+        !has_store(&self.data) && self.drives.iter().all(|it| read_identity(it).is_err())
     }
 
+    /// Only at the first start. Later, a missing folder may be a disk that is not mounted.
     pub(super) fn create_drives(&self) -> anyhow::Result<()> {
-        self.new_drives().iter().try_for_each(|it| {
+        let drives = if self.are_new() {
+            &self.drives[..]
+        } else {
+            &[]
+        };
+        drives.iter().try_for_each(|it| {
             durable::create_folders(it, 0o700)
                 .with_context(|| format!("can't create {}", it.display()))
         })
     }
 
-    /// The names of the empty subfolders. Warns about the other subfolders.
-    pub(super) fn buckets(&self) -> Vec<String> {
-        let mut names = Vec::new();
+    /// The parts of the store that `DIR/*` does not match.
+    pub(super) fn hidden(&self) -> Vec<&PathBuf> {
+        let all = [&self.data].into_iter().chain(&self.drives);
+        all.filter(|it| it.ends_with(HIDDEN_DATA) || it.ends_with(HIDDEN_DRIVE))
+            .collect()
+    }
+
+    /// The subfolders that may be meant as buckets.
+    pub(super) fn subfolders(&self) -> Vec<PathBuf> {
         let parents = self.given.iter().filter(|it| !self.drives.contains(it));
-        for path in parents.flat_map(|it| paths_in(it)) {
+        let mut paths: Vec<_> = parents.flat_map(|it| paths_in(it)).collect();
+        paths.retain(|path| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let is_own = path.starts_with(&self.data) && matches!(&*name, "drives" | "metadata");
-            if is_own || name.starts_with('.') || name == "lost+found" || !path.is_dir() {
-                continue;
-            }
-            let reason = match fs::read_dir(&path).map(|mut it| it.next().is_none()) {
-                Ok(true) if BucketName::parse(&name).is_ok() => {
-                    names.push(name.into_owned());
-                    continue;
-                }
-                Ok(true) => "its name is not a valid bucket name".to_owned(),
-                Ok(false) => "it is not empty. Upload its files with a client".to_owned(),
-                Err(error) => error.to_string(),
-            };
-            tracing::warn!("{} does not become a bucket: {reason}", path.display());
-        }
-        names.sort();
-        names
+            !is_own && !name.starts_with(['.', '_']) && name != "lost+found" && path.is_dir()
+        });
+        paths.sort();
+        paths
     }
+}
+
+/// The bucket for an empty folder. Warns about another folder.
+pub(super) fn bucket_for(path: &Path) -> Option<String> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let reason = match fs::read_dir(path).map(|mut it| it.next().is_none()) {
+        Ok(true) if BucketName::parse(&name).is_ok() => return Some(name.into_owned()),
+        Ok(true) => "its name is not a valid bucket name".to_owned(),
+        Ok(false) => "it is not empty. Upload its files with a client".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    tracing::warn!("{} does not become a bucket: {reason}", path.display());
+    None
 }
 
 /// `drive replace` may have been given the folder itself.
 fn drive_in(folder: &Path) -> PathBuf {
-    read_identity(folder).map_or_else(|_| folder.join(DRIVE), |_| folder.to_owned())
+    let mut existing = [folder.to_owned(), folder.join(HIDDEN_DRIVE)].into_iter();
+    existing
+        .find(|it| read_identity(it).is_ok())
+        .unwrap_or_else(|| folder.join(DRIVE))
 }
 
-/// The data folder of a store that `server` or `serve` has created in `folder`.
-fn store_in(folder: &Path) -> Option<PathBuf> {
-    [folder.join(DATA), folder.to_owned()]
-        .into_iter()
-        .find(|it| has_store(it))
+/// The data folders of the stores that `server` or `serve` has created in `folder`.
+fn stores_in(folder: &Path) -> Vec<PathBuf> {
+    let mut stores = Vec::from([DATA, HIDDEN_DATA].map(|it| folder.join(it)));
+    stores.retain(|it| has_store(it));
+    if stores.is_empty() && has_store(folder) {
+        stores.push(folder.to_owned());
+    }
+    stores
 }
 
 /// Keeps `serve` from starting as an empty store on the data of MinIO or of `server`.
@@ -118,49 +153,24 @@ pub(crate) fn check_data_folder(data: &Path, drives: &[PathBuf]) -> anyhow::Resu
     if has_store(data) {
         return Ok(());
     }
-    if let Some(store) = store_in(data) {
+    if let Some(store) = stores_in(data).first() {
         bail!(
             "{} has a store of `holdfast server`: use that command, or --data {}",
             data.display(),
             store.display()
         );
     }
-    drives
+    match drives
         .iter()
         .map(PathBuf::as_path)
         .chain([data])
-        .try_for_each(refuse_minio_data)
-}
-
-fn refuse_minio_data(folder: &Path) -> anyhow::Result<()> {
-    ensure!(
-        !folder.join(".minio.sys").exists(),
-        "{} holds MinIO's data, which Holdfast can't read in place. Nothing was changed. Keep MinIO running on it, start \
-         Holdfast on an empty folder, and run `holdfast admin import start --all --from http://MINIO:9000 --allow-private \
-         --remote-access-key KEY --remote-secret-file FILE`. See migrate.md",
-        folder.display()
-    );
-    Ok(())
-}
-
-/// Expands each `{1...4}` or `{01...12}`.
-fn expand(pattern: &str, folders: &mut Vec<PathBuf>) -> anyhow::Result<()> {
-    let Some((before, rest)) = pattern.split_once('{') else {
-        ensure!(!pattern.is_empty(), "the name of a folder is empty");
-        ensure!(
-            folders.len() < usize::from(MAX_DRIVES),
-            "a store has at most {MAX_DRIVES} drives: name fewer folders"
-        );
-        folders.push(pattern.into());
-        return Ok(());
-    };
-    let range = rest.split_once('}').and_then(|(range, after)| {
-        let (first, last) = range.split_once("...")?;
-        let numbers = first.parse::<u32>().ok()?..=last.parse().ok()?;
-        (!numbers.is_empty()).then_some((numbers, first.len(), after))
-    });
-    let (mut numbers, width, after) = range.with_context(|| {
-        format!("can't expand {pattern}: write a range with three dots, such as {{1...4}}")
-    })?;
-    numbers.try_for_each(|number| expand(&format!("{before}{number:0width$}{after}"), folders))
+        .find(|it| Volume::is_in(it))
+    {
+        None => Ok(()),
+        Some(folder) => bail!(
+            "{} holds MinIO's data. Nothing was changed. Stop MinIO, and run `holdfast server` with its folders. Or use empty \
+             folders, and run `holdfast admin import start --all --from FOLDERS`. See migrate.md",
+            folder.display()
+        ),
+    }
 }

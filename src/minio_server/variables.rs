@@ -1,10 +1,15 @@
-//! The `MINIO_` variables. Each is either used or named in a warning.
+//! MinIO's settings, from its variables, its file of variables and its volume. Each is used, refused, or named in a warning.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context, bail};
 use holdfast_admin::KeyPair;
+use holdfast_admin_api::findings::{Code, Finding, Severity};
+use holdfast_identity::minio_habits::{self, Treatment};
+use holdfast_minio::StaticKey;
+use holdfast_sealing::MasterKey;
 
 pub(crate) const ROOT_KEY: [&str; 2] = ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"];
 const OLDER_ROOT_KEY: [&str; 2] = ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"];
@@ -12,87 +17,256 @@ pub(super) const REGION: [&str; 3] = ["MINIO_SITE_REGION", "MINIO_REGION", "MINI
 pub(super) const BUCKETS: &str = "MINIO_DEFAULT_BUCKETS";
 pub(super) const DOMAIN: &str = "MINIO_DOMAIN";
 pub(super) const VOLUMES: &str = "MINIO_VOLUMES";
+pub(super) const DATA_DIR: &str = "MINIO_DATA_DIR";
+pub(super) const CERTS_DIR: &str = "MINIO_CERTS_DIR";
+const ENV_FILE: &str = "MINIO_CONFIG_ENV_FILE";
+const KMS_KEY: &str = "MINIO_KMS_SECRET_KEY";
+
+/// The master key of a store that is given MinIO's KMS key.
+pub(crate) fn master_key_of(key: &StaticKey) -> MasterKey {
+    MasterKey::parse(&key.derived("holdfast master key"), 0).expect("a derived key has 32 bytes")
+}
 
 /// An empty variable counts as unset.
-pub(super) fn get(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|it| !it.is_empty())
-}
+#[derive(Clone, Default)]
+pub(crate) struct Variables(BTreeMap<String, String>);
 
-pub(super) fn list(name: &str) -> Vec<String> {
-    let text = get(name).unwrap_or_default().replace([',', ';'], " ");
-    text.split_whitespace().map(str::to_owned).collect()
-}
+impl Variables {
+    pub(crate) fn new(all: impl IntoIterator<Item = (String, String)>) -> Self {
+        let mut variables = Self::default();
+        variables.0.extend(all);
+        variables
+            .0
+            .retain(|name, value| name.starts_with("MINIO_") && !value.is_empty());
+        variables
+    }
 
-/// The root key in the variables that `get` reads, if they have one.
-pub(crate) fn root_key(get: impl Fn(&str) -> Option<String>) -> anyhow::Result<Option<KeyPair>> {
-    for [user, password] in [ROOT_KEY, OLDER_ROOT_KEY] {
-        match (secret(user, &get)?, secret(password, &get)?) {
-            (None, None) => {}
-            (Some(access_key), Some(secret_key)) => {
-                let pair = KeyPair::migrated(access_key, secret_key);
-                return pair
-                    .map(Some)
-                    .with_context(|| format!("the root key in {user} and {password}"));
+    pub(crate) fn of_process() -> Self {
+        let mut variables = Self::new(std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        }));
+        // Kubernetes sets variables such as MINIO_PORT_9000_TCP for a service named minio.
+        if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
+            let is_of_service = |name: &str| {
+                name.contains("_SERVICE_") || name.contains("_PORT") && !name.ends_with("_NUMBER")
+            };
+            variables.0.retain(|name, _| !is_of_service(name));
+        }
+        variables
+    }
+
+    /// Lines such as `export NAME="value"`.
+    pub(super) fn parse(text: &str) -> Result<Self, usize> {
+        let mut all = Vec::new();
+        for (number, line) in
+            (1_usize..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim))
+        {
+            if line.is_empty() || line.starts_with('#') {
+                continue;
             }
-            _ => bail!("set both {user} and {password}: there are no default credentials"),
+            let (name, value) = line
+                .strip_prefix("export ")
+                .unwrap_or(line)
+                .split_once('=')
+                .ok_or(number)?;
+            let unquoted = ['"', '\'']
+                .into_iter()
+                .find_map(|quote| value.trim().strip_prefix(quote)?.strip_suffix(quote));
+            all.push((
+                name.trim().to_owned(),
+                unquoted.unwrap_or(value.trim()).to_owned(),
+            ));
+        }
+        Ok(Self::new(all))
+    }
+
+    /// As at MinIO, the file overrides the environment, and need not exist.
+    pub(crate) fn with_env_file(self) -> anyhow::Result<Self> {
+        let Some(file) = self.get(ENV_FILE) else {
+            return Ok(self);
+        };
+        let text = match std::fs::read_to_string(&file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                if file != minio_habits::variable(ENV_FILE, "").1 {
+                    eprintln!("holdfast: warning: {file}, which {ENV_FILE} names, does not exist");
+                }
+                return Ok(self);
+            }
+            text => text.with_context(|| format!("can't read {file}, which {ENV_FILE} names"))?,
+        };
+        match Self::parse(&text) {
+            Ok(of_file) => Ok(of_file.over(self)),
+            Err(line) => bail!("line {line} of {file} is not NAME=VALUE"),
         }
     }
-    Ok(None)
-}
 
-/// The content of the file in `NAME_FILE`, or else the value of `NAME`. A relative path is a Docker secret.
-fn secret(name: &str, get: &impl Fn(&str) -> Option<String>) -> anyhow::Result<Option<String>> {
-    let value = get(name);
-    let Some(file) = get(&format!("{name}_FILE")) else {
-        return Ok(value);
-    };
-    let file = Path::new("/run/secrets").join(file);
-    match std::fs::read_to_string(&file) {
-        Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned())),
-        Err(error) if error.kind() == ErrorKind::NotFound && value.is_some() => Ok(value),
-        Err(error) => bail!(
-            "can't read {}, which {name}_FILE names: {error}",
-            file.display()
-        ),
+    pub(super) fn over(self, mut others: Self) -> Self {
+        others.0.extend(self.0);
+        others
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<String> {
+        self.0.get(name).cloned()
+    }
+
+    pub(super) fn remove(&mut self, names: &[&str]) {
+        self.0.retain(|name, _| !names.contains(&name.as_str()));
+    }
+
+    pub(super) fn list(&self, name: &str) -> Vec<String> {
+        let text = self.get(name).unwrap_or_default().replace([',', ';'], " ");
+        text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    pub(super) fn switch(&self, name: &str) -> anyhow::Result<Option<bool>> {
+        let parse = |value: String| {
+            minio_habits::switch(&value)
+                .with_context(|| format!("{name} is `{value}`: write on or off"))
+        };
+        self.get(name).map(parse).transpose()
+    }
+
+    fn treatments(&self) -> impl Iterator<Item = (&String, (Treatment, &'static str))> {
+        self.0
+            .iter()
+            .map(|(name, value)| (name, minio_habits::variable(name, value)))
+    }
+
+    /// Without those that protect nothing and have no effect here.
+    pub(super) fn without_ignored(mut self) -> Self {
+        self.0
+            .retain(|name, value| minio_habits::variable(name, value).0 != Treatment::Ignored);
+        self
+    }
+
+    /// The text that [`Self::parse`] reads.
+    pub(super) fn text(&self) -> String {
+        let lines = self
+            .0
+            .iter()
+            .map(|(name, value)| format!("{name}=\"{}\"", value.replace(char::is_control, " ")));
+        lines.map(|it| it + "\n").collect()
+    }
+
+    /// Those that releases up to 0.20 used.
+    pub(super) fn of_older_store(&self) -> Self {
+        let is_old = |name: &str| {
+            let key = name.strip_suffix("_FILE").unwrap_or(name);
+            ROOT_KEY.contains(&key)
+                || OLDER_ROOT_KEY.contains(&key)
+                || REGION.contains(&name)
+                || [
+                    BUCKETS,
+                    DOMAIN,
+                    VOLUMES,
+                    "MINIO_ADDRESS",
+                    "MINIO_CONSOLE_ADDRESS",
+                ]
+                .contains(&name)
+        };
+        Self::new(self.0.clone().into_iter().filter(|it| is_old(&it.0)))
+    }
+
+    /// A finding for each protection that a store lacks because it uses none of the newer variables.
+    pub(super) fn missing_protections(&self, next_step: &str) -> Vec<Finding> {
+        let missing =
+            self.treatments()
+                .filter_map(|(name, (treatment, neutral))| match treatment {
+                    Treatment::Protection(risk) => Some((name, risk, next_step.to_owned())),
+                    Treatment::Refused(risk) => Some((
+                        name,
+                        risk,
+                        format!(
+                            "Holdfast has no such setting. To accept that, set {name}={neutral}."
+                        ),
+                    )),
+                    Treatment::Translated | Treatment::Ignored => None,
+                });
+        let finding = |(name, risk, next_step)| {
+            Finding::new(
+                Severity::Warning,
+                Code::MinioSettingIgnored,
+                format!("this store ignores {name}"),
+                risk,
+                next_step,
+            )
+        };
+        missing.map(finding).collect()
+    }
+
+    pub(super) fn refuse_untranslatable(&self) -> anyhow::Result<()> {
+        for (name, (treatment, neutral)) in self.treatments() {
+            if let Treatment::Refused(risk) = treatment {
+                bail!(
+                    "MinIO's setting {name} has no equivalent here. {risk} To accept that, set the variable {name}={neutral}"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn root_key(&self) -> anyhow::Result<Option<KeyPair>> {
+        for [user, password] in [ROOT_KEY, OLDER_ROOT_KEY] {
+            match (self.secret(user)?, self.secret(password)?) {
+                (None, None) => {}
+                (Some(access_key), Some(secret_key)) => {
+                    let pair = KeyPair::migrated(access_key, secret_key);
+                    return pair
+                        .map(Some)
+                        .with_context(|| format!("the root key in {user} and {password}"));
+                }
+                _ => bail!("set both {user} and {password}: there are no default credentials"),
+            }
+        }
+        Ok(None)
+    }
+
+    pub(crate) fn kms_key(&self) -> anyhow::Result<Option<StaticKey>> {
+        let key = self.secret(KMS_KEY)?.map(|it| StaticKey::parse(&it));
+        key.transpose().context(KMS_KEY)
+    }
+
+    /// The content of the file in `NAME_FILE`, or else the value of `NAME`. A relative path is a Docker secret.
+    fn secret(&self, name: &str) -> anyhow::Result<Option<String>> {
+        let (value, variable) = (self.get(name), format!("{name}_FILE"));
+        let Some(file) = self.get(&variable) else {
+            return Ok(value);
+        };
+        let is_optional = value.is_some() || file == minio_habits::variable(&variable, "").1;
+        let file = Path::new("/run/secrets").join(file);
+        match std::fs::read_to_string(&file) {
+            Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned())),
+            Err(error) if error.kind() == ErrorKind::NotFound && is_optional => Ok(value),
+            Err(error) => bail!(
+                "can't read {}, which {variable} names: {error}",
+                file.display()
+            ),
+        }
+    }
+
+    /// Names those that are not among `used`.
+    pub(crate) fn warn_of_others(&self, used: &Self, advice: &str) {
+        let names = Vec::from_iter(
+            self.0
+                .keys()
+                .filter(|it| !used.0.contains_key(*it))
+                .map(String::as_str),
+        );
+        if !names.is_empty() {
+            tracing::warn!("ignoring {}: {advice}", names.join(", "));
+        }
     }
 }
 
-/// For `serve`, which uses none of them.
-pub(crate) fn warn_of_all() {
-    warn(|_| false, "only `holdfast server` reads MinIO's variables");
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-pub(super) fn warn_of_unused() {
-    let is_used = |name: &str| {
-        let key = name.strip_suffix("_FILE").unwrap_or(name);
-        ROOT_KEY.contains(&key)
-            || OLDER_ROOT_KEY.contains(&key)
-            || REGION.contains(&name)
-            || [
-                BUCKETS,
-                DOMAIN,
-                VOLUMES,
-                "MINIO_ADDRESS",
-                "MINIO_CONSOLE_ADDRESS",
-            ]
-            .contains(&name)
-    };
-    warn(is_used, "see configuration.md for Holdfast's own settings");
-}
-
-fn warn(is_used: fn(&str) -> bool, advice: &str) {
-    // Kubernetes sets variables such as MINIO_PORT_9000_TCP for a service named minio.
-    let is_in_pod = get("KUBERNETES_SERVICE_HOST").is_some();
-    let is_of_service =
-        |name: &str| is_in_pod && (name.contains("_SERVICE_") || name.contains("_PORT"));
-    let mut names: Vec<_> = std::env::vars_os()
-        .filter_map(|(name, _)| name.into_string().ok())
-        .collect();
-    names.retain(|it| {
-        it.starts_with("MINIO_") && get(it).is_some() && !is_used(it) && !is_of_service(it)
-    });
-    names.sort();
-    if !names.is_empty() {
-        tracing::warn!("ignoring {}: {advice}", names.join(", "));
+    #[test]
+    fn a_file_of_variables_is_read_as_people_write_it() {
+        let text = "\u{feff}# MinIO\r\nexport MINIO_A=\"a b\"\r\n\r\n MINIO_B = 'x=y' \nMINIO_C=\nOTHER=1\n";
+        let variables = Variables::parse(text).unwrap();
+        assert_eq!(variables.text(), "MINIO_A=\"a b\"\nMINIO_B=\"x=y\"\n");
+        assert_eq!(Variables::parse("MINIO_A=1\nnonsense").err(), Some(2));
     }
 }

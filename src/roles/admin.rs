@@ -73,7 +73,7 @@ impl Administered<'_> {
             began: Instant::now(),
             began_at: SystemTime::now(),
         };
-        Arc::new(Admin {
+        let admin = Arc::new(Admin {
             findings: findings::Sources::start(&fragments, self.worker_config),
             space_history: SpaceHistory::start(&fragments),
             lag_history: LagHistory::start(&cluster.metadata, self.nodes.clone()),
@@ -118,7 +118,9 @@ impl Administered<'_> {
                 parity: worker.checking.parity.clone(),
                 lag: Default::default(),
             },
-        })
+        });
+        admin.report_room_to_imports();
+        admin
     }
 }
 

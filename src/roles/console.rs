@@ -37,13 +37,13 @@ impl Gateway {
         let console_address = settings.has_console.then_some((scheme, addresses.admin));
         let mut s3 = self.pipeline(&settings.s3).with_console(console_address);
         if settings.s3.minio_compat {
-            s3 = s3.with_minio_compat(health_probe(Arc::clone(&admin)));
+            s3 = s3.with_minio_compat(health_probe(Arc::clone(&admin)), &settings.s3.cors_origins);
         }
         if let Some(compatible) = &settings.s3.with_shared_compat {
             let other = self
                 .pipeline(compatible)
                 .with_console(console_address)
-                .with_minio_compat(health_probe(Arc::clone(&admin)));
+                .with_minio_compat(health_probe(Arc::clone(&admin)), &settings.s3.cors_origins);
             s3 = s3.with_alternative(Arc::clone(&self.has_shared_compat), other);
         }
         let s3 = Arc::new(s3);

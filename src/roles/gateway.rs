@@ -203,6 +203,7 @@ const fn compatibility(settings: &S3Settings) -> Compatibility {
     Compatibility {
         any_region: settings.any_region,
         minio: settings.minio_compat,
+        encrypts_all: settings.encrypts_all,
     }
 }
 

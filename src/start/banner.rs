@@ -35,6 +35,8 @@ pub(crate) struct Banner {
     /// The variables of a root key from the environment.
     key_variables: [&'static str; 2],
     relaxed_for_minio: Vec<String>,
+    /// Empty unless MinIO's volume is being taken over.
+    pub(crate) minio_volume: Vec<String>,
     /// Empty in a release build.
     build: Vec<String>,
     /// The command that starts this binary.
@@ -99,6 +101,7 @@ impl Banner {
                 [ACCESS_KEY, SECRET_KEY]
             },
             relaxed_for_minio: settings.s3.relaxed_for_minio(),
+            minio_volume: Vec::new(),
             build: Vec::from_iter(cfg!(debug_assertions).then(|| DEV_BUILD.to_owned())),
             program: program(),
         }
@@ -129,6 +132,7 @@ impl Banner {
             ("root key", vec![self.key_place()]),
             ("console", self.console.clone()),
             ("as MinIO", self.relaxed_for_minio.clone()),
+            ("MinIO", self.minio_volume.clone()),
             ("build", self.build.clone()),
         ] {
             for (index, line) in lines.iter().enumerate() {
@@ -149,6 +153,9 @@ impl Banner {
         let mut lines = match layout.m() {
             0 => vec![format!(
                 "{layout}: no redundancy. If a drive fails, the objects on it are lost."
+            )],
+            1 if self.shared_disks == Some(1) => vec![format!(
+                "{layout}: objects survive a damaged block or file. {usable}% of the raw space is usable."
             )],
             m => vec![
                 format!(
@@ -270,6 +277,7 @@ mod tests {
             offline: 0,
             key_variables: [ACCESS_KEY, SECRET_KEY],
             relaxed_for_minio: Vec::new(),
+            minio_volume: Vec::new(),
             build: Vec::new(),
             program: "holdfast".to_owned(),
             shared_disks,
@@ -305,6 +313,7 @@ Try it in another terminal:
         for (banner, expected) in [
             (banner("copies:1", 1, None), "no redundancy"),
             (banner("4+2", 6, Some(1)), "everything is lost"),
+            (banner("8+1", 9, Some(1)), "survive a damaged block or file"),
             (banner("4+2", 6, Some(2)), "Some drives share a disk"),
         ] {
             let text = banner.text(&[]);

@@ -109,7 +109,13 @@ fn add(data: &DataFolder, folder: &Path) -> anyhow::Result<()> {
         symlink(folder, link.expect("a folder has fewer than 2^32 entries"))?;
         File::open(&drives)?.sync_all()
     };
-    create().with_context(|| format!("can't link {} into {}", folder.display(), drives.display()))
+    create().with_context(|| {
+        format!(
+            "can't link {} into {}, whose file system must have symbolic links",
+            folder.display(),
+            drives.display()
+        )
+    })
 }
 
 /// Each link with its target.

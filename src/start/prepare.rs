@@ -18,6 +18,7 @@ use super::machine_clock::MachineClock;
 use super::root_key::{self, RootKey};
 use super::settings::Settings;
 use super::{drive_folders, drive_links, journal, lifecycle_day, relocation};
+use crate::minio_server::variables::master_key_of;
 
 /// See the module.
 pub(crate) struct Prepared {
@@ -85,8 +86,9 @@ pub(crate) async fn prepare(
     } else {
         Vec::new()
     };
+    let derived = settings.minio_kms_key.as_ref().map(master_key_of);
     let master_keys =
-        MasterKeys::find_or_make(data.master_keys(), copies_on, &metadata, &clock).await?;
+        MasterKeys::find_or_make(data.master_keys(), copies_on, derived, &metadata, &clock).await?;
     // A single server is not downgraded. The start must also work on a full disk.
     if let Err(error) = metadata.enable_secret_encryption().await {
         tracing::warn!(%error, "the secrets of access keys are not encrypted yet");
@@ -125,5 +127,12 @@ async fn open_metadata(
 ) -> anyhow::Result<Metadata> {
     Metadata::open(config, region, Arc::clone(clock))
         .await
-        .map_err(|error| anyhow!("{database}: {error}"))
+        .map_err(|error| match error.to_string() {
+            // SQLITE_IOERR_SHMMAP.
+            text if text.contains("5386") => anyhow!(
+                "{database}: its file system lacks shared memory mapping, which SQLite needs. With mergerfs, mount it with \
+                 cache.files=auto-full; otherwise use a folder on ext4, XFS, btrfs or ZFS"
+            ),
+            text => anyhow!("{database}: {text}"),
+        })
 }

@@ -49,10 +49,14 @@ pub(crate) fn default_memory_budget_bytes() -> u64 {
     memory_budget_bytes(files, machine_memory::available_bytes())
 }
 
-/// An eighth of the memory. A gateway has a connection to a node for each block that it reads or writes, so few open
+/// An eighth of the memory, or up to a quarter of a small one. A gateway has a connection to a node for each block that it reads or writes, so few open
 /// files limit it too.
 fn memory_budget_bytes(files: u64, memory_bytes: u64) -> u64 {
-    let least = holdfast_erasure::Config::default().memory_budget_bytes;
+    let usual = holdfast_erasure::Config::default().memory_budget_bytes;
+    let least = match memory_bytes {
+        0 => usual,
+        known => (known / 4).clamp(16 << 20, usual),
+    };
     (memory_bytes / 8)
         .min(files.saturating_mul(BUDGET_BYTES_PER_FILE))
         .clamp(least, MAX_DEFAULT_BUDGET_BYTES)
@@ -74,6 +78,7 @@ mod tests {
             [256, 256, 512, 4096]
         );
         assert_eq!(mib(4096, 64), 512);
+        assert_eq!(memory_budget_bytes(u64::MAX, 256 << 20), 64 << 20);
     }
 
     #[test]

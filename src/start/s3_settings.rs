@@ -24,6 +24,10 @@ pub(crate) struct S3Settings {
     pub(crate) signature_v2: bool,
     pub(crate) any_region: bool,
     pub(crate) drop_leading_slashes: bool,
+    /// With `minio_compat`, the only origins that buckets without CORS rules allow.
+    pub(crate) cors_origins: Vec<String>,
+    /// Uploads that ask for no encryption get SSE-S3.
+    pub(crate) encrypts_all: bool,
     /// The folder with the secret files of OpenID Connect providers.
     pub(crate) oidc_secrets: Option<PathBuf>,
     /// With `ObjectWriter`, new buckets also have no public access block.
@@ -65,6 +69,8 @@ impl S3Settings {
                 .drop_leading_slashes
                 .or(file.drop_leading_slashes)
                 .unwrap_or(minio_compat),
+            cors_origins: Vec::new(),
+            encrypts_all: false,
             oidc_secrets: given(&file.oidc_secrets),
             new_bucket_ownership: if args.new_bucket_acls.unwrap_or(file.new_bucket_acls) {
                 ObjectOwnership::ObjectWriter
@@ -84,11 +90,19 @@ impl S3Settings {
             (self.signature_v2, "Signature Version 2 is accepted."),
             (self.any_region, "Requests may name any region."),
             (self.drop_leading_slashes, "The key /a is read as a."),
-            (true, "Buckets without CORS rules allow every origin."),
+            (
+                self.cors_origins.is_empty(),
+                "Buckets without CORS rules allow every origin.",
+            ),
             (true, "New buckets have no public access block."),
             (true, "Where ACLs are off, an upload's ACL is ignored."),
             (true, "Uploads need no digest, even with object lock."),
             (true, "AssumeRole needs no role."),
+            (
+                true,
+                "Tags of uploads and the list of one's buckets need no Allow.",
+            ),
+            (self.encrypts_all, "All uploads are encrypted."),
         ];
         let applied = lines
             .into_iter()

@@ -14,6 +14,7 @@ use anyhow::{anyhow, bail};
 use holdfast_admin::{KeyPair, MetricsReaders};
 use holdfast_metadata::journal::Permission;
 use holdfast_metadata::{DatabaseServer, Failover, PostgresUrl};
+use holdfast_minio::StaticKey;
 use holdfast_net::server::{Proxies, TlsFiles};
 use holdfast_replication::WorkerConfig;
 use holdfast_storage_node::StoreConfig;
@@ -68,6 +69,8 @@ pub(crate) struct Settings {
     pub(crate) bucket_policies: BTreeMap<String, String>,
     /// The root key, if it comes from MinIO's variables.
     pub(crate) minio_key: Option<KeyPair>,
+    /// MinIO's static KMS key, from which the master key is derived.
+    pub(crate) minio_kms_key: Option<StaticKey>,
     /// Whether each drive keeps a copy of the master keys, because the data folder is on the disk of one of them.
     pub(crate) copies_master_keys: bool,
     /// What may be done about a database that is lost, damaged or old.
@@ -203,6 +206,7 @@ impl Settings {
             buckets: super::buckets::names(&args.bucket, &config.cluster.buckets)?,
             bucket_policies: BTreeMap::new(),
             minio_key: None,
+            minio_kms_key: None,
             copies_master_keys: false,
             asked: Asked {
                 layout: args.layout.or(config.cluster.layout),

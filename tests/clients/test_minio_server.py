@@ -1,15 +1,21 @@
 """`holdfast server` and `--minio-compat`, with mc, MinIO's SDK, django-storages and curl."""
 
+import contextlib
 import io
 import json
+import os
+import re
 import shutil
+import ssl
 import subprocess
+import threading
 
 import pytest
 from conftest import error_of, needs_own_server
 from django.conf import settings
 from django.core.files.base import ContentFile
 from lab import BINARY, ROOT, BareCluster, Store, fetch, free_port, wait
+from lab.advice import findings
 from minio import Minio
 from minio.commonconfig import SnowballObject
 from minio.credentials import AssumeRoleProvider
@@ -29,10 +35,10 @@ class Server(Store):
         self.environment |= {"MINIO_ROOT_USER": KEY[0], "MINIO_ROOT_PASSWORD": KEY[1], **variables}
         (self.folder / "bin/mc").symlink_to(ROOT / "target/minio/bin/mc")
 
-    def start(self):
+    def start(self, *options):
         s3, admin = free_port(), free_port()
         self.s3_url, self.admin_url = self.url(s3), self.url(admin)
-        self.run("server", self.binary, "server", *self.folders, "--address", f"127.0.0.1:{s3}", "--console-address", f"127.0.0.1:{admin}")
+        self.run("server", self.binary, "server", *self.folders, "--address", f"127.0.0.1:{s3}", "--console-address", f"127.0.0.1:{admin}", *options)
         self.await_port("server", s3, "/minio/health/cluster")
 
     def sdk(self, **options):
@@ -92,24 +98,28 @@ def test_a_store_on_four_folders_takes_a_new_disk_by_its_mount_point():
 
 def test_a_store_on_four_folders_copies_the_newest_master_keys_until_they_move_to_the_environment():
     with Server("disk{1...4}") as store:
-        file = store.folder / "disk1/.holdfast/master-keys"
+        file = store.folder / "disk1/_holdfast/master-keys"
         older = file.read_text()
         store.admin("master-key rotate")
         newer = file.read_text()
         assert store.stop() == 0
         file.write_text(older)
         store.start()
-        assert [it.read_text() for it in store.folder.glob("disk*/.*/master-keys")] == [newer] * 5
+        assert [it.read_text() for it in store.folder.glob("disk*/_*/master-keys")] == [newer] * 5
         assert store.stop() == 0
         file.unlink()
         store.environment["HOLDFAST_MASTER_KEYS"] = ",".join(it.split()[1] for it in newer.splitlines() if it[0] != "#")
         store.start()
-        assert not list(store.folder.glob("disk*/.*/master-keys"))
+        assert not list(store.folder.glob("disk*/_*/master-keys"))
 
 
 @pytest.mark.parametrize(("command", "variables", "message"), [
-    ("server old", {}, "holdfast admin import start"),
-    ("server new old", {}, "holdfast admin import start"),
+    ("server old", {}, "no readable .minio.sys/format.json"),
+    ("server new old", {}, "no readable .minio.sys/format.json"),
+    ("server new", {"MINIO_AUDIT_WEBHOOK_ENABLE_1": "on"}, "set the variable MINIO_AUDIT_WEBHOOK_ENABLE_1=off"),
+    ("server new", {"MINIO_KMS_KES_ENDPOINT": "https://kes.example"}, "no equivalent"),
+    ("server new", {"MINIO_BROWSER": "never"}, "write on or off"),
+    ("server new", {"MINIO_SCHEME": "https", "MINIO_CERTS_DIR": "none"}, "public.crt"),
     ("serve --data old", {}, "holdfast admin import start"),
     ("serve --data old", {"MINIO_ROOT_USER": "admin"}, "ignoring MINIO_ROOT_USER"),
     ("server new", {"MINIO_ROOT_USER": "admin"}, "no default credentials"),
@@ -126,7 +136,7 @@ def test_a_refused_start_changes_nothing(tmp_path, command, variables, message):
 
 
 def test_serve_does_not_start_empty_on_the_folder_of_server(server):
-    with pytest.raises(AssertionError, match="--data data/.holdfast"):
+    with pytest.raises(AssertionError, match="--data data/_holdfast"):
         server.shell("timeout 60 holdfast serve --data data")
 
 
@@ -142,6 +152,123 @@ def test_mc(server):
                              ("event add local/pages arn:minio:sqs::hook:webhook", "s3:ObjectAccessed:*"),
                              ("admin user add local app app-password", "--access-key USER")]:
         assert message in server.shell(f"timeout 60 mc {command} 2>&1 || true")
+
+
+def test_the_own_mc_runs_a_set_up_script(server):
+    def mc(words):
+        return server.shell(f"MC_CONFIG_DIR=own holdfast mc {words}")
+
+    server.shell("mkdir -p seed/css && echo hello >seed/index.html && echo a >seed/css/a.css")
+    for words in [f"config host add my {server.s3_url} {' '.join(KEY)} --api S3v4", "ready my", "mb my/seeded", "mb -p my/seeded", "version enable my/seeded",
+                  "cp --recursive seed/ my/seeded/www", "--quiet cp seed/index.html my/seeded", "cp -r my/seeded/www back/", "policy set download my/seeded/www"]:
+        mc(words)
+    assert server.shell("diff -r seed back/www") == "" and "is enabled" in mc("version info my/seeded")
+    status, headers, _ = fetch(f"{server.s3_url}/seeded/www/index.html")
+    assert (status, headers["Content-Type"], fetch(f"{server.s3_url}/seeded/index.html")[0]) == (200, "text/html", 403)
+    assert [it.split()[-1] for it in mc("ls my/seeded").splitlines()] == ["index.html", "www/"]
+    for words, message in [("mb my/seeded", "exists already"), (f"alias set bad {server.s3_url} a wrong", "InvalidAccessKeyId"),
+                           ("cp seed/index.html typo/seeded/", "begins with an alias"), ("admin user add my a b", "holdfast admin")]:
+        assert message in mc(f"{words} 2>&1; test $? = 1")
+    mc("anonymous set none my/seeded")
+    assert fetch(f"{server.s3_url}/seeded/www/index.html")[0] == 403
+    mc("rm -r --force my/seeded/www")
+    assert server.keys("seeded") == ["index.html"]
+
+
+def test_a_folder_that_appears_after_the_start_becomes_a_bucket(server):
+    server.shell("mkdir data/later")
+    wait("the bucket", lambda: server.sdk().bucket_exists("later"))
+
+
+def test_the_rights_that_minio_implies_need_no_allow_but_obey_a_deny(server):
+    key = server.new_user("narrow", (["s3:GetObject", "s3:PutObject"], "arn:aws:s3:::media/*"), ("s3:GetBucketLocation", "arn:aws:s3:::media"))
+    s3, sts, place = server.client("s3", key), server.client("sts", key), {"Bucket": "media", "Key": "tagged"}
+    assert [it["Name"] for it in s3.list_buckets()["Buckets"]] == ["media"]
+    s3.put_object(**place, ACL="public-read", Tagging="a=b")
+    s3.copy_object(Bucket="media", Key="copy", CopySource=place)
+    assert server.s3.get_object_tagging(Bucket="media", Key="copy")["TagSet"] == [{"Key": "a", "Value": "b"}]
+    assert [error_of(s3.get_object, Bucket=it, Key="absent") for it in ["media", "store"]] == ["NoSuchKey", "AccessDenied"]
+    assert error_of(s3.put_object_tagging, **place, Tagging={"TagSet": []}) == error_of(s3.get_object_tagging, **place) == "AccessDenied"
+    assert error_of(server.client("s3", server.new_user("stranger", ("s3:GetObject", "*"))).list_buckets) == "AccessDenied"
+
+    actions = ["s3:PutObjectTagging", "s3:ListAllMyBuckets", "s3:ForceDeleteBucket", "sts:AssumeRole", "sts:GetSessionToken"]
+    deny = {"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Action": actions, "Resource": "*"}}
+    server.client("iam").put_user_policy(UserName="narrow", PolicyName="deny", PolicyDocument=json.dumps(deny))
+    refused = [error_of(s3.put_object, **place, Tagging="a=b"), error_of(s3.list_buckets), error_of(assume, sts=sts), error_of(sts.get_session_token)]
+    assert refused == ["AccessDenied"] * 4 and not findings(server, "access-policy-ineffective")
+
+
+def test_a_rule_that_keeps_three_versions_needs_no_days(server):
+    rule = {"ID": "three", "Status": "Enabled", "Filter": {}, "NoncurrentVersionExpiration": {"NewerNoncurrentVersions": 3}}
+    server.s3.put_bucket_lifecycle_configuration(Bucket="media", LifecycleConfiguration={"Rules": [rule]})
+    [stored] = server.s3.get_bucket_lifecycle_configuration(Bucket="media")["Rules"]
+    assert stored["NoncurrentVersionExpiration"] == {"NewerNoncurrentVersions": 3, "NoncurrentDays": 1}
+
+
+def test_protections_are_translated_and_an_older_store_is_told_which_it_lacks():
+    class Protected(Server):
+        scheme = "https"
+
+        def url(self, port):
+            return f"{self.scheme}://127.0.0.1:{port}"
+
+        def await_port(self, name, port, path):
+            wait(name, lambda: fetch(self.url(port) + path, tls=self.tls)[0] == 200)
+
+    store = Protected("data", MINIO_CONFIG_ENV_FILE="config.env-file", MINIO_BROWSER="off", MINIO_DEFAULT_BUCKETS="films")
+    store.shell("mkdir -p .minio/certs && cd .minio/certs && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout private.key "
+                "-out public.crt -subj /CN=s3 -addext subjectAltName=IP:127.0.0.1 2>&1")
+    (store.folder / "config.env-file").write_text("export MINIO_KMS_AUTO_ENCRYPTION=on\r\nMINIO_API_CORS_ALLOW_ORIGIN='https://*.own.example'\r\n")
+    store.tls = ssl.create_default_context(cafile=store.folder / ".minio/certs/public.crt")
+    with store:
+        curl = f"curl -sSi --cacert .minio/certs/public.crt --aws-sigv4 aws:amz:us-east-1:s3 -u {':'.join(KEY)} {store.s3_url}/films/k"
+        assert "x-amz-server-side-encryption: AES256" in store.shell(f"{curl} -T config.env-file")
+        for origin, is_allowed in [("https://app.own.example", True), (ORIGIN["Origin"], False)]:
+            assert ("access-control-allow-origin" in store.shell(f"{curl} -H 'Origin: {origin}'")) == is_allowed
+        assert fetch(f"{store.admin_url}/console/", tls=store.tls)[0] != 200
+        assert store.stop() == 0
+        store.shell("mv data/_holdfast data/.holdfast")
+        store.scheme = "http"
+        store.start()
+        assert [it["cause"].split()[-1] for it in findings(store, "minio-setting-ignored")] == ["MINIO_BROWSER", "MINIO_CERTS_DIR", "MINIO_CONFIG_ENV_FILE"]
+        assert findings(store, "hidden-folder") and store.keys("films") == ["k"]
+
+
+def test_one_small_volume_is_usable_and_stores_little_more_than_its_objects():
+    with contextlib.ExitStack() as stack:
+        store = Server("data", MINIO_DEFAULT_BUCKETS="films")
+        store.shell("mkdir data && mount -t tmpfs -o size=512m small data")
+        stack.callback(store.close)
+        stack.callback(subprocess.run, ["umount", "-l", store.folder / "data"], check=True)
+        store.start()
+        before = shutil.disk_usage(store.folder / "data").used
+        for number in range(4):
+            store.s3.put_object(Bucket="films", Key=str(number), Body=os.urandom(64 << 20))
+        assert shutil.disk_usage(store.folder / "data").used - before < 1.15 * (256 << 20)
+        assert "survive a damaged block" in (store.folder / "server.log").read_text()
+
+
+def test_the_backup_of_the_manual_restores_a_volume_that_was_being_written():
+    def write():
+        while not stop.is_set():
+            store.s3.put_object(Bucket="films", Key=str(len(written)), Body=(body := os.urandom([100, 300_000, 3 << 20][len(written) % 3])))
+            written.append(body)
+
+    [script] = re.findall(r"```sh\n(rsync .*?)```", (ROOT / "docs/backup-and-restore.md").read_text(), re.DOTALL)
+    stop, written = threading.Event(), []
+    with Server("data", MINIO_DEFAULT_BUCKETS="films") as store:
+        (writer := threading.Thread(target=write)).start()
+        wait("some writes", lambda: len(written) > 10)
+        acknowledged, pid = list(written), store.processes[-1].pid
+        store.shell(script.replace("docker pause minio", f"kill -STOP {pid}").replace("docker unpause minio", f"kill -CONT {pid}").replace("/backup/", "backup-"))
+        stop.set()
+        writer.join()
+        assert store.stop() == 0
+        store.shell("tar -C backup-data -cf archive.tar $(ls backup-data) && rm -rf data/* && tar -C data -xf archive.tar")
+        store.start("--layout", "8+1")
+        store.s3 = store.client("s3")
+        assert [store.read("films", str(it)) for it in range(len(acknowledged))] == acknowledged
+        store.admin("verify --deep")
 
 
 def test_django_storages(server):

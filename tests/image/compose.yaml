@@ -44,8 +44,8 @@ services:
     healthcheck: *often
 
   setup:
-    image: debian:bookworm-slim
-    volumes: ["${MC}:/usr/bin/mc:ro"]
+    image: ${IMAGE}
+    working_dir: /tmp
     depends_on: {volume: &healthy {condition: service_healthy}, mkdir: *healthy, drives: *healthy, bitnami: *healthy, plain: *healthy}
     entrypoint:
       - sh
@@ -64,7 +64,7 @@ services:
   old:
     image: ${IMAGE}
     command: server /data
-    environment: *credentials
+    environment: {<<: *credentials, MINIO_KMS_SECRET_KEY: "main:MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE="}
     volumes: ["./old:/data"]
 
 volumes:

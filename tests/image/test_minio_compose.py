@@ -15,7 +15,7 @@ PORTS = {"volume": 9000, "mkdir": 9001, "drives": 9000, "bitnami": 9000}
 @pytest.fixture
 def compose(image, tmp_path):
     def run(words, check=True):
-        variables = {"IMAGE": image, "MC": str((ROOT / "target/minio/bin/mc").resolve()), "COMPOSE_PROJECT_NAME": NAME}
+        variables = {"IMAGE": image, "COMPOSE_PROJECT_NAME": NAME}
         done = subprocess.run(["docker-compose", *words.split()], cwd=tmp_path, env=os.environ | variables, stdin=subprocess.DEVNULL,
                               capture_output=True, text=True, check=False)
         assert done.returncode == 0 or not check, done.stdout + done.stderr
@@ -54,7 +54,9 @@ def test_only_the_image_changes(compose, tmp_path):
     ("", f"{PREPARE} secret /run/secrets/../../private/file", "not a Docker secret"),
     ("", "minio server /private", "has other files"),
     ("", f"{PREPARE} buckets /private/new", "has other files"),
-    ("", f"{PREPARE} store /private/new/.holdfast", "has other files"),
+    ("", f"{PREPARE} store /private/new/_holdfast", "has other files"),
+    ("", f"{PREPARE} pem /private/file", "no certificate"),
+    ("", f"{PREPARE} run /private admin status", "only a server"),
     ("--cap-drop ALL", "minio server /export", "give the mount to uid 10001"),
 ])
 def test_the_user_of_the_image_gains_no_other_rights(image, tmp_path, options, command, output):
@@ -65,10 +67,10 @@ def test_the_user_of_the_image_gains_no_other_rights(image, tmp_path, options, c
     assert os.listdir(tmp_path) == ["file"] and tmp_path.stat().st_mode & 0o777 == 0o700
 
 
-def shell(image, mount, script, user="holdfast"):
+def shell(image, mount, script, user="holdfast", target="/mount"):
     """In the script, `start COMMAND...` waits until that server is ready or has exited."""
     start = 'start() { "$@" & until holdfast admin ready >/dev/null 2>&1; do kill -0 $! || return; sleep 0.3; done; }'
-    line = f"docker run --rm --network none --user {user} -v {mount}:/mount --entrypoint timeout {image} 60 bash -c"
+    line = f"docker run --rm --network none --user {user} -v {mount}:{target} --entrypoint timeout {image} 60 bash -c"
     return subprocess.run([*line.split(), f"exec 2>&1; {start}; {script}"], capture_output=True, text=True, check=False).stdout
 
 
@@ -95,22 +97,56 @@ def test_a_store_of_root_is_given_to_the_server(image, tmp_path):
 def test_a_private_mount_works_and_keeps_its_group(image, tmp_path, folders):
     os.chown(tmp_path, 1000, 1000)
     tmp_path.chmod(0o770)
-    assert "it serves" in shell(image, tmp_path, f"start minio server {folders} && echo it serves")
+    assert "it serves\nstopped with 0" in shell(image, tmp_path, f"start minio server {folders} &>/dev/null && echo it serves; kill $!; wait $!; echo stopped with $?")
+    assert next(tmp_path.glob("**/_holdfast")).stat().st_uid == 1000
     found = tmp_path.stat()
     assert (found.st_uid, found.st_gid, found.st_mode & 0o777) == (1000, 1000, 0o770)
+
+
+def test_another_user_can_use_a_folder_below_data(image, tmp_path):
+    assert "it serves" in shell(image, tmp_path, "start minio server /data/disk{1...4} && echo it serves", "1000")
+
+
+def test_a_replaced_disk_of_root_is_prepared_at_the_next_start(image, tmp_path):
+    server = "start minio server /mount/disk{1...4} &>/dev/null"
+    tmp_path.chmod(0o755)
+    shell(image, tmp_path, f"{server}; kill $!; wait")
+    shutil.rmtree(tmp_path / "disk3")
+    (tmp_path / "disk3").mkdir()
+    drive = "/mount/disk3/_holdfast-drive"
+    assert "replaced" in shell(image, tmp_path, f"{server}; holdfast admin drive replace {drive} {drive} --shared-disk && echo replaced").splitlines()
+
+
+@pytest.mark.parametrize("user", ["holdfast", "root"])
+def test_the_certificate_in_the_home_of_root_is_used(image, tmp_path, user):
+    (certs := tmp_path / "certs").mkdir(0o700)
+    make = "openssl req -x509 -newkey rsa:2048 -nodes -keyout private.key -out public.crt -subj /CN=s3"
+    subprocess.run(make.split(), cwd=certs, check=True, capture_output=True)
+    printed = shell(image, tmp_path, "start minio server /data && curl -ksf https://localhost:9000/minio/health/live && echo it serves", user, "/root/.minio")
+    assert "it serves" in printed
+
+
+def test_a_script_sets_buckets_up_inside_the_container(image, tmp_path):
+    tmp_path.chmod(0o755)
+    script = """export MINIO_ROOT_USER=admin MINIO_ROOT_PASSWORD=minio-password; start minio server /mount &>/dev/null; mkdir -p /mount/later
+        mc alias set local http://localhost:9000 admin minio-password && mc ready local && mc mb local/site && mc cp /etc/debian_version local/later/ && mc ls local"""
+    assert shell(image, tmp_path, script).endswith("later/\nsite/\n")
 
 
 def test_a_server_that_is_started_by_its_path_cannot_use_doas(image, tmp_path):
     assert "NoNewPrivs:\t1" in shell(image, tmp_path, "start /usr/local/bin/holdfast serve; grep NoNewPrivs /proc/$!/status")
 
 
-def test_the_data_of_minio_is_refused_and_unchanged(compose, tmp_path):
+def test_the_volume_of_minio_is_served_and_its_files_stay_unchanged(compose, tmp_path):
     def state():
-        return {it: it.stat().st_ctime_ns for it in [old, *old.rglob("*")]}
+        return {it: it.stat().st_ctime_ns for it in old.rglob("*") if "_holdfast" not in str(it)}
 
-    (old := tmp_path / "old").mkdir(0o700)
-    (old / ".minio.sys").mkdir()
+    old = shutil.copytree(ROOT / "replication/minio/samples/2023/data", tmp_path / "old")
     before = state()
-    done = compose("run -T --rm old", check=False)
-    assert done.returncode == 1 and "holdfast admin import start" in done.stderr
+    compose("up -d old")
+    wait("the object", lambda: compose("exec -T old curl -s http://localhost:9000/plain/kms.txt", check=False).stdout == "secret" * 20_000)
+    assert "chown -R 10001 /data" in compose("exec -T old holdfast admin import release --all --yes", check=False).stderr
     assert state() == before
+    compose("exec -T --user root old chown -R 10001 /data")
+    compose("exec -T old holdfast admin import status --watch")
+    assert "is released" in compose("exec -T old holdfast admin import release --all --yes").stdout

@@ -8,6 +8,7 @@ import sys
 
 import pytest
 from lab import BareServe, fetch, free_port
+from lab.advice import findings
 from make_cluster import SIZES, body, create_versioned
 
 FIXTURES = sorted(pathlib.Path(__file__).parent.glob("server-*.tar.xz"))
@@ -64,6 +65,20 @@ def test_released_volumes_open_without_the_first_drive(fixture):
     store.shell(f"tar -xJf '{fixture}' && rm -r volumes/disk1 && mkdir volumes/disk1")
     with store:
         assert_intact(store, OBJECTS)
+
+
+@pytest.mark.parametrize("volumes", [ONE_FOLDER, FOUR_DRIVES], ids=["one folder", "four drives"])
+def test_hidden_folders_can_be_renamed_as_their_finding_advises(volumes):
+    store = Server(volumes)
+    store.shell(f"tar -xJf '{pathlib.Path(__file__).parent}/server-8f9f6edb.tar.xz'")
+    with store:
+        assert "underscore" in findings(store, "hidden-folder")[0]["next_step"]
+        assert store.stop() == 0
+        for folder in list(store.folder.glob("volumes/*/.holdfast*")):
+            folder.rename(folder.with_name(folder.name.replace(".", "_")))
+        store.start()
+        assert_intact(store, OBJECTS)
+        assert not findings(store, "hidden-folder") and not findings(store, "drive-offline")
 
 
 def make(binary, fixture):

@@ -41,6 +41,7 @@ DEBIAN = {
     "pgbouncer": ("pgbouncer", "pgbouncer"),
     "postgres": ("initdb /usr/lib/postgresql/*/bin/initdb", "postgresql"),
     "restic": ("restic", "restic"),
+    "rsync": ("rsync", "rsync"),
     "s3cmd": ("s3cmd", "s3cmd"),
     "ssh": ("ssh-keygen", "openssh-client"),
     "shellcheck": ("shellcheck", "shellcheck"),
@@ -53,6 +54,7 @@ CONDA = {
     "kubernetes": "etcd=3.4.16 kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0",
     "linters": "actionlint=1.7.12 cargo-deny=0.19.0",
     "minio": "minio-server=2025.01.20.14.49.07 minio-client=2025.08.13.08.35.41",
+    "minio-2023": "minio-server=2023.08.23.10.07.06",
     "opentofu": "opentofu=1.11.5 terraform-provider-aws=6.46.0",
     "vault": "vault=2.0.1",
 }

@@ -22,6 +22,7 @@ pub mod invalid;
 mod key_pair;
 mod link;
 mod link_conflicts;
+pub mod mc;
 mod nodes;
 pub mod pin;
 mod policies;

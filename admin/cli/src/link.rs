@@ -128,6 +128,17 @@ impl RemoteArgs {
         Ok(fields)
     }
 
+    /// For the folders of a stopped MinIO. Its KMS key may be in `variable`.
+    pub(super) fn volume_fields(
+        self,
+        folders: String,
+        variable: &str,
+    ) -> anyhow::Result<LinkFields> {
+        let mut fields = self.fields(Some(folders))?;
+        fields.secret_key = fields.secret_key.or_else(|| std::env::var(variable).ok());
+        Ok(fields)
+    }
+
     fn fields(self, url: Option<String>) -> anyhow::Result<LinkFields> {
         let secret = |file: Option<&PathBuf>, variable: &str| match file {
             Some(file) => first_line(file).map(Some),

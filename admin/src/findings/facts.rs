@@ -139,6 +139,8 @@ pub(crate) struct Background {
     pub(crate) history: HistoryFacts,
     pub(crate) links: LinkFacts,
     pub(crate) access_policies: Vec<holdfast_admin_api::findings::Finding>,
+    /// Those that `holdfast server` has made at its start.
+    pub(crate) of_start: Vec<holdfast_admin_api::findings::Finding>,
     pub(crate) passed_denies: PassedDenies,
     /// Of all regions.
     pub(crate) old_copies: HashMap<DriveId, OldCopies>,
@@ -149,6 +151,8 @@ pub(crate) struct Background {
 
 /// State that only the findings need.
 pub struct Sources {
+    /// The findings that the start of the process has made.
+    pub of_start: OnceLock<Vec<holdfast_admin_api::findings::Finding>>,
     pub(super) timer: RepairTimer,
     /// Set if this process posts alerts.
     pub(crate) webhook: OnceLock<Arc<Webhook>>,
@@ -169,6 +173,7 @@ impl Sources {
     pub fn start(drives: &Arc<dyn FragmentStore>, config: &WorkerConfig) -> Self {
         Self {
             timer: RepairTimer::start(drives),
+            of_start: OnceLock::new(),
             webhook: OnceLock::new(),
             availability: AvailabilitySource::default(),
             drive_gone_seconds: config.drive_gone_seconds,

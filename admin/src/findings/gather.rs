@@ -110,6 +110,7 @@ impl Admin {
             damaged_writes: self.metrics.samples.borrow().failed,
             lags,
             access_policies,
+            of_start: sources.of_start.get().cloned().unwrap_or_default(),
             history,
             links,
             passed_denies,

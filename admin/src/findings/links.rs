@@ -1,5 +1,7 @@
 //! Findings about imports, and about replication to other buckets.
 
+use std::collections::BTreeSet;
+
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_admin_api::links::imports::ImportView;
@@ -21,6 +23,10 @@ pub(crate) struct LinkFacts {
     pub(crate) imports: Vec<ImportView>,
     /// The open differences of each of these imports, by bucket.
     pub(crate) import_differences: Vec<(String, u64)>,
+    /// The volumes on which MinIO has run since they were copied.
+    pub(crate) used_volumes: BTreeSet<String>,
+    /// The buckets that their volume lacks, each with whether its copy is complete.
+    pub(crate) lost_sources: Vec<(String, bool)>,
 }
 
 impl LinkFacts {
@@ -37,6 +43,8 @@ impl LinkFacts {
         }
         Ok(Self {
             import_differences,
+            lost_sources: super::minio_volume::lost_sources(&imports).await,
+            used_volumes: super::minio_volume::used_volumes(&imports).await,
             routes: routes.into_iter().map(route_view).collect(),
             imports: imports.into_iter().map(import_view).collect(),
         })
@@ -48,6 +56,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         routes,
         imports,
         import_differences,
+        ..
     }) = facts.background.as_ref().map(|it| &it.links)
     else {
         return Vec::new();

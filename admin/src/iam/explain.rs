@@ -26,6 +26,8 @@ async fn explain(catalog: &Catalog, call: &Call<api::ExplainAccess>) -> Reply<Ex
     let question = Question {
         principal: principal.clone(),
         region: catalog.facts.first_region.as_str(),
+        is_like_minio: catalog.operations.is_like_minio()
+            || crate::gateway_settings::minio_compat(&catalog.metadata).await?,
         action: &request.action,
         bucket: request.bucket.as_deref(),
         key: request.key.as_deref(),

@@ -3,10 +3,11 @@
 use holdfast_admin_api::api;
 use holdfast_admin_api::findings::RegionState;
 use holdfast_admin_api::links::imports::{
-    ImportOrder, ImportView, ImportsView, PreviewView, SourceBucketsView, StartedView,
+    ImportOrder, ImportView, ImportsView, LateWritesView, PathSample, PreviewView,
+    SourceBucketsView, StartedView, VolumeView,
 };
 use holdfast_links::workers::{self, IMPORT};
-use holdfast_links::{ImportOptions, ImportStep, TransferError};
+use holdfast_links::{ImportOptions, ImportStep, LateWrites, TransferError};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::imports::{Import, ImportJob, ImportPhase};
 use holdfast_metadata::model::Bucket;
@@ -22,7 +23,7 @@ use crate::route::{Call, Reply, handlers};
 use crate::snapshots::find_bucket;
 use crate::state::Admin;
 
-handlers!(Admin: source_buckets, link_buckets, preview, start, list, advance);
+handlers!(Admin: source_buckets, link_buckets, preview, start, list, advance, late_writes, release_volume);
 
 fn options(
     bucket: &str,
@@ -61,14 +62,63 @@ async fn link_buckets(
     })
 }
 
+fn cursor<T: serde::de::DeserializeOwned>(after: Option<&str>) -> Reply<Option<T>> {
+    let parsed = after.map(serde_json::from_str).transpose();
+    parsed.map_err(|_| AdminError::invalid("`after` is not the `next` of a page"))
+}
+
+async fn import_of(admin: &Admin, bucket: &Bucket) -> Reply<Import> {
+    let import = admin.metadata.imports(Some(bucket.id)).await?.pop();
+    import.ok_or_else(|| AdminError::not_found(format!("bucket {} has no import", bucket.name)))
+}
+
+async fn late_writes(admin: &Admin, call: &Call<api::FindLateWrites>) -> Reply<LateWritesView> {
+    let import = import_of(admin, &find_bucket(admin, &call.params.name).await?).await?;
+    if import.job.phase != ImportPhase::Finished {
+        return Err(AdminError::exists(format!(
+            "the import of bucket {0} is not finished: `holdfast admin import verify {0}` finds the source's changes",
+            import.name
+        )));
+    }
+    let from = cursor(call.body()?.after.as_deref())?.unwrap_or_default();
+    let (page, unreachable) = match admin.links.late_writes(import, from).await {
+        Err(TransferError::Remote(error)) => (LateWrites::default(), Some(error.to_string())),
+        page => (page?, None),
+    };
+    Ok(LateWritesView {
+        keys: key_problems(page.keys),
+        versions: page.versions,
+        unreachable,
+        next: page.next.map(|next| serde_json::json!(next).to_string()),
+    })
+}
+
+async fn release_volume(admin: &Admin, call: &Call<api::ReleaseVolume>) -> Reply<VolumeView> {
+    let link = registry::require(admin, &call.params.name).await?.name;
+    call.note_body();
+    let end = admin.links.end_volume(&link, call.body()?.retire).await?;
+    let [loose_files, remnants] =
+        [end.leftovers.loose_files, end.leftovers.remnants].map(|it| PathSample {
+            count: it.count,
+            first: it.first,
+        });
+    Ok(VolumeView {
+        loose_files,
+        remnants,
+        open_uploads: end.leftovers.open_uploads,
+        buckets_in_use: end.buckets_in_use,
+        kept_buckets: end.kept_buckets,
+        renamed: end
+            .renamed
+            .iter()
+            .map(|it| it.display().to_string())
+            .collect(),
+    })
+}
+
 async fn preview(admin: &Admin, call: &Call<api::PreviewImport>) -> Reply<PreviewView> {
     let request = call.body()?;
-    let from = request
-        .after
-        .as_deref()
-        .map(serde_json::from_str)
-        .transpose();
-    let from = from.map_err(|_| AdminError::invalid("`after` is not the `next` of a page"))?;
+    let from = cursor(request.after.as_deref())?;
     let options = options(
         request.target_bucket.as_ref().unwrap_or(&request.bucket),
         &request.bucket,
@@ -147,11 +197,9 @@ async fn list(admin: &Admin, call: &Call<api::ListImports>) -> Reply<ImportsView
 async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<ImportView> {
     let (bucket, order) = (find_bucket(admin, &call.params.name).await?, call.body()?);
     call.note_body();
-    let (metadata, name) = (&admin.metadata, &bucket.name);
+    let metadata = &admin.metadata;
     loop {
-        let import = metadata.imports(Some(bucket.id)).await?.pop();
-        let import =
-            import.ok_or_else(|| AdminError::not_found(format!("bucket {name} has no import")))?;
+        let import = import_of(admin, &bucket).await?;
         let step = match order {
             ImportOrder::Add { keys } => return add_keys(admin, import, keys).await,
             ImportOrder::Sync {
@@ -167,6 +215,7 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
             },
             ImportOrder::Verify { quick } => ImportStep::Verify { quick },
             ImportOrder::Finish => ImportStep::Finish,
+            ImportOrder::Release => ImportStep::Release,
             ImportOrder::Stop => ImportStep::Stop,
         };
         let planned = match admin.links.plan_import_step(import.clone(), step).await {
@@ -204,7 +253,9 @@ async fn check_regions(admin: &Admin, bucket: &Bucket, job: &ImportJob) -> Reply
             job.region
         )));
     }
-    if job.phase != ImportPhase::Finishing {
+    if job.phase != ImportPhase::Finishing
+        && !(job.phase == ImportPhase::Copying && job.pass.releases)
+    {
         return Ok(());
     }
     let drives = admin.drives_of_all_regions();

@@ -7,7 +7,7 @@ use holdfast_admin_api::links::registry::{
     DEFAULT_PARALLEL, DEFAULT_REGION, LinkFields, LinkView, LinksView, SecretComparisonView,
 };
 use holdfast_admin_api::route::DoneView;
-use holdfast_links::Remote;
+use holdfast_links::{NO_KMS_KEY, Remote, is_volume};
 use holdfast_metadata::links::{Link, LinkSettings};
 use sha2::{Digest as _, Sha256};
 
@@ -45,7 +45,7 @@ fn resolve_fields(fields: LinkFields, old: Option<LinkSettings>) -> Reply<(LinkS
         ..LinkSettings::default()
     });
     let token = fields.session_token.filter(|it| !it.is_empty());
-    let settings = LinkSettings {
+    let mut settings = LinkSettings {
         is_temporary: token.is_some(),
         is_virtual_hosted: fields.virtual_hosted.unwrap_or(old.is_virtual_hosted),
         url: fields
@@ -65,13 +65,18 @@ fn resolve_fields(fields: LinkFields, old: Option<LinkSettings>) -> Reply<(LinkS
             .filter(|it| *it > 0),
         parallel: fields.parallel.unwrap_or(old.parallel),
     };
-    for (what, text) in [
-        ("address", &settings.url),
-        ("region", &settings.region),
-        ("access key", &settings.access_key),
-    ]
-    .into_iter()
-    .chain(token.iter().map(|it| ("session token", it)))
+    let is_volume = is_volume(&settings.url);
+    if is_volume {
+        settings.access_key = "-".to_owned();
+    }
+    for (what, text) in (!is_volume)
+        .then_some(("address", &settings.url))
+        .into_iter()
+        .chain([
+            ("region", &settings.region),
+            ("access key", &settings.access_key),
+        ])
+        .chain(token.iter().map(|it| ("session token", it)))
     {
         if text.is_empty() || !text.bytes().all(|b| b.is_ascii_graphic()) {
             return Err(AdminError::invalid(format!(
@@ -93,6 +98,7 @@ fn resolve_fields(fields: LinkFields, old: Option<LinkSettings>) -> Reply<(LinkS
         ));
     }
     let secret = fields.secret_key.filter(|it| !it.is_empty());
+    let secret = secret.or_else(|| is_volume.then(|| NO_KMS_KEY.to_owned()));
     let mut secret =
         secret.ok_or_else(|| AdminError::invalid("the other store's secret key is missing"))?;
     secret.extend(token.map(|it| format!("\n{it}")));

@@ -2,7 +2,7 @@
 
 use holdfast_admin_api::links::imports::ImportView;
 use holdfast_admin_api::links::routes::{KeyProblem, RouteView};
-use holdfast_links::workers;
+use holdfast_links::{set_aside_bucket, workers};
 use holdfast_metadata::cluster::SeenProcess;
 use holdfast_metadata::imports::{Import, ImportPhase, ImportProblem};
 use holdfast_metadata::links::{Route, RouteStatus};
@@ -24,6 +24,9 @@ pub(crate) fn import_view(import: Import) -> ImportView {
         source_url: job.source.url.clone(),
         source_bucket: job.source.bucket.clone(),
         source_hides_keys: job.source.hides_keys,
+        source_is_volume: job.source.volume.is_some(),
+        missing_space_bytes: job.source.volume.as_ref().map_or(0, |it| it.missing_bytes),
+        releases: job.pass.releases,
         versions_done: tally.versions,
         versions_total: total(job.total_versions, tally.versions),
         bytes_done: tally.bytes,
@@ -31,6 +34,9 @@ pub(crate) fn import_view(import: Import) -> ImportView {
         left_seconds: job.pass.left_seconds.filter(|_| is_moving),
         deleted_at_source: tally.deleted_at_source,
         removed: tally.removed,
+        set_aside: tally.set_aside,
+        set_aside_bucket: (tally.set_aside > 0)
+            .then(|| set_aside_bucket(&import.name, import.bucket)),
         region: job.region.to_string(),
         problems: tally.problems,
         first_problems: key_problems(tally.first_problems),
@@ -51,6 +57,7 @@ pub(crate) fn missing_worker(
         ImportPhase::Verifying => "verify",
         ImportPhase::Finishing | ImportPhase::Locking => "finish",
         ImportPhase::Stopping => "stop",
+        _ if import.releases => "release",
         _ => "sync",
     };
     (import.phase.is_running() && regions.all(|it| it.as_str() != import.region)).then(|| format!(

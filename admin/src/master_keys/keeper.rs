@@ -45,7 +45,7 @@ pub struct MasterKeys {
 }
 
 impl MasterKeys {
-    /// The keys of this start: the environment's, then the file's; a new one where there is none.
+    /// The keys of this start: the environment's, `derived` from MinIO's, then the file's; a new one where there is none.
     ///
     /// # Errors
     /// Why they can't be used, for an operator.
@@ -53,16 +53,25 @@ impl MasterKeys {
     pub async fn find_or_make(
         file: PathBuf,
         copies_on: Vec<FoundDrive>,
+        derived: Option<MasterKey>,
         metadata: &Metadata,
         clock: &Arc<dyn Clock>,
     ) -> Result<Self, MasterKeysError> {
         let known = metadata.master_keys().await?;
-        let supplied = environment_keys()?;
+        let mut supplied = environment_keys()?;
+        let is_unused = |key: &MasterKey| {
+            supplied.iter().any(|it| it.id() == key.id())
+                || known
+                    .iter()
+                    .any(|it| it.retired && it.key == key.id().as_str())
+        };
+        let derived = derived.filter(|it| !is_unused(it));
+        supplied.extend(derived);
         copies::restore(&file, &copies_on, |key| {
             let is_retired = |it: &MasterKeyUse| it.retired && it.key == key.id().as_str();
             !known.iter().any(is_retired) && supplied.iter().all(|it| it.id() != key.id())
         })?;
-        let (from_environment, mut keys) = given(&file)?;
+        let (from_environment, mut keys) = given(supplied, &file)?;
         if keys.is_empty() {
             refuse_lost_keys(&file, &known)?;
             keys.push(make(&file, clock)?);
@@ -98,7 +107,7 @@ impl MasterKeys {
         metadata: &Metadata,
         clock: &Arc<dyn Clock>,
     ) -> Result<Self, MasterKeysError> {
-        let (from_environment, mut keys) = given(&file)?;
+        let (from_environment, mut keys) = given(environment_keys()?, &file)?;
         if keys.is_empty() && metadata.master_keys().await?.is_empty() {
             keys.push(make(&file, clock)?);
         }
@@ -292,8 +301,10 @@ impl MasterKeys {
 }
 
 /// The keys that the environment and the file give, newest first, and which are the environment's.
-fn given(file: &Path) -> Result<(BTreeSet<MasterKeyId>, Vec<MasterKey>), MasterKeysError> {
-    let mut keys = environment_keys()?;
+fn given(
+    mut keys: Vec<MasterKey>,
+    file: &Path,
+) -> Result<(BTreeSet<MasterKeyId>, Vec<MasterKey>), MasterKeysError> {
     let from_environment = keys.iter().map(|key| key.id().clone()).collect();
     keys.extend(read(file)?);
     Ok((from_environment, keys))
@@ -405,8 +416,10 @@ fn failed(error: &dyn std::fmt::Display) -> KeeperError {
 ///
 /// # Errors
 /// If there is none, or they can't be read.
-pub fn keys_to_read(file: &Path) -> Result<Keyring, MasterKeysError> {
-    let (_, keys) = given(file)?;
+pub fn keys_to_read(file: &Path, derived: Option<MasterKey>) -> Result<Keyring, MasterKeysError> {
+    let (_, mut keys) = given(environment_keys()?, file)?;
+    let derived = derived.filter(|key| keys.iter().all(|it| it.id() != key.id()));
+    keys.extend(derived);
     if keys.is_empty() {
         return Err(MasterKeysError::NoKey(file.to_owned()));
     }

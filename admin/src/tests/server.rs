@@ -173,7 +173,7 @@ impl Server {
             Arc::new(NoObserver),
         );
         let keys = folder.path().join("master-keys");
-        let master_keys = MasterKeys::find_or_make(keys, Vec::new(), &metadata, &clock).await;
+        let master_keys = MasterKeys::find_or_make(keys, Vec::new(), None, &metadata, &clock).await;
         let master_keys = Arc::new(master_keys.unwrap());
         let metrics = Metrics::new();
         let gateway = Gateway::new(GatewayParts {

@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell};
 
 use holdfast_identity::{
     Decision, Identity, ObjectAccess, Outcome, Query, arn, evaluate, evaluate_new_object,
+    minio_habits,
 };
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Version;
@@ -156,6 +157,9 @@ impl<'a> Check<'a> {
 
     fn require_on(&self, need: Need, resource: &str) -> Result<(), S3Error> {
         self.decide(need, resource, |decision| {
+            if !decision.is_allowed() && self.is_implied(need, &decision) {
+                return Ok(());
+            }
             let trail = &self.request.trail;
             trail.decision(&decision);
             if !self.passes(decision.outcome) {
@@ -172,6 +176,15 @@ impl<'a> Check<'a> {
                 None => Ok(()),
             }
         })
+    }
+
+    /// Whether the action needs no Allow, as at MinIO, and no Deny applies.
+    pub(super) fn is_implied(&self, need: Need, decision: &Decision<'_>) -> bool {
+        let facts = &self.request.facts;
+        facts.is_like_minio
+            && !decision.is_explicit_deny()
+            && minio_habits::is_implied(need.action, facts.operation().name())
+            && !(need.action == needs::PUT_OBJECT_ACL && self.bucket.is_some_and(uses_acls))
     }
 
     /// The refusal of an action for a reason other than its own evaluation.

@@ -30,6 +30,8 @@ pub struct Question<'a> {
     pub principal: Principal,
     /// The region that clients sign for.
     pub region: &'a str,
+    /// Whether the gateways are compatible with MinIO.
+    pub is_like_minio: bool,
     /// An S3 action such as `s3:ListBucket` or an operation such as `HeadObject`, in any letter case.
     pub action: &'a str,
     /// The bucket, or the alias of a past state.
@@ -196,6 +198,7 @@ fn facts(kind: OperationKind, question: &Question<'_>) -> Facts {
         }
     }
     facts.region = Some(question.region.into());
+    facts.is_like_minio = question.is_like_minio;
     facts.document = Some(Default::default());
     facts.assumed = question.conditions.iter().cloned().collect();
     let is_given = |(key, _): &(String, String)| key.eq_ignore_ascii_case("s3:prefix");
@@ -270,8 +273,7 @@ fn refused_acl(check: &Check<'_>, need: Need) -> Option<&'static str> {
     if !sets_acl || need.action != needs::main(facts.operation(), check.version_id).action {
         None
     } else if !uses_acls(bucket) {
-        facts
-            .grants_to_others()
+        (facts.grants_to_others() && !(facts.is_like_minio && facts.creates_object()))
             .then_some("the bucket has ACLs disabled (BucketOwnerEnforced)")
     } else {
         (bucket.access.block.block_public_acls && facts.grants_to_public()).then_some(
@@ -281,8 +283,15 @@ fn refused_acl(check: &Check<'_>, need: Need) -> Option<&'static str> {
 }
 
 fn step(check: &Check<'_>, need: Need) -> AuditDecision {
-    let (outcome, reason) =
-        check.decide(need, check.resource(), |it| (it.outcome, it.explanation()));
+    let (outcome, reason) = check.decide(need, check.resource(), |it| {
+        match !it.is_allowed() && check.is_implied(need, &it) {
+            true => (
+                Outcome::Allowed,
+                "as at MinIO, this request needs no Allow of it".to_owned(),
+            ),
+            false => (it.outcome, it.explanation()),
+        }
+    });
     let (allowed, reason) =
         if need.scope == Scope::Account && check.request.is_released_limited_key() {
             (

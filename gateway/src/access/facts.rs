@@ -45,6 +45,8 @@ pub(crate) struct Facts {
     pub(crate) region: Option<Arc<str>>,
     /// Whether the key `/a` means `a`.
     pub(crate) drops_leading_slashes: bool,
+    /// Whether the rights that MinIO implies need no Allow.
+    pub(crate) is_like_minio: bool,
     /// The server sends it for an import or a replication rule.
     pub(crate) is_server_copy: bool,
     /// The tags that the request gives to an object or a new bucket.
@@ -91,6 +93,7 @@ impl Facts {
             tls_version: None,
             region: None,
             drops_leading_slashes: false,
+            is_like_minio: false,
             is_server_copy: false,
             tags: BTreeMap::new(),
             inherited: None,

@@ -254,7 +254,13 @@ pub(crate) fn authorize_missing(request: &Request, object: Object<'_>) -> Result
     if request.is_released_limited_key() && is_own(request, object.bucket) {
         return Ok(());
     }
-    let listing = Check::listing(request, object).require(Need {
+    // The read implies the listing only if it is allowed whatever the object's ACL and tags are.
+    let strict = (request.facts.is_like_minio && check.is_provisional.get()).then(|| {
+        let mut strict = request.clone();
+        strict.facts.is_like_minio = false;
+        strict
+    });
+    let listing = Check::listing(strict.as_ref().unwrap_or(request), object).require(Need {
         action: needs::LIST_BUCKET,
         scope: Scope::Bucket,
     });
@@ -266,6 +272,24 @@ pub(crate) fn authorize_missing(request: &Request, object: Object<'_>) -> Result
     })?;
     request.charge();
     Ok(())
+}
+
+/// Whether ListBuckets shows every bucket, rather than those that pass [`may_see_bucket`].
+pub(crate) fn may_list_all_buckets(request: &Request) -> bool {
+    let need = needs::main(OperationKind::ListBuckets, None);
+    !request.facts.is_like_minio
+        || request.is_released_limited_key()
+        || Check::new(request, None, None, None).would_allow(need)
+}
+
+/// Whether the caller's own policies let it list or locate a bucket.
+pub(crate) fn may_see_bucket(request: &Request, name: &str) -> bool {
+    let mut check = Check::new(request, Some(name), None, None);
+    check.prefix = Some("");
+    let kinds = [OperationKind::ListObjects, OperationKind::GetBucketLocation];
+    kinds
+        .into_iter()
+        .any(|kind| check.would_allow(needs::main(kind, None)))
 }
 
 /// Whether the caller could also run `kind` on this version.

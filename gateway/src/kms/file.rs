@@ -11,8 +11,11 @@ use zeroize::Zeroizing;
 use super::{KeyService, KmsError, KmsKeyName, ObjectKey};
 
 /// A key service that reads a local file.
-#[derive(Debug)]
-pub struct KeyFile(PathBuf);
+pub struct KeyFile {
+    path: PathBuf,
+    /// The text, if it was given instead of a file.
+    fixed: Option<Zeroizing<String>>,
+}
 
 impl KeyFile {
     /// Checks the file once.
@@ -20,8 +23,21 @@ impl KeyFile {
     /// # Errors
     /// If it can't be read, or a line is not a key.
     pub fn open(path: PathBuf) -> Result<Self, KmsError> {
-        let file = Self(path);
-        file.parse(std::fs::read_to_string(&file.0))?;
+        let file = Self { path, fixed: None };
+        file.parse(std::fs::read_to_string(&file.path))?;
+        Ok(file)
+    }
+
+    /// The keys in the value of a variable.
+    ///
+    /// # Errors
+    /// If a line is not a key.
+    pub fn of_variable(name: &str, value: String) -> Result<Self, KmsError> {
+        let file = Self {
+            path: name.into(),
+            fixed: Some(value.clone().into()),
+        };
+        file.parse(Ok(value))?;
         Ok(file)
     }
 
@@ -29,7 +45,8 @@ impl KeyFile {
         &self,
         text: std::io::Result<String>,
     ) -> Result<Vec<(KmsKeyName, MasterKey)>, KmsError> {
-        let fault = |cause: String| KmsError::Unavailable(format!("{}: {cause}", self.0.display()));
+        let fault =
+            |cause: String| KmsError::Unavailable(format!("{}: {cause}", self.path.display()));
         let text = Zeroizing::new(text.map_err(|error| fault(error.to_string()))?);
         let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
         let keys = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
@@ -48,7 +65,10 @@ impl KeyFile {
 
     /// The versions of a key, oldest first.
     async fn versions(&self, name: &KmsKeyName) -> Result<Vec<MasterKey>, KmsError> {
-        let keys = self.parse(tokio::fs::read_to_string(&self.0).await)?;
+        let keys = match &self.fixed {
+            Some(text) => self.parse(Ok(text.to_string()))?,
+            None => self.parse(tokio::fs::read_to_string(&self.path).await)?,
+        };
         Ok(keys
             .into_iter()
             .filter(|it| it.0 == *name)
@@ -69,7 +89,7 @@ impl KeyService for KeyFile {
     }
 
     async fn unwrap(&self, name: &KmsKeyName, wrapped: &str) -> Result<CustomerKey, KmsError> {
-        let file = self.0.display();
+        let file = self.path.display();
         let damaged = || {
             KmsError::Rejected(format!(
                 "the object's key is damaged, or was not wrapped by {file}"

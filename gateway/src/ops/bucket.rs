@@ -165,6 +165,7 @@ impl Handler {
         let after = input.after.as_ref().and_then(|it| it.split('\0').next());
         let mut after = after.map(str::to_owned);
         let mut buckets: Vec<BucketEntry> = Vec::new();
+        let sees_all = crate::access::may_list_all_buckets(&self.request);
         // One more than is shown says whether there is more. A key may see few of many.
         while buckets.len() <= page {
             let found = self
@@ -174,7 +175,9 @@ impl Handler {
             let found = found.map_err(metadata_failure)?;
             for bucket in &found {
                 let entry = self.bucket_entry(bucket)?;
-                if self.request.is_within_key_limit(&bucket.name) {
+                if self.request.is_within_key_limit(&bucket.name)
+                    && (sees_all || crate::access::may_see_bucket(&self.request, &bucket.name))
+                {
                     buckets.push(entry);
                 }
             }
@@ -182,6 +185,10 @@ impl Handler {
                 break;
             }
             after = found.last().map(|last| last.name.clone());
+        }
+        if !sees_all && buckets.is_empty() && input.after.is_none() && prefix.is_empty() {
+            let message = "The caller may list no bucket, and lacks s3:ListAllMyBuckets.";
+            return Err(S3Error::message(ErrorCode::AccessDenied, message));
         }
         let more = buckets.len() > page;
         buckets.truncate(page);

@@ -131,6 +131,12 @@ impl Handler {
             WriteEncryption::BucketDefault if says.as_ref().is_some_and(|says| says.by_default) => {
                 Ok(Chosen::Server)
             }
+            WriteEncryption::BucketDefault
+                if self.compatibility.encrypts_all
+                    && (!self.request.is_internal || self.request.facts.is_server_copy) =>
+            {
+                Ok(Chosen::Server)
+            }
             WriteEncryption::BucketDefault => Ok(Chosen::Plain),
         }
     }

@@ -29,19 +29,33 @@ pub enum CopyUp<'a> {
     Labels(Option<&'a str>),
     /// The record that clients have seen that version.
     Seen(Option<&'a str>),
+    /// The source's deletes. The bytes of the copies that they remove are kept in another bucket.
+    Deletes,
+    /// The same before a write that replaces the object anyway, so no bytes are kept.
+    DeletesBeforeReplace,
+}
+
+/// Which side decides a lookup.
+pub enum SourceLookup {
+    /// The rows here, which the caller must read afterwards.
+    Here,
+    /// The source has this version.
+    Found(Box<Found>),
+    /// The source has deleted the version that has a copy here.
+    Deleted,
 }
 
 /// The sources of imports. `gateway` is that of the client's request.
 #[async_trait]
 pub trait ImportSource: Send + Sync {
-    /// The source's version. `None` if the rows here decide, which the caller must read after this call.
+    /// Looks up the version of an id, or the current one.
     async fn find(
         &self,
         gateway: &Gateway,
         bucket: &Bucket,
         key: &ObjectKey,
         id: Option<&VersionId>,
-    ) -> Result<Option<Found>, S3Error>;
+    ) -> Result<SourceLookup, S3Error>;
 
     /// A page of the objects, or of the versions, of both sides.
     async fn list(
@@ -157,6 +171,20 @@ impl Handler {
         Ok(())
     }
 
+    /// Removes a copy that the source has deleted. At the upload's completion that would count as a concurrent write.
+    pub(in crate::ops) async fn import_before_upload(&self, bucket: &Bucket, key: &ObjectKey) {
+        if let (true, false, Ok(source)) = (
+            bucket.mode.is_importing(),
+            self.request.is_internal,
+            self.source(),
+        ) && let Err(error) = source
+            .copy_up(self, bucket.id, key.as_str(), CopyUp::Deletes)
+            .await
+        {
+            tracing::debug!(%error, "an upload begins without the deletes of the import's source");
+        }
+    }
+
     async fn import_before_one(
         &self,
         name: &BucketName,
@@ -169,18 +197,26 @@ impl Handler {
         match write {
             KeyWrite::Replace(_, _, WriteCondition::Always) if self.mode.group().is_none() => {}
             KeyWrite::Replace(..) | KeyWrite::Rename(_) => {
-                let found = source.find(self, bucket, key, None).await?;
-                let Some(found) = found else {
-                    return Ok(());
+                let current = match source.find(self, bucket, key, None).await? {
+                    SourceLookup::Here => return Ok(()),
+                    SourceLookup::Found(found) => Some(found.version),
+                    SourceLookup::Deleted => None,
                 };
+                let mut deletes = CopyUp::Deletes;
                 // A write that will fail needs no copy. DeleteObjects reports that for each key by itself.
                 if let KeyWrite::Replace(_, _, condition) = write
-                    && !found.version.is_delete_marker
+                    && !current.as_ref().is_some_and(|it| it.is_delete_marker)
                     && self.request.facts.operation() != OperationKind::DeleteObjects
                 {
                     let checked =
-                        convert::stored_condition(condition).check_early(Some(&found.version));
+                        convert::stored_condition(condition).check_early(current.as_ref());
                     checked.map_err(|error| target.error(error))?;
+                    if bucket.versioning == Versioning::Unversioned && self.mode.group().is_none() {
+                        deletes = CopyUp::DeletesBeforeReplace;
+                    }
+                }
+                if current.is_none() || bucket.versioning != Versioning::Unversioned {
+                    copy_up(deletes).await?;
                 }
                 copy_up(CopyUp::Current).await?;
                 if matches!(write, KeyWrite::Rename(_)) {
@@ -190,6 +226,9 @@ impl Handler {
             KeyWrite::Update(_, id) => {
                 let found = self.find(name, key, id).await?.version;
                 if found.is_at_source() {
+                    if id.is_none() && bucket.versioning != Versioning::Unversioned {
+                        copy_up(CopyUp::Deletes).await?;
+                    }
                     let what = id.map_or(CopyUp::Current, |_| CopyUp::All);
                     copy_up(what).await?;
                 }

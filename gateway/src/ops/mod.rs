@@ -126,6 +126,8 @@ pub struct Compatibility {
     /// As at MinIO, new buckets have no public access block, requested ACLs are ignored where ACLs are disabled, and
     /// locked objects need no digest.
     pub minio: bool,
+    /// Uploads that ask for no encryption get SSE-S3.
+    pub encrypts_all: bool,
 }
 
 impl std::ops::Deref for Gateway {
@@ -198,6 +200,12 @@ impl Gateway {
     pub fn with_compatibility(mut self, compatibility: Compatibility) -> Self {
         Arc::make_mut(&mut self.state).compatibility = compatibility;
         self
+    }
+
+    /// Whether this process was started with MinIO's behaviour.
+    #[must_use]
+    pub fn is_like_minio(&self) -> bool {
+        self.compatibility.minio
     }
 
     /// Serves buckets that are being imported.

@@ -19,7 +19,7 @@ pub use super::convert::{stored_attributes, stored_class, tags, text};
 pub use super::copy_bytes::digested;
 pub use super::error::{metadata_failure, provoked, unavailable};
 use super::handler::WriteMode;
-pub use super::import::{CopyUp, ImportSource};
+pub use super::import::{CopyUp, ImportSource, SourceLookup};
 pub use super::kms::context_json;
 pub use super::object_lock::{shown_lock, stored_lock};
 pub use super::receive::{replica_header, replica_id};

@@ -29,6 +29,7 @@ impl Handler {
             .policy(&input.bucket, &bucket, input.storage_class.as_ref())
             .await?;
         self.check_lock(&bucket, &input.lock)?;
+        Box::pin(self.import_before_upload(&bucket, &input.key)).await;
         let chosen = self
             .encryption_of_write(
                 &bucket,

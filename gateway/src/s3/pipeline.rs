@@ -85,6 +85,8 @@ pub struct Pipeline {
     iam: Option<IamApi>,
     /// Set if the listener is compatible with MinIO.
     minio: Option<HealthProbe>,
+    /// The patterns of the origins that it then allows on buckets without CORS rules. Empty for all.
+    minio_origins: Vec<String>,
     alternative: Option<(Arc<AtomicBool>, Arc<Pipeline>)>,
     audit: AuditLog,
     websites: Option<website::Websites>,
@@ -108,6 +110,7 @@ impl Pipeline {
             copy_budget: CopyBudget::default(),
             iam: None,
             minio: None,
+            minio_origins: Vec::new(),
             alternative: None,
             audit: AuditLog::in_memory(String::new(), Arc::clone(&parts.clock)),
             websites: None,
@@ -344,7 +347,7 @@ impl Pipeline {
             Some(bucket) => self.service.cors_rules(bucket).await?,
             None => None,
         };
-        if configuration.is_none() && self.minio.is_some() {
+        if configuration.is_none() && self.allows_origin(head) {
             return Ok(preflight.allow_any_origin(Cookies::Allowed));
         }
         if self.iam.is_some() && preflight.is_for_sts(&target) {
@@ -377,7 +380,7 @@ impl Pipeline {
         };
         match rules {
             Ok(Some(rules)) => cors::let_read(response, &rules, method, &origin),
-            Ok(None) if self.minio.is_some() => {
+            Ok(None) if self.allows_origin(head) => {
                 cors::let_any_origin_read(response.headers_mut(), &origin, Cookies::Allowed);
             }
             Ok(None) => {}

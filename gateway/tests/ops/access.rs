@@ -56,6 +56,7 @@ async fn tags_decide_a_read_and_a_missing_key_is_404_only_where_it_may_be_listed
         let question = Question {
             principal: Principal::Anonymous,
             region: "us-east-1",
+            is_like_minio: false,
             action: "headobject",
             bucket: Some("films"),
             key: Some(key),
@@ -119,6 +120,7 @@ async fn an_explanation_agrees_with_a_real_request() {
             principal: lab.context.principal.clone(),
             action,
             region: "us-east-1",
+            is_like_minio: false,
             bucket: Some("films"),
             key: Some(key),
             version_id: None,

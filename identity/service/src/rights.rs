@@ -146,6 +146,16 @@ impl Session {
         Err(IamError::AccessDenied(decision.client_message()))
     }
 
+    /// For a call that needs no Allow.
+    pub(super) fn obey_denies(&self, action: &str) -> Result<()> {
+        let conditions = self.connection.conditions(&self.iam, &[]);
+        let decision = evaluate_identity(&self.caller, action, "*", &conditions);
+        match decision.is_explicit_deny() && !self.connection.passes(&decision) {
+            true => Err(IamError::AccessDenied(decision.client_message())),
+            false => Ok(()),
+        }
+    }
+
     pub(super) fn authorize_admin_action(&self, action: &str) -> Result<()> {
         self.authorize(action, "*")
     }

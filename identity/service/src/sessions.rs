@@ -289,7 +289,7 @@ impl Session {
             .await
     }
 
-    /// A session with the rights of the caller's permanent key. As at AWS, it needs no right.
+    /// A session with the rights of the caller's permanent key. It needs no Allow.
     #[boxed]
     pub async fn get_session_token(&self, seconds: Option<u32>) -> Result<TemporaryCredentials> {
         if self.caller.session.is_some() {
@@ -297,6 +297,7 @@ impl Session {
                 "Cannot call GetSessionToken with session credentials".to_owned(),
             ));
         }
+        self.obey_denies("sts:GetSessionToken")?;
         let seconds = duration(seconds, OWN_SESSION_SECONDS.0, OWN_SESSION_SECONDS.1)?;
         let new = NewSession {
             account: self.caller.account.id,
@@ -314,7 +315,7 @@ impl Session {
             .await
     }
 
-    /// MinIO's AssumeRole: a session with the rights of the caller's permanent key, within `policy`. It needs no right.
+    /// MinIO's AssumeRole: a session with the rights of the caller's permanent key, within `policy`. It needs no Allow.
     #[boxed]
     pub async fn assume_own_rights(
         &self,
@@ -326,6 +327,7 @@ impl Session {
                 "AssumeRole without a role needs a permanent key.".to_owned(),
             ));
         }
+        self.obey_denies("sts:AssumeRole")?;
         if policy.is_some() && self.caller.key_limit.is_some() {
             return Err(IamError::Validation("This key has a policy of its own, so a session policy needs a role. Name one in RoleArn.".to_owned()));
         }

@@ -203,7 +203,9 @@ impl Checker<'_> {
         let mut unused = Vec::new();
         for action in &actions.patterns {
             let text = action.text();
-            if matched(action, &USED_ACTIONS).next().is_some() {
+            if matched(action, &USED_ACTIONS).next().is_some()
+                || crate::minio_habits::has_refused_action(text)
+            {
                 continue;
             }
             if matched(action, &UNUSED_ACTIONS).next().is_some() || names::is_of_other_service(text)
@@ -220,11 +222,6 @@ impl Checker<'_> {
             let (impact, advice) =
                 if has("kms:Encrypt") && !self.actions.contains(&"kms:GenerateDataKey") {
                     (self.unmatched(false), "writes need `kms:GenerateDataKey`")
-                } else if has("sts:GetSessionToken") {
-                    (
-                        self.unmatched(false),
-                        "every key can get a session token, so test `aws:TokenIssueTime` instead",
-                    )
                 } else {
                     (Impact::Harmless, "you can leave that out")
                 };

@@ -38,7 +38,8 @@ fn actions() {
         ("s3:Delte*", "*", Invalid, "not an action"),
         ("aim:CreateUser", "iam:CreateUser", Invalid, "mean `iam:CreateUser`"),
         ("kms:Encrypt", "kms:GenerateDataKey*", Unprotected, "kms:GenerateDataKey"),
-        ("sts:GetSessionToken", "sts:AssumeRole", Unprotected, "aws:TokenIssueTime"),
+        ("s3:ForceDeleteBuckets", "s3:ForceDeleteBucket", Invalid, "not an action"),
+        ("sts:GetFederationToken", "sts:GetSessionToken", Harmless, "no request"),
         ("s3:GetObjectTorrent", "s3:ReplicateDelete", Harmless, "no request"),
         ("ec2:RunInstances", "admin:*", Harmless, "no request"),
     ]);

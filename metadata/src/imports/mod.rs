@@ -5,7 +5,8 @@
 //! - **Removing or updating a version leaves an override,** which hides the source's and keeps it from being imported again.
 //! - **A key that a client has changed is decided here.** The gateway therefore imports all versions of a key before a
 //!   client may delete one by its id.
-//! - **A change replaces only a state that this store has seen.** Anything else is recorded as a difference.
+//! - **Until the switch, the source decides all other keys,** deletes included.
+//! - **A change at the source that is later than a client's change here, or than the switch,** is recorded as a conflict.
 
 pub(crate) mod earlier_tags;
 pub(crate) mod jobs;
@@ -16,5 +17,6 @@ pub(crate) mod seen;
 
 pub use model::{
     Import, ImportJob, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, SourceFacts, Tally,
+    VolumeFacts,
 };
 pub use seen::{Seen, SeenSetting, SeenSettings, Sighting, VersionState};

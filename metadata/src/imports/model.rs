@@ -77,8 +77,57 @@ pub struct SourceFacts {
     pub skipped_settings: Vec<String>,
     /// A sync after the clients' switch has ended, so reads trust the copies here.
     pub is_switched: bool,
+    /// When the last such sync was ordered, by the source's clock. It stays if the operator takes the switch back.
+    pub switched_ms: Option<u64>,
+    /// How far the source's clock is ahead of this store's. 0 unless a `Date` header has shown that they differ.
+    pub clock_ahead_ms: i64,
+    /// The last pass was refused because the source looks emptied, so reads do not follow its deletes.
+    pub may_be_emptied: bool,
     /// The source's versions up to this date were written before any loss that is still undecided.
     pub intact_until_ms: Option<u64>,
+    /// Set if the source is the folders of a stopped MinIO.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume: Option<VolumeFacts>,
+}
+
+/// The state of an import from MinIO's folders.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeFacts {
+    /// The traces of MinIO's work when the last copy was ordered. They change if it runs again.
+    pub activity: String,
+    /// There was space for the whole bucket, so its copy has begun.
+    pub has_fit: bool,
+    /// The free space that the last copy lacked.
+    pub missing_bytes: u64,
+    /// When the first release was ordered.
+    pub released_ms: Option<u64>,
+}
+
+impl SourceFacts {
+    /// A time of this store, by the source's clock.
+    #[must_use]
+    pub const fn source_time_ms(&self, own_ms: u64) -> u64 {
+        own_ms.saturating_add_signed(self.clock_ahead_ms)
+    }
+
+    /// The date of the newest object of the source that a write or delete here at `own_ms` supersedes.
+    #[must_use]
+    pub fn superseded_until_ms(&self, own_ms: u64) -> u64 {
+        let before = self.source_time_ms(own_ms).saturating_sub(1);
+        before.min(self.switched_ms.unwrap_or(u64::MAX))
+    }
+
+    /// Lets the source decide again, as before any switch.
+    pub const fn forget_switch(&mut self) {
+        (self.is_switched, self.switched_ms) = (false, None);
+    }
+
+    /// Whether clients may have relied on a copy here without the source being asked.
+    #[must_use]
+    pub const fn has_ever_switched(&self) -> bool {
+        self.is_switched || self.switched_ms.is_some()
+    }
 }
 
 impl Import {
@@ -99,6 +148,9 @@ pub struct Pass {
     /// The operator has stated that no client writes to the source any more.
     #[serde(default)]
     pub is_after_switch: bool,
+    /// Deletes each key's files on MinIO's volume once its copy is verified.
+    #[serde(default)]
+    pub releases: bool,
     /// When it was ordered. Releases up to 0.11.3 require it.
     pub began_ms: u64,
     /// Where it resumes.
@@ -140,6 +192,12 @@ pub struct Tally {
     /// Imported versions that were removed, because the source no longer has them.
     #[serde(default)]
     pub removed: u64,
+    /// Those of them that were moved to another bucket, because the source may have lost them.
+    #[serde(default)]
+    pub set_aside: u64,
+    /// The space for the versions that were not copied because it is not free.
+    #[serde(default)]
+    pub unfit_bytes: u64,
     /// Keys that are missing or differ.
     pub problems: u64,
     /// The first of those.

@@ -101,7 +101,8 @@ pub(crate) async fn find(
     )
 }
 
-/// Turns COMPLIANCE into GOVERNANCE until the import finishes, so that a failed import can still be deleted.
+/// Turns COMPLIANCE into GOVERNANCE until the import finishes, so that a failed import can still be deleted. Not for
+/// MinIO's volume: that import stays open for as long as the operator keeps MinIO's files.
 pub(crate) async fn defer_compliance(
     tx: &mut Tx<'_>,
     writing: &Writing<'_>,
@@ -115,6 +116,7 @@ pub(crate) async fn defer_compliance(
         .retention
         .as_mut()
         .filter(|it| it.mode == RetentionMode::Compliance)
+        && !is_from_volume(tx, writing).await?
     {
         retention.mode = RetentionMode::Governance;
         let sql =
@@ -126,6 +128,11 @@ pub(crate) async fn defer_compliance(
         .await?;
     }
     Ok(lock)
+}
+
+async fn is_from_volume(tx: &mut Tx<'_>, writing: &Writing<'_>) -> Result<bool> {
+    let imports = super::jobs::list(tx, Some(writing.bucket.id)).await?;
+    Ok(imports.iter().any(|it| it.job.source.volume.is_some()))
 }
 
 /// Whether [`defer_compliance`] changed this version's lock.

@@ -161,14 +161,36 @@ pub struct QueuedKey {
     pub route: Uuid,
     /// The key.
     pub key: Vec<u8>,
-    /// Whether the change log named it.
-    pub is_changed: bool,
+    /// The time of its oldest unsent change, if the change log named it.
+    pub changed_ms: Option<u64>,
     /// Whether its receipts are to be checked at the destination.
     pub is_compared: bool,
     /// Whether its replicas are to be sent too.
     pub sends_replicas: bool,
     pub(crate) stamp: u64,
     pub(crate) attempts: u32,
+}
+
+impl QueuedKey {
+    /// Names a key whose receipts are only read.
+    #[must_use]
+    pub const fn unqueued(route: Uuid, key: Vec<u8>) -> Self {
+        Self {
+            route,
+            key,
+            changed_ms: None,
+            is_compared: false,
+            sends_replicas: false,
+            stamp: 0,
+            attempts: 0,
+        }
+    }
+
+    /// Whether the change log named it.
+    #[must_use]
+    pub const fn is_changed(&self) -> bool {
+        self.changed_ms.is_some()
+    }
 }
 
 /// The state of a version that a destination has acknowledged.

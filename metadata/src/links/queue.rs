@@ -243,7 +243,7 @@ pub(crate) async fn due(tx: &mut Tx<'_>, route: &Route, limit: usize) -> Result<
         Ok(QueuedKey {
             route: route.id,
             key: row.bytes(0)?,
-            is_changed: row.optional_number(1)?.is_some(),
+            changed_ms: row.optional_number(1)?,
             is_compared: row.number(2)? != 0,
             sends_replicas: row.number(2)? == Comparison::WithReplicas as u64,
             stamp: row.number(3)?,

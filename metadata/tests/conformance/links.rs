@@ -296,7 +296,7 @@ async fn changed_keys(world: &World, route: &Route) -> Vec<String> {
     let changed = due(world, route)
         .await
         .into_iter()
-        .filter(|it| it.is_changed);
+        .filter(|it| it.is_changed());
     let mut keys: Vec<_> = changed
         .map(|it| String::from_utf8(it.key).unwrap())
         .collect();

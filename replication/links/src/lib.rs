@@ -15,9 +15,12 @@ use holdfast_metadata::Metadata;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_s3_client::{Client, Transport};
 
-pub use self::import::{ImportOptions, ImportPreview, ImportStep};
+pub use self::import::{
+    ImportOptions, ImportPreview, ImportStep, LateWrites, Room, RoomGauge, VolumeEnd,
+    refused_setting, set_aside_bucket,
+};
 use self::remote::Remotes;
-pub use self::remote::{Remote, TransferError};
+pub use self::remote::{NO_KMS_KEY, Remote, TransferError, is_volume};
 
 /// The imports and links of one process. Cheap to clone.
 #[derive(Clone)]

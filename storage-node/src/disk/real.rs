@@ -92,8 +92,12 @@ impl Volume for RealVolume {
             // Some file systems can't; a link never replaces anything either. A crash between the
             // two leaves the old name too, which is in a folder that is swept.
             Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
-                linkat(&self.root, from, &self.root, to, AtFlags::empty())?;
-                self.unlink(from)
+                match linkat(&self.root, from, &self.root, to, AtFlags::empty()) {
+                    Err(Errno::PERM | Errno::NOSYS | Errno::OPNOTSUPP) => Err(io::Error::other(
+                        "its file system has neither hard links nor a rename that never replaces, as with exFAT: use ext4, XFS, btrfs or ZFS",
+                    )),
+                    linked => linked.map_err(Into::into).and_then(|()| self.unlink(from)),
+                }
             }
             other => Ok(other?),
         }

@@ -23,9 +23,76 @@ endpoints! {
     /// Lists the imports with their progress.
     ListImports: GET "/admin/v1/imports",
         () => ImportsView;
-    /// Starts the next `step` of an import: `sync`, `verify`, `finish` or `stop`. `add` only names keys.
+    /// Starts the next `step` of an import: `sync`, `verify`, `finish`, `release` or `stop`. `add` only names keys.
     AdvanceImport(name): POST "/admin/v1/imports/{name}",
         ImportOrder => ImportView, accepted(), all_rights(), slow();
+    /// Checks one page of the source of a finished import for objects that clients have written there since.
+    FindLateWrites(name): POST "/admin/v1/imports/{name}/late-writes",
+        LateWritesRequest => LateWritesView, all_rights(), slow();
+    /// Lists the data on MinIO's volume that no verification reads. With `retire` it ends a released volume instead.
+    ReleaseVolume(name): POST "/admin/v1/links/{name}/release",
+        VolumeRequest => VolumeView, all_rights(), slow();
+}
+
+/// What to do with MinIO's volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct VolumeRequest {
+    /// Renames `.minio.sys` and removes the link, unless buckets are in use.
+    #[serde(default)]
+    pub retire: bool,
+}
+
+/// What remains on MinIO's volume. The first three fields are filled without `retire`, and the others with it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct VolumeView {
+    /// Files that belong to no object.
+    pub loose_files: PathSample,
+    /// Keys with a version that too few drives have, or about which the drives disagree.
+    pub remnants: PathSample,
+    /// Multipart uploads that were never completed.
+    pub open_uploads: u64,
+    /// Buckets that have an open import, or objects and no import.
+    pub buckets_in_use: Vec<String>,
+    /// Buckets whose import has finished, and of which the volume still has objects.
+    pub kept_buckets: Vec<String>,
+    /// The new paths of `.minio.sys`.
+    pub renamed: Vec<String>,
+}
+
+/// A number of paths, and the first of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PathSample {
+    /// All of them.
+    pub count: u64,
+    /// Up to 20.
+    pub first: Vec<String>,
+}
+
+/// A page of a source to check.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct LateWritesRequest {
+    /// The `next` of the page before.
+    pub after: Option<String>,
+}
+
+/// The objects of one page that only the source has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LateWritesView {
+    /// Their keys.
+    pub keys: Vec<KeyProblem>,
+    /// The versions that were checked.
+    pub versions: u64,
+    /// Why the source can't be listed, as after it was turned off.
+    pub unreachable: Option<String>,
+    /// `null` on the last page.
+    pub next: Option<String>,
 }
 
 /// The buckets of another store.
@@ -135,6 +202,8 @@ pub enum ImportOrder {
     },
     /// After a verification: compares all but the bytes again, and makes the bucket an ordinary one.
     Finish,
+    /// For MinIO's volume: copies and verifies each key, deletes its files there, and then finishes.
+    Release,
     /// Ends the import and its mirror, even if objects have not arrived.
     Stop,
 }
@@ -162,6 +231,15 @@ pub struct ImportView {
     /// Whether the source serves keys that it does not list, as MinIO does.
     #[serde(default)]
     pub source_hides_keys: bool,
+    /// Whether the source is the folders of a stopped MinIO.
+    #[serde(default)]
+    pub source_is_volume: bool,
+    /// The free space that is missing to copy the bucket beside MinIO's files.
+    #[serde(default)]
+    pub missing_space_bytes: u64,
+    /// Whether the running or last pass deletes MinIO's files.
+    #[serde(default)]
+    pub releases: bool,
     /// The region whose workers copy.
     #[serde(default)]
     pub region: String,
@@ -183,6 +261,11 @@ pub struct ImportView {
     /// Those that the pass has removed here.
     #[serde(default)]
     pub removed: u64,
+    /// Those of them that it has moved to `set_aside_bucket`, because the source may have lost them.
+    #[serde(default)]
+    pub set_aside: u64,
+    /// `null` if there are none.
+    pub set_aside_bucket: Option<String>,
     /// Keys and settings that are missing or differ.
     pub problems: u64,
     /// The first of those. The bucket's differences have all.

@@ -33,7 +33,8 @@ endpoints! {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct LinkFields {
-    /// The address of the service's S3 API, without a bucket.
+    /// The address of the service's S3 API, without a bucket. Or the absolute paths of a stopped MinIO's folders, with
+    /// commas between them: that needs no key, and `secret_key` is its `MINIO_KMS_SECRET_KEY`.
     pub url: Option<String>,
     /// The region of signatures. By default `us-east-1`.
     pub region: Option<String>,

@@ -31,7 +31,7 @@ use crate::progress::{Position, Progress};
 const UNLIMITED: &str =
     r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#;
 /// The start of each imported key's description.
-const ORIGIN: &str = "from MinIO";
+pub(super) const ORIGIN: &str = "from MinIO";
 const DIFFERS: &str = "it differs from the export, and stays in effect here as it is. Change it with `holdfast admin iam`, or delete it and import again";
 
 /// Marks an error that is not about one entry.

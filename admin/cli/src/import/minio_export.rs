@@ -1,4 +1,4 @@
-//! Reads the ZIP file of `mc admin cluster iam export`.
+//! Reads the ZIP file of `mc admin cluster iam export`, or the same entries from the folders of a stopped MinIO.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -6,6 +6,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
+use holdfast_minio::{StaticKey, Volume, folders_of};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
@@ -15,6 +16,12 @@ use zip::ZipArchive;
 const MAX_FILE_BYTES: u64 = 256 << 20;
 /// The policy that stands for the rights of MinIO's root user.
 const ROOT_POLICY: &str = "root-user";
+
+/// Opens MinIO's users and encrypted objects.
+pub(super) const KMS_VARIABLE: &str = "MINIO_KMS_SECRET_KEY";
+
+/// Returns the text of an export's file, such as `users.json`.
+type Files<'a> = &'a mut dyn FnMut(&str) -> anyhow::Result<String>;
 
 /// The entries of an export, by name.
 pub(super) struct Export {
@@ -65,42 +72,70 @@ struct Mapping {
 
 impl Export {
     pub(super) fn read(path: &Path, root_user: Option<&str>) -> anyhow::Result<Self> {
-        let name = path.display();
-        let file = File::open(path).with_context(|| format!("can't read {name}"))?;
-        let mut export = (ZipArchive::new(file).map_err(anyhow::Error::from))
-            .and_then(|mut zip| Self::parse(&mut zip, root_user))
-            .with_context(|| {
-                format!("{name} is not a complete ZIP file of `mc admin cluster iam export`")
-            })?;
+        let folders = folders_of(&path.to_string_lossy()).ok();
+        let mut export = match folders.filter(|it| it.iter().any(|it| it.is_dir())) {
+            None => Self::of_zip(path, root_user)?,
+            Some(folders) => {
+                let key = std::env::var(KMS_VARIABLE).ok().filter(|it| !it.is_empty());
+                let key = key.map(|it| StaticKey::parse(&it)).transpose()?;
+                Self::of_volume(&Volume::open(&folders, key)?, root_user)?
+            }
+        };
         if let Some(root) = root_user {
             export.grant_root_rights(root)?;
         }
         Ok(export)
     }
 
-    fn parse(zip: &mut ZipArchive<File>, root_user: Option<&str>) -> anyhow::Result<Self> {
+    fn of_zip(path: &Path, root_user: Option<&str>) -> anyhow::Result<Self> {
+        let name = path.display();
+        let file = File::open(path).with_context(|| format!("can't read {name}"))?;
+        (ZipArchive::new(file).map_err(anyhow::Error::from))
+            .and_then(|mut zip| Self::parse(&mut |name| unpack(&mut zip, name), root_user))
+            .with_context(|| {
+                format!("{name} is not a complete ZIP file of `mc admin cluster iam export`")
+            })
+    }
+
+    pub(super) fn of_volume(volume: &Volume, root_user: Option<&str>) -> anyhow::Result<Self> {
+        let files = volume.identities()?;
+        Self::parse(&mut |name| Ok(files[name].to_string()), root_user)
+            .context("can't read MinIO's users")
+    }
+
+    /// Keeps the root user only if it has service accounts.
+    pub(super) fn grant_root_rights_if_used(&mut self, name: Option<&str>) -> anyhow::Result<()> {
+        match name.and_then(|it| Some((it, self.users.get(it)?))) {
+            Some((name, user)) if user.keys.is_empty() => drop(self.users.remove(name)),
+            Some((name, user)) if !user.keys.contains_key(name) => self.grant_root_rights(name)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn parse(files: Files<'_>, root_user: Option<&str>) -> anyhow::Result<Self> {
         let mut users = BTreeMap::from_iter(root_user.map(|it| (it.to_owned(), User::default())));
-        for (name, key) in entries::<Key>(zip, "users.json")? {
+        for (name, key) in entries::<Key>(files, "users.json")? {
             let user = users.entry(name.clone()).or_default();
             user.is_disabled = key.is_disabled();
             user.keys.insert(name, key);
         }
         let mut external = BTreeSet::new();
-        for (id, key) in entries::<Key>(zip, "svcaccts.json")? {
+        for (id, key) in entries::<Key>(files, "svcaccts.json")? {
             let parent = key.parent.clone().unwrap_or_default();
             match users.get_mut(&parent) {
                 Some(user) => drop(user.keys.insert(id, key)),
                 None => drop(external.insert(parent)),
             }
         }
-        for (name, mapping) in entries::<Mapping>(zip, "user_mappings.json")? {
+        for (name, mapping) in entries::<Mapping>(files, "user_mappings.json")? {
             match users.get_mut(&name) {
                 Some(user) => user.policies = mapping.names(),
                 None => drop(external.insert(name)),
             }
         }
-        let mut groups = entries::<Group>(zip, "groups.json")?;
-        for (name, mapping) in entries::<Mapping>(zip, "group_mappings.json")? {
+        let mut groups = entries::<Group>(files, "groups.json")?;
+        for (name, mapping) in entries::<Mapping>(files, "group_mappings.json")? {
             match groups.get_mut(&name) {
                 Some(group) => group.policies = mapping.names(),
                 None => drop(external.insert(name)),
@@ -115,9 +150,9 @@ impl Export {
                 }
             }
         }
-        external.extend(entries::<IgnoredAny>(zip, "stsuser_mappings.json")?.into_keys());
+        external.extend(entries::<IgnoredAny>(files, "stsuser_mappings.json")?.into_keys());
         Ok(Self {
-            policies: entries(zip, "policies.json")?,
+            policies: entries(files, "policies.json")?,
             groups,
             users,
             external,
@@ -171,11 +206,7 @@ impl Mapping {
     }
 }
 
-/// Every file is required: without the groups or a mapping, a user could lose a Deny.
-fn entries<T: DeserializeOwned>(
-    zip: &mut ZipArchive<File>,
-    name: &str,
-) -> anyhow::Result<BTreeMap<String, T>> {
+fn unpack(zip: &mut ZipArchive<File>, name: &str) -> anyhow::Result<String> {
     let (path, mut bytes) = (format!("iam-assets/{name}"), Vec::new());
     let file = zip.by_name(&path).with_context(|| path.clone())?;
     file.take(MAX_FILE_BYTES + 1)
@@ -185,12 +216,18 @@ fn entries<T: DeserializeOwned>(
         bytes.len() as u64 <= MAX_FILE_BYTES,
         "{path} is larger than 256 MiB"
     );
-    let text =
-        crate::iam::document::decode(&bytes).with_context(|| format!("{path} is not text"))?;
+    crate::iam::document::decode(&bytes).with_context(|| format!("{path} is not text"))
+}
+
+/// Every file is required: without the groups or a mapping, a user could lose a Deny.
+fn entries<T: DeserializeOwned>(
+    files: Files<'_>,
+    name: &str,
+) -> anyhow::Result<BTreeMap<String, T>> {
     // The parser's own message can quote a secret.
-    let parsed: Option<_> = serde_json::from_str(&text).map_err(|it| {
+    let parsed: Option<_> = serde_json::from_str(&files(name)?).map_err(|it| {
         anyhow!(
-            "{path} has unexpected JSON at line {}, column {}",
+            "iam-assets/{name} has unexpected JSON at line {}, column {}",
             it.line(),
             it.column()
         )

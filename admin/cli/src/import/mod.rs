@@ -2,9 +2,11 @@
 
 mod iam;
 mod minio_export;
+mod release;
 mod report;
 mod start;
 mod steps;
+mod volume_users;
 
 use std::path::PathBuf;
 
@@ -34,7 +36,7 @@ pub enum ImportCommand {
         /// Also copy versions again whose metadata, tags, lock or bytes differ. Reads everything on both sides.
         #[arg(long)]
         deep: bool,
-        /// Permanently remove imported versions that the source has deleted, unless it may have gone back in time.
+        /// Remove imported versions that the source has deleted. Those that it may have lost move to BUCKET-deleted-at-source.
         #[arg(long)]
         delete: bool,
         /// Continue although the source's bucket has become empty.
@@ -57,13 +59,21 @@ pub enum ImportCommand {
     },
     /// Stop reading from the source, and start lifecycle and COMPLIANCE locks. Refuses while anything is missing.
     Finish(Buckets),
+    /// Delete the files of a stopped MinIO, each key after its copy is verified, and finish their imports.
+    Release {
+        #[command(flatten)]
+        buckets: Buckets,
+        /// Delete them. Without this, the command only names the data that no verification reads.
+        #[arg(long)]
+        yes: bool,
+    },
     /// Go back to the source: wait until it has all mirrored writes, compare, then end the import. Stop the writers first.
     Revert(Buckets),
     /// End the mirror of a finished import, or give up an unfinished one. Nothing is deleted on either side.
     Stop {
         #[command(flatten)]
         buckets: Buckets,
-        /// Also if the import is not finished, or the source may have the only copy of an object.
+        /// Also if the import is not finished, or the source may have the only copy of an object, such as a late write.
         #[arg(long)]
         yes: bool,
     },
@@ -83,7 +93,7 @@ pub struct Buckets {
 
 #[derive(Debug, Args)]
 pub struct ImportIamArgs {
-    /// The ZIP file of `mc admin cluster iam export ALIAS`.
+    /// The ZIP file of `mc admin cluster iam export ALIAS`, or the folders of a stopped MinIO, such as /data.
     file: PathBuf,
     /// Show the report and change nothing.
     #[arg(long)]
@@ -103,6 +113,9 @@ impl Admin {
             ImportCommand::Start(args) => return self.start_imports(*args).await,
             ImportCommand::Status { buckets, watch } => {
                 return self.import_status(&buckets, watch).await;
+            }
+            ImportCommand::Release { buckets, yes } => {
+                return self.release_volumes(buckets, yes).await;
             }
             ImportCommand::Revert(buckets) => return self.revert_imports(buckets).await,
             ImportCommand::Stop { buckets, yes } => return self.stop_imports(buckets, yes).await,

@@ -10,6 +10,7 @@ use holdfast_admin_api::units::{bytes, count};
 use serde::Serialize;
 
 use super::Buckets;
+use super::minio_export::KMS_VARIABLE;
 use crate::Admin;
 use crate::link::{RemoteArgs, problem_lines};
 use crate::progress::{Position, Progress};
@@ -21,7 +22,8 @@ const ENDED: &str = "its import was started earlier and has ended, so nothing mo
 pub struct ImportStartArgs {
     #[command(flatten)]
     buckets: Buckets,
-    /// The address of the other store's S3 API, without a bucket.
+    /// The address of the other store's S3 API, without a bucket. Or a stopped MinIO's folders on the server, such as
+    /// /data or /mnt/disk{1...4}. Its MINIO_KMS_SECRET_KEY, if any, goes into that variable or --remote-secret-file.
     #[arg(long, value_name = "URL")]
     from: String,
     #[command(flatten)]
@@ -53,7 +55,10 @@ impl Admin {
     pub(super) async fn start_imports(&self, args: ImportStartArgs) -> anyhow::Result<()> {
         let link = args.link.unwrap_or_else(|| link_name(&args.from));
         let url = args.from.trim().trim_end_matches('/').to_owned();
-        let source = args.remote.complete_fields(args.from)?;
+        let source = match url.starts_with('/') {
+            true => args.remote.volume_fields(url.clone(), KMS_VARIABLE)?,
+            false => args.remote.complete_fields(args.from)?,
+        };
         let buckets = match args.buckets.all {
             true => {
                 self.fetch(api::FindImportBuckets.with(&source))

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::links::imports::{ImportOrder, ImportView, ImportsView};
+use holdfast_admin_api::links::imports::{ImportOrder, ImportView, ImportsView, LateWritesRequest};
 use holdfast_admin_api::route::DoneView;
 use holdfast_admin_api::units::{bytes, count, duration};
 use holdfast_model::links::ImportPhase;
@@ -23,10 +23,11 @@ use crate::{Admin, done};
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// The keys of one request. Escaped as JSON, they stay below the limit of a body.
 const KEY_BYTES_AT_ONCE: usize = 8 << 10;
+const LATE_WRITES_SHOWN: usize = 50;
 
 impl Admin {
     /// Those of these buckets, or all.
-    async fn imports_of(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
+    pub(super) async fn imports_of(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
         let mut view = self
             .poll(|| api::ListImports.request())
             .await?
@@ -37,7 +38,7 @@ impl Admin {
         Ok(view)
     }
 
-    async fn existing_imports(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
+    pub(super) async fn existing_imports(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
         let view = self.imports_of(buckets).await?;
         match buckets
             .iter()
@@ -128,6 +129,11 @@ impl Admin {
             buckets.iter().all(is_reached),
             "another command has changed the import meanwhile"
         );
+        if goal == ImportPhase::Finished && view.imports.iter().any(|it| it.source_is_volume) {
+            eprintln!(
+                "note: MinIO's files of these buckets stay, and `import release` no longer deletes them: delete their folders yourself"
+            );
+        }
         let remedy = match goal {
             ImportPhase::Verified => {
                 "Add any others with `holdfast admin import sync BUCKET --keys FILE`"
@@ -181,6 +187,11 @@ impl Admin {
             );
         }
         self.report_failed_keys(&buckets, yes).await?;
+        for import in self.imports_of(&buckets).await?.imports {
+            if import.phase == ImportPhase::Finished {
+                self.report_late_writes(&import, yes).await?;
+            }
+        }
         self.order_imports(&buckets, ImportOrder::Stop).await?;
         self.print_value(
             &DoneView {
@@ -188,6 +199,51 @@ impl Admin {
             },
             done,
         )
+    }
+
+    /// A job that was never switched still writes to the source, and the next step turns the source off.
+    async fn report_late_writes(&self, import: &ImportView, yes: bool) -> anyhow::Result<()> {
+        let (bucket, step) = (&import.bucket, "checking the source");
+        let progress = Progress::start(self.json, step);
+        let (mut first, mut late, mut checked, mut after) = (Vec::new(), 0, 0, None);
+        loop {
+            let request = api::FindLateWrites::new(bucket).with(&LateWritesRequest { after });
+            let response = self.client.send(request).await?;
+            // An older server has no such route.
+            if response.is_denied_or_missing() {
+                return Ok(());
+            }
+            let page = response.good()?.json()?;
+            if let Some(cause) = page.unreachable {
+                eprintln!(
+                    "warning: can't check whether clients still write to the source of {bucket}: {cause}"
+                );
+            }
+            (late, checked) = (late + page.keys.len() as u64, checked + page.versions);
+            first.extend(page.keys.into_iter().take(LATE_WRITES_SHOWN - first.len()));
+            progress.set(Position::new(
+                step,
+                checked,
+                import.versions_total.max(checked),
+            ));
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+        progress.stop();
+        if late > 0 {
+            eprint!(
+                "warning: only the source has these objects:\n{}",
+                problem_lines(bucket, &first, late)
+            );
+        }
+        ensure!(
+            late == 0 || yes,
+            "nothing was changed: a client has written to the source of bucket {bucket} since its import finished. Point that \
+             client at this store, copy these objects here with a client, and repeat this command. --yes gives them up"
+        );
+        Ok(())
     }
 
     /// A mirror's list of failed keys ends with the mirror.
@@ -264,7 +320,7 @@ impl Admin {
         self.print_value(&DoneView { done: text }, done)
     }
 
-    async fn order_imports(
+    pub(super) async fn order_imports(
         &self,
         buckets: &[String],
         order: ImportOrder,
@@ -276,7 +332,7 @@ impl Admin {
         self.wait_for_imports(buckets).await
     }
 
-    async fn wait_for_imports(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
+    pub(super) async fn wait_for_imports(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
         let progress = Progress::start(self.json, "importing");
         loop {
             let view = self.imports_of(buckets).await?;
@@ -297,7 +353,7 @@ impl Admin {
         }
     }
 
-    fn report(&self, view: &ImportsView) -> anyhow::Result<()> {
+    pub(super) fn report(&self, view: &ImportsView) -> anyhow::Result<()> {
         self.print_value(view, table)?;
         ensure!(
             view.imports.iter().all(|it| it.problems == 0),
@@ -311,6 +367,8 @@ impl Admin {
 fn phase(import: &ImportView) -> String {
     match import.phase {
         ImportPhase::Copied if import.problems > 0 => "incomplete".to_owned(),
+        ImportPhase::Copied if import.missing_space_bytes > 0 => "no space".to_owned(),
+        ImportPhase::Copying if import.releases => "releasing".to_owned(),
         phase => format!("{phase:?}").to_lowercase(),
     }
 }
@@ -363,10 +421,22 @@ fn table(view: &ImportsView) -> String {
                 .map(|error| format!("{name}: waiting: {error}\n")),
         );
         details += &problem_lines(name, &import.first_problems, import.problems);
+        if import.missing_space_bytes > 0 && !import.phase.is_running() {
+            details += &format!(
+                "{name}: served from MinIO's files, because its copy needs {} more free space\n",
+                bytes(import.missing_space_bytes)
+            );
+        }
         if import.removed > 0 {
             details += &format!(
                 "{name}: removed {} that the source has deleted\n",
                 count(import.removed, "version")
+            );
+        }
+        if let Some(bucket) = &import.set_aside_bucket {
+            details += &format!(
+                "{name}: the source may have lost {} of them, so bucket {bucket} keeps their bytes. Delete it when you are sure\n",
+                import.set_aside
             );
         }
         if import.deleted_at_source > 0 {

@@ -15,6 +15,7 @@ use holdfast_s3::name::{BucketName, ObjectKey, VersionId};
 
 use super::Base;
 use crate::ops::error::Target;
+use crate::ops::import::SourceLookup;
 use crate::ops::{Handler, convert};
 
 /// An object, with its only slice if that is known.
@@ -56,11 +57,14 @@ impl Handler {
                     .await
                     .map_err(failure);
             }
-            Some(Base::Source) => {
-                if let Some(found) = self.source()?.find(self, bucket, key, version_id).await? {
-                    return Ok(found);
+            Some(Base::Source) => match self.source()?.find(self, bucket, key, version_id).await? {
+                SourceLookup::Here => {}
+                SourceLookup::Found(found) => return Ok(*found),
+                SourceLookup::Deleted if version_id.is_some() => {
+                    return Err(failure(MetadataError::NoSuchVersion));
                 }
-            }
+                SourceLookup::Deleted => return Err(failure(MetadataError::NoSuchKey)),
+            },
         }
         let found = self
             .metadata

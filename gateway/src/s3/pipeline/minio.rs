@@ -26,11 +26,24 @@ const MAX_BUFFERED_LEN: u32 = 1 << 20;
 pub type HealthProbe = Arc<dyn Fn(&'static str) -> BoxFuture<'static, StatusCode> + Send + Sync>;
 
 impl Pipeline {
-    /// Serves MinIO's health checks, and allows every origin on buckets that have no CORS rules.
+    /// Serves MinIO's health checks, and allows `origins`, or else all, on buckets that have no CORS rules.
     #[must_use]
-    pub fn with_minio_compat(mut self, probe: HealthProbe) -> Self {
-        self.minio = Some(probe);
+    pub fn with_minio_compat(mut self, probe: HealthProbe, origins: &[String]) -> Self {
+        (self.minio, self.minio_origins) = (Some(probe), origins.to_vec());
         self
+    }
+
+    /// Whether the request's origin needs no CORS rule.
+    pub(super) fn allows_origin(&self, head: &Parts) -> bool {
+        let origin = head
+            .headers
+            .get(http::header::ORIGIN)
+            .and_then(|it| it.to_str().ok());
+        let matches = |pattern: &String| {
+            origin.is_some_and(|it| holdfast_identity::action_matches(pattern, it))
+        };
+        self.minio.is_some()
+            && (self.minio_origins.is_empty() || self.minio_origins.iter().any(matches))
     }
 
     /// The response, if the request is a health check. Signed requests reach a bucket named `minio`.

@@ -127,8 +127,8 @@ impl Pipeline {
         }
         read_own_headers(head, &mut request)?;
         let body = Metered::new(body, meters.clone());
-        let headers = request.facts.headers();
-        let (mut operation, bytes) = take(head, headers, &route, sender.payload, body).await?;
+        let (mut operation, bytes) =
+            take(head, &request.facts, &route, sender.payload, body).await?;
         if addressing.drops_leading_slashes() {
             drop_leading_slashes(&mut operation)?;
         }
@@ -247,6 +247,7 @@ impl Pipeline {
         mut facts: Facts,
     ) -> Request {
         facts.region = Some(Arc::clone(self.verifier.region()));
+        facts.is_like_minio = self.minio.is_some();
         let (client, trail) = (head.extensions.get::<SocketAddr>(), Trail::of(head));
         if let Principal::Signed(identity) = &principal {
             trail.identity(identity);
@@ -455,11 +456,12 @@ fn read_own_headers(head: &Parts, request: &mut Request) -> Result<(), S3Error> 
 /// Parses the operation, its document read, and opens the body that the store will read.
 async fn take(
     head: &Parts,
-    headers: &Headers,
+    facts: &Facts,
     route: &Route,
     payload: Payload,
     body: Metered<InternalBody>,
 ) -> Result<(Operation, Option<ObjectBody>), S3Error> {
+    let headers = facts.headers();
     match parse::body_use(route.kind) {
         BodyUse::None => Ok((parse::operation(route, headers, b"")?, None)),
         BodyUse::Object => {
@@ -480,7 +482,14 @@ async fn take(
             {
                 Trail::of(head).argument("document", String::from_utf8_lossy(&document).into());
             }
-            Ok((parse::operation(route, headers, &document)?, None))
+            let is_translated =
+                facts.is_like_minio && route.kind == OperationKind::PutBucketLifecycleConfiguration;
+            let translated = is_translated
+                .then(|| str::from_utf8(&document).ok())
+                .flatten();
+            let translated = translated.map(holdfast_identity::minio_habits::translate_lifecycle);
+            let document = translated.as_ref().map_or(&document[..], String::as_bytes);
+            Ok((parse::operation(route, headers, document)?, None))
         }
     }
 }

@@ -21,15 +21,19 @@ use crate::remote::{Result, TransferError};
 pub(super) enum Cause {
     /// A new copy repairs it, unless a client has changed the version.
     Outdated(&'static str),
-    /// A change here hides an object that this store never saw.
+    /// A change here hides a later object that this store never saw.
     BothWrote,
+    /// A client wrote it to the source after the switch.
+    AfterSwitch,
     /// The source has an older object than the one that was copied.
     Older(ImportPlace),
     Labels {
         theirs: Seen,
         is_conflict: bool,
     },
-    /// The source has deleted or lost it.
+    /// The source has deleted it before the switch, so clients no longer see its copy.
+    Deleted,
+    /// The source has lost it, or deleted it after the switch.
     Absent,
     /// It is lost here, and can't be imported again.
     Lost,
@@ -41,7 +45,7 @@ pub(super) enum Cause {
 
 pub(super) struct Finding {
     pub(super) cause: Cause,
-    /// The source's version. For `Absent` and `Lost`, the one here.
+    /// The source's version. For `Deleted`, `Absent` and `Lost`, the one here.
     pub(super) version: Version,
     /// The version here that the source's would replace.
     pub(super) own: Option<Version>,
@@ -53,12 +57,15 @@ pub(super) struct Outcome {
     pub(super) problem: Option<String>,
     pub(super) deleted_at_source: u64,
     pub(super) removed: u64,
+    pub(super) set_aside: u64,
+    pub(super) unfit_bytes: u64,
 }
 
 impl Finding {
     const fn kind(&self) -> DifferenceKind {
         match self.cause {
             Cause::Outdated(_)
+            | Cause::Deleted
             | Cause::Lost
             | Cause::Labels {
                 is_conflict: false, ..
@@ -68,14 +75,32 @@ impl Finding {
         }
     }
 
+    const fn is_absent(&self) -> bool {
+        matches!(self.cause, Cause::Deleted | Cause::Absent)
+    }
+
     const fn is_only_here(&self) -> bool {
-        matches!(self.cause, Cause::Absent | Cause::Older(_))
+        self.is_absent() || matches!(self.cause, Cause::Older(_))
+    }
+
+    /// A choice about an absent version holds whatever a later pass makes of the absence.
+    const fn kind_for_choice(&self) -> DifferenceKind {
+        match self.is_absent() {
+            true => DifferenceKind::Conflict,
+            false => self.kind(),
+        }
     }
 
     fn reason(&self) -> String {
         let reason = match self.cause {
             Cause::Outdated(reason) => reason,
             Cause::BothWrote => "it was changed both here and directly at the source",
+            Cause::AfterSwitch => {
+                "it was written directly to the source after the switch, so a client still uses the source"
+            }
+            Cause::Deleted => {
+                "the source has deleted it: `import sync --delete` removes its copy, and --keep here brings it back"
+            }
             Cause::Older(_) => {
                 "the source has an older object than before, so it may have gone back in time"
             }
@@ -122,7 +147,13 @@ fn fingerprint(findings: &[Finding], record: Option<&DifferenceRecord>) -> Strin
     let there = digest(
         &findings
             .iter()
-            .map(|it| json!([it.kind(), listed_fields(&it.version), it.theirs()]))
+            .map(|it| {
+                json!([
+                    it.kind_for_choice(),
+                    listed_fields(&it.version),
+                    it.theirs()
+                ])
+            })
             .collect(),
     );
     if let Some(record) =
@@ -163,6 +194,8 @@ impl KeySync<'_> {
             depth: record.map_or(self.mode.depth, |_| Depth::Bytes),
             repairs: self.mode.repairs && !is_kept || is_given_up,
             deletes: self.mode.deletes && !is_kept,
+            is_disputed: record.is_some_and(|it| it.difference.kind == DifferenceKind::Conflict),
+            disputes_late_writes: record.is_none_or(|it| it.choice != Some(Choice::There)),
             ..self.mode
         };
         let (sync, mut outcome) = (
@@ -180,10 +213,8 @@ impl KeySync<'_> {
                 metadata.compare_mirrored_key(pair.bucket, self.key).await?;
             }
             let findings = &compared.findings;
-            let absent = findings
-                .iter()
-                .filter(|it| matches!(it.cause, Cause::Absent))
-                .count();
+            let absent = findings.iter().filter(|it| it.is_absent()).count();
+            outcome.set_aside += compared.set_aside;
             outcome.removed += compared.removed;
             outcome.deleted_at_source = absent as u64;
             let Some(difference) = self.summary(findings, record) else {
@@ -316,7 +347,9 @@ impl KeySync<'_> {
     async fn keep_there(&self, finding: &Finding) -> Result<()> {
         let (engine, version) = (self.engine, &finding.version);
         match (&finding.cause, &finding.own) {
-            (Cause::Absent, _) => engine.metadata.retract_imported(version).await?,
+            (Cause::Deleted | Cause::Absent, _) => {
+                engine.metadata.retract_imported(version).await?
+            }
             (Cause::Older(place), _) => {
                 engine
                     .copy_version(self.source, version, Placement::Import(place.clone()))

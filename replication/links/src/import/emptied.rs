@@ -33,16 +33,12 @@ impl<'a> EmptiedCheck<'a> {
         }
     }
 
-    /// Must run before a pass copies anything, because its copies of another store's old objects would hide the loss.
-    pub(super) async fn before_pass(&mut self) -> Result<()> {
-        if !self.is_emptied().await? {
-            return Ok(());
-        }
-        Err(TransferError::Refused(format!(
+    pub(super) fn refusal(&self) -> TransferError {
+        TransferError::Refused(format!(
             "the source has none of its earlier objects: check its address and its drives. If they were deleted on \
              purpose, run `holdfast admin import sync {} --allow-empty`",
             self.source.name.as_str()
-        )))
+        ))
     }
 
     /// Refuses a source that was emptied or exchanged during the pass.
@@ -63,10 +59,15 @@ impl<'a> EmptiedCheck<'a> {
         {
             return Ok(());
         }
-        self.before_pass().await
+        match self.is_emptied().await? {
+            true => Err(self.refusal()),
+            false => Ok(()),
+        }
     }
 
     /// Whether the source has lost an imported version and kept none, or has lost an awaited key and kept nothing.
+    ///
+    /// Must run before a pass copies anything, because its copies of another store's old objects would hide the loss.
     pub(super) async fn is_emptied(&mut self) -> Result<bool> {
         self.may_be_another = self.source.may_be_another().await?;
         let (metadata, bucket) = (self.metadata, self.source.bucket);

@@ -1,17 +1,34 @@
 //! The three-way merge of a bucket's settings: a change at the source is taken over unless the setting was changed here too.
 
+use futures::future::BoxFuture;
+use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{Import, SeenSetting};
 use holdfast_metadata::links::{Choice, Difference, DifferenceKind, Pair, Subject};
+use holdfast_metadata::model::BucketId;
 use serde_json::json;
 
 use super::choices::digest;
-use super::setting::Setting;
+use super::setting::{SETTINGS, Setting};
 use super::source::Source;
 use crate::Engine;
 use crate::remote::{Result, TransferError, retrying};
 
 /// So many of the source's earlier documents are recognised when they return.
 const MAX_EARLIER: usize = 8;
+const EARLIER_DOCUMENT: &str =
+    "the source has an earlier document again, so it may have gone back in time";
+
+/// Whether a setting of the source is recorded as having returned to an earlier document.
+pub(super) async fn has_earlier_setting(metadata: &Metadata, bucket: BucketId) -> Result<bool> {
+    for setting in SETTINGS.into_iter().filter(|it| it.is_risky()) {
+        let subject = Subject::Setting(setting.name.to_owned());
+        let record = metadata.difference(Pair::import(bucket), &subject).await?;
+        if record.is_some_and(|it| it.difference.reason == EARLIER_DOCUMENT) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
 
 struct SettingSync<'a> {
     engine: &'a Engine,
@@ -28,6 +45,11 @@ enum Merged {
 }
 
 impl Engine {
+    /// Takes over the source's changes of the bucket's settings now, instead of in the next pass.
+    pub fn refresh_settings<'a>(&'a self, import: &'a Import) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move { self.follow_settings(import).await.map(drop) })
+    }
+
     /// Returns the settings that still differ, each with the reason.
     pub(super) async fn follow_settings(
         &self,
@@ -114,8 +136,7 @@ impl SettingSync<'_> {
                     .iter()
                     .any(|it| self.meaning(Some(it)) == theirs) =>
             {
-                "the source has an earlier document again, so it may have gone back in time"
-                    .to_owned()
+                EARLIER_DOCUMENT.to_owned()
             }
             Some(_) => match engine.store_setting(source, setting, there).await {
                 Ok(()) => return self.agreed(there).await,

@@ -1,15 +1,44 @@
 //! Evidence that the source is still the same bucket, and has not gone back in time.
 
-use holdfast_metadata::imports::PassCursor;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::imports::{KeyState, PassCursor};
 use holdfast_metadata::model::Version;
+use holdfast_model::timestamp::Timestamp;
 use holdfast_s3_client::xml;
 use http::Method;
 
+use super::follow_settings::has_earlier_setting;
 use super::page::Page;
 use super::source::Source;
 use crate::remote::{Result, TransferError};
 
+/// The signs of a rollback in one listing of the whole source.
+#[derive(Default)]
+pub(super) struct History {
+    /// The newest version that was written before any undecided loss.
+    witness: Option<Version>,
+    /// The source has an older object or setting than the one that was copied.
+    has_older_state: bool,
+}
+
 impl Source {
+    /// How far the source's clock is ahead. The header has whole seconds, so this is the least that fits it.
+    pub(super) async fn read_clock_ahead_ms(&self, metadata: &Metadata) -> Result<i64> {
+        let sent_ms = metadata.now_ms().cast_signed();
+        let head = self.request(Method::HEAD, "").send().await?;
+        let received_ms = metadata.now_ms().cast_signed();
+        let Some(date) = head.header("date").and_then(Timestamp::from_http_date) else {
+            return Ok(0);
+        };
+        let date_ms = date.as_ms().cast_signed();
+        let possible = date_ms - received_ms..date_ms + 1000 - sent_ms;
+        Ok(if possible.contains(&0) {
+            0
+        } else {
+            possible.start
+        })
+    }
+
     /// The bucket's creation date, if the store shows it to this key.
     pub(super) async fn read_created(&self) -> Result<Option<String>> {
         let request = self.client.request(Method::GET, "", "");
@@ -52,15 +81,39 @@ impl Source {
         }
     }
 
+    /// Whether clients' requests follow the source's deletes: before the switch, and while it is the same bucket.
+    pub(super) async fn decides_deletes(&self) -> Result<bool> {
+        let facts = &self.facts;
+        let is_released = facts
+            .volume
+            .as_ref()
+            .is_some_and(|it| it.released_ms.is_some());
+        // Releases before 0.13 recorded no address, and nothing that identifies the bucket.
+        if facts.is_switched || is_released || facts.may_be_emptied || facts.url.is_none() {
+            return Ok(false);
+        }
+        if facts.created.is_some() {
+            return Ok(!self.may_be_another().await?);
+        }
+        let page = Page::list(self, &PassCursor::default()).await?;
+        let mut listed = page.keys.values().flat_map(|it| &it.0);
+        Ok(page.next.is_some() || listed.any(|it| self.is_earlier(it)))
+    }
+
+    pub(super) async fn may_have_gone_back(&self, metadata: &Metadata) -> Result<bool> {
+        Ok(self.history(metadata).await?.has_older_state)
+    }
+
     /// Whether the absence of `own` is no effect of a rollback, which would also have removed all later versions.
-    pub(super) async fn has_later_version_than(&self, own: &Version) -> Result<bool> {
+    pub(super) async fn has_later_version_than(
+        &self,
+        metadata: &Metadata,
+        own: &Version,
+    ) -> Result<bool> {
         if self.facts.intact_until_ms <= Some(own.last_modified_ms) {
             return Ok(false);
         }
-        let witness = self
-            .witness
-            .get_or_try_init(|| self.newest_intact_version())
-            .await?;
+        let witness = &self.history(metadata).await?.witness;
         let Some(witness) = witness
             .as_ref()
             .filter(|it| it.last_modified_ms > own.last_modified_ms)
@@ -77,17 +130,44 @@ impl Source {
         Ok(found.is_some_and(|it| it.etag == witness.etag))
     }
 
-    async fn newest_intact_version(&self) -> Result<Option<Version>> {
-        let (mut next, mut newest) = (Some(PassCursor::default()), None);
+    /// Read once in a pass.
+    async fn history(&self, metadata: &Metadata) -> Result<&History> {
+        self.history
+            .get_or_try_init(|| self.read_history(metadata))
+            .await
+    }
+
+    async fn read_history(&self, metadata: &Metadata) -> Result<History> {
+        let mut history = History {
+            witness: None,
+            has_older_state: has_earlier_setting(metadata, self.bucket).await?,
+        };
+        let mut next = Some(PassCursor::default());
         while let Some(cursor) = next {
-            let page = Page::list(self, &cursor).await?;
+            let page = Page::join(self, metadata, &cursor).await?;
+            for (key, (listed, state)) in &page.keys {
+                // The copy may have arrived after the listing.
+                history.has_older_state = history.has_older_state
+                    || has_older_object(listed, state)
+                        && has_older_object(&self.versions_of(key).await?, state);
+            }
             let listed = page.keys.into_values().flat_map(|it| it.0);
-            newest = listed
+            history.witness = listed
                 .filter(|it| Some(it.last_modified_ms) <= self.facts.intact_until_ms)
-                .chain(newest)
+                .chain(history.witness)
                 .max_by_key(|it| it.last_modified_ms);
             next = page.next;
         }
-        Ok(newest)
+        Ok(history)
     }
+}
+
+/// Only the id `null` can name another object later.
+fn has_older_object(listed: &[Version], state: &KeyState) -> bool {
+    let is_null = |it: &&Version| it.version_id.is_null();
+    let pair = listed
+        .iter()
+        .find(is_null)
+        .zip(state.unchanged_imports().find(is_null));
+    pair.is_some_and(|(theirs, own)| theirs.last_modified_ms < own.last_modified_ms)
 }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use holdfast_gateway::ops::transfer::{self, provoked};
 use holdfast_metadata::imports::KeyState;
 use holdfast_metadata::model::{ListEntry, ListPage, ListQuery, Version};
-use holdfast_s3_client::{ListRequest, Marker, Page};
+use holdfast_s3_client::{ListRequest, Listed, Marker, Page};
 
 use super::read_through::unless_ended;
 use super::source::{PAGE_LEN, Source};
@@ -18,6 +18,8 @@ use crate::Engine;
 use crate::remote::Result;
 
 const MAX_UNSORTED_PAGES: usize = 10;
+/// The page size of a search for any visible key, which may have to pass many deleted ones.
+const KEYS_TO_FIND_ONE: usize = 19;
 
 /// By key or common prefix.
 type Entries = BTreeMap<Vec<u8>, Vec<ListEntry>>;
@@ -189,8 +191,10 @@ impl Merge<'_> {
                 .entry(name_of(&group[0]).to_vec())
                 .or_insert_with(|| group.to_vec());
         }
-        if !self.has_versions && !self.source.facts.is_switched {
-            self.show_newer(&page, &mut merged, is_on_page).await?;
+        merged.retain(|name, _| is_on_page(name));
+        if !self.source.facts.is_switched {
+            self.follow_source(&page, &mut merged, is_on_page).await?;
+            self.hide_deleted_folders(&page, &mut merged).await?;
         }
         for prefix in page.prefixes.into_iter().map(String::into_bytes) {
             if is_on_page(&prefix)
@@ -200,60 +204,86 @@ impl Merge<'_> {
                 merged.insert(prefix.clone(), vec![ListEntry::CommonPrefix(prefix)]);
             }
         }
-        merged.retain(|name, _| is_on_page(name));
         Ok((merged.into_values().flatten().collect(), end))
     }
 
-    /// Replaces the copies that the source has overwritten or has put a delete marker on, as a read would.
-    async fn show_newer(
+    /// Replaces or hides the copies that the source has overwritten or deleted, as a read would.
+    async fn follow_source(
         &self,
         page: &Page,
         merged: &mut Entries,
         is_on_page: impl Fn(&[u8]) -> bool,
     ) -> Result<()> {
-        let copy_of = |key: &[u8]| match merged.get(key)?.first()? {
-            ListEntry::Version(own) => Some(own),
-            ListEntry::CommonPrefix(_) => None,
+        let (engine, source) = (self.engine, &self.source);
+        let has_copy = |it: &ListEntry| matches!(it, ListEntry::Version(own) if own.is_imported());
+        let is_outdated = |listed: &[Listed], own: Option<&ListEntry>| match own {
+            Some(ListEntry::Version(own)) => {
+                own.is_imported() && listed.iter().any(|it| it.etag != own.etag)
+            }
+            _ => source.is_versioned,
         };
         let changed = page.keys.iter().filter(|(key, listed)| {
-            copy_of(key.as_bytes()).map_or(self.source.is_versioned, |own| {
-                own.is_imported() && listed.iter().any(|it| it.etag != own.etag)
-            })
+            let own = merged.get(key.as_bytes()).and_then(|it| it.first());
+            !self.has_versions && is_on_page(key.as_bytes()) && is_outdated(listed, own)
         });
         let unlisted = merged
-            .keys()
-            .filter(|key| {
-                self.source.is_versioned && copy_of(key).is_some_and(Version::is_imported)
-            })
-            .filter_map(|key| str::from_utf8(key).ok())
+            .iter()
+            .filter(|(_, entries)| entries.iter().any(has_copy))
+            .filter_map(|(key, _)| str::from_utf8(key).ok())
             .filter(|key| !page.keys.contains_key(*key));
-        let keys: Vec<_> = changed
-            .map(|it| it.0.as_str())
-            .chain(unlisted)
-            .filter(|it| is_on_page(it.as_bytes()))
-            .collect();
+        let keys: Vec<_> = changed.map(|it| it.0.as_str()).chain(unlisted).collect();
         if keys.is_empty() {
             return Ok(());
         }
-        let states = self
-            .engine
-            .metadata
-            .import_states(self.source.bucket, &keys)
-            .await?;
-        for (key, state) in states {
-            if state.is_detached() || !state.versions.first().is_some_and(Version::is_imported) {
+        let (mut known, mut unknown) = (BTreeMap::new(), Vec::new());
+        for (key, state) in engine.metadata.import_states(source.bucket, &keys).await? {
+            let follows =
+                self.has_versions || state.versions.first().is_some_and(Version::is_imported);
+            if state.is_detached() || !follows {
                 continue;
             }
-            let name = transfer::text(key.clone())?;
-            let theirs = match page.keys.get(&name).filter(|_| !self.source.is_versioned) {
-                Some(listed) => self.source.versions(&name, listed.clone()),
-                None => self.source.versions_of(&name).await?,
-            };
+            let key = transfer::text(key)?;
+            let may_be_unlisted =
+                source.is_unsorted || source.facts.hides_keys && key.contains('/');
+            let listed = page.keys.get(&key).cloned();
+            if source.is_versioned || listed.is_none() && may_be_unlisted {
+                unknown.push((key, state));
+            } else {
+                let theirs = source.versions(&key, listed.unwrap_or_default());
+                known.insert(key, (theirs, state));
+            }
+        }
+        known.append(&mut engine.look_up_keys(source, unknown).await?);
+        engine.hide_deleted(source, &mut known).await?;
+        for (key, (theirs, state)) in known {
             let mut versions = self.both_sides(state, theirs);
-            versions.retain(|it| it.is_current && !it.is_delete_marker);
-            merged.insert(key, entries(versions));
+            versions.retain(|it| self.has_versions || it.is_current && !it.is_delete_marker);
+            merged.insert(key.into(), entries(versions));
         }
         Ok(())
+    }
+
+    /// Removes the common prefixes that only this store has, if all objects below them are hidden.
+    async fn hide_deleted_folders(&self, page: &Page, merged: &mut Entries) -> Result<()> {
+        let listed: std::collections::HashSet<_> =
+            page.prefixes.iter().map(String::as_bytes).collect();
+        for (name, entries) in merged {
+            if matches!(entries[..], [ListEntry::CommonPrefix(_)])
+                && !listed.contains(&name[..])
+                && !self.begins_with_own_write(name).await?
+                && !self.has_any(name).await?
+            {
+                entries.clear();
+            }
+        }
+        Ok(())
+    }
+
+    /// Saves a listing of the source for a folder that clients created here.
+    async fn begins_with_own_write(&self, prefix: &[u8]) -> Result<bool> {
+        let query = self.below(prefix, 1);
+        let own = self.engine.list_own(&query, self.has_versions).await?;
+        Ok(matches!(&own.entries[..], [ListEntry::Version(it)] if !it.is_imported()))
     }
 
     /// A key's versions in the order that a sync would give them.
@@ -297,17 +327,21 @@ impl Merge<'_> {
         versions
     }
 
-    /// False if clients have deleted everything that the source has under a prefix.
+    /// False if clients have deleted everything under a prefix, on either side.
     async fn has_any(&self, prefix: &[u8]) -> Result<bool> {
-        let query = ListQuery {
+        let page = self.page(self.below(prefix, KEYS_TO_FIND_ONE)).await?;
+        Ok(!page.entries.is_empty())
+    }
+
+    fn below(&self, prefix: &[u8], limit: usize) -> ListQuery {
+        ListQuery {
             bucket: self.source.bucket,
             prefix: prefix.to_vec(),
             delimiter: None,
             after: None,
             after_version: None,
-            limit: 1,
-        };
-        Ok(!self.page(query).await?.entries.is_empty())
+            limit,
+        }
     }
 
     /// The versions on both sides of each key on the page.
@@ -329,25 +363,28 @@ impl Merge<'_> {
             .metadata
             .import_states(self.source.bucket, &keys)
             .await?;
-        let mut merged = Entries::new();
-        for (key, versions) in listed {
-            merged.insert(
-                key.into(),
-                entries(
-                    self.both_sides(states.remove(key.as_bytes()).unwrap_or_default(), versions),
-                ),
-            );
-        }
-        Ok(merged)
+        let with_state = |(key, theirs): (&str, _)| {
+            let state = states.remove(key.as_bytes()).unwrap_or_default();
+            (key.to_owned(), (theirs, state))
+        };
+        let mut keys = listed.into_iter().map(with_state).collect();
+        self.engine.hide_deleted(&self.source, &mut keys).await?;
+        let merged = keys
+            .into_iter()
+            .map(|(key, (theirs, state))| (key.into(), entries(self.both_sides(state, theirs))));
+        Ok(merged.collect())
     }
 
     /// All versions if that of the id is gone, as in any bucket.
     async fn older_versions(&self, key: &str, id: &str) -> Result<Vec<ListEntry>> {
-        let listed = self.source.versions_of(key).await?;
-        let mut versions = self.both_sides(
-            self.engine.key_state(self.source.bucket, key).await?,
-            listed,
-        );
+        let (engine, source) = (self.engine, &self.source);
+        let state = engine.key_state(source.bucket, key).await?;
+        let mut keys = engine
+            .look_up_keys(source, vec![(key.to_owned(), state)])
+            .await?;
+        engine.hide_deleted(source, &mut keys).await?;
+        let (listed, state) = keys.remove(key).unwrap_or_default();
+        let mut versions = self.both_sides(state, listed);
         let first = versions
             .iter()
             .position(|it| it.version_id.0 == id)

@@ -2,14 +2,18 @@
 //!
 //! `serve` answers the gateway, by `read_through` and `listing`.
 //! `pass` walks the source and calls `sync_key`, which calls `copy` and `labels`. `choices` records what remains.
+//! `deleted` decides about copies that the source no longer has.
+//! For MinIO's volume, `volume_pass` copies only what `space` admits, and deletes MinIO's files for a `release`.
 //! [`holdfast_metadata::imports`] states the rules that all of them rely on.
 
 mod choices;
 mod copy;
+mod deleted;
 mod emptied;
 mod follow_settings;
 mod identity;
 mod labels;
+mod late_writes;
 mod listing;
 mod minio_listing;
 mod mirrored;
@@ -17,13 +21,22 @@ mod page;
 mod pass;
 mod progress;
 mod read_through;
+mod release;
 mod serve;
 mod setting;
 mod settings;
 mod source;
+mod space;
 mod start;
 mod steps;
 mod sync_key;
+mod volume_pass;
 
+pub use deleted::set_aside_bucket;
+pub use late_writes::LateWrites;
+pub use release::VolumeEnd;
+pub use settings::refused_setting;
+pub(crate) use space::SpaceLedger;
+pub use space::{Room, RoomGauge};
 pub use start::{ImportOptions, ImportPreview};
 pub use steps::ImportStep;

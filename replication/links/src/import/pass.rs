@@ -24,6 +24,7 @@ use super::page::Page;
 use super::progress::{Forecast, KeysAhead, cost};
 use super::source::{PAGE_LEN, Source};
 use super::sync_key::{Depth, KeySync, Mode};
+use super::volume_pass::{Admission, VolumePass};
 use crate::Engine;
 use crate::remote::{Result, TransferError, retrying};
 
@@ -60,6 +61,8 @@ struct Walk {
     /// A key was still unreadable after [`OUTAGE_PAUSES`], so later ones don't wait.
     has_stopped_waiting: AtomicBool,
     ahead: Mutex<KeysAhead>,
+    /// Set while MinIO's volume is copied.
+    volume: Option<VolumePass>,
 }
 
 impl Engine {
@@ -136,15 +139,28 @@ impl Engine {
                 };
                 ImportPhase::Copying
             }
+            _ if tally.unfit_bytes > 0 => ImportPhase::Copied,
+            (ImportPhase::Copying, 0) if job.pass.releases => ImportPhase::Locking,
             (ImportPhase::Verifying, 0) => ImportPhase::Verified,
-            (ImportPhase::Finishing, 0) => ImportPhase::Locking,
+            (ImportPhase::Finishing, 0) => {
+                let began_ms = job.source.source_time_ms(job.pass.began_ms);
+                job.source.switched_ms.get_or_insert(began_ms);
+                ImportPhase::Locking
+            }
             (ImportPhase::Verifying | ImportPhase::Finishing, _) => ImportPhase::Differs,
             _ => {
-                job.source.is_switched |= job.pass.is_after_switch && tally.problems == 0;
+                if job.pass.is_after_switch && tally.problems == 0 && !job.source.is_switched {
+                    job.source.is_switched = true;
+                    job.source.switched_ms = Some(job.source.source_time_ms(job.pass.began_ms));
+                }
                 job.was_copied |= tally.problems == 0;
                 ImportPhase::Copied
             }
         };
+        let is_complete = job.source.is_switched || job.phase == ImportPhase::Locking;
+        if phase == ImportPhase::Copying && is_complete && !import.job.source.is_switched {
+            self.take_over_quota(import).await?;
+        }
         tracing::info!(bucket = import.name, phase = ?job.phase, problems = tally.problems, "an import has entered its next phase");
         Ok(self.metadata.begin_import_phase(&next).await?)
     }
@@ -153,17 +169,26 @@ impl Engine {
     async fn check_source(&self, import: &mut Import) -> Result<()> {
         let source = self.source_of(import).await?;
         let created = retrying(TransferError::is_brief, |_| source.read_created()).await?;
-        if !import.job.allows_empty {
-            EmptiedCheck::new(&source, &self.metadata, &import.job)
-                .before_pass()
-                .await?;
+        let clock = |_| source.read_clock_ahead_ms(&self.metadata);
+        let clock_ahead_ms = retrying(TransferError::is_brief, clock).await?;
+        let mut check = EmptiedCheck::new(&source, &self.metadata, &import.job);
+        let is_emptied =
+            !import.job.allows_empty && !was_released(import) && check.is_emptied().await?;
+        let facts = &mut import.job.source;
+        facts.may_be_emptied = is_emptied;
+        if is_emptied {
+            return Err(check.refusal());
         }
-        import.job.source.created = created.or(source.facts.created);
+        (facts.created, facts.clock_ahead_ms) = (created.or(facts.created.take()), clock_ahead_ms);
         Ok(())
     }
 
     async fn walk(&self, import: &mut Import) -> Result<()> {
         let source = self.source_of(import).await?.in_background();
+        let volume = match import.job.phase {
+            ImportPhase::Copying => VolumePass::begin(self, &source, import).await?,
+            _ => None,
+        };
         let (phase, pass) = (import.job.phase, &import.job.pass);
         let mode = Mode {
             repairs: phase == ImportPhase::Copying,
@@ -176,6 +201,7 @@ impl Engine {
             },
             allows_empty: import.job.allows_empty && phase == ImportPhase::Copying,
             deletes: pass.deletes,
+            is_pass: true,
             ..Mode::FETCH_ALL
         };
         let walk = &Arc::new(Walk {
@@ -183,10 +209,11 @@ impl Engine {
             turns: Semaphore::new(source.remote.parallel),
             has_stopped_waiting: AtomicBool::new(false),
             ahead: Mutex::default(),
+            volume,
             source,
             mode: (phase != ImportPhase::Counting).then_some(mode),
         });
-        let check = (walk.mode.is_some() && !import.job.allows_empty)
+        let check = (walk.mode.is_some() && !import.job.allows_empty && !was_released(import))
             .then(|| EmptiedCheck::new(&walk.source, &self.metadata, &import.job));
         let mut tally = pass.saved.clone();
         let (mut forecast, total) = (
@@ -256,6 +283,14 @@ impl Engine {
                 }
                 Some(Step::PageEnd(cursor)) => (pass.cursor, pass.saved) = (cursor, tally.clone()),
                 None => {
+                    if let (Some(volume), Some(facts)) =
+                        (&walk.volume, &mut import.job.source.volume)
+                    {
+                        facts.missing_bytes = match tally.unfit_bytes {
+                            0 => 0,
+                            unfit => volume.space.missing_for(unfit).await.max(1),
+                        };
+                    }
                     (pass.tally, pass.left_seconds) = (tally, None);
                     return Ok(());
                 }
@@ -264,9 +299,17 @@ impl Engine {
     }
 }
 
+/// A release empties the volume on purpose.
+fn was_released(import: &Import) -> bool {
+    let facts = import.job.source.volume.as_ref();
+    facts.is_some_and(|it| it.released_ms.is_some())
+}
+
 fn record(tally: &mut Tally, bucket: &str, key: String, outcome: Outcome) {
     tally.deleted_at_source += outcome.deleted_at_source;
     tally.removed += outcome.removed;
+    tally.set_aside += outcome.set_aside;
+    tally.unfit_bytes += outcome.unfit_bytes;
     if let Some(reason) = outcome.problem {
         add_problem(tally, bucket, key, reason);
     }
@@ -351,9 +394,48 @@ impl Walk {
             key: &key,
             mode,
         };
+        let Some(volume) = &self.volume else {
+            return self.settle(&sync, listed, record).await;
+        };
+        let _claim = match volume.admit(&sync, listed.as_ref()).await? {
+            Admission::Granted(claim) => claim,
+            Admission::Skipped(outcome) => return Ok(outcome),
+        };
+        let copied = self.settle(&sync, listed, record).boxed().await?;
+        let Some(versions) = volume
+            .releasable(&sync)
+            .await?
+            .filter(|_| copied.problem.is_none())
+        else {
+            return Ok(copied);
+        };
+        let mode = Mode {
+            repairs: false,
+            deletes: false,
+            depth: Depth::Bytes,
+            ..mode
+        };
+        let verified = self
+            .settle(&KeySync { mode, ..sync }, None, None)
+            .boxed()
+            .await?;
+        match verified.problem {
+            None => volume.release(&sync, versions).await,
+            Some(_) => Ok(verified),
+        }
+    }
+
+    /// Compares a key, and waits out short outages.
+    async fn settle(
+        &self,
+        sync: &KeySync<'_>,
+        listed: Option<(Vec<Version>, KeyState)>,
+        record: Option<&DifferenceRecord>,
+    ) -> Result<Outcome> {
+        let mode = sync.mode;
         // The link's slot is free for others during a pause.
         let attempt = |listed| {
-            let (slots, sync) = (&self.source.remote.slots, &sync);
+            let slots = &self.source.remote.slots;
             async move {
                 let _slot = slots.acquire().await;
                 sync.settle(listed, record).await

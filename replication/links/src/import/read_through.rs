@@ -1,8 +1,9 @@
 //! Clients' reads and writes during an import.
 //!
-//! Until a sync after the switch has ended, the source may have a newer state of any key that no client has changed here.
+//! Until a sync after the switch has ended, the source decides each key that no client has changed here.
 
 use futures::{FutureExt, StreamExt, TryStreamExt};
+use holdfast_gateway::ops::transfer::SourceLookup;
 use holdfast_metadata::imports::{KeyState, Sighting, VersionState};
 use holdfast_metadata::model::{Bucket, BucketId, Found, ObjectPart, Version, Versioning};
 use holdfast_s3::name::{ObjectKey, VersionId};
@@ -58,68 +59,72 @@ impl Engine {
         Ok(states.pop_first().unwrap_or_default().1)
     }
 
-    /// The source's version. `None` if the rows here decide, which the caller must read after this call.
     pub(crate) async fn find_at_source(
         &self,
         bucket: &Bucket,
         key: &ObjectKey,
         id: Option<&VersionId>,
-    ) -> Result<Option<Found>> {
-        let (key, id) = (key.as_str(), id.map(VersionId::as_str));
-        let found = |version| Found {
-            bucket: bucket.clone(),
-            version,
-            first: None,
-            replication: None,
-            durable_in: Vec::new(),
-        };
-        Ok(
-            unless_ended(self.newer_at_source(bucket.id, key, id).await)?
-                .flatten()
-                .map(found),
-        )
+    ) -> Result<SourceLookup> {
+        let lookup = self.look_up(bucket, key.as_str(), id.map(VersionId::as_str));
+        Ok(unless_ended(lookup.await)?.unwrap_or(SourceLookup::Here))
     }
 
-    async fn newer_at_source(
-        &self,
-        bucket: BucketId,
-        key: &str,
-        id: Option<&str>,
-    ) -> Result<Option<Version>> {
+    async fn look_up(&self, bucket: &Bucket, key: &str, id: Option<&str>) -> Result<SourceLookup> {
+        let found = |version| {
+            SourceLookup::Found(Box::new(Found {
+                bucket: bucket.clone(),
+                version,
+                first: None,
+                replication: None,
+                durable_in: Vec::new(),
+            }))
+        };
+        let bucket = bucket.id;
         let own = self.metadata.import_version(bucket, key, id).await?;
         if is_decided_here(&own, id) {
-            return Ok(None);
+            return Ok(SourceLookup::Here);
         }
         let source = self.source(bucket).await?;
         if own.version.is_some() && source.facts.is_switched {
-            return Ok(None);
+            return Ok(SourceLookup::Here);
         }
         // Releases before 0.13 recorded no address and served their copies without the source, which may be gone by now.
         let serves_without_source = own.version.is_some() && source.facts.url.is_none();
         let theirs = match source.find(key, id).await {
             Ok(Some(theirs)) => theirs,
+            Ok(None) if self.is_hidden(&source, &own).await? => return Ok(SourceLookup::Deleted),
             Err(error) if !serves_without_source => return Err(error),
-            Ok(None) | Err(_) => return Ok(None),
+            Ok(None) | Err(_) => return Ok(SourceLookup::Here),
         };
         if let Some(copy) = own.version.as_ref().filter(|it| is_same_write(it, &theirs)) {
-            return Ok(
-                (!own.is_overridden && self.has_newer_headers(copy, &theirs).await?)
-                    .then_some(theirs),
-            );
+            let is_newer = !own.is_overridden && self.has_newer_headers(copy, &theirs).await?;
+            return Ok(if is_newer {
+                found(theirs)
+            } else {
+                SourceLookup::Here
+            });
         }
         let known = self
             .metadata
             .import_version(bucket, key, Some(&theirs.version_id.0))
             .await?;
         if known.is_overridden || known.version.is_some_and(|it| !it.is_imported()) {
-            return Ok(None);
+            return Ok(SourceLookup::Here);
         }
         if let Some(copy) = &own.version
             && !is_newer(&source, key, &theirs, copy).await?
         {
-            return Ok(None);
+            // An older version is current there if the newer ones were deleted by their ids.
+            let is_uncovered = copy.version_id != theirs.version_id
+                && source.find(key, Some(&copy.version_id.0)).await?.is_none()
+                && self.is_hidden(&source, &own).await?;
+            return Ok(if is_uncovered {
+                found(theirs)
+            } else {
+                SourceLookup::Here
+            });
         }
-        // Reads continue while the database takes no writes. Without the record, a later write is reported as a conflict.
+        // Reads continue while the database takes no writes. Without the record, a later write may be reported as a conflict.
         if known.seen.is_none_or(|it| it.etag != theirs.etag)
             && let Err(error) = unless_ended(self.note_read(&theirs).await)
         {
@@ -128,7 +133,13 @@ impl Engine {
         if source.is_finishing {
             self.fetch_key(bucket, key, Mode::FETCH_ALL).boxed().await?;
         }
-        Ok(Some(theirs))
+        Ok(found(theirs))
+    }
+
+    /// Whether clients must not see a version that the source lacks.
+    async fn is_hidden(&self, source: &Source, own: &VersionState) -> Result<bool> {
+        let copies = Vec::from_iter(own.version.as_ref().filter(|_| !own.is_overridden));
+        Ok(!self.hidden_among(source, copies).boxed().await?.is_empty())
     }
 
     async fn has_newer_headers(&self, own: &Version, theirs: &Version) -> Result<bool> {

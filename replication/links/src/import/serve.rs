@@ -4,12 +4,13 @@ use std::ops::Range;
 
 use async_trait::async_trait;
 use holdfast_gateway::ops::Gateway;
-use holdfast_gateway::ops::transfer::{CopyUp, ImportSource};
-use holdfast_metadata::model::{Bucket, BucketId, Found, ListPage, ListQuery, ObjectPart, Version};
+use holdfast_gateway::ops::transfer::{CopyUp, ImportSource, SourceLookup};
+use holdfast_metadata::model::{Bucket, BucketId, ListPage, ListQuery, ObjectPart, Version};
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::{ObjectKey, VersionId};
 use holdfast_s3::op::ByteStream;
 
+use super::deleted::Disposal;
 use super::read_through::unless_ended;
 use super::sync_key::Mode;
 use crate::remote::Remotes;
@@ -22,7 +23,7 @@ impl ImportSource for Remotes {
         bucket: &Bucket,
         key: &ObjectKey,
         id: Option<&VersionId>,
-    ) -> Result<Option<Found>, S3Error> {
+    ) -> Result<SourceLookup, S3Error> {
         Ok(self.engine(gateway).find_at_source(bucket, key, id).await?)
     }
 
@@ -71,6 +72,14 @@ impl ImportSource for Remotes {
         match what {
             CopyUp::Current => engine.fetch_key(bucket, key, Mode::FETCH_CURRENT).await?,
             CopyUp::All => engine.fetch_key(bucket, key, Mode::FETCH_ALL).await?,
+            CopyUp::Deletes => {
+                engine
+                    .follow_deletes(bucket, key, Disposal::SetAside)
+                    .await?
+            }
+            CopyUp::DeletesBeforeReplace => {
+                engine.follow_deletes(bucket, key, Disposal::Remove).await?
+            }
             CopyUp::Labels(id) => drop(unless_ended(engine.refresh_labels(bucket, key, id).await)?),
             CopyUp::Seen(id) => drop(unless_ended(engine.note_change(bucket, key, id).await)?),
         }

@@ -1,7 +1,7 @@
 //! Reads the settings of a source bucket, and gives them to the bucket here at the start of its import.
 
 use holdfast_identity::limits::BUCKET_POLICY_BYTES;
-use holdfast_identity::{PolicyKind, minio_policy};
+use holdfast_identity::{PolicyKind, minio_habits, minio_policy};
 use holdfast_metadata::imports::{SeenSetting, SeenSettings};
 use holdfast_metadata::model::BucketId;
 use holdfast_s3_client::xml;
@@ -44,6 +44,14 @@ fn obstacle(name: &str, error: &TransferError) -> String {
     format!(
         "the setting {name} can't be imported ({error}): to go without it, add --skip-setting {name}"
     )
+}
+
+/// The first setting that kept an import from starting because Holdfast can't accept it.
+#[must_use]
+pub fn refused_setting(error: &TransferError) -> Option<&'static str> {
+    let text = error.to_string();
+    let mut names = SETTINGS.into_iter().map(|it| it.name);
+    names.find(|name| text.contains(&format!("the setting {name} can't be imported")))
 }
 
 impl Source {
@@ -129,6 +137,9 @@ impl Source {
                 None => return Ok(None),
             }
         }
+        if setting.name == "lifecycle" {
+            document = minio_habits::translate_lifecycle(&document);
+        }
         if setting.name == "object-lock"
             && (self.is_denied("retention").await? || self.is_denied("legal-hold").await?)
         {
@@ -196,6 +207,7 @@ impl Source {
             )));
         }
         let mut settings = Settings::default();
+        let is_unlike_source = !engine.gateway.is_like_minio() && self.is_minio().await?;
         for setting in self.imported_settings() {
             let name = setting.name;
             let checked = self.document(setting).await.and_then(|document| {
@@ -225,7 +237,7 @@ impl Source {
                 ));
             }
             let note = match (name, &document) {
-                ("cors", None) if self.is_minio().await? => Some(
+                ("cors", None) if is_unlike_source => Some(
                     "MinIO lets web pages of every origin send requests: if browsers use this bucket, give it a CORS rule",
                 ),
                 ("encryption", Some(it)) if it.contains("aws:kms") => Some(
@@ -239,7 +251,7 @@ impl Source {
             settings.notes.extend(note.map(str::to_owned));
             settings.documents.push((setting, document));
         }
-        if self.is_minio().await? {
+        if is_unlike_source {
             settings.notes.push("MinIO reads the key /a as a: if an application's keys begin with a slash, run Holdfast with --drop-leading-slashes".to_owned());
         }
         if self.is_denied("tagging").await? {

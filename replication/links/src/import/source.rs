@@ -18,9 +18,10 @@ use holdfast_s3_client::{
 };
 use http::Method;
 
+use super::identity::History;
 use crate::Engine;
 use crate::remote::{
-    Description, PARTS_AT_ONCE, Remote, Result, Transfer, TransferError, is_ambiguous,
+    Description, PARTS_AT_ONCE, Remote, Result, Transfer, TransferError, is_ambiguous, volume,
 };
 
 pub(super) const PAGE_LEN: usize = 1000;
@@ -38,8 +39,7 @@ pub(crate) struct Source {
     pub(super) is_finishing: bool,
     /// Whether an ETag that looks like an MD5 has to be that of the received bytes.
     pub(super) checks_etags: bool,
-    /// See [`Self::has_later_version_than`].
-    pub(super) witness: Arc<tokio::sync::OnceCell<Option<Version>>>,
+    pub(super) history: Arc<tokio::sync::OnceCell<History>>,
     pub(super) bucket: BucketId,
     pub(super) is_versioned: bool,
     /// Its listings are not in the order of their keys.
@@ -57,25 +57,49 @@ pub(crate) struct Source {
 }
 
 impl Engine {
-    /// `Changed` if the import has ended.
+    /// `Changed` if the import has ended, or if clients no longer need its source.
     pub(crate) async fn source(&self, bucket: BucketId) -> Result<Source> {
         let import = self.metadata.imports(Some(bucket)).await?.pop();
-        self.source_of(&import.ok_or(TransferError::Changed)?).await
+        let import = import.ok_or(TransferError::Changed)?;
+        match self.has_whole_volume(&import).await? {
+            true => Err(TransferError::Changed),
+            false => self.source_of(&import).await,
+        }
+    }
+
+    /// Whether the bucket was copied from MinIO's volume, and MinIO has not run since. Its files may be missing by now.
+    async fn has_whole_volume(&self, import: &Import) -> Result<bool> {
+        let facts = &import.job.source;
+        let (Some(known), Some(link), true) = (&facts.volume, &import.link, facts.is_switched)
+        else {
+            return Ok(false);
+        };
+        match self.remote(link).await.map(|it| it.volume.clone()) {
+            Err(TransferError::Refused(_)) => Ok(true),
+            Ok(Some(volume)) => Ok(!volume.recent_activity().await?.is_after(&known.activity)),
+            other => other.map(|_| false),
+        }
     }
 
     pub(crate) async fn source_of(&self, import: &Import) -> Result<Source> {
         let remote = self
             .remote(import.link.as_ref().ok_or(TransferError::Changed)?)
             .await?;
+        let mut facts = import.job.source.clone();
+        if let (Some(volume), Some(known)) = (&remote.volume, &facts.volume)
+            && volume.recent_activity().await?.is_after(&known.activity)
+        {
+            facts.forget_switch();
+        }
         Ok(Source {
             client: self.import_client(&remote.client).await?,
             remote,
             name: BucketName::parse(&import.name)?,
             remote_name: import.source_bucket().to_owned(),
-            facts: import.job.source.clone(),
+            facts,
             is_finishing: import.job.phase == ImportPhase::Finishing,
             checks_etags: true,
-            witness: Arc::default(),
+            history: Arc::default(),
             bucket: import.bucket,
             is_versioned: import.job.is_versioned,
             is_unsorted: import.job.is_unsorted,
@@ -123,6 +147,9 @@ impl Source {
     }
 
     pub(super) async fn list(&self, list: ListRequest<'_>, from: &Marker) -> Result<Page> {
+        if let Some(volume) = &self.remote.volume {
+            return volume.list(list, from).await;
+        }
         // SeaweedFS would list `a/b` as `a//b`.
         let mut folders = list.prefix.split('/').rev().skip(1);
         if self.is_unsorted && folders.any(|it| matches!(it, "" | "." | "..")) {
@@ -177,6 +204,10 @@ impl Source {
 
     /// All versions of a key, the newest first.
     pub(super) async fn versions_of(&self, key: &str) -> Result<Vec<Version>> {
+        if let Some(found) = &self.remote.volume {
+            let summaries = found.summaries(&self.remote_name, key).await?;
+            return Ok(self.versions(key, volume::listed(summaries, self.is_versioned)));
+        }
         let mut list = ListRequest {
             prefix: key,
             delimiter: self.is_unsorted.then_some("/"),
@@ -484,10 +515,25 @@ fn needs_customer_key(error: &Error) -> bool {
             .any(|it| text.contains(it))
 }
 
+fn message_of(error: Error) -> String {
+    match error {
+        Error::Status { message, .. } => message,
+        other => other.to_string(),
+    }
+}
+
 /// The failure to read a version that the source has listed.
 fn unreadable(error: Error) -> TransferError {
     match error.status() {
         Some(404) => TransferError::Changed,
+        Some(_) if error.code() == volume::UNSUPPORTED => TransferError::Local(S3Error::message(
+            ErrorCode::InvalidObjectState,
+            format!(
+                "It can't be read from MinIO's files: {}.",
+                message_of(error)
+            ),
+        )),
+        Some(_) if error.code() == volume::DAMAGED => TransferError::Refused(message_of(error)),
         Some(403) if error.code() == "InvalidObjectState" => {
             TransferError::Local(S3Error::message(
                 ErrorCode::InvalidObjectState,

@@ -6,9 +6,10 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use holdfast_gateway::request::Request;
 use holdfast_metadata::identity::BucketContext;
-use holdfast_metadata::imports::{ImportJob, ImportPhase, ImportProblem, Pass, SourceFacts};
+use holdfast_metadata::imports::{
+    ImportJob, ImportPhase, ImportProblem, Pass, SourceFacts, VolumeFacts,
+};
 use holdfast_metadata::model::{BucketId, Version};
-use holdfast_model::timestamp::Timestamp;
 use holdfast_s3::name::BucketName;
 use holdfast_s3_client::{ListRequest, Marker};
 use http::Method;
@@ -61,6 +62,11 @@ impl Source {
         remote: Arc<Remote>,
         options: &ImportOptions,
     ) -> Result<Self> {
+        if options.mirrors_back && remote.volume.is_some() {
+            return Err(TransferError::Refused(
+                "MinIO's volume is read-only, so it can't be a mirror: leave --mirror-back out, or import from a running MinIO".to_owned(),
+            ));
+        }
         let mut source = Self {
             client: engine.import_client(&remote.client).await?,
             remote,
@@ -74,7 +80,7 @@ impl Source {
             },
             is_finishing: false,
             checks_etags: true,
-            witness: Arc::default(),
+            history: Arc::default(),
             bucket: BucketId(0),
             is_versioned: false,
             is_unsorted: false,
@@ -95,19 +101,15 @@ impl Source {
                 "SeaweedFS skips keys when it lists versions page by page: import the current objects with --skip-setting versioning".to_owned(),
             ));
         }
-        let date_ms = head
-            .header("date")
-            .and_then(Timestamp::from_http_date)
-            .map_or(0, Timestamp::as_ms);
-        // The header has whole seconds.
-        source.began_ms = engine.metadata.now_ms().clamp(date_ms, date_ms + 999);
+        source.facts.clock_ahead_ms = source.read_clock_ahead_ms(&engine.metadata).await?;
+        source.began_ms = source.facts.source_time_ms(engine.metadata.now_ms());
         Ok(source)
     }
 
     async fn problem_of(&self, version: Version) -> Option<ImportProblem> {
         let read = async {
             let (description, _) = self.open(Method::HEAD, &version).await?;
-            if description.class.is_some_and(|it| it.is_archive()) {
+            if self.remote.volume.is_some() || description.class.is_some_and(|it| it.is_archive()) {
                 drop(self.read(&version, 0..version.size.min(1)).await?);
             }
             Ok(())
@@ -198,7 +200,15 @@ impl Engine {
             }
             source.facts.url = self.url_of(&link).await?;
             source.facts.created = source.read_created().await?;
-            source.facts.hides_keys = source.is_minio().await?;
+            match &source.remote.volume {
+                None => source.facts.hides_keys = source.is_minio().await?,
+                Some(volume) => {
+                    source.facts.volume = Some(VolumeFacts {
+                        activity: volume.activity().await?.stamp,
+                        ..VolumeFacts::default()
+                    });
+                }
+            }
             source.bucket = match &existing {
                 Some(found) => found.bucket.id,
                 None => {
@@ -228,6 +238,7 @@ impl Engine {
                 source: source.facts.clone(),
                 pass: Pass {
                     began_ms: self.metadata.now_ms(),
+                    is_after_switch: source.facts.volume.is_some(),
                     ..Pass::default()
                 },
             };

@@ -20,6 +20,7 @@ pub enum ImportStep {
         quick: bool,
     },
     Finish,
+    Release,
     Stop,
 }
 
@@ -35,11 +36,27 @@ impl Engine {
         let Some(phase) = next_phase(&import.name, import.job.phase, step)? else {
             return Ok(None);
         };
+        let missing_space = import
+            .job
+            .source
+            .volume
+            .as_ref()
+            .is_some_and(|it| it.missing_bytes > 0);
+        if missing_space && phase == ImportPhase::Verifying {
+            return Err(TransferError::Refused(format!(
+                "bucket {0} does not fit beside MinIO's files: add space and run `holdfast admin import sync {0}`, or move \
+                 it with `holdfast admin import release {0}`",
+                import.name
+            )));
+        }
         // An older release kept no record of the keys whose bytes differ.
         let has_unrecorded = import.job.source.url.is_none()
             && import.job.pass.is_deep
             && import.job.pass.tally.problems > 0;
         if let Some(link) = import.link.as_deref().filter(|_| !phase.is_detached()) {
+            if step == ImportStep::Release {
+                self.check_release(&import, link).await?;
+            }
             // An older release has started it.
             if import.job.source.url.is_none() {
                 import.job.source.hides_keys = self.source_of(&import).await?.is_minio().await?;
@@ -73,7 +90,33 @@ impl Engine {
         }
         job.pass.is_deep |= has_unrecorded;
         job.phase = phase;
+        if matches!(phase, ImportPhase::Counting | ImportPhase::Copying) {
+            self.plan_volume_copy(&mut import, step == ImportStep::Release)
+                .await?;
+        }
         Ok(Some(import))
+    }
+
+    /// A stopped MinIO has no clients, so each copy from its volume is after the switch. If it has run again, it
+    /// decides until that copy ends.
+    async fn plan_volume_copy(&self, import: &mut Import, releases: bool) -> Result<()> {
+        let job = &mut import.job;
+        let (Some(link), Some(facts)) = (&import.link, &mut job.source.volume) else {
+            return Ok(());
+        };
+        let Some(volume) = self.remote(link).await?.volume.clone() else {
+            return Ok(());
+        };
+        let activity = volume.activity().await?;
+        let has_run = activity.is_after(&facts.activity);
+        facts.activity = activity.stamp;
+        facts.released_ms = facts.released_ms.or(releases.then_some(job.pass.began_ms));
+        (job.pass.is_after_switch, job.pass.releases) = (true, releases);
+        match has_run {
+            true => job.source.forget_switch(),
+            false => job.source.is_switched = job.source.switched_ms.is_some(),
+        }
+        Ok(())
     }
 
     pub(super) async fn url_of(&self, link: &str) -> Result<Option<String>> {
@@ -96,15 +139,15 @@ fn next_phase(name: &str, now: ImportPhase, step: ImportStep) -> Result<Option<I
         )))
     };
     match (step, now) {
-        (ImportStep::Finish, Finished) => Ok(None),
-        (ImportStep::Finish, Locking) => Ok(Some(Locking)),
+        (ImportStep::Finish | ImportStep::Release, Finished) => Ok(None),
+        (ImportStep::Finish | ImportStep::Release, Locking) => Ok(Some(Locking)),
         (ImportStep::Stop, Locking) => {
             refuse("is applying object locks: wait until it has finished")
         }
         (ImportStep::Stop, _) => Ok(Some(Stopping)),
         (_, Locking | Finished | Stopping) => refuse("has ended"),
         (ImportStep::Sync { .. }, Counting) => Ok(Some(Counting)),
-        (ImportStep::Sync { .. }, _) => Ok(Some(Copying)),
+        (ImportStep::Sync { .. } | ImportStep::Release, _) => Ok(Some(Copying)),
         (_, Counting | Copying) => {
             refuse("is still copying: follow it with `holdfast admin import status --watch`")
         }

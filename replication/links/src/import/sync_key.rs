@@ -1,6 +1,7 @@
 //! Compares the versions of one key with the source's.
 //!
-//! A change on one side of a state that this store has seen is followed or kept. Everything else is a [`Finding`].
+//! A client's change here is kept, and other keys follow the source. A change there that is later than one here, or than
+//! the switch, is a [`Finding`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -8,13 +9,14 @@ use std::collections::{BTreeSet, HashMap};
 use futures::{FutureExt, TryStreamExt};
 use holdfast_metadata::foreign::ImportPlace;
 use holdfast_metadata::imports::{KeyState, Seen, Sighting};
-use holdfast_metadata::model::{RetentionMode, Version};
+use holdfast_metadata::model::Version;
 use holdfast_s3::checksum::ChecksumHasher;
 use holdfast_s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
 use http::Method;
 
 use super::choices::{Cause, Finding};
 use super::copy::Placement;
+use super::deleted::Disposal;
 use super::mirrored::is_unknown;
 use super::source::Source;
 use crate::Engine;
@@ -41,6 +43,12 @@ pub(super) struct Mode {
     pub(super) is_current_only: bool,
     /// Gives up noncurrent versions that can't be copied, so that the older ones arrive.
     pub(super) skips_refused: bool,
+    /// It runs for a pass over the whole bucket, not for a client's request or the mirror.
+    pub(super) is_pass: bool,
+    /// The key has a recorded conflict, which only a choice ends.
+    pub(super) is_disputed: bool,
+    /// A write to the source after the switch is a conflict, and is not copied.
+    pub(super) disputes_late_writes: bool,
 }
 
 impl Mode {
@@ -51,6 +59,9 @@ impl Mode {
         allows_empty: false,
         is_current_only: false,
         skips_refused: false,
+        is_pass: false,
+        is_disputed: false,
+        disputes_late_writes: false,
     };
     pub(super) const FETCH_CURRENT: Self = Self {
         is_current_only: true,
@@ -66,6 +77,7 @@ pub(super) const UNREADABLE: &str =
 pub(super) struct Comparison {
     pub(super) findings: Vec<Finding>,
     pub(super) removed: u64,
+    pub(super) set_aside: u64,
     /// The key is mirrored, and its current objects may differ.
     pub(super) needs_mirror: bool,
 }
@@ -98,7 +110,10 @@ impl KeySync<'_> {
             }
             let state = self.state().await?;
             let mut comparison = self
-                .attempt(&self.at_source(&state).await?, &state)
+                .attempt(
+                    &self.source.all_versions_of(self.key, &state).await?,
+                    &state,
+                )
                 .boxed()
                 .await?;
             if !comparison.findings.is_empty() {
@@ -120,40 +135,6 @@ impl KeySync<'_> {
         self.engine.key_state(self.source.bucket, self.key).await
     }
 
-    /// MinIO serves keys that it does not list. Of those, the current version and the known ids can be found.
-    async fn at_source(&self, state: &KeyState) -> Result<Vec<Version>> {
-        let mut versions = self.source.versions_of(self.key).await?;
-        if !versions.is_empty() {
-            return Ok(versions);
-        }
-        let imported = state.versions.iter().filter(|it| it.is_imported());
-        let imported: HashMap<_, _> = imported.map(|it| (&it.version_id.0, it)).collect();
-        let mut ids: BTreeSet<_> = imported.keys().copied().chain(state.seen.keys()).collect();
-        versions.extend(self.source.find(self.key, None).await?);
-        ids.retain(|id| {
-            self.source.is_versioned
-                && !id.is_empty()
-                && versions.iter().all(|it| it.version_id.0 != **id)
-        });
-        for id in ids {
-            versions.extend(self.source.find(self.key, Some(id)).await?);
-        }
-        for version in &mut versions {
-            if let Some(own) = imported
-                .get(&version.version_id.0)
-                .filter(|own| is_same_write(own, version))
-            {
-                version.last_modified_ms = own.last_modified_ms;
-            }
-        }
-        // Without the delete marker above it, an old version would become current here.
-        if versions.iter().all(|it| !it.is_current) {
-            versions.retain(|it| imported.contains_key(&it.version_id.0));
-        }
-        versions.sort_by_key(|it| Reverse((it.is_current, it.last_modified_ms)));
-        Ok(versions)
-    }
-
     async fn attempt(&self, at_source: &[Version], state: &KeyState) -> Result<Comparison> {
         let mut result = Comparison {
             findings: self
@@ -161,6 +142,7 @@ impl KeySync<'_> {
                 .chain(lost_and_changed(state))
                 .collect(),
             removed: 0,
+            set_aside: 0,
             needs_mirror: state.is_detached()
                 && (self.mode.depth > Depth::Listing
                     || current_etag(at_source) != current_etag(&state.versions)),
@@ -208,6 +190,13 @@ impl KeySync<'_> {
                 ..ImportPlace::default()
             };
             match self.difference(theirs, own, state, &place).await? {
+                Some(Cause::Outdated(_)) if self.is_late_write(theirs, own, state) => {
+                    result.findings.push(Finding {
+                        cause: Cause::AfterSwitch,
+                        version: theirs.clone(),
+                        own: own.cloned(),
+                    })
+                }
                 Some(Cause::Outdated(_)) if self.mode.repairs && !state.is_overridden(&id.0) => {
                     let is_copied = self.copy(theirs, state, place).boxed().await?;
                     if !is_copied {
@@ -226,22 +215,56 @@ impl KeySync<'_> {
             }
             beneath = Some(id.clone());
         }
-        for own in state
-            .unchanged_imports()
-            .filter(|it| here.contains_key(&it.version_id))
-        {
-            if self.mode.deletes && self.is_deleted(own).boxed().await? {
-                self.engine.metadata.retract_imported(own).await?;
-                result.removed += 1;
-            } else {
-                result.findings.push(Finding {
-                    cause: Cause::Absent,
-                    version: own.clone(),
-                    own: None,
-                });
-            }
+        // The oldest first, so that the newest is current in the bucket that keeps them.
+        let absent = state.versions.iter().rev().filter(|it| {
+            here.contains_key(&it.version_id)
+                && it.is_imported()
+                && !state.is_overridden(&it.version_id.0)
+        });
+        for own in absent.collect::<Vec<_>>() {
+            self.follow_delete(own, &mut result).boxed().await?;
         }
         Ok(result)
+    }
+
+    async fn follow_delete(&self, own: &Version, result: &mut Comparison) -> Result<()> {
+        let cause = match self.disposal_of(own).await? {
+            Disposal::Dispute => Cause::Absent,
+            _ if self.mode.is_disputed && !self.mode.deletes => Cause::Absent,
+            _ if !self.mode.deletes => Cause::Deleted,
+            disposal => match self.engine.dispose_of(self.source, own, disposal).await {
+                Ok(()) => {
+                    result.removed += 1;
+                    result.set_aside +=
+                        u64::from(disposal == Disposal::SetAside && !own.is_delete_marker);
+                    return Ok(());
+                }
+                Err(error) if error.is_transient() => return Err(error),
+                Err(error) => {
+                    tracing::warn!(%error, bucket = self.source.name.as_str(), key = self.key, "an import keeps a version that its source lacks");
+                    Cause::Absent
+                }
+            },
+        };
+        result.findings.push(Finding {
+            cause,
+            version: own.clone(),
+            own: None,
+        });
+        Ok(())
+    }
+
+    /// Whether a client wrote `theirs` after the switch, to a key that no client has changed here.
+    fn is_late_write(&self, theirs: &Version, own: Option<&Version>, state: &KeyState) -> bool {
+        let facts = &self.source.facts;
+        self.mode.disputes_late_writes
+            && facts.is_switched
+            && facts
+                .switched_ms
+                .is_some_and(|ms| theirs.last_modified_ms > ms)
+            && own.is_none_or(|it| listed_fields(it) != listed_fields(theirs))
+            && state.overrides.is_empty()
+            && state.versions.first().is_none_or(Version::is_imported)
     }
 
     /// Returns false if the version was given up.
@@ -273,7 +296,7 @@ impl KeySync<'_> {
         }
     }
 
-    /// The source's objects that a client's change here hides, although this store never saw them.
+    /// The source's objects that a client's change here hides, although they are later and this store never saw them.
     fn hidden_writes(
         &self,
         at_source: &[Version],
@@ -299,6 +322,7 @@ impl KeySync<'_> {
                 None => theirs.last_modified_ms <= self.source.began_ms,
             };
             !is_seen
+                && !self.is_superseded(theirs, state)
                 && !theirs.is_delete_marker
                 && !state.is_detached()
                 && current_etag(&state.versions) != Some(&theirs.etag)
@@ -316,14 +340,17 @@ impl KeySync<'_> {
             })
     }
 
-    /// Whether a client has deleted the version at the source. One under COMPLIANCE retention can only have been lost.
-    async fn is_deleted(&self, own: &Version) -> Result<bool> {
-        let retention = self.engine.labels_of(own).await?.lock.retention;
-        let is_retained = retention.is_some_and(|it| {
-            it.mode == RetentionMode::Compliance && it.until_ms > self.engine.metadata.now_ms()
-        });
-        Ok(!is_retained
-            && (self.mode.allows_empty || self.source.has_later_version_than(own).await?))
+    /// Whether a client wrote or deleted the key here after `theirs` was written, which was before the switch.
+    fn is_superseded(&self, theirs: &Version, state: &KeyState) -> bool {
+        let id = &theirs.version_id;
+        let changed_ms = match state.versions.first().filter(|it| !it.is_imported()) {
+            Some(written) => Some(written.last_modified_ms),
+            // An override beside a copy is a change of its tags or lock.
+            None if state.versions.iter().any(|it| it.version_id == *id) => None,
+            None => state.overrides.get(&id.0).copied(),
+        };
+        let until_ms = changed_ms.map(|ms| self.source.facts.superseded_until_ms(ms));
+        !self.mode.is_disputed && Some(theirs.last_modified_ms) <= until_ms
     }
 
     async fn difference(
@@ -448,6 +475,45 @@ impl KeySync<'_> {
             description,
             difference.or(lacks_key.then_some("it is not encrypted with the bucket's KMS key")),
         ))
+    }
+}
+
+impl Source {
+    /// Like [`Self::versions_of`], also for a key that MinIO serves but does not list. Of that,
+    /// the current version and the known ids can be found.
+    pub(super) async fn all_versions_of(
+        &self,
+        key: &str,
+        state: &KeyState,
+    ) -> Result<Vec<Version>> {
+        let mut versions = self.versions_of(key).await?;
+        if !versions.is_empty() {
+            return Ok(versions);
+        }
+        let imported = state.versions.iter().filter(|it| it.is_imported());
+        let imported: HashMap<_, _> = imported.map(|it| (&it.version_id.0, it)).collect();
+        let mut ids: BTreeSet<_> = imported.keys().copied().chain(state.seen.keys()).collect();
+        versions.extend(self.find(key, None).await?);
+        ids.retain(|id| {
+            self.is_versioned && !id.is_empty() && versions.iter().all(|it| it.version_id.0 != **id)
+        });
+        for id in ids {
+            versions.extend(self.find(key, Some(id)).await?);
+        }
+        for version in &mut versions {
+            if let Some(own) = imported
+                .get(&version.version_id.0)
+                .filter(|own| is_same_write(own, version))
+            {
+                version.last_modified_ms = own.last_modified_ms;
+            }
+        }
+        // Without the delete marker above it, an old version would become current here.
+        if versions.iter().all(|it| !it.is_current) {
+            versions.retain(|it| imported.contains_key(&it.version_id.0));
+        }
+        versions.sort_by_key(|it| Reverse((it.is_current, it.last_modified_ms)));
+        Ok(versions)
     }
 }
 

@@ -2,8 +2,10 @@
 
 use futures::FutureExt;
 use holdfast_metadata::MetadataError;
+use holdfast_metadata::imports::Import;
 use holdfast_metadata::links::Receipt;
 use holdfast_metadata::model::{Version, Versioning};
+use uuid::Uuid;
 
 use super::current::Dispute;
 use super::observe::{Lookup, Observed};
@@ -18,7 +20,7 @@ impl Visit<'_> {
         if !bucket.mode.is_importing() {
             return Ok(true);
         }
-        if !self.queued.is_changed {
+        if !self.queued.is_changed() {
             let state = match self.metadata().import_states(bucket.id, &[self.key]).await {
                 Err(MetadataError::SourceChanged) => return Ok(true),
                 states => states?.pop_first().unwrap_or_default().1,
@@ -45,7 +47,7 @@ impl<'a> Reconciler<'a> {
     pub(super) async fn mirror(&mut self) -> Result<()> {
         let current = self.versions.last();
         let is_untouched =
-            !self.visit.queued.is_changed && current.is_none_or(Version::is_imported);
+            !self.visit.queued.is_changed() && current.is_none_or(Version::is_imported);
         if is_untouched && self.visit.may_hit_another_key() {
             return Ok(());
         }
@@ -115,11 +117,41 @@ impl<'a> Reconciler<'a> {
         {
             return self.adopt_current(current, there, base.as_ref()).await;
         }
-        if base.is_none() && self.was_visible(there).await? {
+        if base.is_none() && (self.was_visible(there).await? || self.is_superseded(there).await?) {
             self.save(vec![(Receipt::SEEN, Some(there.receipt.clone()))])
                 .await?;
         }
         Ok(())
+    }
+
+    /// Whether a client's write or delete here came after the object, which is from before the switch.
+    async fn is_superseded(&self, there: &Observed) -> Result<bool> {
+        let is_about_source =
+            |uid: &Uuid| [Receipt::SEEN, Receipt::READ, Receipt::IN_FLIGHT].contains(uid);
+        // An object there is later than every version that the mirror has sent.
+        let has_sent = self.receipts.keys().any(|uid| {
+            let is_copy = self
+                .versions
+                .iter()
+                .any(|it| it.uid == *uid && it.is_imported());
+            !is_about_source(uid) && !is_copy
+        });
+        let is_written = self.versions.last().is_none_or(|it| !it.is_imported());
+        let (Some(changed_ms), true) = (self.visit.queued.changed_ms, is_written && !has_sent)
+        else {
+            return Ok(false);
+        };
+        let to = self.visit.to;
+        if self.report.has_record() || to.shown_until_ms().await?.is_none() {
+            return Ok(false);
+        }
+        let until_ms = to
+            .import()
+            .await?
+            .job
+            .source
+            .superseded_until_ms(changed_ms);
+        self.visit.is_from_before(there, until_ms).await
     }
 
     /// Whether a client has read the object here, or the import has shown it from its start.
@@ -135,27 +167,29 @@ impl<'a> Reconciler<'a> {
         if self.receipts.keys().any(|uid| *uid != Receipt::IN_FLIGHT) {
             return Ok(false);
         }
-        let to = self.visit.to;
-        match to
-            .shown_until_ms
-            .get_or_try_init(|| to.read_shown_until_ms())
-            .await?
-        {
-            Some(at_ms) => self.visit.is_from_before(there, *at_ms).await,
+        match self.visit.to.shown_until_ms().await? {
+            Some(at_ms) => self.visit.is_from_before(there, at_ms).await,
             None => Ok(false),
         }
     }
 }
 
 impl OpenRoute {
+    async fn import(&self) -> Result<Import> {
+        let imports = self.engine.metadata.imports(Some(self.route.bucket));
+        imports.await?.pop().ok_or(TransferError::Changed)
+    }
+
+    /// When the import began, by the source's clock. `None` if the source may be another bucket by now.
+    async fn shown_until_ms(&self) -> Result<Option<u64>> {
+        let read = self
+            .shown_until_ms
+            .get_or_try_init(|| self.read_shown_until_ms());
+        read.await.copied()
+    }
+
     async fn read_shown_until_ms(&self) -> Result<Option<u64>> {
-        let import = self
-            .engine
-            .metadata
-            .imports(Some(self.route.bucket))
-            .await?
-            .pop();
-        let mut import = import.ok_or(TransferError::Changed)?;
+        let mut import = self.import().await?;
         // A finished import no longer names its link.
         import.link.clone_from(&self.route.plan.destination.link);
         let is_same_bucket = !self

@@ -5,6 +5,7 @@ mod error;
 mod limitations;
 mod line;
 mod local;
+pub(crate) mod volume;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,7 +31,10 @@ pub(crate) use self::error::retrying;
 use self::limitations::Limitations;
 use self::line::Line;
 pub(crate) use self::line::Transfer;
+use self::volume::MinioVolume;
+pub use self::volume::{NO_KMS_KEY, is_volume};
 use crate::Engine;
+use crate::import::SpaceLedger;
 
 pub(crate) type Result<T> = std::result::Result<T, TransferError>;
 
@@ -51,6 +55,8 @@ pub struct Remote {
     pub(crate) parallel: usize,
     pub(crate) line: Arc<Line>,
     pub(crate) limitations: Limitations,
+    /// Set if the store is the folders of a stopped MinIO.
+    pub(crate) volume: Option<MinioVolume>,
     /// `None` within this process.
     transport: Option<Arc<HttpTransport>>,
     bandwidth: Option<Arc<Mutex<TokenBucket>>>,
@@ -68,6 +74,7 @@ pub(crate) struct Remotes {
     own_id: Arc<OnceCell<String>>,
     /// Gets the requests of all links, instead of their addresses.
     stand_in: Option<Client>,
+    pub(crate) space: Arc<SpaceLedger>,
 }
 
 impl Remotes {
@@ -76,6 +83,7 @@ impl Remotes {
             open: Arc::default(),
             own_id: Arc::default(),
             stand_in,
+            space: Arc::default(),
         }
     }
 }
@@ -85,6 +93,14 @@ impl Remote {
     #[boxed]
     pub async fn open(settings: LinkSettings, secret: String) -> Result<Arc<Self>> {
         let open = move || {
+            if is_volume(&settings.url) {
+                let volume = MinioVolume::open(&settings.url, &secret)?;
+                let client = Client::new(volume.clone());
+                return Ok(Arc::new(Self {
+                    volume: Some(volume),
+                    ..Self::new(client, settings.parallel, settings.bytes_per_second)
+                }));
+            }
             let transport = HttpTransport::new(&Endpoint {
                 url: &settings.url,
                 allowance: Allowance {
@@ -119,6 +135,7 @@ impl Remote {
             line: Line::new(),
             limitations: Limitations::default(),
             transport: None,
+            volume: None,
         }
     }
 
@@ -147,7 +164,7 @@ impl Remote {
     /// A proxy may replace `Server`, so MinIO's own header for errors counts too. Only `true` is remembered, because
     /// a proxy's own error page says nothing.
     pub(crate) async fn is_minio(&self, client: &Client, bucket: &str) -> Result<bool> {
-        if self.seen_as_minio.initialized() {
+        if self.volume.is_some() || self.seen_as_minio.initialized() {
             return Ok(true);
         }
         let is_minio = match client

@@ -170,6 +170,24 @@ async fn tags_survive_a_rollback_of_the_source() {
 }
 
 #[tokio::test]
+async fn clients_that_move_once_see_one_store_and_cause_no_conflict() {
+    let first = setting("HOLDFAST_SEED").unwrap_or(0);
+    for seed in first..first + setting("HOLDFAST_LINK_MODEL_SEEDS").unwrap_or(8) {
+        let setup = Setup {
+            kind: [Kind::Import, Kind::Mirror][seed as usize % 2],
+            is_versioned: seed % 4 >= 2,
+        };
+        if let Err(failure) = World::new(setup)
+            .await
+            .play_move(&steps::draw_move(seed))
+            .await
+        {
+            panic!("{setup:?}, HOLDFAST_SEED={seed}: {failure}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn import_without_versions() {
     check(Kind::Import, false, &[]).await;
 }

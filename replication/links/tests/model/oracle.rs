@@ -29,6 +29,8 @@ pub(crate) struct Contents {
     /// With their ids, the newest first. A delete marker has no object.
     pub(crate) versions: BTreeMap<Key, Vec<(String, Option<Object>)>>,
     pub(crate) rule: Option<String>,
+    /// The bodies in the bucket for objects that the source of an import has deleted or lost.
+    pub(crate) set_aside: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -173,7 +175,11 @@ impl Oracle {
             own.facts(),
             Vec::from_iter(own.current(key).map(|it| &it.body)),
         );
-        if side == Here && self.may_show_source(key) {
+        // Until the switch, the later of two writes decides, also if its client could not see the other.
+        let is_later_write = self.is_importing()
+            && !self.history.is_switched
+            && matches!(change, Change::Put | Change::Delete);
+        if side == Here && (self.may_show_source(key) || is_later_write) {
             facts.extend(self.contents[1].facts());
             targets.extend(self.contents[1].current(key).map(|it| &it.body));
         } else if side == Here
@@ -282,7 +288,9 @@ impl Oracle {
             // Between Holdfasts the later write becomes current, and the other stays beneath it.
             let is_exempt = fact.aspect == Aspect::IsCurrent && self.setup.kind == Kind::Replicas;
             ensure!(
-                is_exempt || self.is_given_up(&fact),
+                is_exempt
+                    || self.is_given_up(&fact)
+                    || self.contents[0].set_aside.contains(&fact.body),
                 "gone from both stores: {fact:?}"
             );
         }

@@ -86,6 +86,34 @@ pub(crate) enum Step {
     Finish,
 }
 
+/// Clients use the source, and from some step on only this store. Nothing goes back in time.
+pub(crate) fn draw_move(seed: u64) -> Vec<Step> {
+    let random = &mut Random::new(seed);
+    let (changes, moved_at) = (
+        [Change::Put, Change::Put, Change::Delete],
+        10 + random.below(15) as usize,
+    );
+    let mut steps = Vec::from(KEYS.map(|it| Step::Client(Side::There, it, Change::Put)));
+    steps.push(Step::Start);
+    while steps.len() < STEPS {
+        let (key, has_moved) = (*random.pick(&KEYS), steps.len() >= moved_at);
+        steps.push(match random.below(10) {
+            0..5 => Step::Client(
+                if has_moved { Side::Here } else { Side::There },
+                key,
+                *random.pick(&changes),
+            ),
+            5..8 => Step::Read(key),
+            _ => Step::Sync {
+                deep: random.percent(30),
+                delete: random.percent(50),
+                switched: has_moved && random.percent(20),
+            },
+        });
+    }
+    steps
+}
+
 pub(crate) fn draw(setup: Setup, seed: u64) -> Vec<Step> {
     use Change::{Delete, DeleteVersion, Hold, Put, Retain, Tag};
     use Side::{Here, There};

@@ -377,6 +377,19 @@ impl Store {
                 .or_default()
                 .push((version.version_id.0, object));
         }
+        let set_aside = holdfast_links::set_aside_bucket(BUCKET, self.bucket);
+        if let Ok(bucket) = self.metadata().bucket(&set_aside).await {
+            let query = ListQuery {
+                bucket: bucket.id,
+                ..query
+            };
+            for entry in self.metadata().list_versions(&query).await.unwrap().entries {
+                let is_it = |body: &&String| matches!(&entry, ListEntry::Version(it) if it.etag == hex::encode(Md5::digest(body)));
+                contents
+                    .set_aside
+                    .extend(self.bodies.values().find(is_it).cloned());
+            }
+        }
         contents.rule = match self.send(Method::GET, "", &[("lifecycle", "")], "").await {
             Err(error) if error.status() == Some(404) => None,
             document => Element::parse(document.unwrap().as_bytes())

@@ -1,6 +1,6 @@
 //! Carries out steps on two stores, in place of clients, operators and workers, and shows each result to the oracle.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,6 +102,60 @@ impl World {
             store.stop().await;
         }
         result
+    }
+
+    /// Clients that move once see one store, and cause no conflict.
+    pub(crate) async fn play_move(&mut self, steps: &[Step]) -> Checked {
+        let mut objects = BTreeMap::new();
+        let last_sync = Step::Sync {
+            deep: false,
+            delete: true,
+            switched: true,
+        };
+        for &step in steps
+            .iter()
+            .chain(&[last_sync, Step::Finish])
+            .chain(&KEYS.map(Step::Read))
+        {
+            self.step(step).await?;
+            let get = async |key, query| self.stores[0].send(Method::GET, key, query, "").await;
+            match step {
+                Step::Client(_, key, Change::Put) => drop(objects.insert(key, self.value())),
+                Step::Client(_, key, _) => drop(objects.remove(key)),
+                Step::Read(key) => {
+                    let (body, listing) = (
+                        get(key, &[]).await.ok(),
+                        get("", &[("list-type", "2")]).await.unwrap(),
+                    );
+                    ensure!(
+                        body.as_ref() == objects.get(key),
+                        "{key} is {body:?} after {:#?}",
+                        self.done
+                    );
+                    let is_listed = |it: &Key| listing.contains(&format!("<Key>{it}</Key>"));
+                    ensure!(
+                        KEYS.iter()
+                            .all(|it| is_listed(it) == objects.contains_key(it)),
+                        "{listing} after {:#?}",
+                        self.done
+                    );
+                }
+                _ if self.setup.kind == Kind::Mirror && self.route().await.is_some() => {
+                    self.step(Step::Send).await?
+                }
+                _ => {}
+            }
+        }
+        let open = self.open_differences().await;
+        for store in &self.stores {
+            store.stop().await;
+        }
+        ensure!(
+            self.oracle.history.is_finished && open.is_empty(),
+            "{open:?} after {:#?}",
+            self.done
+        );
+        Ok(())
     }
 
     /// Whatever has happened, an operator can get to the end. Some differences allow only one choice.

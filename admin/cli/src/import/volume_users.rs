@@ -1,0 +1,125 @@
+//! The users of MinIO's volume, for the start of `holdfast server`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::iam::changes::IamRequest;
+use holdfast_admin_api::iam::entities::EntityKind;
+use holdfast_identity::PolicyKind;
+use holdfast_identity::minio_policy::translate;
+use holdfast_minio::Volume;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use super::ImportIamArgs;
+use super::iam::{self, ORIGIN};
+use super::minio_export::{Export, Key, User};
+use crate::Admin;
+use crate::snapshots::text::printable;
+
+impl Admin {
+    /// Imports the identities. If MinIO `has_run` since, it instead disables the keys that MinIO has changed or deleted.
+    /// `key_rights` remembers each key's rights for that. Returns a line for each entry that needs the operator, and the
+    /// number of changes that an import makes.
+    pub async fn import_identities(
+        &self,
+        volume: &Volume,
+        root_user: Option<&str>,
+        has_run: bool,
+        key_rights: &mut BTreeMap<String, String>,
+    ) -> anyhow::Result<(Vec<String>, u64)> {
+        let mut export = Export::of_volume(volume, root_user)?;
+        export.grant_root_rights_if_used(root_user)?;
+        let mut lines = match has_run {
+            true => self.disable_changed_keys(&export, key_rights).await?,
+            false => Vec::new(),
+        };
+        *key_rights = keys(&export)
+            .map(|(id, (user, key))| (id.clone(), rights(&export, user, key)))
+            .collect();
+        let args = ImportIamArgs {
+            file: PathBuf::new(),
+            dry_run: has_run,
+            root_user: None,
+            account: None,
+        };
+        let report = iam::import(self, &args, &export).await?;
+        lines.extend(
+            report
+                .skipped
+                .iter()
+                .map(|it| printable(&format!("{}: {}", it.entry, it.text))),
+        );
+        Ok((lines, report.changes))
+    }
+
+    async fn disable_changed_keys(
+        &self,
+        export: &Export,
+        known: &BTreeMap<String, String>,
+    ) -> anyhow::Result<Vec<String>> {
+        let (now, mut lines) = (BTreeMap::from_iter(keys(export)), Vec::new());
+        for user in self.all_entities(EntityKind::User, None).await?.entities {
+            let here = self
+                .fetch(api::ListIamKeys::new().user(Some(&user.name)).request())
+                .await?
+                .keys;
+            for id in here
+                .into_iter()
+                .filter(|it| it.state == "enabled" && it.description.starts_with(ORIGIN))
+                .map(|it| it.access_key)
+            {
+                let is_changed = match (known.get(&id), now.get(&id)) {
+                    (None, _) => false,
+                    (Some(_), None) => true,
+                    (Some(before), Some((user, key))) => {
+                        *before != rights(export, user, key)
+                            || self.client.is_secret_wrong(&id, &key.secret_key).await
+                    }
+                };
+                if is_changed {
+                    lines.push(printable(&format!(
+                        "key {id}: MinIO has changed or deleted it, so it is disabled here. To take the change over, delete user {} \
+                         with its keys and policies, and run `holdfast admin import iam`",
+                        user.name
+                    )));
+                    self.fetch(
+                        api::ChangeIam::new().with(&IamRequest::DisableKey { access_key: id }),
+                    )
+                    .await?;
+                }
+            }
+        }
+        Ok(lines)
+    }
+}
+
+fn keys(export: &Export) -> impl Iterator<Item = (&String, (&User, &Key))> {
+    let users = export.users.values();
+    users.flat_map(|user| user.keys.iter().map(move |(id, key)| (id, (user, key))))
+}
+
+/// A digest of everything but the secret that decides a key's requests. The rewrite sorts the lists that MinIO shuffles.
+fn rights(export: &Export, user: &User, key: &Key) -> String {
+    let sorted = |policy: &Value| {
+        translate(policy, PolicyKind::Identity, usize::MAX)
+            .ok()
+            .map(|it| it.document)
+    };
+    let of_groups = user
+        .groups
+        .iter()
+        .filter_map(|it| export.groups.get(it))
+        .flat_map(|it| &it.policies);
+    let names = user.policies.iter().chain(of_groups);
+    let policies = Vec::from_iter(names.filter_map(|it| export.policies.get(it)).map(sorted));
+    let all = json!([
+        policies,
+        key.policy().map(sorted),
+        key.expiration,
+        user.is_disabled || key.is_disabled()
+    ]);
+    hex::encode(&Sha256::digest(all.to_string())[..8])
+}

@@ -1,0 +1,82 @@
+//! The bucket policies of `mc anonymous set`, which Bitnami's `MINIO_DEFAULT_BUCKETS` names too.
+
+use anyhow::bail;
+use holdfast_identity::arn;
+use serde_json::{Value, json};
+
+/// The policy that gives everyone `access` to a bucket. `None` for a private one.
+pub fn bucket_policy(name: &str, access: &str) -> anyhow::Result<Option<String>> {
+    let statements = statements(name, "", access)?;
+    Ok((!statements.is_empty()).then(|| document(&statements)))
+}
+
+pub(super) fn document(statements: &[Value]) -> String {
+    json!({"Version": "2012-10-17", "Statement": statements}).to_string()
+}
+
+/// The statements for the keys that begin with `prefix`.
+pub(super) fn statements(name: &str, prefix: &str, access: &str) -> anyhow::Result<Vec<Value>> {
+    let rights: &[Rights] = match access {
+        "" | "none" | "private" => return Ok(Vec::new()),
+        "download" => &[DOWNLOAD],
+        "upload" => &[UPLOAD],
+        "public" => &[DOWNLOAD, UPLOAD],
+        _ => bail!("write none, download, upload or public"),
+    };
+    let allow = |actions: Vec<&str>, resource: String| json!({"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": actions, "Resource": [resource]});
+    let on_bucket = rights
+        .iter()
+        .map(|it| it.on_bucket)
+        .chain(["s3:GetBucketLocation"]);
+    let on_objects = rights.iter().flat_map(|it| it.on_objects).copied();
+    let mut on_bucket = allow(on_bucket.collect(), arn::bucket(name));
+    if !prefix.is_empty() {
+        on_bucket["Condition"] = json!({"StringEquals": {"s3:prefix": [prefix]}});
+        on_bucket["Action"] = rights
+            .iter()
+            .map(|it| it.on_bucket)
+            .filter(|it| *it == DOWNLOAD.on_bucket)
+            .collect();
+    }
+    let on_objects = allow(
+        on_objects.collect(),
+        arn::object(name, &format!("{prefix}*")),
+    );
+    Ok([on_bucket, on_objects]
+        .into_iter()
+        .filter(|it| it["Action"] != json!([]))
+        .collect())
+}
+
+/// Whether [`statements`] or MinIO's `mc` could have written this one for the prefix.
+pub(super) fn is_for(statement: &Value, name: &str, prefix: &str) -> bool {
+    let is_only = |list: &Value, text: &str| *list == text || *list == json!([text]);
+    let (resource, condition) = (&statement["Resource"], &statement["Condition"]);
+    let is_listing = match prefix {
+        "" => condition.is_null(),
+        _ => is_only(&condition["StringEquals"]["s3:prefix"], prefix),
+    };
+    statement["Effect"] == "Allow"
+        && (statement["Principal"] == "*" || is_only(&statement["Principal"]["AWS"], "*"))
+        && (is_only(resource, &arn::object(name, &format!("{prefix}*")))
+            || is_listing && is_only(resource, &arn::bucket(name)))
+}
+
+struct Rights {
+    on_bucket: &'static str,
+    on_objects: &'static [&'static str],
+}
+
+const DOWNLOAD: Rights = Rights {
+    on_bucket: "s3:ListBucket",
+    on_objects: &["s3:GetObject"],
+};
+const UPLOAD: Rights = Rights {
+    on_bucket: "s3:ListBucketMultipartUploads",
+    on_objects: &[
+        "s3:AbortMultipartUpload",
+        "s3:DeleteObject",
+        "s3:ListMultipartUploadParts",
+        "s3:PutObject",
+    ],
+};

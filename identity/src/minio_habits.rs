@@ -1,0 +1,219 @@
+//! The table of MinIO's habits: what Holdfast translates, ignores or refuses.
+//!
+//! `holdfast server` consults its variables, the gateway its implied rights, the policy checker its actions, and the
+//! importer its policy and lifecycle rules. A protection is translated or refused, and never ignored.
+
+use self::Treatment::{Ignored, Protection, Refused, Translated};
+use crate::action_matches;
+
+/// What `holdfast server` does with a variable, or with the same setting in MinIO's volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Treatment {
+    /// It has the same effect here.
+    Translated,
+    /// The same for a protection. The text names the consequence for a store that lacks it.
+    Protection(&'static str),
+    /// A protection that can't be translated. The text names the consequence of going without it.
+    Refused(&'static str),
+    /// It protects nothing, and causes a warning.
+    Ignored,
+}
+
+/// A pattern of names, the value that needs no treatment, and the treatment of all others. The first match counts.
+#[rustfmt::skip]
+const VARIABLES: &[(&str, &str, Treatment)] = &[
+    ("MINIO_ROOT_USER*", "", Translated),
+    ("MINIO_ROOT_PASSWORD*", "", Translated),
+    ("MINIO_ACCESS_KEY", "", Translated),
+    ("MINIO_ACCESS_KEY_FILE", "", Translated),
+    ("MINIO_SECRET_KEY", "", Translated),
+    ("MINIO_SECRET_KEY_FILE", "", Translated),
+    ("MINIO_SITE_REGION", "", Translated),
+    ("MINIO_REGION", "", Translated),
+    ("MINIO_REGION_NAME", "", Translated),
+    ("MINIO_DOMAIN", "", Translated),
+    ("MINIO_VOLUMES", "", Translated),
+    ("MINIO_DEFAULT_BUCKETS", "", Translated),
+    ("MINIO_ADDRESS", "", Translated),
+    ("MINIO_CONSOLE_ADDRESS", "", Translated),
+    ("MINIO_SERVER_URL", "", Translated),
+    ("MINIO_API_PORT_NUMBER", "", Translated),
+    ("MINIO_CONSOLE_PORT_NUMBER", "", Translated),
+    ("MINIO_CONFIG_ENV_FILE", "config.env", Protection("The settings in that file have no effect.")),
+    ("MINIO_DATA_DIR", "", Protection("The objects are not in that folder, and may be lost with the container.")),
+    ("MINIO_CERTS_DIR", "", Protection("Objects and sign-ins cross the network unencrypted.")),
+    ("MINIO_SCHEME", "http", Protection("Objects and sign-ins cross the network unencrypted.")),
+    ("MINIO_BROWSER", "on", Protection("The console is on.")),
+    ("MINIO_API_CORS_ALLOW_ORIGIN", "*", Protection("Web pages of every origin may send requests.")),
+    ("MINIO_KMS_AUTO_ENCRYPTION", "off", Protection("Uploads that don't ask for encryption are stored unencrypted.")),
+    ("MINIO_KMS_SECRET_KEY_FILE", "kms_master_key", Protection("The master key is stored beside the objects.")),
+    ("MINIO_KMS_SECRET_KEY", "", Protection("The master key is stored beside the objects.")),
+    ("MINIO_STORAGE_CLASS_STANDARD", "", Protection("Objects may have less parity than that.")),
+    ("MINIO_KMS_KES_ENDPOINT", "off", Refused("The master key is stored beside the objects, unless encryption.md's settings give one.")),
+    ("MINIO_KMS_SERVER", "off", Refused("The master key is stored beside the objects, unless encryption.md's settings give one.")),
+    ("MINIO_POLICY_PLUGIN_URL", "off", Refused("Policies decide all requests, and the plugin is never asked.")),
+    ("MINIO_POLICY_OPA_URL", "off", Refused("Policies decide all requests, and the plugin is never asked.")),
+    ("MINIO_AUDIT_*_ENABLE*", "off", Refused("No audit log is kept, unless the section [audit] of the configuration names one.")),
+    ("MINIO_API_ROOT_ACCESS", "on", Refused("The root key works.")),
+    ("MINIO_WORM", "off", Refused("Objects can be changed, unless their bucket has object lock.")),
+];
+
+/// Returns whether a switch is on, by the words that MinIO accepts.
+#[must_use]
+pub fn switch(value: &str) -> Option<bool> {
+    match &*value.trim().to_ascii_lowercase() {
+        "on" | "true" | "t" | "1" | "yes" | "enabled" => Some(true),
+        "off" | "false" | "f" | "0" | "no" | "disabled" => Some(false),
+        _ => None,
+    }
+}
+
+/// The treatment of a variable with this value, and the value that needs none.
+#[must_use]
+pub fn variable(name: &str, value: &str) -> (Treatment, &'static str) {
+    let Some(&(_, neutral, treatment)) = VARIABLES.iter().find(|it| action_matches(it.0, name))
+    else {
+        return (Ignored, "");
+    };
+    let is_neutral =
+        value == neutral || switch(value).is_some() && switch(value) == switch(neutral);
+    (if is_neutral { Translated } else { treatment }, neutral)
+}
+
+/// The operations for which MinIO demands no right to the action, where AWS does. A Deny of it still applies here.
+const IMPLIED_RIGHTS: [(&str, &[&str]); 6] = [
+    ("s3:PutObjectTagging", UPLOADS),
+    // Only where the ACL is ignored.
+    ("s3:PutObjectAcl", UPLOADS),
+    ("s3:GetObjectTagging", &["CopyObject"]),
+    ("s3:GetObjectVersionTagging", &["CopyObject"]),
+    // The list then has the buckets that the caller may list or locate.
+    ("s3:ListAllMyBuckets", &["ListBuckets"]),
+    // To learn that the object does not exist.
+    (
+        "s3:ListBucket",
+        &[
+            "GetObject",
+            "HeadObject",
+            "GetObjectAttributes",
+            "GetObjectTagging",
+            "CopyObject",
+            "UploadPartCopy",
+        ],
+    ),
+];
+const UPLOADS: &[&str] = &[
+    "PutObject",
+    "PostObject",
+    "CopyObject",
+    "CreateMultipartUpload",
+    "UploadPart",
+    "UploadPartCopy",
+    "CompleteMultipartUpload",
+];
+
+/// Whether MinIO lets a caller who may run `operation` do so without an Allow of `action`.
+#[must_use]
+pub fn is_implied(action: &str, operation: &str) -> bool {
+    IMPLIED_RIGHTS
+        .iter()
+        .any(|it| it.0 == action && it.1.contains(&operation))
+}
+
+/// MinIO's actions for extensions that Holdfast refuses to everyone, so that a Deny of one is complete.
+const REFUSED_ACTIONS: [&str; 5] = [
+    "s3:ForceDeleteBucket",
+    "s3:ListenBucketNotification",
+    "s3:ListenNotification",
+    "s3:PutObjectFanOut",
+    "s3:ResetBucketReplicationState",
+];
+
+/// Whether the pattern matches an action that only MinIO has.
+#[must_use]
+pub fn has_refused_action(pattern: &str) -> bool {
+    REFUSED_ACTIONS.iter().any(|it| action_matches(pattern, it))
+}
+
+/// MinIO decides the requests of the second action by the first. Allowing only the second has no effect there.
+pub(crate) const DECIDED_BY: [(&str, &str); 7] = [
+    ("s3:GetObject", "s3:GetObjectVersion"),
+    ("s3:DeleteObject", "s3:DeleteObjectVersion"),
+    ("s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
+    ("s3:PutObjectTagging", "s3:PutObjectVersionTagging"),
+    ("s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
+    ("s3:GetBucketPolicy", "s3:GetBucketAcl"),
+    ("s3:PutBucketPolicy", "s3:PutBucketAcl"),
+];
+pub(crate) const ALSO_ALLOWED: [(&str, &str); 1] = [("s3:ListBucket", "s3:ListBucketVersions")];
+pub(crate) const ALSO_DENIED: [(&str, &str); 3] = [
+    ALSO_ALLOWED[0],
+    // In MinIO only a bucket policy can make objects public. Here these settings let ACLs do that.
+    ("s3:PutBucketPolicy", "s3:PutBucketOwnershipControls"),
+    ("s3:PutBucketPolicy", "s3:PutBucketPublicAccessBlock"),
+];
+/// The calls that give a temporary key without an Allow. MinIO has only the first.
+pub(crate) const OWN_SESSION_ACTIONS: [&str; 2] = ["sts:AssumeRole", "sts:GetSessionToken"];
+
+/// MinIO accepts "keep the N newest noncurrent versions" without a number of days. Here the others expire after one.
+#[must_use]
+pub fn translate_lifecycle(document: &str) -> String {
+    const START: &str = "<NoncurrentVersionExpiration>";
+    let document = document.replace("MaxNoncurrentVersions>", "NewerNoncurrentVersions>");
+    let mut pieces = document.split(START);
+    let mut result = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let (element, _) = piece
+            .split_once("</NoncurrentVersionExpiration>")
+            .unwrap_or_default();
+        result += START;
+        if element.contains("<NewerNoncurrentVersions>") && !element.contains("<NoncurrentDays>") {
+            result += "<NoncurrentDays>1</NoncurrentDays>";
+        }
+        result += piece;
+    }
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_protection_needs_treatment_only_while_it_is_on() {
+        let of = |name, value| variable(name, value).0;
+        assert!(matches!(
+            of("MINIO_AUDIT_WEBHOOK_ENABLE_splunk", "True"),
+            Refused(_)
+        ));
+        assert!(matches!(of("MINIO_BROWSER", "off"), Protection(_)));
+        assert!(matches!(
+            of("MINIO_API_ROOT_ACCESS", "nonsense"),
+            Refused(_)
+        ));
+        assert_eq!(of("MINIO_AUDIT_WEBHOOK_ENABLE", "false"), Translated);
+        assert_eq!(of("MINIO_API_CORS_ALLOW_ORIGIN", "*"), Translated);
+        assert_eq!(
+            of("MINIO_BROWSER_REDIRECT_URL", "https://a.example"),
+            Ignored
+        );
+    }
+
+    #[test]
+    fn only_a_rule_without_days_gets_one() {
+        let rule = |inner: &str| {
+            format!(
+                "<Rule><NoncurrentVersionExpiration>{inner}</NoncurrentVersionExpiration></Rule>"
+            )
+        };
+        let (newer, day) = (
+            "<NewerNoncurrentVersions>3</NewerNoncurrentVersions>",
+            "<NoncurrentDays>1</NoncurrentDays>",
+        );
+        let month = rule(&format!("{newer}<NoncurrentDays>30</NoncurrentDays>"));
+        assert_eq!(
+            translate_lifecycle(&(rule(newer) + &month)),
+            rule(&format!("{day}{newer}")) + &month
+        );
+    }
+}

@@ -1,0 +1,216 @@
+//! The steps around each key's copy from MinIO's volume: the check of free space, and a release's deletion of the files.
+//!
+//! A key's files are deleted only after each of its versions was read back here, or was replaced or deleted by a client.
+//! The key is detached first, so that its absence from the volume is never taken for a delete.
+
+use holdfast_metadata::imports::{Import, KeyState};
+use holdfast_metadata::links::{Pair, Subject};
+use holdfast_metadata::model::{Quota, Version};
+use holdfast_minio::Summary;
+
+use super::choices::Outcome;
+use super::release::require_stopped;
+use super::source::Source;
+use super::space::{Claim, Space, needed_bytes};
+use super::sync_key::{KeySync, listed_fields};
+use crate::Engine;
+use crate::remote::volume::MinioVolume;
+use crate::remote::{Result, TransferError};
+
+pub(super) struct VolumePass {
+    volume: MinioVolume,
+    pub(super) space: Space,
+    /// False if the bucket does not fit. Its keys are then only checked for obstacles.
+    copies: bool,
+    /// When the first release was ordered, if this pass is one.
+    released_ms: Option<u64>,
+}
+
+pub(super) enum Admission {
+    Granted(Option<Claim>),
+    Skipped(Outcome),
+}
+
+impl VolumePass {
+    /// `None` for another source. Records whether the bucket fits.
+    pub(super) async fn begin(
+        engine: &Engine,
+        source: &Source,
+        import: &mut Import,
+    ) -> Result<Option<Self>> {
+        let job = &mut import.job;
+        let (Some(volume), Some(facts)) = (&source.remote.volume, &mut job.source.volume) else {
+            return Ok(None);
+        };
+        let policy = engine
+            .gateway
+            .existing_bucket(&source.name)
+            .await?
+            .bucket
+            .policy
+            .clone();
+        let (releases, space) = (
+            job.pass.releases,
+            Space::new(engine, policy, job.pass.releases),
+        );
+        if !releases && !facts.has_fit && job.pass.saved.unfit_bytes == 0 {
+            facts.has_fit = space
+                .promise(needed_bytes(job.total_versions, job.total_bytes))
+                .await;
+        }
+        Ok(Some(Self {
+            volume: volume.clone(),
+            space,
+            copies: releases || facts.has_fit,
+            released_ms: facts.released_ms.filter(|_| releases),
+        }))
+    }
+
+    /// Claims the space for the key's missing versions.
+    pub(super) async fn admit(
+        &self,
+        sync: &KeySync<'_>,
+        listed: Option<&(Vec<Version>, KeyState)>,
+    ) -> Result<Admission> {
+        let (source, key) = (sync.source, sync.key);
+        let bytes = match listed {
+            Some((theirs, state)) => missing_bytes(theirs, state),
+            None => missing_bytes(
+                &source.versions_of(key).await?,
+                &sync.engine.key_state(source.bucket, key).await?,
+            ),
+        };
+        if bytes == 0 {
+            return Ok(Admission::Granted(None));
+        }
+        if self.copies
+            && let Some(claim) = self.space.claim(bytes).await
+        {
+            return Ok(Admission::Granted(Some(claim)));
+        }
+        let [bucket, key] = [&source.remote_name, key].map(str::to_owned);
+        let obstacle = self
+            .volume
+            .with(move |volume| match volume.versions(&bucket, &key) {
+                Ok(versions) => versions.into_iter().find_map(|it| it.obstacle),
+                Err(error) => Some(error.to_string()),
+            });
+        Ok(Admission::Skipped(match obstacle.await? {
+            Some(reason) => sync.leave_out(&TransferError::Refused(reason)).await?,
+            None => Outcome {
+                unfit_bytes: bytes,
+                ..Outcome::default()
+            },
+        }))
+    }
+
+    /// The key's versions on the volume, if this is a release and the key has no recorded difference.
+    pub(super) async fn releasable(&self, sync: &KeySync<'_>) -> Result<Option<Vec<Summary>>> {
+        if self.released_ms.is_none() || has_record(sync).await? {
+            return Ok(None);
+        }
+        let versions = self
+            .volume
+            .summaries(&sync.source.remote_name, sync.key)
+            .await?;
+        Ok(Some(versions).filter(|it| !it.is_empty()))
+    }
+
+    /// Deletes the files of versions that were `verified` just now.
+    pub(super) async fn release(
+        &self,
+        sync: &KeySync<'_>,
+        verified: Vec<Summary>,
+    ) -> Result<Outcome> {
+        let (engine, source) = (sync.engine, sync.source);
+        require_stopped(&self.volume.recent_activity().await?)?;
+        // Without versioning here, the older versions were never copied.
+        if has_record(sync).await? || !source.is_versioned && verified.len() > 1 {
+            return Ok(Outcome::default());
+        }
+        let problem = |reason: String| Outcome {
+            problem: Some(reason),
+            ..Outcome::default()
+        };
+        // No comparison covers a detached key's new versions.
+        if verified
+            .iter()
+            .any(|it| Some(it.modified_ms) > self.released_ms)
+            && engine
+                .key_state(source.bucket, sync.key)
+                .await?
+                .is_detached()
+        {
+            return Ok(problem(
+                "MinIO wrote it after its release: copy it here from a running MinIO, and delete it there".to_owned(),
+            ));
+        }
+        engine
+            .metadata
+            .detach_imported_key(source.bucket, sync.key.as_bytes())
+            .await?;
+        let [bucket, key] = [&source.remote_name, sync.key].map(str::to_owned);
+        match self
+            .volume
+            .with(move |it| it.remove_key(&bucket, &key, &verified))
+            .await?
+        {
+            Err(holdfast_minio::Error::Object(reason)) => Ok(problem(reason)),
+            removed => Ok(removed.map(|()| Outcome::default())?),
+        }
+    }
+}
+
+impl Engine {
+    /// Gives a bucket its quota from MinIO's volume. That must follow the copy, which would count against it.
+    pub(super) async fn take_over_quota(&self, import: &Import) -> Result<()> {
+        let source = self.source_of(import).await?;
+        let Some(volume) = &source.remote.volume else {
+            return Ok(());
+        };
+        let name = source.remote_name.clone();
+        if let Some(bytes) = volume
+            .with(move |it| it.bucket(&name))
+            .await??
+            .quota_bytes()
+        {
+            let quota = Quota {
+                bytes: Some(bytes),
+                objects: None,
+            };
+            self.metadata.set_quota(&import.name, quota).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn has_record(sync: &KeySync<'_>) -> Result<bool> {
+    let (pair, subject) = (
+        Pair::import(sync.source.bucket),
+        Subject::Key(sync.key.to_owned()),
+    );
+    Ok(sync
+        .engine
+        .metadata
+        .difference(pair, &subject)
+        .await?
+        .is_some())
+}
+
+fn missing_bytes(theirs: &[Version], state: &KeyState) -> u64 {
+    let here: std::collections::HashMap<_, _> = state
+        .versions
+        .iter()
+        .map(|it| (&it.version_id, it))
+        .collect();
+    let is_missing = |it: &&Version| {
+        let is_outdated =
+            |own: &&Version| own.is_imported() && listed_fields(own) != listed_fields(it);
+        !state.is_overridden(&it.version_id.0) && here.get(&it.version_id).is_none_or(is_outdated)
+    };
+    theirs
+        .iter()
+        .filter(is_missing)
+        .map(|it| needed_bytes(1, it.size))
+        .sum()
+}

@@ -1,0 +1,68 @@
+//! Signs that MinIO runs on the volume, or has run again. It holds no lock.
+//!
+//! Each start recreates `.minio.sys/tmp`, each write passes through it, and an idle server tests its drives there every
+//! 15 seconds.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use crate::{SYSTEM_FOLDER, Volume};
+
+/// Two of an idle server's tests, and a margin.
+const QUIET_FOR: Duration = Duration::from_secs(35);
+
+/// The traces of MinIO's last work.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Activity {
+    /// Changes whenever MinIO has run. It also changes if the volume is copied without its dates.
+    pub stamp: String,
+    newest: Option<SystemTime>,
+}
+
+impl Activity {
+    /// Also works on folders that MinIO has never used.
+    #[must_use]
+    pub fn of(folders: &[PathBuf]) -> Self {
+        let (mut newest, mut sum) = (None, 0_u64);
+        for folder in folders {
+            let scratch = folder.join(SYSTEM_FOLDER).join("tmp");
+            let entries = std::fs::read_dir(&scratch).into_iter().flatten().flatten();
+            for path in entries.map(|it| it.path()).chain([scratch]) {
+                let Ok(found) = path.metadata() else { continue };
+                newest = newest.max(found.modified().ok());
+                // Whole seconds, because tar keeps no more.
+                let name = path.file_name().unwrap_or_default().as_encoded_bytes();
+                sum = sum.wrapping_add(twox_hash::XxHash64::oneshot(
+                    found.mtime().cast_unsigned(),
+                    name,
+                ));
+            }
+        }
+        Self {
+            stamp: format!("{sum:x}"),
+            newest,
+        }
+    }
+
+    /// Whether MinIO has run since it left `stamp`. False for folders that it has never used.
+    #[must_use]
+    pub fn is_after(&self, stamp: &str) -> bool {
+        self.newest.is_some() && self.stamp != stamp
+    }
+
+    /// Whether MinIO may still be running. A date that is far in the future was set by another clock.
+    #[must_use]
+    pub fn is_recent(&self) -> bool {
+        self.newest
+            .is_some_and(|at| at.elapsed().unwrap_or_else(|early| early.duration()) < QUIET_FOR)
+    }
+}
+
+impl Volume {
+    /// See [`Activity`].
+    #[must_use]
+    pub fn activity(&self) -> Activity {
+        Activity::of(&self.folders)
+    }
+}

@@ -1,0 +1,130 @@
+//! The buckets of a volume, and their settings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rmpv::ValueRef;
+
+use crate::drives::{Set, for_each_subfolder};
+use crate::msgpack::{self, Fields};
+use crate::{Error, Result, Volume, is_absent};
+
+/// The subresource of each document, and its field in `.metadata.bin`.
+const DOCUMENTS: [(&str, &str); 9] = [
+    ("encryption", "EncryptionConfigXML"),
+    ("lifecycle", "LifecycleConfigXML"),
+    ("notification", "NotificationConfigXML"),
+    ("object-lock", "ObjectLockConfigXML"),
+    ("policy", "PolicyConfigJSON"),
+    ("quota", "QuotaConfigJSON"),
+    ("replication", "ReplicationConfigXML"),
+    ("tagging", "TaggingConfigXML"),
+    ("versioning", "VersioningConfigXML"),
+];
+const LOCK_ENABLED: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+const VERSIONING_ENABLED: &str =
+    "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+
+/// A bucket's settings.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Bucket {
+    /// Milliseconds since 1970; 0 if the bucket is only a folder.
+    pub created_ms: u64,
+    /// The documents of the settings that it has, by the name of their subresource.
+    pub documents: BTreeMap<&'static str, String>,
+}
+
+impl Bucket {
+    pub(crate) fn parse(file: &[u8]) -> Option<Self> {
+        let map = msgpack::read(&mut file.strip_prefix(&[1, 0, 1, 0])?)?;
+        map.field("Name").bytes()?;
+        let mut documents = BTreeMap::new();
+        for (name, field) in DOCUMENTS {
+            if let Some(bytes) = map.field(field).bytes().filter(|it| !it.is_empty()) {
+                documents.insert(name, String::from_utf8(bytes.to_vec()).ok()?);
+            }
+        }
+        if *map.field("LockEnabled") == ValueRef::Boolean(true) {
+            documents
+                .entry("object-lock")
+                .or_insert_with(|| LOCK_ENABLED.to_owned());
+        }
+        if documents.contains_key("object-lock") {
+            documents
+                .entry("versioning")
+                .or_insert_with(|| VERSIONING_ENABLED.to_owned());
+        }
+        let created_seconds = match map.field("Created") {
+            ValueRef::Ext(_, time) => time.first_chunk().map(|it| i64::from_be_bytes(*it)),
+            _ => None,
+        };
+        Some(Self {
+            created_ms: created_seconds
+                .unwrap_or(0)
+                .clamp(0, u32::MAX.into())
+                .cast_unsigned()
+                * 1000,
+            documents,
+        })
+    }
+
+    /// Its hard quota, if it has one.
+    #[must_use]
+    pub fn quota_bytes(&self) -> Option<u64> {
+        let quota: serde_json::Value = serde_json::from_str(self.documents.get("quota")?).ok()?;
+        let sizes = ["size", "quota"].map(|it| quota[it].as_u64());
+        sizes.into_iter().flatten().find(|it| *it > 0)
+    }
+}
+
+/// MinIO does not list a folder with another name.
+pub(crate) fn is_bucket_name(name: &str) -> bool {
+    let is_edge = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    (3..=63).contains(&name.len())
+        && name.chars().all(|it| is_edge(it) || ".-".contains(it))
+        && name.starts_with(is_edge)
+        && name.ends_with(is_edge)
+}
+
+/// A bucket exists if half of a set has its folder, or may have it.
+pub(crate) fn check_exists(sets: &[Set], bucket: &str) -> Result<()> {
+    let is_in = |set: &Set| {
+        let (mut present, mut unknown) = (0, set.missing());
+        for drive in &set.drives {
+            match std::fs::metadata(drive.root.join(bucket)) {
+                Ok(found) => present += usize::from(found.is_dir()),
+                Err(error) => unknown += usize::from(!is_absent(&error) || drive.is_healing),
+            }
+        }
+        present * 2 >= set.width || set.is_majority(present + unknown)
+    };
+    match is_bucket_name(bucket) && sets.iter().any(is_in) {
+        true => Ok(()),
+        false => Err(Error::NoSuchBucket(bucket.to_owned())),
+    }
+}
+
+impl Volume {
+    /// The names of its buckets, in order.
+    pub fn buckets(&self) -> Result<Vec<String>> {
+        let (sets, mut names) = (self.mounted_sets()?, BTreeSet::new());
+        for drive in sets.iter().flat_map(|it| &it.drives) {
+            for_each_subfolder(&drive.root, |name| names.extend([name.to_owned()]))
+                .map_err(|error| Error::io("list", &drive.root, &error))?;
+        }
+        names.retain(|it| check_exists(&sets, it).is_ok());
+        Ok(names.into_iter().collect())
+    }
+
+    /// A bucket's settings.
+    pub fn bucket(&self, name: &str) -> Result<Bucket> {
+        check_exists(&self.mounted_sets()?, name)?;
+        let Some(file) = self.system_file(&format!("buckets/{name}/.metadata.bin"))? else {
+            return Ok(Bucket::default());
+        };
+        Bucket::parse(&file).ok_or_else(|| {
+            Error::Volume(format!(
+                "MinIO's settings of bucket {name} have an unknown format"
+            ))
+        })
+    }
+}

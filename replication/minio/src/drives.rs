@@ -1,0 +1,233 @@
+//! Which folders form which erasure sets, by each drive's `format.json`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use crate::msgpack::{self, Fields};
+use crate::{Error, ONLINE_IMPORT, Result, SYSTEM_FOLDER, Volume, is_absent};
+
+/// More than any one machine has.
+const MAX_FOLDERS: usize = 1000;
+
+/// The drives that share the shards of an object.
+#[derive(Clone)]
+pub(crate) struct Set {
+    /// The first drive of its pool, which tells pools apart.
+    pool: String,
+    /// The number of its drives, with the missing ones.
+    pub(crate) width: usize,
+    pub(crate) drives: Vec<Drive>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Drive {
+    pub(crate) root: PathBuf,
+    /// MinIO was still filling this replaced drive, so a file that it lacks proves nothing.
+    pub(crate) is_healing: bool,
+}
+
+struct Format {
+    deployment: String,
+    drive: String,
+    sets: Vec<Vec<String>>,
+}
+
+impl Set {
+    /// Whether so many drives could hold an acknowledged write that no other drive has.
+    pub(crate) const fn is_majority(&self, drives: usize) -> bool {
+        drives > self.width / 2
+    }
+
+    pub(crate) const fn missing(&self) -> usize {
+        self.width - self.drives.len()
+    }
+}
+
+fn format_file(folder: &Path) -> PathBuf {
+    folder.join(SYSTEM_FOLDER).join("format.json")
+}
+
+/// `None` if the drive is empty or the file is damaged.
+fn read_format(folder: &Path) -> Result<Option<Format>> {
+    let path = format_file(folder);
+    let bytes = match fs::read(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+            return Err(Error::io("read", &path, &error));
+        }
+        bytes => bytes.unwrap_or_default(),
+    };
+    let json: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    if let Some(other) = json["format"].as_str().filter(|it| !it.starts_with("xl")) {
+        return Err(Error::Volume(format!(
+            "{} has MinIO's format `{}`, which Holdfast can't read in place: start Holdfast on an empty folder, and {ONLINE_IMPORT}",
+            folder.display(),
+            other.escape_debug()
+        )));
+    }
+    let parse = || {
+        let format = Format {
+            deployment: json["id"].as_str()?.to_owned(),
+            drive: json["xl"]["this"].as_str()?.to_owned(),
+            sets: serde_json::from_value(json["xl"]["sets"].clone()).ok()?,
+        };
+        let is_member = format.sets.iter().flatten().any(|it| *it == format.drive);
+        (is_member && format.sets.iter().all(|it| !it.is_empty())).then_some(format)
+    };
+    Ok(parse())
+}
+
+/// The deployment's id and its sets.
+pub(crate) fn find(folders: &[PathBuf]) -> Result<(String, Vec<Set>)> {
+    let (mut deployment, mut sets) = (None, BTreeMap::<Vec<String>, Set>::new());
+    let mut seen = BTreeMap::new();
+    for folder in folders {
+        let Some(format) = read_format(folder)? else {
+            continue;
+        };
+        let (id, first) = deployment.get_or_insert((format.deployment.clone(), folder));
+        let clash = |other: &Path, cause: &str| {
+            let (other, folder) = (other.display(), folder.display());
+            Error::Volume(format!(
+                "{other} and {folder} {cause}: name each drive of one MinIO once"
+            ))
+        };
+        if *id != format.deployment {
+            return Err(clash(first, "belong to different MinIO servers"));
+        }
+        if let Some(twin) = seen.insert(format.drive.clone(), folder) {
+            return Err(clash(twin, "are the same drive of MinIO"));
+        }
+        for members in &format.sets {
+            let set = sets.entry(members.clone()).or_insert_with(|| Set {
+                pool: format.sets[0][0].clone(),
+                width: members.len(),
+                drives: Vec::new(),
+            });
+            if members.contains(&format.drive) {
+                let healing = folder.join(SYSTEM_FOLDER).join("buckets/.healing.bin");
+                set.drives.push(Drive {
+                    root: folder.clone(),
+                    is_healing: healing.exists(),
+                });
+            }
+        }
+    }
+    let (id, _) = deployment.ok_or_else(|| {
+        let names: Vec<_> = folders.iter().map(|it| it.to_string_lossy()).collect();
+        Error::Volume(format!(
+            "no readable {SYSTEM_FOLDER}/format.json is in {}: name the folders of MinIO's command line, as this server sees them",
+            names.join(", ")
+        ))
+    })?;
+    let sets: Vec<_> = sets.into_values().collect();
+    sets.iter().try_for_each(check_quorum)?;
+    Ok((id, sets))
+}
+
+fn check_quorum(set: &Set) -> Result<()> {
+    match set.is_majority(set.missing()) {
+        false => Ok(()),
+        true => Err(Error::Volume(format!(
+            "only {} of the {} drives of one of MinIO's erasure sets are there: mount them, and name all folders of MinIO's command line",
+            set.drives.len(),
+            set.width
+        ))),
+    }
+}
+
+impl Volume {
+    /// The sets without the drives that were unmounted since, whose mount points would look like empty drives.
+    pub(crate) fn mounted_sets(&self) -> Result<Vec<Set>> {
+        let mut sets = self.sets.clone();
+        for set in &mut sets {
+            set.drives.retain(|it| format_file(&it.root).exists());
+            check_quorum(set)?;
+        }
+        Ok(sets)
+    }
+
+    pub(crate) fn drives(&self) -> impl Iterator<Item = &Drive> {
+        self.sets.iter().flat_map(|it| &it.drives)
+    }
+
+    /// A drive names only its own pool, so the objects of a pool that was left out would just be absent.
+    pub(crate) fn check_pools(&self) -> Result<()> {
+        let recorded = self
+            .system_file("pool.bin")
+            .ok()
+            .flatten()
+            .and_then(|file| {
+                Some(
+                    msgpack::read(&mut file.get(4..)?)?
+                        .field("pls")
+                        .items()
+                        .len(),
+                )
+            });
+        let given =
+            std::collections::BTreeSet::from_iter(self.sets.iter().map(|it| &it.pool)).len();
+        match recorded.filter(|it| *it > given) {
+            None => Ok(()),
+            Some(recorded) => Err(Error::Volume(format!(
+                "MinIO has {recorded} pools, and these folders are of {given}: name all folders of its command line"
+            ))),
+        }
+    }
+}
+
+/// The subfolders of a folder. A folder that does not exist has none.
+pub(crate) fn for_each_subfolder(path: &Path, mut visit: impl FnMut(&str)) -> std::io::Result<()> {
+    let entries = match fs::read_dir(path) {
+        Err(error) if is_absent(&error) => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        if entry.file_type()?.is_dir()
+            && let Some(name) = entry.file_name().to_str()
+        {
+            visit(name);
+        }
+    }
+    Ok(())
+}
+
+/// The folders in the address of a link: MinIO's arguments, with commas between them.
+pub fn folders_of(address: &str) -> Result<Vec<PathBuf>> {
+    let mut folders = Vec::new();
+    address
+        .split(',')
+        .try_for_each(|it| expand(it.trim(), &mut folders))?;
+    Ok(folders)
+}
+
+/// Adds the folders of one of MinIO's arguments, in which `{1...4}` and `{01...12}` are ranges.
+pub fn expand(pattern: &str, folders: &mut Vec<PathBuf>) -> Result<()> {
+    let refuse = |message: String| Err(Error::Volume(message));
+    let Some((before, rest)) = pattern.split_once('{') else {
+        if pattern.is_empty() {
+            return refuse("the name of a folder is empty".to_owned());
+        }
+        if folders.len() >= MAX_FOLDERS {
+            return refuse(format!(
+                "these are more than {MAX_FOLDERS}: name fewer folders"
+            ));
+        }
+        folders.push(pattern.into());
+        return Ok(());
+    };
+    let range = rest.split_once('}').and_then(|(range, after)| {
+        let (first, last) = range.split_once("...")?;
+        let numbers = first.parse::<u32>().ok()?..=last.parse().ok()?;
+        (!numbers.is_empty()).then_some((numbers, first.len(), after))
+    });
+    let Some((mut numbers, width, after)) = range else {
+        return refuse(format!(
+            "can't expand {pattern}: write a range with three dots, such as {{1...4}}"
+        ));
+    };
+    numbers.try_for_each(|number| expand(&format!("{before}{number:0width$}{after}"), folders))
+}

@@ -1,0 +1,116 @@
+//! Reads the folders of a stopped MinIO: its objects, bucket settings, server settings and users.
+//!
+//! Nothing is changed, except by [`Volume::remove_key`] and [`Volume::retire`]. Every block is checked against MinIO's
+//! checksum and rebuilt from parity if necessary. A missing drive or a damaged file never counts as proof that a key is
+//! absent. All calls block. `docs/internals/minio-volume.md` describes the format, which was derived from real files.
+
+mod activity;
+mod bucket;
+mod decrypt;
+mod drives;
+mod folder_names;
+mod identities;
+mod listing;
+mod msgpack;
+mod object;
+mod release;
+mod s2;
+mod settings;
+mod shards;
+#[cfg(test)]
+mod tests;
+mod votes;
+mod xl_meta;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub use self::activity::Activity;
+pub use self::bucket::Bucket;
+pub use self::decrypt::StaticKey;
+use self::drives::Set;
+pub use self::drives::{expand, folders_of};
+use self::folder_names::FolderNames;
+pub use self::listing::{ListQuery, ListedKey, Page};
+pub use self::object::{Object, Summary};
+pub use self::release::{Leftovers, Sample};
+
+/// MinIO's own folder on each drive.
+pub const SYSTEM_FOLDER: &str = ".minio.sys";
+/// The next step for whatever this crate can't read.
+pub const ONLINE_IMPORT: &str = "import it from a running MinIO, as migrate.md describes";
+
+/// Why something can't be read.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The bucket has no folder.
+    #[error("MinIO's volume has no bucket {0}")]
+    NoSuchBucket(String),
+    /// It concerns one key, and the others can be read.
+    #[error("{0}")]
+    Object(String),
+    /// It concerns the whole volume.
+    #[error("{0}")]
+    Volume(String),
+}
+
+type Result<T> = std::result::Result<T, Error>;
+
+impl Error {
+    fn io(action: &str, path: &Path, error: &io::Error) -> Self {
+        Self::Volume(format!("can't {action} {}: {error}", path.display()))
+    }
+}
+
+/// The drives of one MinIO.
+pub struct Volume {
+    folders: Vec<PathBuf>,
+    id: String,
+    sets: Vec<Set>,
+    kms_key: Option<StaticKey>,
+    names: FolderNames,
+}
+
+impl Volume {
+    /// Whether MinIO has run on this folder.
+    #[must_use]
+    pub fn is_in(folder: &Path) -> bool {
+        folder.join(SYSTEM_FOLDER).exists()
+    }
+
+    /// `folders` are MinIO's arguments, in any order. `kms_key` is its `MINIO_KMS_SECRET_KEY`.
+    pub fn open(folders: &[PathBuf], kms_key: Option<StaticKey>) -> Result<Self> {
+        let (id, sets) = drives::find(folders)?;
+        let volume = Self {
+            folders: folders.to_vec(),
+            id,
+            sets,
+            kms_key,
+            names: FolderNames::default(),
+        };
+        volume.check_pools()?;
+        Ok(volume)
+    }
+
+    /// The id of MinIO's deployment.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// The folders that it was opened with.
+    #[must_use]
+    pub fn folders(&self) -> &[PathBuf] {
+        &self.folders
+    }
+}
+
+/// Whether an error shows that the path does not exist, rather than that it can't be read.
+fn is_absent(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidFilename, NotADirectory, NotFound};
+    matches!(error.kind(), NotFound | NotADirectory | InvalidFilename)
+}
+
+fn damaged(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{what} is damaged"))
+}

@@ -1,0 +1,230 @@
+//! Lists a bucket in the order of its keys, by a walk over its folders.
+//!
+//! The folder `a` can hold the key `a` and keys that begin with `a/`. Other names sort between those, as in `a`, `a-b`,
+//! `a/b`, `a0`. So a folder's content waits until the walk has passed `a/`. Unlike MinIO, this lists `a/b` beside `a`.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use crate::drives::Set;
+use crate::object::Summary;
+use crate::votes::{self, folder_of};
+use crate::{Error, Result, Volume, bucket};
+
+/// The parameters of a listing.
+#[derive(Debug, Clone, Copy)]
+pub struct ListQuery<'a> {
+    /// The bucket.
+    pub bucket: &'a str,
+    /// Only keys that begin with this.
+    pub prefix: &'a str,
+    /// Groups keys into common prefixes.
+    pub delimiter: Option<&'a str>,
+    /// Only later keys and common prefixes.
+    pub after: &'a str,
+    /// Also older versions and delete markers.
+    pub has_versions: bool,
+    /// The page ends with the key at which it has this many entries.
+    pub limit: usize,
+}
+
+/// A key and its versions, the newest first.
+pub type ListedKey = (String, Vec<Summary>);
+
+/// A page of a listing.
+#[derive(Debug, Default)]
+pub struct Page {
+    /// In order. A key whose metadata can't be read has one empty version `null`, so that it is not taken for deleted.
+    pub keys: Vec<ListedKey>,
+    /// The common prefixes.
+    pub prefixes: Vec<String>,
+    /// The `after` of the next page.
+    pub next: Option<String>,
+}
+
+struct Walk<'a> {
+    volume: &'a Volume,
+    sets: Vec<Set>,
+    stamp: String,
+    query: ListQuery<'a>,
+    /// Only later keys are wanted.
+    cursor: String,
+    entries: usize,
+    page: Page,
+}
+
+impl Summary {
+    /// Stands for the versions of a key whose metadata can't be read.
+    fn unreadable() -> Self {
+        Self {
+            version_id: "null".to_owned(),
+            ..Self::default()
+        }
+    }
+}
+
+impl Volume {
+    /// One page of a listing.
+    pub fn list(&self, query: ListQuery<'_>) -> Result<Page> {
+        bucket::check_exists(&self.mounted_sets()?, query.bucket)?;
+        self.list_unchecked(query)
+    }
+
+    /// Whether a bucket has a version or a delete marker.
+    pub fn has_keys(&self, bucket: &str) -> Result<bool> {
+        let first = self.list(ListQuery {
+            bucket,
+            prefix: "",
+            delimiter: None,
+            after: "",
+            has_versions: true,
+            limit: 1,
+        })?;
+        Ok(!first.keys.is_empty())
+    }
+
+    /// A key's entries in a listing of versions, without reading its parent folder.
+    pub fn summaries(&self, bucket: &str, key: &str) -> Result<Vec<Summary>> {
+        match self.versions(bucket, key) {
+            Err(Error::Object(_)) => Ok(vec![Summary::unreadable()]),
+            versions => Ok(versions?.into_iter().map(|it| it.summary).collect()),
+        }
+    }
+
+    /// Also lists MinIO's own folder.
+    pub(crate) fn list_unchecked(&self, query: ListQuery<'_>) -> Result<Page> {
+        let mut walk = Walk {
+            volume: self,
+            sets: self.mounted_sets()?,
+            stamp: self.activity().stamp,
+            query,
+            cursor: query.after.to_owned(),
+            entries: 0,
+            page: Page::default(),
+        };
+        if let Some(group) = walk
+            .common_prefix(query.after)
+            .filter(|_| query.after.starts_with(query.prefix))
+        {
+            walk.cursor = after_all(group);
+        }
+        let folder = &query.prefix[..query.prefix.rfind('/').map_or(0, |at| at + 1)];
+        if (folder.is_empty() || folder_of(folder).is_some()) && walk.folder(folder)?.is_break() {
+            let last_key = walk.page.keys.last().map(|it| &it.0);
+            walk.page.next = last_key.max(walk.page.prefixes.last()).cloned();
+        }
+        Ok(walk.page)
+    }
+}
+
+/// Sorts after every key with this prefix that a file system can store.
+fn after_all(prefix: &str) -> String {
+    format!("{prefix}{}", char::MAX.to_string().repeat(64))
+}
+
+impl Walk<'_> {
+    fn common_prefix<'k>(&self, key: &'k str) -> Option<&'k str> {
+        let delimiter = self.query.delimiter.filter(|it| !it.is_empty())?;
+        let start = self.query.prefix.len();
+        let at = key.get(start..)?.find(delimiter)?;
+        Some(&key[..start + at + delimiter.len()])
+    }
+
+    fn has_passed(&self, folder: &str) -> bool {
+        match self.cursor.strip_prefix(folder) {
+            Some(rest) => *rest >= *after_all(""),
+            None => *self.cursor > *folder,
+        }
+    }
+
+    /// Visits the keys that begin with `folder`, which is empty or ends with a slash.
+    fn folder(&mut self, folder: &str) -> Result<ControlFlow<()>> {
+        if self.has_passed(folder) {
+            return Ok(Continue(()));
+        }
+        if !folder.is_empty() && self.key(folder)?.is_break() {
+            return Ok(Break(()));
+        }
+        let first_name = |bound: &str| {
+            let rest = bound.strip_prefix(folder).unwrap_or_default();
+            rest.split('/').next().unwrap_or_default().to_owned()
+        };
+        let (wanted, cursor_name) = (first_name(self.query.prefix), first_name(&self.cursor));
+        let mut first = cursor_name.max(wanted.clone());
+        // The content of `a` is still to come at the name `a-b`.
+        let is_pending = |at: &usize| *at >= wanted.len().max(1) && first.as_bytes()[*at] < b'/';
+        let pending = (0..first.len())
+            .filter(is_pending)
+            .map(|at| format!("{folder}{}/", &first[..at]));
+        let mut pending: Vec<_> = pending
+            .filter(|it| it.starts_with(self.query.prefix))
+            .collect();
+        let path = format!("{}/{folder}", self.query.bucket);
+        'windows: while !self.has_passed(folder) {
+            let window = self
+                .volume
+                .names
+                .window(&self.sets, &path, &first, &self.stamp)?;
+            for name in window.names_from(&first) {
+                if !name.starts_with(&wanted) || self.has_passed(folder) {
+                    break 'windows;
+                }
+                let key = format!("{folder}{name}");
+                if self.flush(&mut pending, Some(&key))?.is_break() || self.key(&key)?.is_break() {
+                    return Ok(Break(()));
+                }
+                pending.push(key + "/");
+            }
+            match &window.end {
+                Some(end) => first.clone_from(end),
+                None => break,
+            }
+        }
+        self.flush(&mut pending, None)
+    }
+
+    /// Visits the pending folders that sort before `key`. The last one sorts first.
+    fn flush(&mut self, pending: &mut Vec<String>, key: Option<&str>) -> Result<ControlFlow<()>> {
+        while let Some(folder) = pending.pop_if(|it| key.is_none_or(|key| it.as_str() < key)) {
+            if folder_of(&folder).is_some() && self.folder(&folder)?.is_break() {
+                return Ok(Break(()));
+            }
+        }
+        Ok(Continue(()))
+    }
+
+    /// Breaks if the key has an entry that no longer fits on the page.
+    fn key(&mut self, key: &str) -> Result<ControlFlow<()>> {
+        if *key <= *self.cursor || !key.starts_with(self.query.prefix) {
+            return Ok(Continue(()));
+        }
+        let place = (self.query.bucket, key);
+        let mut versions = match votes::decide(&self.sets, place.0, key) {
+            Err(Error::Object(_)) => vec![Summary::unreadable()],
+            decision => {
+                let objects = self.volume.objects(decision?, place).into_iter();
+                objects.map(|it| it.summary).collect()
+            }
+        };
+        if !self.query.has_versions {
+            versions.truncate(1);
+            versions.retain(|it| !it.is_marker);
+        }
+        if versions.is_empty() {
+            return Ok(Continue(()));
+        }
+        if self.entries >= self.query.limit.max(1) {
+            return Ok(Break(()));
+        }
+        match self.common_prefix(key) {
+            Some(prefix) => {
+                (self.entries, self.cursor) = (self.entries + 1, after_all(prefix));
+                self.page.prefixes.push(prefix.to_owned());
+            }
+            None => {
+                self.entries += versions.len();
+                self.page.keys.push((key.to_owned(), versions));
+            }
+        }
+        Ok(Continue(()))
+    }
+}

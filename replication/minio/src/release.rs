@@ -1,0 +1,273 @@
+//! Frees the files of keys that are safe elsewhere, and finds the files that no listing shows.
+//!
+//! Only the files of versions that count are ever deleted. Remnants, loose files and open uploads stay.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::drives::{Set, for_each_subfolder};
+use crate::object::Summary;
+use crate::votes::{self, FOLDER_SUFFIX};
+use crate::{Error, Result, SYSTEM_FOLDER, Volume, bucket, is_absent, xl_meta};
+
+/// The name of MinIO's own folder after [`Volume::retire`]. It is visible, and no bucket's name.
+const RETIRED_FOLDER: &str = "_minio-released";
+const SAMPLE_LEN: usize = 20;
+
+/// A number of paths, and the first of them.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Sample {
+    /// All of them.
+    pub count: u64,
+    /// Up to 20.
+    pub first: Vec<String>,
+}
+
+/// The data on the drives that a comparison of the listed versions never reads.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Leftovers {
+    /// Files that belong to no object.
+    pub loose_files: Sample,
+    /// Keys with a version that too few drives have, or about which the drives disagree.
+    pub remnants: Sample,
+    /// Multipart uploads that were never completed.
+    pub open_uploads: u64,
+}
+
+impl Sample {
+    fn add(&mut self, path: &Path) {
+        self.count += 1;
+        if self.first.len() < SAMPLE_LEN {
+            self.first.push(path.display().to_string());
+        }
+    }
+}
+
+fn unless_absent(action: &str, path: &Path, result: std::io::Result<()>) -> Result<()> {
+    match result {
+        Err(error) if !is_absent(&error) => Err(Error::io(action, path, &error)),
+        _ => Ok(()),
+    }
+}
+
+impl Volume {
+    /// Fails unless this process may delete MinIO's files.
+    pub fn check_removable(&self) -> Result<()> {
+        let buckets = self.buckets()?;
+        for drive in self.drives() {
+            let names = buckets.iter().map(String::as_str).chain([SYSTEM_FOLDER]);
+            let inside = names.map(|it| drive.root.join(it)).filter(|it| it.exists());
+            for folder in inside.chain([drive.root.clone()]) {
+                if let Err(error) = rustix::fs::access(&folder, rustix::fs::Access::WRITE_OK) {
+                    return Err(Error::Volume(format!(
+                        "can't delete files in {}: {error}. Mount it read-write, and as root run `chown -R {} {}`",
+                        folder.display(),
+                        rustix::process::geteuid().as_raw(),
+                        drive.root.display()
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes a key's files, if its versions are still the `verified` ones. A drive that also has a remnant keeps its files.
+    pub fn remove_key(&self, bucket: &str, key: &str, verified: &[Summary]) -> Result<()> {
+        let mut decision = votes::decide(&self.mounted_sets()?, bucket, key)?;
+        let mut folders = std::mem::take(&mut decision.folders);
+        folders.retain(|(_, records)| !decision.is_tied && decision.covers(records));
+        let objects = self.objects(decision, (bucket, key));
+        if !objects.iter().map(|it| &it.summary).eq(verified) {
+            return Err(Error::Object(
+                "MinIO has changed it since it was verified".to_owned(),
+            ));
+        }
+        // First on all drives, so that a crash leaves loose files, and never an object without its bytes.
+        for (folder, _) in &folders {
+            let file = folder.join(xl_meta::FILE);
+            unless_absent("delete", &file, fs::remove_file(&file))?;
+        }
+        for (folder, records) in &folders {
+            for layout in records.iter().flat_map(|it| &it.layout) {
+                let data = folder.join(layout.data_folder.to_string());
+                for part in &layout.parts {
+                    let file = data.join(format!("part.{}", part.number));
+                    unless_absent("delete", &file, fs::remove_file(&file))?;
+                }
+                let _kept_unless_empty = fs::remove_dir(data);
+            }
+            let depth = key.trim_end_matches('/').split('/').count();
+            let mut parents = folder.ancestors().take(depth);
+            let _kept_unless_empty = parents.try_for_each(fs::remove_dir);
+        }
+        Ok(())
+    }
+
+    /// Reads every folder of the volume. `is_own` selects the entries of a drive's top folder that are not MinIO's.
+    pub fn leftovers(&self, is_own: impl Fn(&str) -> bool) -> Result<Leftovers> {
+        let (sets, mut found) = (self.mounted_sets()?, Leftovers::default());
+        let roots: Vec<_> = sets
+            .iter()
+            .flat_map(|it| &it.drives)
+            .map(|it| &*it.root)
+            .collect();
+        for (index, root) in roots.iter().enumerate() {
+            for (path, is_folder) in entries(root)? {
+                let name = path.file_name().unwrap_or_default().to_string_lossy();
+                if [SYSTEM_FOLDER, RETIRED_FOLDER, "lost+found"].contains(&&*name) || is_own(&name)
+                {
+                    continue;
+                }
+                match is_folder && bucket::check_exists(&sets, &name).is_ok() {
+                    true => {
+                        let (sets, earlier) = (&sets[..], &roots[..index]);
+                        Survey {
+                            sets,
+                            root,
+                            earlier,
+                            bucket: &name,
+                            found: &mut found,
+                        }
+                        .folder(&path)?
+                    }
+                    false => found.loose_files.add(&path),
+                }
+            }
+            found.open_uploads = found.open_uploads.max(count_uploads(root));
+        }
+        Ok(found)
+    }
+
+    /// The drives that were absent when the other `folders` were retired, and so still have MinIO's own folder.
+    #[must_use]
+    pub fn unretired(folders: &[PathBuf]) -> Vec<&PathBuf> {
+        let id_in = |folder: &Path| {
+            let json: serde_json::Value =
+                serde_json::from_slice(&fs::read(folder.join("format.json")).ok()?).ok()?;
+            Some(json["id"].as_str()?.to_owned())
+        };
+        let inside = folders
+            .iter()
+            .flat_map(|it| entries(it).into_iter().flatten());
+        let is_retired = |path: &PathBuf| {
+            path.file_name()
+                .is_some_and(|it| it.to_string_lossy().starts_with(RETIRED_FOLDER))
+        };
+        let retired = Vec::from_iter(
+            inside
+                .map(|it| it.0)
+                .filter(is_retired)
+                .filter_map(|it| id_in(&it)),
+        );
+        let is_behind = |folder: &&PathBuf| {
+            id_in(&folder.join(SYSTEM_FOLDER)).is_some_and(|id| retired.contains(&id))
+        };
+        folders.iter().filter(is_behind).collect()
+    }
+
+    /// Ends the volume: removes the empty folders of buckets, and renames MinIO's own folder. Returns its new paths.
+    pub fn retire(&self) -> Result<Vec<PathBuf>> {
+        let (buckets, mut renamed) = (self.buckets()?, Vec::new());
+        for root in self.folders.iter().filter(|it| Self::is_in(it)) {
+            buckets
+                .iter()
+                .for_each(|it| remove_empty_folders(&root.join(it)));
+            let names = (1..).map(|number| match number {
+                1 => root.join(RETIRED_FOLDER),
+                _ => root.join(format!("{RETIRED_FOLDER}-{number}")),
+            });
+            let (from, mut free) = (root.join(SYSTEM_FOLDER), names.filter(|it| !it.exists()));
+            let to = free.next().expect("the names never end");
+            unless_absent("rename", &from, fs::rename(&from, &to))?;
+            renamed.push(to);
+        }
+        Ok(renamed)
+    }
+}
+
+/// Each entry's path, and whether it is a folder. Entries that can't be read are left out.
+fn entries(folder: &Path) -> Result<impl Iterator<Item = (PathBuf, bool)> + use<>> {
+    let entries = match fs::read_dir(folder) {
+        // A release that is running has removed it.
+        Err(error) if is_absent(&error) => None,
+        entries => Some(entries.map_err(|error| Error::io("list", folder, &error))?),
+    };
+    Ok(entries
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|it| (it.path(), it.file_type().is_ok_and(|it| it.is_dir()))))
+}
+
+fn remove_empty_folders(folder: &Path) {
+    let subfolders = entries(folder).into_iter().flatten().filter(|it| it.1);
+    subfolders.for_each(|it| remove_empty_folders(&it.0));
+    let _kept_unless_empty = fs::remove_dir(folder);
+}
+
+fn count_uploads(root: &Path) -> u64 {
+    let (uploads, mut count) = (root.join(SYSTEM_FOLDER).join("multipart"), 0);
+    let _unreadable_ones_stay_too = for_each_subfolder(&uploads, |key| {
+        let _likewise = for_each_subfolder(&uploads.join(key), |_| count += 1);
+    });
+    count
+}
+
+/// The walk over one bucket on one drive.
+struct Survey<'a> {
+    sets: &'a [Set],
+    root: &'a Path,
+    /// The drives that were walked before. A key is judged on the first drive that has it.
+    earlier: &'a [&'a Path],
+    bucket: &'a str,
+    found: &'a mut Leftovers,
+}
+
+impl Survey<'_> {
+    fn folder(&mut self, folder: &Path) -> Result<()> {
+        let data_folders: std::collections::HashSet<_> = match xl_meta::read_records(folder) {
+            Err(error) if is_absent(&error) => Default::default(),
+            records => {
+                self.key(folder);
+                let layouts = records.into_iter().flatten().flat_map(|it| it.layout);
+                layouts
+                    .map(|it| folder.join(it.data_folder.to_string()))
+                    .collect()
+            }
+        };
+        for (path, is_folder) in entries(folder)? {
+            match is_folder {
+                true if data_folders.contains(&path) => {}
+                true => self.folder(&path)?,
+                false if path.ends_with(xl_meta::FILE) => {}
+                false => self.found.loose_files.add(&path),
+            }
+        }
+        Ok(())
+    }
+
+    fn key(&mut self, folder: &Path) {
+        let inside = folder.strip_prefix(self.root).unwrap_or(folder);
+        if self
+            .earlier
+            .iter()
+            .any(|it| it.join(inside).join(xl_meta::FILE).exists())
+        {
+            return;
+        }
+        let path = inside
+            .strip_prefix(self.bucket)
+            .unwrap_or(inside)
+            .to_string_lossy();
+        let key = path
+            .strip_suffix(FOLDER_SUFFIX)
+            .map_or(path.to_string(), |it| format!("{it}/"));
+        let is_clean = votes::decide(self.sets, self.bucket, &key).is_ok_and(|it| {
+            let is_covered = it.folders.iter().all(|folder| it.covers(&folder.1));
+            is_covered && !it.is_tied && !it.has_damage && !it.folders.is_empty()
+        });
+        if !is_clean {
+            self.found.remnants.add(folder);
+        }
+    }
+}

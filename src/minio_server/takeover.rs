@@ -1,0 +1,342 @@
+//! The start on MinIO's own volume: before S3 is served, each bucket becomes an import and the users are created.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, bail, ensure};
+use holdfast_admin::{Admin, Api, KeyPair};
+use holdfast_admin_api::DEFAULT_REGION;
+use holdfast_admin_api::findings::{Code, Finding, Severity};
+use holdfast_admin_api::links::registry::DEFAULT_PARALLEL;
+use holdfast_admin_api::units::count;
+use holdfast_admin_cli::client::{Connection, Credentials};
+use holdfast_admin_cli::endpoint::Endpoint;
+use holdfast_links::{ImportOptions, ImportStep, NO_KMS_KEY, refused_setting};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::imports::Import;
+use holdfast_metadata::links::LinkSettings;
+use holdfast_minio::{StaticKey, Volume};
+use holdfast_net::server::{Proxies, Transport};
+use holdfast_s3::name::BucketName;
+use holdfast_s3_client::Key;
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+
+use crate::start::process;
+
+const LINK: &str = "minio-volume";
+/// The key of [`State`] in the metadata.
+const SETTING: &str = "minio_volume";
+/// A bucket without one of these keeps its objects, and shows them to fewer callers.
+const DISPENSABLE_SETTINGS: [&str; 3] = ["lifecycle", "policy", "tagging"];
+const LINES_IN_FINDING: usize = 10;
+
+/// The buckets and users that earlier starts imported. None is imported twice: it may have been deleted here on purpose.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct State {
+    deployment: String,
+    /// With the differences that the operator should know.
+    buckets: BTreeMap<String, Vec<String>>,
+    /// MinIO's traces when the users were last read.
+    users_activity: Option<String>,
+    users_notes: Vec<String>,
+    /// A digest of the rights that each key had in MinIO then.
+    key_rights: BTreeMap<String, String>,
+}
+
+pub(super) struct Takeover {
+    pub(super) volume: Volume,
+    pub(super) kms_key: Option<StaticKey>,
+    /// MinIO's root user, which its volume does not name.
+    pub(super) root_user: Option<String>,
+}
+
+impl Takeover {
+    /// The folders, as the address of a link.
+    pub(super) fn address(&self) -> anyhow::Result<String> {
+        let mut paths = Vec::new();
+        for folder in self.volume.folders() {
+            let path = std::path::absolute(folder)?
+                .to_string_lossy()
+                .trim_end_matches('/')
+                .to_owned();
+            ensure!(
+                !path.contains([',', '{', '\u{fffd}']),
+                "can't import from {path}, whose name has a comma, a brace or invalid text: name a symbolic link to it instead"
+            );
+            paths.push(path);
+        }
+        Ok(paths.join(","))
+    }
+
+    /// Returns a finding if something was left out.
+    pub(super) async fn run(
+        &self,
+        admin: &Arc<Admin>,
+        root: &KeyPair,
+        data: &Path,
+    ) -> anyhow::Result<Option<Finding>> {
+        let metadata = &admin.metadata;
+        let stored = metadata.setting(SETTING).await?;
+        let state = stored
+            .as_deref()
+            .map(serde_json::from_str::<State>)
+            .transpose()?;
+        let mut state = state
+            .filter(|it| it.deployment == self.volume.id())
+            .unwrap_or_default();
+        self.volume.id().clone_into(&mut state.deployment);
+        self.store_link(admin).await?;
+        let imports = metadata.imports(None).await?;
+        let activity = self.volume.activity();
+        let has_run = state
+            .users_activity
+            .as_ref()
+            .is_some_and(|it| activity.is_after(it));
+        for name in self.volume.buckets()? {
+            let import = imports
+                .iter()
+                .find(|it| it.name == name && it.link.as_deref() == Some(LINK));
+            if let Some(import) = import {
+                self.catch_up(admin, import).await?;
+            }
+            if let Some(notes) = state.buckets.get_mut(&name) {
+                if has_run && import.is_none() {
+                    *notes = vec!["MinIO has run since its import ended, and its changes there are not served".to_owned()];
+                }
+                continue;
+            }
+            let notes = match import {
+                Some(_) => Vec::new(),
+                None => self.start_import(admin, &name, data).await?,
+            };
+            state.buckets.insert(name, notes);
+            metadata
+                .put_setting(SETTING, &serde_json::to_string(&state)?)
+                .await?;
+        }
+        if state.users_activity.is_none() || has_run {
+            state.users_notes = self
+                .import_users(admin, root, has_run, &mut state.key_rights)
+                .await
+                .context("can't import MinIO's users")?;
+            state.users_activity = Some(activity.stamp);
+            metadata
+                .put_setting(SETTING, &serde_json::to_string(&state)?)
+                .await?;
+        }
+        Ok(finding(&state))
+    }
+
+    /// Writes only a change, so that the start works on a full disk.
+    async fn store_link(&self, admin: &Admin) -> anyhow::Result<()> {
+        let secret = self
+            .kms_key
+            .as_ref()
+            .map_or(NO_KMS_KEY.to_owned(), StaticKey::secret_text);
+        let (url, known) = (
+            self.address()?,
+            admin.metadata.links(Some(LINK)).await?.pop(),
+        );
+        if known.as_ref().is_some_and(|it| {
+            it.settings.url == url && admin.metadata.link_secret(it).as_ref() == Some(&secret)
+        }) {
+            return Ok(());
+        }
+        let settings = LinkSettings {
+            url,
+            access_key: "-".to_owned(),
+            ..known.map_or_else(
+                || LinkSettings {
+                    region: DEFAULT_REGION.to_owned(),
+                    parallel: DEFAULT_PARALLEL,
+                    ..LinkSettings::default()
+                },
+                |it| it.settings,
+            )
+        };
+        Ok(admin.metadata.put_link(LINK, settings, secret).await?)
+    }
+
+    /// Orders another copy if MinIO has run again, or if space was missing.
+    async fn catch_up(&self, admin: &Admin, import: &Import) -> anyhow::Result<()> {
+        let Some(facts) = &import.job.source.volume else {
+            return Ok(());
+        };
+        if !self.volume.activity().is_after(&facts.activity)
+            && (facts.missing_bytes == 0 || import.job.phase.is_running())
+        {
+            return Ok(());
+        }
+        // Reads show MinIO's new objects at once, so its new policy must apply at once too.
+        let refreshed = admin.links.refresh_settings(import).await;
+        refreshed
+            .with_context(|| format!("can't take over the settings of bucket {}", import.name))?;
+        let sync = ImportStep::Sync {
+            deep: false,
+            delete: true,
+            allow_empty: false,
+            switched: true,
+        };
+        if let Some(planned) = admin.links.plan_import_step(import.clone(), sync).await? {
+            match admin.metadata.begin_import_phase(&planned).await {
+                Ok(()) | Err(MetadataError::SourceChanged) => {}
+                Err(error) => {
+                    tracing::warn!(%error, bucket = import.name, "can't order another copy from MinIO's volume")
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the notes.
+    async fn start_import(
+        &self,
+        admin: &Admin,
+        name: &str,
+        data: &Path,
+    ) -> anyhow::Result<Vec<String>> {
+        let bucket = BucketName::parse(name).map_err(|_| {
+            anyhow::anyhow!(
+                "MinIO's bucket {name} has a name that S3 reserves: rename its folder on each drive"
+            )
+        })?;
+        let (mut skipped, mut notes) = (BTreeSet::new(), Vec::new());
+        loop {
+            let options = ImportOptions {
+                bucket: bucket.clone(),
+                source_bucket: bucket.clone(),
+                skipped_settings: skipped.iter().map(|it: &&str| (*it).to_owned()).collect(),
+                mirrors_back: false,
+            };
+            let error = match admin.links.start_import(LINK.to_owned(), options).await {
+                Ok(more) => return Ok([notes, more].concat()),
+                Err(error) => error,
+            };
+            match refused_setting(&error).filter(|it| DISPENSABLE_SETTINGS.contains(it)) {
+                Some(setting) if skipped.insert(setting) => {
+                    let text = error.to_string();
+                    notes.push(
+                        text.split(": to go without it")
+                            .next()
+                            .unwrap_or_default()
+                            .to_owned(),
+                    );
+                }
+                _ if admin.metadata.bucket(name).await.is_err() => {
+                    bail!(
+                        "can't take over MinIO's bucket {name}: {error}. MinIO's files are unchanged: {}",
+                        holdfast_minio::ONLINE_IMPORT
+                    )
+                }
+                _ if !self.volume.has_keys(name)? => return Ok(Vec::new()),
+                _ => bail!(
+                    "MinIO's bucket {name} can't be served beside the one of the store in {data}: {error}. Neither was changed. To \
+                     serve MinIO's data, move {data} elsewhere. To serve only that store, run `holdfast serve --data {data}`",
+                    data = data.display()
+                ),
+            }
+        }
+    }
+
+    /// After MinIO has run again, this only disables the keys that it has changed. A second import would bring back
+    /// those that were deleted here.
+    async fn import_users(
+        &self,
+        admin: &Arc<Admin>,
+        root: &KeyPair,
+        has_run: bool,
+        key_rights: &mut BTreeMap<String, String>,
+    ) -> anyhow::Result<Vec<String>> {
+        let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let connection = OwnListener {
+            url: format!("http://{}", listener.local_addr()?),
+            root: root.clone(),
+        };
+        let (stop, api) = (
+            CancellationToken::new(),
+            Arc::new(Api::new(Arc::clone(admin))),
+        );
+        let plain = Transport {
+            tls: None,
+            proxies: Proxies::default(),
+        };
+        let import = async {
+            let _stops_the_listener = stop.drop_guard_ref();
+            let client = holdfast_admin_cli::Admin::new(&connection)?;
+            let root_user = self.root_user.as_deref();
+            client
+                .import_identities(&self.volume, root_user, has_run, key_rights)
+                .await
+        };
+        let served =
+            holdfast_admin::serve_admin(listener, plain, api, process::limits(), stop.clone());
+        let (mut notes, changes) = tokio::join!(import, served).0?;
+        if has_run && changes > 0 {
+            notes.push(format!("MinIO has users or keys that this store lacks, and `holdfast admin import iam {}` adds them", self.address()?));
+        }
+        Ok(notes)
+    }
+}
+
+fn finding(state: &State) -> Option<Finding> {
+    let of_buckets = state
+        .buckets
+        .iter()
+        .flat_map(|(name, notes)| notes.iter().map(move |it| format!("bucket {name}: {it}")));
+    let mut lines: Vec<_> = of_buckets
+        .chain(state.users_notes.iter().cloned())
+        .collect();
+    for line in &lines {
+        tracing::warn!("not as in MinIO: {line}");
+    }
+    let more = lines.len().saturating_sub(LINES_IN_FINDING);
+    lines.truncate(LINES_IN_FINDING);
+    lines.extend(
+        (more > 0).then(|| format!("the log has {}", count(more as u64, "more difference"))),
+    );
+    (!lines.is_empty()).then(|| {
+        Finding::new(
+            Severity::Warning,
+            Code::MinioSettingIgnored,
+            lines.join("; "),
+            "These parts of MinIO's volume have another effect here, or none.",
+            "Set them up here, as migrate.md describes. This finding ends at the first start after the release of the volume.",
+        )
+    })
+}
+
+/// The importer of users is a client of the admin API. It gets a listener of its own, so that the real one stays closed
+/// to health checks until S3 is served.
+struct OwnListener {
+    url: String,
+    root: KeyPair,
+}
+
+impl Connection for OwnListener {
+    fn endpoint(&self, _: Option<&Path>) -> anyhow::Result<Endpoint> {
+        Endpoint::parse(&self.url, None, &[])
+    }
+
+    fn credentials(&self) -> anyhow::Result<Credentials> {
+        Ok(Credentials {
+            key: Key {
+                access_key: self.root.access_key.clone(),
+                secret_key: self.root.secret_key.clone(),
+            },
+            token: None,
+            source: "the root key".to_owned(),
+        })
+    }
+
+    fn region(&self) -> Option<String> {
+        None
+    }
+
+    fn wants_json(&self) -> bool {
+        false
+    }
+}
