@@ -57,6 +57,7 @@ const FILES: &[(&str, &str)] = files![
     "objects/listing.js",
     "objects/object.js",
     "objects/preview.js",
+    "objects/selection.js",
     "objects/shares.js",
     "objects/transfer.js",
     "objects/tray.js",

@@ -231,3 +231,43 @@ def test_a_selection_reports_the_entries_that_were_not_deleted(store, new_tab, b
     tab.click("Delete", tab.dialog)
     expect(tab.dialog).to_contain_text("1 of 3 was not deleted. b:")
     assert store.keys(bucket) == ["b"]
+
+
+def test_sorting_and_filtering_cover_the_whole_folder(store, tab, bucket):
+    put_all(store, bucket, [f"{it:03}.log" for it in range(230)])
+    store.s3.put_object(Bucket=bucket, Key="zz-Largest", Body=bytes(9999))
+    tab.open("browse", bucket=bucket)
+    tab.click("Size")
+    expect(names(tab).first).to_have_text("zz-Largest")
+    expect(tab.page.get_by_role("link", name="Next page")).to_be_hidden()
+    tab.click("Show more")
+    expect(names(tab)).to_have_count(200)
+    tab.page.get_by_label("Filter by name").fill("largest")
+    expect(names(tab)).to_have_text(["zz-Largest"])
+
+
+def test_a_selection_is_copied_moved_and_undeleted(store, tab, bucket):
+    def choose(verb, **query):
+        tab.open("browse", bucket=bucket, **query)
+        tab.page.get_by_label("Select all").check()
+        tab.click(f"{verb} the selection")
+
+    store.s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    put_all(store, bucket, ["in/a b", "in/dir/c"])
+    store.s3.put_object(Bucket=bucket, Key="taken/a b", Body=b"kept")
+    choose("Copy", prefix="in/")
+    for folder, message in [("in/dir", "inside the selection"), ("taken", "1 of 2 was not copied")]:
+        tab.fill({"To folder": folder})
+        tab.click("Copy", tab.dialog)
+        expect(tab.dialog).to_contain_text(message)
+    tab.click("Cancel")
+    choose("Move", prefix="in/")
+    tab.confirm({"To folder": "out"})
+    moved = ["out/a b", "out/dir/c", "taken/a b", "taken/dir/c"]
+    assert store.keys(bucket) == moved and store.read(bucket, "taken/a b") == b"kept"
+    for key in moved[:2]:
+        store.s3.delete_object(Bucket=bucket, Key=key)
+    choose("Undelete", prefix="out/", deleted=1)
+    tab.click("Undelete", tab.dialog)
+    expect(tab.dialog).to_be_hidden()
+    assert store.keys(bucket) == moved

@@ -120,3 +120,19 @@ def test_an_import_is_started_followed_and_finished(store, tab):
         expect(row).to_contain_text("finished")
     assert [store.read("moving", it) for it in store.keys("moving")] == [b"early", b"late"]
     assert "staying" not in store.admin("bucket list")
+
+
+def test_all_imports_take_each_step_in_one_dialog(store, tab):
+    buckets = ["first-of-two", "second-of-two"]
+    with Serve() as source:
+        for bucket in buckets:
+            source.s3.create_bucket(Bucket=bucket)
+            source.s3.put_object(Bucket=bucket, Key="k", Body=b"x")
+        (store.folder / "secret.txt").write_text(source.key[1])
+        store.admin(f"import start --all --from {source.s3_url} --allow-loopback --remote-access-key {source.key[0]} --remote-secret-file secret.txt")
+        tab.open("links")
+        for step, phase in [("Verify", "verified"), ("Finish", "finished")]:
+            tab.click(f"{step} all")
+            assert f"import {step.lower()} {' '.join(buckets)}" in tab.confirm()
+            for bucket in buckets:
+                expect(tab.region("Imports").get_by_role("row", name=bucket)).to_contain_text(phase)

@@ -12,7 +12,7 @@ import { button, commands, empty, errorNotice, header, notice, pager, search } f
 import { downloadFolder } from "../objects/actions.js";
 import { breadcrumbs, folderOf } from "../objects/browse.js";
 import { entries } from "../objects/entries.js";
-import { listObjects } from "../objects/listing.js";
+import { listAll, listObjects } from "../objects/listing.js";
 import { contents, downloadLink } from "../objects/object.js";
 import { share } from "../objects/shares.js";
 import { fork } from "./forks.js";
@@ -60,11 +60,15 @@ function banner(page, { bucket, prefix, key, at }) {
 
 export async function pastFolderPage({ bucket, at, prefix = "", after }) {
   const [source, folder] = [alias(bucket, at), folderOf(prefix)];
-  const content = await listObjects({ bucket: source, prefix, after, delimiter: "/" }).then((page) => [
-    entries({ bucket, at, after }, folder, page) ??
-      empty("folder", "Nothing here", "No such object existed at that time."),
-    pager("browse", { bucket, at, prefix, after }, page.next),
-  ], errorNotice);
+  const query = { bucket: source, prefix, after, delimiter: "/" };
+  const content = await listObjects(query).then((page) => {
+    const pages = pager("browse", { bucket, at, prefix, after }, page.next);
+    return [
+      entries({ bucket, at, after }, folder, page, pages, () => listAll(listObjects, query)) ??
+        empty("folder", "Nothing here", "No such object existed at that time."),
+      pages,
+    ];
+  }, errorNotice);
   const url = `s3://${source}/${folder}`;
   return [
     breadcrumbs(bucket, folder, at),

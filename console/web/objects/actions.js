@@ -14,7 +14,7 @@ import { watchJobs } from "./tray.js";
 const MAX_URL_LENGTH = 8000;
 
 /** While versioning is suspended, every write or delete of a key replaces its version `null`. */
-const NULL_VERSION =
+export const NULL_VERSION =
   "Versioning is suspended, so this destroys for good whatever was written under the same name while versioning was off or suspended, even if that is an older version.";
 
 const AFTER_DELETE = {

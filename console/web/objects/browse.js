@@ -10,7 +10,7 @@ import { button, commands, empty, errorNotice, header, pager, search } from "../
 import { createFolder, downloadFolder } from "./actions.js";
 import { entries } from "./entries.js";
 import { chooseFiles, droppedFiles } from "./files.js";
-import { listObjects, listVersions } from "./listing.js";
+import { listAll, listObjects, listVersions } from "./listing.js";
 import { upload } from "./uploads.js";
 
 /** The folder that a prefix lies in, with its final slash. */
@@ -38,10 +38,14 @@ export async function browsePage(params) {
   const uploadFiles = () =>
     button("Upload files", () => chooseFiles({ multiple: true }, send), { look: "primary", symbol: "upload" });
   const list = deleted ? listVersions : listObjects;
-  const content = await list({ ...params, prefix, delimiter: "/" }).then((page) => [
-    entries(params, folder, page) ?? nothing(params, folder, uploadFiles()),
-    pager("browse", { bucket, prefix, deleted, after }, page.next),
-  ], errorNotice);
+  const query = { ...params, prefix, delimiter: "/" };
+  const content = await list(query).then((page) => {
+    const pages = pager("browse", { bucket, prefix, deleted, after }, page.next);
+    return [
+      entries(params, folder, page, pages, () => listAll(list, query)) ?? nothing(params, folder, uploadFiles()),
+      pages,
+    ];
+  }, errorNotice);
   const toggle = h("input", {
     type: "checkbox",
     checked: Boolean(deleted),

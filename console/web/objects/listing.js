@@ -4,6 +4,8 @@ import { decodeKey, s3Xml } from "../lib/api.js";
 import { all, text } from "../lib/xml.js";
 
 export const PAGE = 100;
+/** The most entries that the browser loads to sort a folder or to work on a selection. */
+export const MAX_ENTRIES = 10_000;
 
 function entry(node) {
   return {
@@ -31,10 +33,10 @@ export async function listObjects({ bucket, prefix, after, delimiter, limit = PA
 }
 
 /** Versions and delete markers, the newest of each key first. */
-export async function listVersions({ bucket, prefix, after, afterVersion, delimiter }) {
+export async function listVersions({ bucket, prefix, after, afterVersion, delimiter, limit = PAGE }) {
   const query = {
     "encoding-type": "url",
-    "max-keys": PAGE,
+    "max-keys": limit,
     "key-marker": after,
     "version-id-marker": after && afterVersion,
   };
@@ -48,6 +50,18 @@ export async function listVersions({ bucket, prefix, after, afterVersion, delimi
     objects: [...root.querySelectorAll("Version, DeleteMarker")].map(entry),
     next: text(root, "IsTruncated") === "true" && next,
   };
+}
+
+/** The first `MAX_ENTRIES` of `list`, which is `listObjects` or `listVersions`, as one page. */
+export async function listAll(list, query) {
+  const whole = { folders: [], objects: [], next: {} };
+  while (whole.next && whole.folders.length + whole.objects.length < MAX_ENTRIES) {
+    const page = await list({ ...query, after: null, ...whole.next, limit: 1000 });
+    whole.folders.push(...page.folders);
+    whole.objects.push(...page.objects);
+    whole.next = page.next;
+  }
+  return whole;
 }
 
 /** A page of the versions of one key. */

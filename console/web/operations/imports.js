@@ -2,8 +2,9 @@
 
 import { admin, may } from "../lib/api.js";
 import { holdfast } from "../lib/commands.js";
-import { ask, field, inform } from "../lib/dialog.js";
+import { ask, field, inform, reporting } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
+import { count } from "../lib/format.js";
 import { reload } from "../lib/router.js";
 import { button, notice, prose } from "../lib/ui.js";
 
@@ -14,7 +15,14 @@ export function startImport() {
     title: "Import from another store",
     text: "Copies buckets from MinIO or any other S3 store. You choose them in the next step.",
     fields: [
-      { name: "url", label: "Address of its S3 API", required: true, placeholder: "https://minio.example.com:9000" },
+      {
+        name: "url",
+        label: "Address of its S3 API",
+        required: true,
+        placeholder: "https://minio.example.com:9000",
+        hint:
+          "Or a stopped MinIO's folders on the server, such as /data. They need only its KMS key, if it had one, as the secret key.",
+      },
       h(
         "div.fields",
         field({ name: "network", label: "Location", options: NETWORKS }),
@@ -22,12 +30,11 @@ export function startImport() {
       ),
       h(
         "div.fields",
-        field({ name: "access_key", label: "Access key", required: true }),
+        field({ name: "access_key", label: "Access key" }),
         // Keeps a password manager from filling in this store's own secret.
         field({
           name: "secret_key",
           label: "Secret key",
-          required: true,
           type: "password",
           autocomplete: "new-password",
         }),
@@ -39,8 +46,8 @@ export function startImport() {
       const source = {
         url: values.url.trim(),
         region: values.region.trim() || undefined,
-        access_key: values.access_key.trim(),
-        secret_key: values.secret_key.trim(),
+        access_key: values.access_key.trim() || undefined,
+        secret_key: values.secret_key.trim() || undefined,
         allow_private: values.network === "private" || undefined,
         allow_loopback: values.network === "loopback" || undefined,
       };
@@ -99,7 +106,7 @@ function chooseBuckets({ source, buckets }) {
         from: source.url,
         "remote-region": source.region,
         "remote-access-key": source.access_key,
-        "remote-secret-file": "secret.txt",
+        "remote-secret-file": source.secret_key && "secret.txt",
         "allow-private": source.allow_private,
         "allow-loopback": source.allow_loopback,
         "mirror-back": values.mirror_back,
@@ -135,7 +142,7 @@ async function addLink(body) {
   const host = (body.url.split(/[/@]/).findLast(Boolean) ?? "source").replace(/[^a-z\d.]/gi, "-");
   const { links } = await admin("GET", "links");
   let link = host;
-  for (let number = 2; links.some((it) => it.name === link && it.access_key !== body.access_key); number++) {
+  for (let number = 2; links.some((it) => it.name === link && it.access_key !== (body.access_key ?? "-")); number++) {
     link = `${host}-${number}`;
   }
   return (await admin("PUT", `links/${link}`, { body })).name;
@@ -147,7 +154,7 @@ const STEPS = {
     text: "Copies what is missing here, or has changed at the source.",
     options: {
       switched: "All clients now use this store",
-      delete: "Permanently delete imported versions that the source has deleted",
+      delete: "Remove imported versions that the source has deleted",
     },
   },
   Verify: {
@@ -161,26 +168,68 @@ const STEPS = {
       "Stops reading from the source for good, and starts lifecycle rules and COMPLIANCE locks. Point all clients at this store first.",
     options: {},
   },
+  Release: {
+    phases: ["copied", "verified"],
+    needsVolume: true,
+    text:
+      "Copies and verifies each key, and then deletes its files from MinIO's folders. You can't return to MinIO afterwards.",
+    options: {},
+  },
 };
 
 const HIDDEN_KEYS =
   "MinIO does not list a key a/b while it has a key a. Such keys are here only if a client has read them, or `holdfast admin import sync --keys` has named them.";
 
-/** Buttons for the steps that an import can take now. */
-export function importSteps({ bucket, phase, source_hides_keys }) {
-  const open = (title, { text, options }, step = title.toLowerCase()) =>
-    ask({
-      title: `${title} the import of ${bucket}`,
-      text,
-      fields: Object.entries(options).map(([name, label]) => ({ name, label, type: "checkbox" })),
-      extra: step === "finish" && source_hides_keys &&
+/** The data on the volumes of these imports that a release neither copies nor deletes. */
+async function leftovers(imports) {
+  const survey = async (link) => {
+    const view = await admin("POST", `links/${link}/release`, { body: { retire: false } });
+    const { loose_files: loose, remnants, open_uploads } = view;
+    return loose.count + remnants.count + open_uploads > 0 && notice(
+      "warning",
+      "Some data is neither copied nor deleted",
+      `${count(loose.count, "loose file")}, ${count(remnants.count, "remnant")} and ${
+        count(open_uploads, "open upload")
+      }.`,
+      h("ul.lost", { tabindex: 0 }, [...loose.first, ...remnants.first].map((it) => h("li", name(it)))),
+    );
+  };
+  return h("div", await Promise.all([...new Set(imports.map((it) => it.link))].map(survey)));
+}
+
+async function askForStep(title, imports) {
+  const [{ text, options }, step] = [STEPS[title], title.toLowerCase()];
+  const left = new Set(imports.map((it) => it.bucket));
+  ask({
+    title: `${title} ${imports.length > 1 ? `${imports.length} imports` : `the import of ${imports[0].bucket}`}`,
+    text,
+    fields: Object.entries(options).map(([name, label]) => ({ name, label, type: "checkbox" })),
+    extra: step === "release"
+      ? await leftovers(imports)
+      : step === "finish" && imports.some((it) => it.source_hides_keys) &&
         notice("warning", "Some keys may be missing", prose(HIDDEN_KEYS)),
-      submit: title,
-      command: (values) => holdfast("import", step, bucket, values),
-      run: (values) => admin("POST", `imports/${bucket}`, { body: { step, ...values } }),
+    submit: title,
+    danger: step === "release",
+    command: (values) => holdfast("import", step, ...left, { ...values, yes: step === "release" }),
+    async run(values) {
+      let failure;
+      for (const bucket of left) {
+        await admin("POST", `imports/${bucket}`, { body: { step, ...values } })
+          .then(() => left.delete(bucket), (error) => failure ??= error);
+      }
+      if (failure) throw failure;
+    },
+  });
+}
+
+/** A button for each step that some of these imports can take now. It applies to all of those. */
+export function importSteps(imports) {
+  return Object.entries(STEPS).map(([title, { phases, needsVolume }]) => {
+    const ready = imports.filter((it) => phases.includes(it.phase) && (it.source_is_volume || !needsVolume));
+    const text = imports.length > 1 ? `${title} ${ready.length === imports.length ? "all" : ready.length}` : title;
+    return may("AdvanceImport") && ready.length > 0 && button(text, reporting(() => askForStep(title, ready)), {
+      look: title === "Sync" ? "quiet" : "plain",
+      label: imports.length > 1 ? text : `${title} ${imports[0].bucket}`,
     });
-  const steps = Object.entries(STEPS).filter(([, it]) => may("AdvanceImport") && it.phases.includes(phase));
-  return steps.map(([title, it]) =>
-    button(title, () => open(title, it), { look: title === "Sync" ? "quiet" : "plain", label: `${title} ${bucket}` })
-  );
+  });
 }

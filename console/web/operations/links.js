@@ -54,23 +54,42 @@ function importsCard(imports) {
   const state = (it) => {
     if (it.error) return badge("waiting", "warning");
     if (it.problems && it.phase === "copied") return badge("incomplete", "warning");
+    if (it.missing_space_bytes && it.phase === "copied") return badge("no space", "warning");
+    if (it.releases && it.phase === "copying") return badge("releasing", "info");
     return badge(it.phase, it.problems ? "warning" : it.phase === "finished" ? "good" : "info");
   };
   const advance = (it) =>
     ["copying", "verifying", "finishing"].includes(it.phase) && it.bytes_total
       ? progress({ done: it.bytes_done, total: it.bytes_total, unit: "bytes", eta_seconds: it.left_seconds })
       : `${count(it.versions_done, "version")}, ${bytes(it.bytes_done)}`;
+  const open = imports.filter((it) => it.phase !== "finished");
   return card(
     "Imports",
-    null,
+    open.length > 1 && importSteps(open),
     table([
       ["Bucket", (it) => name(it.bucket), "main"],
       ["Source", (it) => it.link ?? "", "wide"],
       ["State", state],
       ["Progress", advance, "number"],
-      ["", (it) => h("div.actions", importSteps(it)), "end"],
+      ["", (it) => h("div.actions", importSteps([it])), "end"],
     ], imports),
     imports.map((it) => trouble(it.bucket, it.error, it.problems, it.first_problems)),
+    imports.filter((it) => it.missing_space_bytes).map((it) =>
+      notice(
+        "warning",
+        it.bucket,
+        `It is served from MinIO's files, because its copy needs ${bytes(it.missing_space_bytes)} more free space.`,
+      )
+    ),
+    imports.filter((it) => it.set_aside_bucket).map((it) =>
+      notice(
+        "info",
+        it.bucket,
+        `The source has deleted or lost ${
+          count(it.set_aside, "version")
+        }. Bucket ${it.set_aside_bucket} keeps their bytes.`,
+      )
+    ),
     imports.filter((it) => it.deleted_at_source).map((it) =>
       notice(
         "info",
