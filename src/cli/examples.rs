@@ -51,10 +51,7 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         "holdfast cluster apply",
         &[
             ("Show which machines would restart", "--dry-run"),
-            (
-                "Log in as admin, and leave out a dead machine",
-                "--ssh 'ssh -l admin' --skip m3",
-            ),
+            ("Leave out a dead machine", "--skip m3"),
         ],
     ),
     (
