@@ -133,10 +133,10 @@ const USAGE: &[Group] = &[
         roles: ALL,
         reason: "",
     },
-    // These are for `holdfast admin` and `bench`, which often share a server's environment.
+    // These are for `holdfast admin`, `bench` and `cluster apply`, which often share a server's environment.
     Group {
         names: "HOLDFAST_ADMIN_ENDPOINT HOLDFAST_CA_FILE HOLDFAST_ENDPOINT HOLDFAST_STORE \
-                HOLDFAST_SESSION_TOKEN",
+                HOLDFAST_SESSION_TOKEN HOLDFAST_SSH",
         roles: ALL,
         reason: "",
     },
