@@ -34,7 +34,7 @@ endpoints! {
         VolumeRequest => VolumeView, all_rights(), slow();
 }
 
-/// What to do with MinIO's volume.
+/// A request to inspect or retire MinIO's volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -44,7 +44,7 @@ pub struct VolumeRequest {
     pub retire: bool,
 }
 
-/// What remains on MinIO's volume. The first three fields are filled without `retire`, and the others with it.
+/// The data that remains on MinIO's volume. The first three fields are filled without `retire`, and the others with it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct VolumeView {
