@@ -13,7 +13,10 @@ use holdfast_admin_api::links::registry::DEFAULT_PARALLEL;
 use holdfast_admin_api::units::count;
 use holdfast_admin_cli::client::{Connection, Credentials};
 use holdfast_admin_cli::endpoint::Endpoint;
-use holdfast_links::{ImportOptions, ImportStep, NO_KMS_KEY, refused_setting};
+use holdfast_links::{
+    ImportOptions, ImportStep, NO_KMS_KEY, OWN_VOLUME_LINK as LINK, TAKEOVER_SETTING as SETTING,
+    refused_setting,
+};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::imports::Import;
 use holdfast_metadata::links::LinkSettings;
@@ -26,9 +29,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::start::process;
 
-const LINK: &str = "minio-volume";
-/// The key of [`State`] in the metadata.
-const SETTING: &str = "minio_volume";
 /// A bucket without one of these keeps its objects, and shows them to fewer callers.
 const DISPENSABLE_SETTINGS: [&str; 3] = ["lifecycle", "policy", "tagging"];
 const LINES_IN_FINDING: usize = 10;
@@ -40,7 +40,7 @@ struct State {
     deployment: String,
     /// With the differences that the operator should know.
     buckets: BTreeMap<String, Vec<String>>,
-    /// MinIO's traces when the users were last read.
+    /// See [`holdfast_links::users_activity`].
     users_activity: Option<String>,
     users_notes: Vec<String>,
     /// A digest of the rights that each key had in MinIO then.

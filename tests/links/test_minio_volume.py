@@ -223,9 +223,10 @@ def test_a_minio_that_runs_again_is_noticed_and_followed():
         assert (listing(store, "films"), store.read("films", "changed")) == (["changed", "kept", "ours"], b"2")
         assert "MinIO has run" in refused(store, "import release --all --yes")
         advice.run_advised("import sync --all --delete")
-        advice.await_end()
+        assert "restart it" in refused(store, "import release --all --yes") and findings(store, "minio-volume", "has run there")
         assert store.stop() == 0
         store.start()
+        advice.await_end()
         assert [it["Name"] for it in store.s3.list_buckets()["Buckets"]] == ["films", "films-deleted-at-source", "later", "trial"]
         store.admin("import status --watch")
         store.admin("import release --all --yes")
@@ -257,6 +258,46 @@ def test_what_minio_has_revoked_since_a_trial_is_revoked_at_the_next_start():
         assert works == ["kept"] and findings(store, "minio-setting-ignored", "key service")
 
 
+def test_policies_and_quotas_follow_minio_after_a_trial():
+    def is_public(path):
+        return fetch(f"{store.s3_url}/{path}")[0] == 200
+
+    with Volume() as store:
+        with store.minio() as s3:
+            store.shell("""set -e; mc mb old/closed old/gone old/site; mc anonymous set download old/closed; mc quota set old/site --size 1KiB
+                mc anonymous set download old/site/a/; mc anonymous set download old/site/b/""")
+            for bucket, key in [("closed", "k"), ("gone", "k"), ("site", "a/k"), ("site", "b/k")]:
+                s3.put_object(Bucket=bucket, Key=key)
+        store.start()
+        store.admin("import status --watch")
+        store.shell("holdfast mc anonymous set none old/site/a/")
+        assert [is_public(it) for it in ["closed/k", "site/a/k", "site/b/k"]] == [True, False, True]
+        assert store.stop() == 0
+        with store.minio() as s3:
+            for_bob = {"Effect": "Allow", "Principal": {"AWS": ["bob"]}, "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::closed/*"]}
+            s3.put_bucket_policy(Bucket="closed", Policy=json.dumps({"Version": "2012-10-17", "Statement": [for_bob]}))
+            store.shell("mc quota set old/site --size 1MiB && mc rb --force old/gone")
+            s3.put_object(Bucket="site", Key="large", Body=bytes(5000))
+        store.start()
+        assert not is_public("closed/k")
+        assert "can't sync bucket gone" in refused(store, "import sync --all --delete")
+        assert state(store, "site")["problems"] == 0
+        assert [code(store.s3.put_object, Bucket="site", Key="more", Body=bytes(it)) for it in [2 << 20, 5000]] == ["QuotaExceeded", None]
+        assert "Its listings fail" in str(findings(store, "minio-volume", "bucket gone"))
+
+
+def test_a_moved_volume_is_found():
+    with sample() as store:
+        store.start()
+        store.admin("import status --watch")
+        assert store.stop() == 0
+        store.shell("mkdir moved && mv d? moved")
+        store.folders = "moved/d{1...4}"
+        store.start()
+        assert not findings(store, "minio-volume", "are missing")
+        store.admin("import release plain --yes")
+
+
 def test_files_of_minio_that_are_deleted_by_hand_cost_no_copy():
     with Volume() as store:
         with store.minio() as s3:
@@ -284,7 +325,7 @@ def test_a_drive_that_missed_the_release_does_not_stop_a_later_start():
         store.start()
         store.admin("import release --all --yes")
         assert store.stop() == 0
-        store.shell("cp -a unmounted/. d2")
+        store.shell("cp -a unmounted/. d2 && rm -r d?/_minio-released")
         store.start()
         assert store.read("plain", "small") == b"hello" and "ignoring MinIO's files in d2" in store.log()
 

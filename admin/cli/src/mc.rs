@@ -280,7 +280,7 @@ async fn anonymous(aliases: &Aliases, words: &[String]) -> anyhow::Result<()> {
         Value::Array(all) => all.clone(),
         one => Vec::from_iter(one.is_object().then(|| one.clone())),
     };
-    let (own, mut others): (Vec<_>, _) = all
+    let (own, mut others): (Vec<_>, _) = anonymous::split(all)
         .into_iter()
         .partition(|it| anonymous::is_for(it, name, prefix));
     let (document, access) = match Vec::from_iter(words.iter().map(String::as_str))[..] {

@@ -11,6 +11,7 @@ use holdfast_metadata::links::Pair;
 use holdfast_metadata::{Metadata, MetadataError};
 
 use super::facts::Facts;
+use super::minio_volume;
 use crate::links::views::{import_view, missing_worker, route_view};
 
 /// For rules without `ReplicationTime`.
@@ -25,7 +26,7 @@ pub(crate) struct LinkFacts {
     pub(crate) import_differences: Vec<(String, u64)>,
     /// The volumes on which MinIO has run since they were copied.
     pub(crate) used_volumes: BTreeSet<String>,
-    /// The buckets that their volume lacks, each with whether its copy is complete.
+    /// The buckets that their volume lacks, each with whether it is served without the volume.
     pub(crate) lost_sources: Vec<(String, bool)>,
 }
 
@@ -41,10 +42,11 @@ impl LinkFacts {
                 metadata.open_differences(Pair::import(it.bucket)).await?,
             ));
         }
+        let of_volumes = minio_volume::volume_imports(&metadata, &imports).await?;
         Ok(Self {
             import_differences,
-            lost_sources: super::minio_volume::lost_sources(&imports).await,
-            used_volumes: super::minio_volume::used_volumes(&imports).await,
+            used_volumes: minio_volume::used_volumes(&of_volumes).await,
+            lost_sources: minio_volume::lost_sources(of_volumes).await,
             routes: routes.into_iter().map(route_view).collect(),
             imports: imports.into_iter().map(import_view).collect(),
         })

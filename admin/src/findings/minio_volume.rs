@@ -5,18 +5,55 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_admin_api::findings::Severity::{Critical, Info, Warning};
 use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_admin_api::units::{bytes, count};
-use holdfast_links::is_volume;
+use holdfast_links::{OWN_VOLUME_LINK, is_volume, users_activity};
 use holdfast_metadata::imports::Import;
+use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_minio::{Activity, Volume, folders_of};
 
 use super::facts::Facts;
 
-/// The addresses of the volumes on which MinIO has run since the last copy was ordered.
-pub(super) async fn used_volumes(imports: &[Import]) -> BTreeSet<String> {
-    let sources = imports.iter().map(|it| &it.job.source);
-    let known: BTreeSet<_> = sources
-        .filter_map(|it| Some((it.url.clone()?, it.volume.as_ref()?.activity.clone())))
-        .collect();
+/// An import from a volume.
+#[derive(Clone)]
+pub(super) struct VolumeImport {
+    import: Import,
+    /// The link's, which follows a moved volume.
+    address: String,
+    /// MinIO's traces when the last copy was ordered.
+    activity: String,
+    /// The same for the last comparison of users, on the volume of `holdfast server`.
+    users_activity: Option<String>,
+}
+
+pub(super) async fn volume_imports(
+    metadata: &Metadata,
+    imports: &[Import],
+) -> Result<Vec<VolumeImport>, MetadataError> {
+    if imports.iter().all(|it| it.job.source.volume.is_none()) {
+        return Ok(Vec::new());
+    }
+    let (links, users) = tokio::try_join!(metadata.links(None), users_activity(metadata))?;
+    let of_volume = |import: &Import| {
+        let link = links
+            .iter()
+            .find(|it| Some(&it.name) == import.link.as_ref())?;
+        Some(VolumeImport {
+            address: Some(link.settings.url.clone()).filter(|it| is_volume(it))?,
+            activity: import.job.source.volume.as_ref()?.activity.clone(),
+            users_activity: users.clone().filter(|_| link.name == OWN_VOLUME_LINK),
+            import: import.clone(),
+        })
+    };
+    Ok(imports.iter().filter_map(of_volume).collect())
+}
+
+/// The addresses of the volumes with changes by MinIO that this store has not followed.
+pub(super) async fn used_volumes(imports: &[VolumeImport]) -> BTreeSet<String> {
+    let mut known = BTreeSet::new();
+    for it in imports {
+        for stamp in it.users_activity.iter().chain([&it.activity]) {
+            known.insert((it.address.clone(), stamp.clone()));
+        }
+    }
     if known.is_empty() {
         return BTreeSet::new();
     }
@@ -29,34 +66,32 @@ pub(super) async fn used_volumes(imports: &[Import]) -> BTreeSet<String> {
     used.await.unwrap_or_default()
 }
 
-/// The imported buckets that their volume lacks, each with whether its copy is complete.
-pub(super) async fn lost_sources(imports: &[Import]) -> Vec<(String, bool)> {
-    let imports = Vec::from_iter(
-        imports
-            .iter()
-            .filter(|it| it.job.source.volume.is_some())
-            .cloned(),
-    );
+/// The imported buckets that their volume lacks, each with whether it is served without the volume.
+pub(super) async fn lost_sources(imports: Vec<VolumeImport>) -> Vec<(String, bool)> {
     if imports.is_empty() {
         return Vec::new();
     }
     let check = move || {
-        let mut volumes = BTreeMap::new();
-        let is_lost = |import: &&Import| {
-            let address = import.job.source.url.clone().filter(|it| is_volume(it));
-            let buckets = |address: &String| Volume::open(&folders_of(address)?, None)?.buckets();
-            let found = address.map(|it| {
-                volumes
-                    .entry(it)
-                    .or_insert_with_key(|it| buckets(it).unwrap_or_default())
-            });
-            found.is_some_and(|names| names.iter().all(|it| it != import.source_bucket()))
-        };
-        imports
-            .iter()
-            .filter(is_lost)
-            .map(|it| (it.name.clone(), it.job.source.is_switched))
-            .collect()
+        let (mut volumes, mut lost) = (BTreeMap::new(), Vec::new());
+        for VolumeImport {
+            import,
+            address,
+            activity,
+            ..
+        } in imports
+        {
+            let folders = folders_of(&address).unwrap_or_default();
+            let buckets = || Volume::open(&folders, None)?.buckets();
+            let names = volumes
+                .entry(address)
+                .or_insert_with(|| buckets().unwrap_or_default());
+            if names.iter().all(|it| it != import.source_bucket()) {
+                let is_served =
+                    import.job.source.is_switched && !Activity::of(&folders).is_after(&activity);
+                lost.push((import.name, is_served));
+            }
+        }
+        lost
     };
     tokio::task::spawn_blocking(check).await.unwrap_or_default()
 }
@@ -69,7 +104,7 @@ fn lost_source((bucket, is_copied): &(String, bool)) -> Finding {
         ),
         false => (
             Critical,
-            "Its listings fail, and so do reads of objects that only MinIO's files have.",
+            "Its listings fail, and so do reads of MinIO's objects.",
         ),
     };
     Finding::new(
@@ -78,7 +113,7 @@ fn lost_source((bucket, is_copied): &(String, bool)) -> Finding {
         format!("MinIO's files of bucket {bucket} are missing or can't be read"),
         risk,
         format!(
-            "Put them back, with .minio.sys. If you deleted them on purpose, keep only what was copied with \
+            "Put them back, with .minio.sys. If they were deleted on purpose, keep only what was copied with \
              `holdfast admin import stop {bucket} --yes`."
         ),
     )
@@ -99,7 +134,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             Code::MinioVolume,
             format!("MinIO runs on {folders}, or has run there since it was copied"),
             "MinIO's clients don't see the writes here, and its new buckets, users and settings are missing here.",
-            "Stop MinIO, and point its clients at this store. Then run `holdfast admin import sync --all --delete`.",
+            "Stop MinIO, and point its clients at this store. Then run `holdfast admin import sync --all --delete`. If this \
+             server runs on these folders, restart it too: only a start follows MinIO's users and new buckets.",
         )
     }));
     findings.extend(links.lost_sources.iter().map(lost_source));

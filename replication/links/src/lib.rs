@@ -16,8 +16,8 @@ use holdfast_model::timestamp::Timestamp;
 use holdfast_s3_client::{Client, Transport};
 
 pub use self::import::{
-    ImportOptions, ImportPreview, ImportStep, LateWrites, Room, RoomGauge, VolumeEnd,
-    refused_setting, set_aside_bucket,
+    ImportOptions, ImportPreview, ImportStep, LateWrites, OWN_VOLUME_LINK, Room, RoomGauge,
+    TAKEOVER_SETTING, VolumeEnd, refused_setting, set_aside_bucket, users_activity,
 };
 use self::remote::Remotes;
 pub use self::remote::{NO_KMS_KEY, Remote, TransferError, is_volume};

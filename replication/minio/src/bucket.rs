@@ -53,16 +53,16 @@ impl Bucket {
                 .entry("versioning")
                 .or_insert_with(|| VERSIONING_ENABLED.to_owned());
         }
-        let created_seconds = match map.field("Created") {
-            ValueRef::Ext(_, time) => time.first_chunk().map(|it| i64::from_be_bytes(*it)),
+        let created_ms = match map.field("Created") {
+            ValueRef::Ext(_, time) => time.split_first_chunk().map(|(seconds, rest)| {
+                let seconds = i64::from_be_bytes(*seconds).clamp(0, u32::MAX.into());
+                let nanos = rest.first_chunk().map_or(0, |it| u32::from_be_bytes(*it));
+                seconds.cast_unsigned() * 1000 + u64::from(nanos / 1_000_000)
+            }),
             _ => None,
         };
         Some(Self {
-            created_ms: created_seconds
-                .unwrap_or(0)
-                .clamp(0, u32::MAX.into())
-                .cast_unsigned()
-                * 1000,
+            created_ms: created_ms.unwrap_or(0),
             documents,
         })
     }

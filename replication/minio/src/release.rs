@@ -12,6 +12,8 @@ use crate::{Error, Result, SYSTEM_FOLDER, Volume, bucket, is_absent, xl_meta};
 
 /// The name of MinIO's own folder after [`Volume::retire`]. It is visible, and no bucket's name.
 const RETIRED_FOLDER: &str = "_minio-released";
+/// A file with the id of the retired deployment, which outlasts that folder.
+const RETIRED_ID: &str = "_holdfast-released-minio";
 const SAMPLE_LEN: usize = 20;
 
 /// A number of paths, and the first of them.
@@ -157,7 +159,14 @@ impl Volume {
             inside
                 .map(|it| it.0)
                 .filter(is_retired)
-                .filter_map(|it| id_in(&it)),
+                .filter_map(|it| id_in(&it))
+                // A drive with both has been restored from MinIO's backup.
+                .chain(
+                    folders
+                        .iter()
+                        .filter(|it| !Self::is_in(it))
+                        .filter_map(|it| fs::read_to_string(it.join(RETIRED_ID)).ok()),
+                ),
         );
         let is_behind = |folder: &&PathBuf| {
             id_in(&folder.join(SYSTEM_FOLDER)).is_some_and(|id| retired.contains(&id))
@@ -178,6 +187,9 @@ impl Volume {
             });
             let (from, mut free) = (root.join(SYSTEM_FOLDER), names.filter(|it| !it.exists()));
             let to = free.next().expect("the names never end");
+            if self.folders.len() > 1 {
+                let _only_needed_for_absent_drives = fs::write(root.join(RETIRED_ID), self.id());
+            }
             unless_absent("rename", &from, fs::rename(&from, &to))?;
             renamed.push(to);
         }

@@ -19,9 +19,9 @@ impl Admin {
         let imports = self.existing_imports(&buckets.names).await?.imports;
         let mut links = self.fetch(api::ListLinks).await?.links;
         links.retain(|link| {
-            let is_source = imports
-                .iter()
-                .any(|it| it.source_url.as_ref() == Some(&link.url));
+            let is_source = imports.iter().any(|it| {
+                it.link.as_ref() == Some(&link.name) || it.source_url.as_ref() == Some(&link.url)
+            });
             link.url.starts_with('/') && (buckets.all || is_source)
         });
         ensure!(
@@ -106,14 +106,15 @@ fn retired(view: &VolumeView) -> String {
     let mut text = String::new();
     if !view.kept_buckets.is_empty() {
         text += &format!(
-            "MinIO's files of these buckets remain, because keys were given up or `import finish` came first: {}. Delete their \
+            "MinIO's files of these buckets remain, because keys were given up, a release was interrupted or `import finish` came first: {}. Delete their \
              folders when you no longer need them.\n",
             view.kept_buckets.join(", ")
         );
     }
     text + &match view.renamed.is_empty() {
         true => format!(
-            "MinIO's volume stays in use for these buckets: {}\n",
+            "MinIO's volume stays in use for these buckets: {}. Release each of them. If one has no import, start one, or \
+             delete its folder on each drive and repeat this command.\n",
             view.buckets_in_use.join(", ")
         ),
         false => format!(

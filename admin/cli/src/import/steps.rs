@@ -325,11 +325,25 @@ impl Admin {
         buckets: &[String],
         order: ImportOrder,
     ) -> anyhow::Result<ImportsView> {
+        let (mut ordered, mut refusal) = (Vec::new(), Ok(()));
         for bucket in buckets {
-            self.fetch(api::AdvanceImport::new(bucket).with(&order))
-                .await?;
+            match self
+                .fetch(api::AdvanceImport::new(bucket).with(&order))
+                .await
+            {
+                Ok(_) => ordered.push(bucket.clone()),
+                // A bucket that the source has lost must not hold up the others.
+                Err(error) if buckets.len() > 1 && matches!(order, ImportOrder::Sync { .. }) => {
+                    let context = format!(
+                        "can't sync bucket {bucket}; `holdfast admin status` shows the next step"
+                    );
+                    refusal = refusal.and(Err(error.context(context)));
+                }
+                Err(error) => return Err(error),
+            }
         }
-        self.wait_for_imports(buckets).await
+        let view = self.wait_for_imports(&ordered).await;
+        refusal.and(view)
     }
 
     pub(super) async fn wait_for_imports(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {

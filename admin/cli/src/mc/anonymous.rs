@@ -48,16 +48,47 @@ pub(super) fn statements(name: &str, prefix: &str, access: &str) -> anyhow::Resu
         .collect())
 }
 
+/// Equivalent statements with one resource and one prefix each: MinIO's `mc` merges those of several prefixes.
+pub(super) fn split(statements: Vec<Value>) -> Vec<Value> {
+    let split_at = |statements: Vec<Value>, path: &str| {
+        let mut all = Vec::new();
+        for mut statement in statements {
+            match statement.pointer(path).and_then(Value::as_array).cloned() {
+                Some(values) if values.len() > 1 && is_public(&statement) => {
+                    statement.as_object_mut().map(|it| it.remove("Sid"));
+                    for value in values {
+                        *statement.pointer_mut(path).expect("it was just found") = json!([value]);
+                        all.push(statement.clone());
+                    }
+                }
+                _ => all.push(statement),
+            }
+        }
+        all
+    };
+    split_at(
+        split_at(statements, "/Resource"),
+        "/Condition/StringEquals/s3:prefix",
+    )
+}
+
+fn is_only(list: &Value, text: &str) -> bool {
+    *list == text || *list == json!([text])
+}
+
+fn is_public(statement: &Value) -> bool {
+    statement["Effect"] == "Allow"
+        && (statement["Principal"] == "*" || is_only(&statement["Principal"]["AWS"], "*"))
+}
+
 /// Whether [`statements`] or MinIO's `mc` could have written this one for the prefix.
 pub(super) fn is_for(statement: &Value, name: &str, prefix: &str) -> bool {
-    let is_only = |list: &Value, text: &str| *list == text || *list == json!([text]);
     let (resource, condition) = (&statement["Resource"], &statement["Condition"]);
     let is_listing = match prefix {
         "" => condition.is_null(),
         _ => is_only(&condition["StringEquals"]["s3:prefix"], prefix),
     };
-    statement["Effect"] == "Allow"
-        && (statement["Principal"] == "*" || is_only(&statement["Principal"]["AWS"], "*"))
+    is_public(statement)
         && (is_only(resource, &arn::object(name, &format!("{prefix}*")))
             || is_listing && is_only(resource, &arn::bucket(name)))
 }

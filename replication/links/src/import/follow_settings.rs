@@ -81,7 +81,20 @@ impl Engine {
                     }
                 }
                 Merged::Accepted => {}
-                Merged::Differs(reason) => problems.push((setting.name, reason)),
+                Merged::Differs(mut reason) => {
+                    if source.remote.volume.is_some() && setting.name == "policy" {
+                        if let Some(base) = sync.remove_unchanged().await? {
+                            seen.insert(setting.name.to_owned(), base);
+                            self.metadata
+                                .save_import_settings(import.bucket, seen.clone())
+                                .await?;
+                        }
+                        if self.own_setting(source, setting).await?.is_none() {
+                            reason += ". Meanwhile the bucket has no policy";
+                        }
+                    }
+                    problems.push((setting.name, reason));
+                }
             }
         }
         Ok(problems)
@@ -165,6 +178,25 @@ impl SettingSync<'_> {
             None => {}
         }
         Ok(Merged::Differs(reason))
+    }
+
+    /// Removes a policy that came from MinIO's volume and is outdated there, and returns the new base. It only gives rights
+    /// to anonymous callers, and would give them MinIO's new objects too.
+    async fn remove_unchanged(&self) -> Result<Option<SeenSetting>> {
+        let here = self.engine.own_setting(self.source, self.setting).await?;
+        let is_unchanged = |base: &&SeenSetting| {
+            here.is_some() && self.meaning(base.here.as_deref()) == self.meaning(here.as_deref())
+        };
+        let Some(base) = self.base.filter(is_unchanged) else {
+            return Ok(None);
+        };
+        self.engine
+            .store_setting(self.source, self.setting, None)
+            .await?;
+        Ok(Some(SeenSetting {
+            earlier: base.earlier.clone(),
+            ..SeenSetting::default()
+        }))
     }
 
     async fn record(

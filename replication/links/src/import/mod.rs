@@ -34,7 +34,7 @@ mod volume_pass;
 
 pub use deleted::set_aside_bucket;
 pub use late_writes::LateWrites;
-pub use release::VolumeEnd;
+pub use release::{OWN_VOLUME_LINK, TAKEOVER_SETTING, VolumeEnd, users_activity};
 pub use settings::refused_setting;
 pub(crate) use space::SpaceLedger;
 pub use space::{Room, RoomGauge};

@@ -92,6 +92,10 @@ impl Engine {
             self.check_source(import).await?;
             self.follow_settings(import).boxed().await?;
         }
+        let is_copying = phase == ImportPhase::Copying && !import.job.source.is_switched;
+        if is_copying {
+            self.follow_quota(import, true).boxed().await?;
+        }
         self.walk(import).await?;
         let awaited_keys = import
             .job
@@ -157,9 +161,8 @@ impl Engine {
                 ImportPhase::Copied
             }
         };
-        let is_complete = job.source.is_switched || job.phase == ImportPhase::Locking;
-        if phase == ImportPhase::Copying && is_complete && !import.job.source.is_switched {
-            self.take_over_quota(import).await?;
+        if is_copying && tally.unfit_bytes == 0 {
+            self.follow_quota(import, false).boxed().await?;
         }
         tracing::info!(bucket = import.name, phase = ?job.phase, problems = tally.problems, "an import has entered its next phase");
         Ok(self.metadata.begin_import_phase(&next).await?)

@@ -4,11 +4,29 @@ use std::path::PathBuf;
 
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::imports::{Import, ImportPhase};
+use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_minio::{Activity, Leftovers, Volume};
 
 use crate::Engine;
 use crate::remote::volume::MinioVolume;
 use crate::remote::{Result, TransferError};
+
+/// The link that `holdfast server` keeps to the volume on which it runs.
+pub const OWN_VOLUME_LINK: &str = "minio-volume";
+/// The key in the metadata under which `holdfast server` records its takeover, as JSON.
+pub const TAKEOVER_SETTING: &str = "minio_volume";
+
+/// MinIO's traces when `holdfast server` last compared the users on its volume. Only a start does that.
+///
+/// # Errors
+/// Those of the metadata.
+pub async fn users_activity(
+    metadata: &Metadata,
+) -> std::result::Result<Option<String>, MetadataError> {
+    let state = metadata.setting(TAKEOVER_SETTING).await?;
+    let state = state.and_then(|it| serde_json::from_str::<serde_json::Value>(&it).ok());
+    Ok(state.and_then(|it| Some(it["users_activity"].as_str()?.to_owned())))
+}
 
 /// The files that remain on MinIO's volume.
 #[derive(Default)]
@@ -43,11 +61,23 @@ impl Engine {
         })
     }
 
+    /// After the release, nothing would disable the keys that MinIO has revoked.
+    async fn require_current_users(&self, link: &str, activity: &Activity) -> Result<()> {
+        let known = users_activity(&self.metadata).await?;
+        if link == OWN_VOLUME_LINK && known.is_some_and(|it| activity.is_after(&it)) {
+            return Err(TransferError::Refused(
+                "MinIO has run since this server started: restart it, so that it follows MinIO's changes of users and buckets".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
     /// An object that can't be read in place needs a complete MinIO, so it blocks the release of every bucket.
     pub(super) async fn check_release(&self, import: &Import, link: &str) -> Result<()> {
         let volume = self.volume_at(link).await?;
         let activity = volume.activity().await?;
         require_stopped(&activity)?;
+        self.require_current_users(link, &activity).await?;
         volume.with(Volume::check_removable).await??;
         let buckets = volume.with(Volume::buckets).await??;
         for other in self.metadata.imports(None).await? {
@@ -114,7 +144,9 @@ impl Engine {
         end.buckets_in_use.sort();
         end.buckets_in_use.dedup();
         if end.buckets_in_use.is_empty() {
-            require_stopped(&volume.activity().await?)?;
+            let activity = volume.activity().await?;
+            require_stopped(&activity)?;
+            self.require_current_users(link, &activity).await?;
             volume.with(Volume::check_removable).await??;
             self.metadata.remove_link(link).await?;
             end.renamed = volume.with(Volume::retire).await??;

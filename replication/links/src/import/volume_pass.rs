@@ -17,6 +17,9 @@ use crate::Engine;
 use crate::remote::volume::MinioVolume;
 use crate::remote::{Result, TransferError};
 
+/// The name among an import's settings of the quota that it has set, in bytes.
+const QUOTA: &str = "quota";
+
 pub(super) struct VolumePass {
     volume: MinioVolume,
     pub(super) space: Space,
@@ -162,25 +165,43 @@ impl VolumePass {
 }
 
 impl Engine {
-    /// Gives a bucket its quota from MinIO's volume. That must follow the copy, which would count against it.
-    pub(super) async fn take_over_quota(&self, import: &Import) -> Result<()> {
+    /// Gives a bucket the quota that it has on MinIO's volume, unless an operator has set another. It is lifted while
+    /// MinIO's objects are copied, which would count against it.
+    pub(super) async fn follow_quota(&self, import: &Import, is_copying: bool) -> Result<()> {
         let source = self.source_of(import).await?;
         let Some(volume) = &source.remote.volume else {
             return Ok(());
         };
+        let mut seen = self.metadata.import_settings(import.bucket).await?;
+        let of_bytes = |bytes| Quota {
+            bytes,
+            objects: None,
+        };
+        let taken = seen
+            .get(QUOTA)
+            .and_then(|it| it.here.as_ref()?.parse().ok());
+        let current = self.metadata.bucket(&import.name).await?.quota;
         let name = source.remote_name.clone();
-        if let Some(bytes) = volume
-            .with(move |it| it.bucket(&name))
-            .await??
-            .quota_bytes()
-        {
-            let quota = Quota {
-                bytes: Some(bytes),
-                objects: None,
-            };
-            self.metadata.set_quota(&import.name, quota).await?;
+        let bytes = match is_copying {
+            true => None,
+            false => volume
+                .with(move |it| it.bucket(&name))
+                .await??
+                .quota_bytes(),
+        };
+        if current == of_bytes(bytes) || !current.is_none() && current != of_bytes(taken) {
+            return Ok(());
         }
-        Ok(())
+        if let Some(bytes) = bytes {
+            seen.entry(QUOTA.to_owned()).or_default().here = Some(bytes.to_string());
+            self.metadata
+                .save_import_settings(import.bucket, seen)
+                .await?;
+        }
+        Ok(self
+            .metadata
+            .set_quota(&import.name, of_bytes(bytes))
+            .await?)
     }
 }
 
