@@ -66,6 +66,10 @@ async fn all(admin: &Admin) -> Reply<MasterKeysView> {
             known.as_ref(),
         ));
     }
+    if !admin.metadata.restore_points().await?.is_empty() {
+        keys.iter_mut()
+            .for_each(|it| it.kept_for_restore_point = it.state != "retired");
+    }
     for (id, known) in uses {
         let state = if known.retired { "retired" } else { "missing" };
         keys.push(master_key(id, state, None, Some(&known)));
@@ -130,6 +134,7 @@ fn master_key(
         blobs,
         or_more: blobs >= MasterKeyUse::COUNTED,
         secrets: known.map_or(0, |known| known.secrets),
+        kept_for_restore_point: false,
         lacked_by: Vec::new(),
     }
 }

@@ -39,7 +39,8 @@ def admin(name, machine, words):
         case ["--json", "node", "list"]:
             counts = dict.fromkeys(["drives", "drives_online", "drives_draining", "drives_drained", "capacity_bytes", "free_bytes"], 0)
             rest = counts | {"zone": "", "reason": "", "new_folders": []}
-            print(json.dumps({"nodes": [rest | {"name": name, "online": it.get("is_online", False)} for name, it in machines().items()]}))
+            print(json.dumps({"nodes": [rest | {"name": name, "online": it.get("is_online", False), "drives": it.get("drives", 0)}
+                                        for name, it in machines().items()]}))
         case ["apply", _, *options]:
             log(name, "apply", *options)
 

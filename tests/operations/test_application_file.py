@@ -80,9 +80,10 @@ def test_an_application_gets_its_bucket_and_rotates_its_key(store):
 def test_a_key_waits_for_the_lock_and_the_older_of_two_is_rotated(store):
     client = write_key(store, ("billing-1", "first-secret"))
     assert "not tried" in refusal(store, FILE.replace("days = 30 }", "days = 999999 }"))
+    assert "not tried" in refusal(store, FILE.replace('name = "invoices"', 'name = "other"\npolicy = "absent"'))
     with pytest.raises(ClientError, match="InvalidAccessKeyId"):
         client.list_buckets()
-    for ids in [["key-1", "key-2"], ["key-2", "key-3"]]:
+    for ids in [["key-1", "key-2"], ["key-2", "key-3"], ["key-4", "key-5"], ["key-6"], ["key-7", "key-8"]]:
         keys = ", ".join(f'{{ access_key = "{it}", secret_file = "secret" }}' for it in ids)
         (store.folder / "file.toml").write_text(FILE.partition("keys = ")[0] + f"keys = [{keys}]")
         store.admin("apply file.toml")

@@ -124,13 +124,19 @@ def test_a_recovered_folder_has_the_keys_in_use_and_finishes_the_interrupted_cha
     assert three.run("apply")[-1].endswith(" apply")
 
 
-def test_a_node_that_serves_is_not_revoked(machines):
+def test_a_node_that_serves_or_has_drives_is_not_revoked(machines):
     four = machines(f"{THREE} m4=10.0.0.4")
     four.run("apply")
     four.init("--remove m4")
     four.set("m4", is_online=True)
     four.refuses("apply", "holdfast admin node drain m4")
-    four.set("m4", is_online=False)
+    four.set("m4", is_online=False, drives=2)
+    four.refuses("apply --force", "holdfast admin node drain m4")
+    four.set("m4", drives=0)
+    for name in ["m1", "m2", "m3"]:
+        four.set(name, is_silent=True)
+    four.refuses("apply", "no machine can say")
+    four.set("m2", is_silent=False)
     assert "m4" not in str(four.run("apply"))
 
 
@@ -149,6 +155,17 @@ def test_a_reinstalled_machine_comes_first_and_a_skipped_one_catches_up(three):
     three.init("--layout 3+3")
     assert three.run("apply --skip m1") == ["m2 install", "m3 install", "m2 apply --partial"]
     assert three.run("apply")[-1] == "m1 apply"
+
+
+def test_the_cluster_file_is_applied_again_after_a_partial_run(three):
+    three.init("--layout 3+3")
+    three.run("apply --skip m3")
+    three.init("--layout 4+2")
+    three.set("m2", unmerged=["/etc/holdfast/cluster.toml.new"])
+    assert three.run("apply", 1)[-1].endswith(" apply")
+    three.set("m2", unmerged=[])
+    assert three.run("apply")[-1].endswith(" apply")
+    assert "apply" not in str(three.run("apply"))
 
 
 def test_an_empty_database_beside_used_drives_gets_no_cluster_file(three):

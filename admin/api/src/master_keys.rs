@@ -48,6 +48,9 @@ pub struct MasterKeyView {
     /// How many secrets of access keys it encrypts.
     #[serde(default)]
     pub secrets: u64,
+    /// Whether objects of a restore point may need it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub kept_for_restore_point: bool,
     /// The gateways and workers of a cluster that do not have it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lacked_by: Vec<String>,

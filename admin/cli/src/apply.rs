@@ -164,7 +164,11 @@ impl Run<'_> {
             let next = untried.into_iter().filter(|it| it.stage == stage);
             let is_of_bucket = |it: &&Change| (Stage::Bucket..Stage::Key).contains(&it.stage);
             let mut open = plan.changes.iter().filter(is_of_bucket);
-            if stage == Stage::Key && open.any(|it| report.has_failed(it)) {
+            let is_refused = plan
+                .problems
+                .iter()
+                .any(|it| it.what.starts_with("bucket "));
+            if stage == Stage::Key && (is_refused || open.any(|it| report.has_failed(it))) {
                 let reason =
                     "not tried, so that nothing is written to a bucket that lacks its settings";
                 for change in next {

@@ -84,6 +84,15 @@ impl NodeReadiness {
         };
         let mut refusals = Vec::new();
         for old in missing.into_iter().filter(is_in_use) {
+            let mut removed = records.iter().filter(|it| it.duty == DriveDuty::Removed);
+            let mounted = node.drives.iter().find(|it| it.path == old.path);
+            if let Some(returned) = mounted.filter(|drive| removed.any(|it| it.id == drive.id)) {
+                refusals.push(format!(
+                    "{} holds drive {}, which was removed after its fragments were rebuilt: empty that disk, or delete the pod's claim",
+                    old.path, returned.id
+                ));
+                continue;
+            }
             let is_in_its_place = |it: &&Drive| it.path == old.path && it.state.readable();
             let successor = own.clone().find(is_in_its_place);
             if successor.is_none() && !new_folders(node, &records).contains(&old.path) {

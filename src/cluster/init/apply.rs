@@ -290,6 +290,10 @@ impl<'a> Run<'a> {
 
     /// Each region adds its own nodes, and the first region adds the other regions.
     fn apply_cluster_file(&self) -> anyhow::Result<()> {
+        // The earlier plan no longer holds, even if this run stops halfway.
+        for target in self.targets.iter().filter(|it| it.is_node(self.plan)) {
+            target.host.query(&["note_applied", "partly"], &[])?;
+        }
         let mut regions = self.plan.regions();
         regions.sort_by_key(|it| **it != self.plan.region);
         let appliers = Vec::from_iter(regions.iter().filter_map(|it| self.nodes_in(it).next()));
@@ -312,9 +316,10 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Checks that all machines serve. A skipped one may still need the cluster file.
+    /// Checks that all machines serve. One that is skipped, or has unmerged files, may still need the cluster file.
     fn confirm(&self) -> anyhow::Result<()> {
-        let is_complete = self.skipped().is_empty();
+        let is_complete =
+            self.skipped().is_empty() && self.targets.iter().all(|it| it.check.unmerged.is_empty());
         for target in self.targets.iter().filter(|it| it.is_node(self.plan)) {
             self.wait_for(target, &["ready"])?;
             if is_complete {
@@ -391,7 +396,7 @@ impl<'a> Run<'a> {
         ensure!(
             unmerged.is_empty(),
             "files that were edited on the machines lack changes of the plan, which are in {}. Merge each into the \
-             file beside it, delete it, and restart its service when the node may stop",
+             file beside it, delete it, restart its service when the node may stop, and run this command again",
             unmerged.join(", ")
         );
         match self.skipped().join(", ").as_str() {

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
-use holdfast_admin_api::drives::DrivesView;
-use holdfast_admin_api::nodes::{NodeStopView, NodesView};
+use anyhow::{bail, ensure};
+use holdfast_admin_api::drives::{DriveView, DrivesView};
+use holdfast_admin_api::nodes::{NodeStopView, NodeView, NodesView};
 use holdfast_admin_api::status::StatusView;
 use holdfast_admin_api::units::count;
+use serde::de::DeserializeOwned;
 
 use super::Run;
 use super::target::Target;
@@ -102,38 +103,38 @@ impl Run<'_> {
     }
 
     /// The folder revokes a removed machine's certificates, and takes a removed drive out of its node's settings.
+    /// A stopped machine's drives may be intact, so they count too.
     pub(super) fn check_removals(&self) -> anyhow::Result<()> {
-        if self.args.force {
-            return Ok(());
-        }
         let earlier = self.targets.iter().flat_map(|it| &it.earlier_machines);
         let removed = BTreeSet::from_iter(
             earlier
                 .map(|it| &it.name)
                 .filter(|it| !self.plan.has_machine(it)),
         );
-        if !removed.is_empty()
-            && let Some(name) = self.online_nodes().iter().find(|it| removed.contains(it))
-        {
-            bail!(
-                "{name} is no longer in the plan, but still serves as a node: first run `holdfast admin node drain {name}` \
-                 and `holdfast admin node remove {name}`. Nothing was changed"
-            );
+        if let Some(first) = removed.first() {
+            let lists: Vec<NodesView> = self.lists("node", first)?;
+            let mut nodes = lists.iter().flat_map(|it| &it.nodes);
+            let is_in_use = |it: &&NodeView| it.online || it.drives > it.drives_empty;
+            if let Some(node) = nodes.find(|it| removed.contains(&it.name) && is_in_use(it)) {
+                bail!(
+                    "{0} is no longer in the plan, but is still a node of the cluster: first run `holdfast admin node drain {0}` \
+                     and `holdfast admin node remove {0}`. Nothing was changed",
+                    node.name
+                );
+            }
         }
-        for target in self.targets.iter().filter(|it| it.is_running()) {
+        for target in &self.targets {
             let (name, planned) = (&target.machine.name, &target.machine.drives);
             let earlier = target.earlier_machines.iter().filter(|it| it.name == *name);
             for path in earlier
                 .flat_map(|it| &it.drives)
                 .filter(|it| !planned.contains(it))
             {
-                let list = target.host.admin::<DrivesView>(&["drive", "list"]);
-                let mut drives = list
-                    .with_context(|| format!("can't check whether {name} uses {path}"))?
-                    .drives
-                    .into_iter();
+                let lists: Vec<DrivesView> = self.lists("drive", path)?;
+                let mut drives = lists.iter().flat_map(|it| &it.drives);
+                let may_be_intact = |it: &DriveView| it.state.readable() || !target.is_running();
                 if let Some(drive) =
-                    drives.find(|it| it.node == *name && it.path == *path && it.state.readable())
+                    drives.find(|it| it.node == *name && it.path == *path && may_be_intact(it))
                 {
                     bail!(
                         "the plan no longer has the drive {path} of {name}, which is in use: first run `holdfast admin \
@@ -146,9 +147,24 @@ impl Run<'_> {
         Ok(())
     }
 
-    pub(super) fn online_nodes(&self) -> Vec<String> {
+    /// The responses of the running machines to `KIND list`. Only --force may remove something without any.
+    fn lists<T: DeserializeOwned>(&self, kind: &str, removed: &str) -> anyhow::Result<Vec<T>> {
+        let lists = self.responses(kind);
+        ensure!(
+            self.args.force || !lists.is_empty(),
+            "the plan no longer has {removed}, and no machine can say whether it is in use: start the cluster first. \
+             If you are sure that it holds no data, add --force. Nothing was changed"
+        );
+        Ok(lists)
+    }
+
+    fn responses<T: DeserializeOwned>(&self, kind: &str) -> Vec<T> {
         let members = self.targets.iter().filter(|it| it.is_running());
-        let lists = members.filter_map(|it| it.host.admin::<NodesView>(&["node", "list"]).ok());
+        Vec::from_iter(members.filter_map(|it| it.host.admin(&[kind, "list"]).ok()))
+    }
+
+    pub(super) fn online_nodes(&self) -> Vec<String> {
+        let lists = self.responses::<NodesView>("node").into_iter();
         let nodes = lists.flat_map(|it| it.nodes).filter(|it| it.online);
         nodes.map(|it| it.name).collect()
     }

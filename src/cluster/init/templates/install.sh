@@ -226,8 +226,8 @@ check_master_keys() {
     [ -s "/$file" ] && [ -e "$file" ] && grep -qvxFf <(master_keys "$file" && echo) <(master_keys "/$file") || return 0
     keys=$(timeout 60 holdfast admin --json master-key list 2>/dev/null) || problem="a master key of $name that may be in use"
     while read -r id; do
-        [[ " ${master_key_ids[*]} " = *" $id "* ]] || problem="the master key $id, which is in use"
-    done < <(grep -o '"id":"[^}]*' <<<"$keys" | grep -v '"state":"retired"' | grep -E '"newest"|"(blobs|secrets)":[1-9]' | cut -d '"' -f 4)
+        [[ " ${master_key_ids[*]} " = *" $id "* ]] || problem="the master key $id, which is in use or kept for a restore point"
+    done < <(grep -o '"id":"[^}]*' <<<"$keys" | grep -v '"state":"retired"' | grep -E '"newest"|"(blobs|secrets)":[1-9]|"kept_for_restore_point":true' | cut -d '"' -f 4)
     [ -n "$problem" ] || return 0
     problem="the cluster's folder lacks $problem. Copy the missing keys from /$file on $name into HOLDFAST_MASTER_KEYS in the folder's file 'environment'."
     # An edit on the machine stays until the folder's keys change.

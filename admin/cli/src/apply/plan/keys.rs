@@ -8,6 +8,9 @@ use super::iam::{ABSENT, Item, PRESENT, compare, note_of};
 use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
 use crate::apply::file::{ClusterFile, HolderEntry, KeyEntry};
 
+/// IAM's limit for each user.
+const MAX_KEYS: usize = 2;
+
 /// Runs after the users and buckets are planned.
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
     for user in file.user.iter().filter(|it| it.keys.is_some()) {
@@ -37,11 +40,17 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
                 Some(request) => added.push(request),
             }
         }
-        // A user has at most two keys, so an old one goes first, unless none of the file's works yet.
+        // The last old key stays until the user has one of the file's. Each round plans the next step.
         let has_one = added.len() < user.keys.as_ref().map_or(0, Vec::len);
-        let (stage, requests) = match added.is_empty() || (has_one && !removed.is_empty()) {
-            true => (Stage::Revoke, removed),
-            false => (Stage::Key, added),
+        let free = MAX_KEYS.saturating_sub(cluster.keys.get(&note).map_or(0, |it| it.len()));
+        let (stage, requests) = if added.is_empty() || (has_one && !removed.is_empty()) {
+            (Stage::Revoke, removed)
+        } else if free == 0 && !removed.is_empty() {
+            removed.truncate(1);
+            (Stage::Key, removed)
+        } else {
+            added.truncate(free.max(1));
+            (Stage::Key, added)
         };
         for request in requests {
             let call = api::ChangeIam::new().account(user.account.as_ref());
