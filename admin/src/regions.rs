@@ -151,7 +151,7 @@ async fn add(admin: &Admin, call: &Call<api::AddRegion>) -> Reply<DoneView> {
         Ok(()) => {
             tracing::info!(region = name, "added a region");
             let effect = match could_downgrade && admin.metadata.is_upgrade_finished().await? {
-                true => ". Safe points and pins are on now, so releases before 0.19.0 can't start",
+                true => ". Safe points and pins are on now, so releases before 0.22.0 can't start",
                 false => "",
             };
             Ok(DoneView {

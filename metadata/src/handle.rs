@@ -336,7 +336,7 @@ macro_rules! query {
                 let answer = bounds
                     .keep(std::pin::pin!($($query)::+(&mut reader.tx_assuming($self.assumption.as_ref()), $($argument),*)))
                     .await;
-                reader.finish(answer.is_ok());
+                reader.finish(answer.as_ref().err());
                 match answer {
                     Err(error) if engine.asks_again(&error, &mut tries).await => {}
                     answer => break answer,

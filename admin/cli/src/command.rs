@@ -197,7 +197,7 @@ impl StoreCommand {
                 admin()?.show(api::FinishUpgrade, done).await
             }
             Self::FinishUpgrade(_) => anyhow::bail!(
-                "nothing was changed: releases before 0.19.0 can't start afterwards. To go ahead, repeat the command with --yes"
+                "nothing was changed: releases before 0.22.0 can't start afterwards. To go ahead, repeat the command with --yes"
             ),
         }
     }

@@ -16,9 +16,13 @@ use holdfast_s3::op::{
 use super::Handler;
 use super::convert;
 use super::error::Target;
+use super::handler::WriteMode;
 use super::object_lock::Carrier;
 use super::quota::Adds;
 use super::write::Written;
+
+/// A far gateway writes this many bytes sooner than it checks a condition at the leader.
+const SMALL_BODY_LEN: u64 = 1 << 20;
 
 impl Handler {
     pub(super) async fn put_object(
@@ -47,8 +51,13 @@ impl Handler {
         let chosen = self
             .encryption_of_write(bucket, &input.encryption, &target)
             .await?;
-        self.check_early(bucket, &input.key, &input.condition, target)
-            .await?;
+        let is_cheaper_to_try = body.len <= SMALL_BODY_LEN
+            && matches!(self.mode, WriteMode::Direct)
+            && self.metadata.is_far_and_writes_alone();
+        if !is_cheaper_to_try {
+            self.check_early(bucket, &input.key, &input.condition, target)
+                .await?;
+        }
         self.check_algorithm(input.claims.checksum.algorithm(), target)
             .await?;
         self.check_group(bucket)

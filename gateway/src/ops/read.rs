@@ -203,11 +203,15 @@ impl Handler {
 }
 
 /// The first byte that a request asks for, where it can say so without knowing the object.
-const fn first_byte(select: Select) -> Option<u64> {
+fn first_byte(select: Select) -> Option<i64> {
+    let signed = |it| i64::try_from(it).unwrap_or(i64::MAX);
     match select {
         Select::All => Some(0),
-        Select::Range(ByteRange::FromTo { first, .. } | ByteRange::From { first }) => Some(first),
-        Select::Range(ByteRange::Last { .. }) | Select::Part(_) => None,
+        Select::Range(ByteRange::FromTo { first, .. } | ByteRange::From { first }) => {
+            Some(signed(first))
+        }
+        Select::Range(ByteRange::Last { len }) => Some(-signed(len)),
+        Select::Part(_) => None,
     }
 }
 

@@ -118,7 +118,7 @@ impl Handler {
         bucket_name: &BucketName,
         key: &ObjectKey,
         version_id: Option<&VersionId>,
-        at: Option<u64>,
+        at: Option<i64>,
         detail: Detail,
     ) -> Result<Found, S3Error> {
         let bucket = self.bucket_context(bucket_name).await?;
@@ -140,7 +140,7 @@ impl Handler {
         (bucket_name, bucket): (&BucketName, &Bucket),
         key: &ObjectKey,
         version_id: Option<&VersionId>,
-        at: Option<u64>,
+        at: Option<i64>,
         detail: Detail,
     ) -> Result<Found, S3Error> {
         let found = self
@@ -176,7 +176,7 @@ impl Handler {
     pub(super) async fn look(
         &self,
         input: &GetObjectInput,
-        at: Option<u64>,
+        at: Option<i64>,
     ) -> Result<(Found, View), S3Error> {
         let detail = match self.blobs.region_count() {
             0 | 1 => Detail::Plain,

@@ -44,6 +44,7 @@ struct OpenUpload {
 #[async_trait]
 impl Apply for CompleteUpload {
     type Outcome = Published;
+    const BUFFERS_WRITES: bool = true;
 
     fn locked_keys(&self) -> Vec<&[u8]> {
         vec![&self.key]

@@ -19,6 +19,7 @@ use crate::versions::{KeyChange, Kind};
 #[async_trait]
 impl Apply for DeleteObject {
     type Outcome = DeleteOutcome;
+    const BUFFERS_WRITES: bool = true;
     const MAY_CHANGE_SETTINGS: bool = false;
 
     fn set_key(&self) -> Option<SetKey> {

@@ -78,6 +78,10 @@ pub(crate) trait Apply: Send + Sync + 'static {
     /// PostgreSQL such a command returns only when no gateway uses the earlier contexts any more.
     const SHAPES_NEW_BYTES: bool = false;
 
+    /// Whether a far gateway may send its writes with the COMMIT: see [`crate::sql::buffer`]. The client's presence is
+    /// then checked before the writes, so a write that takes a lock must fail its count if another has overtaken it.
+    const BUFFERS_WRITES: bool = false;
+
     /// The attempt whose row decides what happened when a COMMIT's reply is lost. Without one the
     /// command must be safe to repeat: it is then answered `Unavailable`.
     fn op(&self) -> Option<OpId> {

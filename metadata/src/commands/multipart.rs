@@ -108,6 +108,7 @@ async fn lock_for_upload(tx: &mut Tx<'_>, create: &CreateUpload) -> Result<Bucke
 #[async_trait]
 impl Apply for PutPart {
     type Outcome = Part;
+    const BUFFERS_WRITES: bool = true;
 
     fn stores(&self) -> bool {
         true
@@ -225,7 +226,7 @@ pub(crate) async fn insert_part(
     };
     let mut writes = with;
     // Waits for another transaction that is just inserting the same number.
-    let inserted = writes.add(Statement::new(
+    let insertion = Statement::new(
         "INSERT INTO parts (upload_id, part_number, uid, size, etag, last_modified_ms, checksum, default_checksum) \
          VALUES ($1, $2, $3, $4, $5, $6, $7, $8) ON CONFLICT (upload_id, part_number) DO NOTHING",
         values![
@@ -238,7 +239,8 @@ pub(crate) async fn insert_part(
             checksum.as_deref(),
             default_checksum.as_deref()
         ],
-    ));
+    );
+    let inserted = writes.expect(insertion, 1..=1);
     // A quota must know first whether it replaces another.
     let is_counted = quota::is_unlimited(bucket);
     let counted = is_counted.then(|| quota::write(bucket, more(0)));

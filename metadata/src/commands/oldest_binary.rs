@@ -4,8 +4,8 @@ use crate::cluster::SeenProcess;
 use crate::error::{MetadataError, Result};
 use crate::queries::cluster;
 use crate::schema::{
-    OLDEST_WITH_BASE_DENIES, OLDEST_WITH_HISTORY, OLDEST_WITH_IDENTITY, OLDEST_WITH_SAFE_POINTS,
-    at_least,
+    OLDEST_WITH_BASE_DENIES, OLDEST_WITH_BUFFERED_WRITES, OLDEST_WITH_HISTORY,
+    OLDEST_WITH_IDENTITY, OLDEST_WITH_SAFE_POINTS, at_least,
 };
 use crate::sql::{Tx, values};
 
@@ -13,14 +13,11 @@ use crate::sql::{Tx, values};
 /// only hang, and would ignore a Deny or a snapshot when it continues.
 const SILENT_COUNTS_MS: u64 = 3_600_000;
 
+pub(crate) const CURRENT: &str = "SELECT value FROM meta WHERE name = 'oldest_binary'";
+
 /// The oldest release that may open the metadata.
 pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<String> {
-    let row = tx
-        .fetch_one(
-            "SELECT value FROM meta WHERE name = 'oldest_binary'",
-            values![],
-        )
-        .await?;
+    let row = tx.fetch_one(CURRENT, values![]).await?;
     Ok(row.map(|row| row.text(0)).transpose()?.unwrap_or_default())
 }
 
@@ -29,9 +26,9 @@ pub(crate) async fn is_upgrade_finished(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(at_least(&current(tx).await?, OLDEST_WITH_SAFE_POINTS))
 }
 
-/// Turns those features on.
+/// Turns those features on, and lets far gateways buffer writes.
 pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<()> {
-    require(tx, OLDEST_WITH_SAFE_POINTS).await
+    require(tx, OLDEST_WITH_BUFFERED_WRITES).await
 }
 
 /// Keeps binaries older than `release` from starting. `OlderProcess` while one still runs.
@@ -46,7 +43,7 @@ pub(crate) async fn require(tx: &mut Tx<'_>, release: &'static str) -> Result<()
                 OLDEST_WITH_IDENTITY,
                 OLDEST_WITH_HISTORY,
                 OLDEST_WITH_BASE_DENIES,
-                OLDEST_WITH_SAFE_POINTS,
+                OLDEST_WITH_BUFFERED_WRITES,
             ]
             .contains(&release)
                 && seen.seen_ms_ago < SILENT_COUNTS_MS);

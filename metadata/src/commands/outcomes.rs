@@ -46,7 +46,7 @@ pub(crate) struct Recorded(CountHandle);
 impl Recorded {
     /// Adds the attempt's outcome row.
     pub(crate) fn add<'w>(writes: &mut Writes<'w>, op: &'w OpId, now_ms: u64) -> Self {
-        Self(writes.add(record(op, now_ms)))
+        Self(writes.expect(record(op, now_ms), 1..=1))
     }
 
     /// Fails with `Fenced` unless this transaction inserted the row.
@@ -130,12 +130,12 @@ impl<'p> Publishing<'p> {
                 removed_drives: Vec::new(),
             };
         };
-        let fence = Recorded(writes.add(blob.publish(now_ms)));
+        let fence = Recorded(writes.expect(blob.publish(now_ms), 1..=1));
         let is_recorded_apart = OpId::from(blob.new.id) != *op;
         let outcome = is_recorded_apart.then(|| Recorded::add(writes, op, now_ms));
         let placed = blob.checked_for_removed().iter();
         let removed_drives = placed
-            .map(|placed| (placed, writes.add(blob.debts_of_removed(placed, now_ms))))
+            .map(|it| (it, writes.expect(blob.debts_of_removed(it, now_ms), 0..=0)))
             .collect();
         blob.add_writes(writes, now_ms);
         Publication {

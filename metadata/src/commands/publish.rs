@@ -44,6 +44,7 @@ pub(crate) fn published(
 #[async_trait]
 impl Apply for PutObject {
     type Outcome = Published;
+    const BUFFERS_WRITES: bool = true;
     const MAY_CHANGE_SETTINGS: bool = false;
 
     fn set_key(&self) -> Option<SetKey> {
@@ -185,6 +186,7 @@ impl PutObject {
 #[async_trait]
 impl Apply for CopyObject {
     type Outcome = Published;
+    const BUFFERS_WRITES: bool = true;
 
     fn locked_keys(&self) -> Vec<&[u8]> {
         vec![&self.key]
@@ -257,11 +259,11 @@ impl CopyObject {
         let taken = BytesOf::Version(*source);
         let classes = ClassChange::between(&found.attributes, &self.attributes);
         let mut writes = Writes::new();
-        let sharing = Sharing::add(&mut writes, &self.op, source, &uid, tx.now_ms());
+        let sharing = Sharing::add(&mut writes, &self.op, (source, slices), &uid, tx.now_ms());
         writes.extend(classes.check_blobs_of(source));
         writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));
         let mut changed = write::replace(tx, writing, current, &new, writes).await?;
-        sharing.check(&mut changed, slices)?;
+        sharing.check(&mut changed)?;
         Ok(published(bucket, writing.head, new.version_id, &found.etag))
     }
 }
@@ -303,10 +305,16 @@ impl Apply for Staged<CopyObject> {
         };
         let classes = ClassChange::between(&found.attributes, &copy.attributes);
         let mut writes = Writes::new();
-        let sharing = Sharing::add(&mut writes, &copy.op, source, &staging.uid, tx.now_ms());
+        let sharing = Sharing::add(
+            &mut writes,
+            &copy.op,
+            (source, slices),
+            &staging.uid,
+            tx.now_ms(),
+        );
         writes.extend(classes.check_blobs_of(source));
         let (mut changed, staged) = staging.finish(tx, write, writes).await?;
-        sharing.check(&mut changed, slices)?;
+        sharing.check(&mut changed)?;
         Ok(staged)
     }
 }
@@ -340,27 +348,32 @@ pub(super) async fn read_source(
 pub(super) struct Sharing {
     recorded: Recorded,
     slices: CountHandle,
+    expected_slices: u64,
 }
 
 impl Sharing {
     pub(super) fn add<'w>(
         writes: &mut Writes<'w>,
         op: &'w OpId,
-        source: &'w Uuid,
+        (source, expected_slices): (&'w Uuid, u64),
         uid: &'w Uuid,
         now_ms: u64,
     ) -> Self {
         let recorded = Recorded::add(writes, op, now_ms);
         let [slices, parts] = slices::copy(source, uid);
-        let slices = writes.add(slices);
+        let slices = writes.expect(slices, expected_slices..=expected_slices);
         writes.push(parts);
-        Self { recorded, slices }
+        Self {
+            recorded,
+            slices,
+            expected_slices,
+        }
     }
 
-    /// Fails unless the attempt is recorded and the copy has all `slices` of its source.
-    pub(super) fn check(self, changed: &mut Counts, slices: u64) -> Result<()> {
+    /// Fails unless the attempt is recorded and the copy has all slices of its source.
+    pub(super) fn check(self, changed: &mut Counts) -> Result<()> {
         self.recorded.check(changed)?;
-        if changed.take(self.slices) != slices {
+        if changed.take(self.slices) != self.expected_slices {
             return Err(MetadataError::SourceChanged);
         }
         Ok(())

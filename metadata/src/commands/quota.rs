@@ -5,7 +5,7 @@
 //! own), and is refused if the quota does not hold with it. What it can't see is what other
 //! transactions are just about to commit: on PostgreSQL N transactions at once may together
 //! overshoot by what N - 1 of them add; on SQLite, where one writer does one command after the
-//! other, by nothing. A write that adds nothing is never refused. [`check`] also counts the open sets of its process.
+//! other, by nothing. A write that adds nothing is never refused. [`check`] also counts the open transactions of its process.
 
 mod reservations;
 
@@ -76,17 +76,22 @@ pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
     let Some(reservations) = tx.reservations.clone() else {
         return check_room(tx, bucket, alone).await;
     };
+    let reservation = reservations.reserve(bucket, more, tx.member().is_some());
     if tx.member().is_some() {
-        return check_room(tx, bucket, reservations.reserve(bucket, more)).await;
+        return check_room(tx, bucket, reservations.needed(&reservation).0).await;
     }
-    // A set may still fail, so a write that lacks only the reserved room waits for it.
+    // An earlier transaction may still fail, so a write that lacks only the reserved room waits for it.
     loop {
-        let (needed, released) = reservations.needed(bucket, more);
+        let (needed, released) = reservations.needed(&reservation);
         match check_room(tx, bucket, needed).await {
-            Err(MetadataError::OverQuota(_)) if needed != alone => released.await,
+            Err(MetadataError::OverQuota(_)) if needed != alone => {}
             result => return result,
         }
         check_room(tx, bucket, alone).await?;
+        if !reservation.may_wait {
+            return Ok(());
+        }
+        released.await;
     }
 }
 

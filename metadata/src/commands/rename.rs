@@ -22,7 +22,7 @@ use crate::queries::versions;
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
-use crate::snapshots::undo_log;
+use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 use crate::tables::layout_checks;
 use crate::versions::dating::Dating;
@@ -33,6 +33,7 @@ use crate::versions::{Before, KeyChange, Kind};
 #[async_trait]
 impl Apply for RenameObject {
     type Outcome = ();
+    const BUFFERS_WRITES: bool = true;
     const MAY_CHANGE_SETTINGS: bool = false;
 
     fn locked_keys(&self) -> Vec<&[u8]> {
@@ -69,6 +70,7 @@ impl Apply for RenameObject {
         let source = reads.add(versions::by_uid(&self.source));
         let slices = reads.add(live_slices(&self.source));
         let policies = reads.add(Policies::all_in_any_case());
+        let cut = reads.add(undo_log::newest_cut(&self.bucket));
         let mut rows = tx.fetch_batch(&reads).await?;
         let bucket = bucket.read(&mut rows)?;
         let locked = [
@@ -77,6 +79,7 @@ impl Apply for RenameObject {
         ];
         let (source, slices) = (rows.row(source), rows.row(slices));
         let policies = Policies::read(Some(rows.take(policies)))?;
+        let cut = AfterCut::read(&bucket, rows.row(cut))?;
         if self.is_repeated(tx).await? {
             let mut writes = Writes::new();
             let recorded = Recorded::add(&mut writes, &self.op, tx.now_ms());
@@ -87,7 +90,7 @@ impl Apply for RenameObject {
             return Err(MetadataError::SourceChanged);
         }
         let (source, slices) = read_source(tx, &self.source, source, slices).await?;
-        self.write(tx, &bucket, &policies, &locked, &source, slices)
+        self.write(tx, &bucket, &policies, &locked, (&source, slices), cut)
             .await
     }
 }
@@ -100,8 +103,8 @@ impl RenameObject {
         };
         // The insertion waits for a concurrent request with the same token.
         let mut writes = Writes::new();
-        let records =
-            [&token.token, &token.request].map(|id| writes.add(outcomes::record(id, tx.now_ms())));
+        let records = [&token.token, &token.request]
+            .map(|id| writes.expect(outcomes::record(id, tx.now_ms()), 1..=1));
         let mut inserted = tx.execute_batch(&writes).await?;
         is_repeated(records.map(|record| inserted.take(record) == 0))
     }
@@ -113,8 +116,8 @@ impl RenameObject {
         bucket: &Bucket,
         policies: &Policies,
         [from, to]: &[LockedKey; 2],
-        source: &Version,
-        slices: u64,
+        (source, slices): (&Version, u64),
+        cut: AfterCut,
     ) -> Result<()> {
         let uid = Uuid::now_v7();
         let object = Candidate::new(&self.key, &source.attributes, source.size);
@@ -143,16 +146,21 @@ impl RenameObject {
         let deletion = KeyChange::new(tx, from.writing(bucket, &self.source_key), deletion, now)?;
         quota::check(tx, bucket, creation.growth().plus(deletion.growth())).await?;
         let mut writes = Writes::new();
-        let sharing = Sharing::add(&mut writes, &self.op, &self.source, &uid, tx.now_ms());
+        let sharing = Sharing::add(
+            &mut writes,
+            &self.op,
+            (&self.source, slices),
+            &uid,
+            tx.now_ms(),
+        );
         let policy = policies.storing(bucket, &source.attributes);
         if policy.is_some_and(|policy| !policy.treats_alike(&self.source_key, &self.key)) {
             writes.push(layout_checks::check_version(&source.uid));
         }
         writes.extend(owed.stored(&bytes, Turn::Written, tx.now_ms()));
-        let cut = undo_log::read_newest(tx, bucket).await?;
         let mut changed = creation.after(cut).send(tx, writes).await?;
         deletion.after(cut).send(tx, Writes::new()).await?;
-        sharing.check(&mut changed, slices)
+        sharing.check(&mut changed)
     }
 }
 

@@ -45,6 +45,10 @@ pub(super) trait Job: Send {
 
     /// See [`Apply::MAY_CHANGE_SETTINGS`].
     fn may_change_settings(&self) -> bool;
+
+    /// See [`Apply::BUFFERS_WRITES`]. Only for clients, whose waits for locks are bounded: a long one would count as a
+    /// commit that no standby confirms.
+    fn buffers_writes(&self) -> bool;
 }
 
 /// See [`Job`].
@@ -163,5 +167,9 @@ impl<C: Apply> Job for Pending<C> {
 
     fn may_change_settings(&self) -> bool {
         C::MAY_CHANGE_SETTINGS
+    }
+
+    fn buffers_writes(&self) -> bool {
+        C::BUFFERS_WRITES && !matches!(self.requester, Requester::Process)
     }
 }

@@ -96,6 +96,8 @@ impl Surroundings {
 /// How much a query reads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Extent {
+    /// A `Lookup` whose statements each find a few rows by a key. On PostgreSQL, concurrent clients share them.
+    Key,
     /// A few rows or one page, found by an index. SQLite runs it on the caller's thread.
     Lookup,
     /// Perhaps whole tables.
@@ -170,7 +172,7 @@ impl Engine {
         Box::pin(async move {
             match self {
                 Self::Sqlite(engine) => engine.reader(extent).await,
-                Self::Postgres(engine) => Box::pin(engine.reader(requester)).await,
+                Self::Postgres(engine) => Box::pin(engine.reader(extent, requester)).await,
             }
         })
     }
@@ -405,9 +407,19 @@ impl Reader {
         tx
     }
 
-    /// Gives the connection back. That is cheaper than dropping it if the query has succeeded.
-    pub(crate) fn finish(self, has_succeeded: bool) {
-        if has_succeeded {
+    /// Gives the connection back. That saves a ping if the query has received all its responses.
+    pub(crate) fn finish(self, error: Option<&MetadataError>) {
+        let is_complete = matches!(
+            error,
+            None | Some(
+                MetadataError::NoSuchBucket
+                    | MetadataError::NoSuchKey
+                    | MetadataError::NoSuchVersion
+                    | MetadataError::NoSuchUpload
+                    | MetadataError::StaleContext
+            )
+        );
+        if is_complete {
             self.lent.finish();
         }
     }

@@ -21,15 +21,18 @@ mod probe;
 mod progress;
 mod queues;
 mod read_lease;
+mod read_sets;
 mod replica;
 mod sessions;
 mod sets;
 mod settings;
 mod standby_rule;
+mod transaction;
 mod warnings;
 mod watch;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use holdfast_types::Region;
@@ -42,25 +45,25 @@ use uuid::Uuid;
 
 use self::hosts::NoLeader;
 use self::key_queues::KeyQueues;
-use self::leader::{Lapse, Seen};
-use self::notices::hearing;
+use self::leader::Seen;
+use self::read_sets::ReadSets;
 use self::sets::Sets;
 use self::settings::Look;
+use self::transaction::Work;
 use self::watch::{Ask, Watch};
 use super::job::{Job, Pending};
 use super::requester::Requester;
 use super::sole_server::{self, Sharing, SoleServer};
-use super::{Bounds, DEADLINE, Reader, Snapshot, Surroundings};
+use super::{Bounds, DEADLINE, Extent, Reader, Snapshot, Surroundings};
 use crate::cluster::SlowDatabase;
 use crate::command::Resolved;
 use crate::commands::outcomes;
-use crate::commands::quota::{Ledger, Reservations};
+use crate::commands::quota::Ledger;
 use crate::config::MetadataConfig;
 use crate::error::{MetadataError, OpenError, Result};
 use crate::model::OpId;
 use crate::schema;
 use crate::servers::DatabaseProbe;
-use crate::sql::{Connection, Tx};
 
 pub(crate) use self::hosts::Hosts;
 pub(super) use self::leader::Leader;
@@ -75,23 +78,6 @@ const ATTEMPTS: u32 = 10;
 
 /// How long the outcome of a lost COMMIT is looked for.
 const RESOLVE_DEADLINE: Duration = Duration::from_secs(30);
-
-/// A COMMIT that took longer may have waited for a standby that was then struck from the settings: the
-/// server lets go of those who wait, and says nothing.
-const PROMPT_COMMIT: Duration = Duration::from_secs(1);
-
-/// Begins a command. The level is said each time: a server, database or role may have another one
-/// as its default. At REPEATABLE READ a sweep that waited for a blob's lock would not see the
-/// reference that was added meanwhile, and delete bytes that are in use.
-const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
-
-/// Begins a client's command. A frozen gateway may hold as many keys as this one has connections, so a command that waits
-/// for a lock gives up its connection every second, and starts again.
-const BEGIN_FOR_CLIENT: &str =
-    "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = 1000";
-
-/// How long such a command leaves its connection to the writes that wait for one.
-const BLOCKED_PAUSE: Duration = Duration::from_secs(1);
 
 /// Begins a query of several statements that see one state.
 const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
@@ -113,14 +99,11 @@ struct Shared {
     seen: Arc<Seen>,
     keys: KeyQueues,
     sets: Sets,
+    read_sets: ReadSets,
+    /// See [`Shared::await_finished_upgrade`].
+    allows_buffering: AtomicBool,
     ledger: Arc<Ledger>,
     surroundings: Surroundings,
-}
-
-/// The content of a transaction.
-enum Work<'w> {
-    One(&'w mut dyn Job),
-    Set(&'w mut [sets::Entry]),
 }
 
 /// How one attempt to run a command ended.
@@ -189,6 +172,8 @@ impl PostgresEngine {
                 seen,
                 keys: KeyQueues::default(),
                 sets: Sets::default(),
+                read_sets: ReadSets::default(),
+                allows_buffering: AtomicBool::new(false),
                 ledger: Arc::default(),
                 surroundings,
             }),
@@ -198,6 +183,10 @@ impl PostgresEngine {
             closed,
         };
         engine.first_connection().await?;
+        if engine.has_servers() {
+            let waiting = Arc::clone(&engine.shared).await_finished_upgrade();
+            tokio::spawn(engine.closed.clone().run_until_cancelled_owned(waiting));
+        }
         let nearby = engine.hosts.in_region(region);
         if config.local_reads && !nearby.is_empty() {
             let (shared, closed) = (Arc::clone(&engine.shared), engine.closed.clone());
@@ -209,6 +198,11 @@ impl PostgresEngine {
     /// See [`crate::Metadata::leader_region`].
     pub(crate) fn leader_region(&self) -> Option<Region> {
         self.shared.seen.leader_region()
+    }
+
+    /// See [`crate::Metadata::is_far_and_writes_alone`].
+    pub(crate) fn is_far_and_writes_alone(&self) -> bool {
+        self.shared.buffers_writes() && self.shared.sets.has_slot_for_clients()
     }
 
     /// See [`crate::Metadata::database_warnings`].
@@ -298,7 +292,10 @@ impl PostgresEngine {
     }
 
     /// See [`super::Engine::reader`].
-    pub(super) async fn reader(&self, requester: &Requester) -> Result<Reader> {
+    pub(super) async fn reader(&self, extent: Extent, requester: &Requester) -> Result<Reader> {
+        if matches!(extent, Extent::Key) && !matches!(requester, Requester::Process) {
+            return self.shared.lookup(requester).await;
+        }
         let (leader, connection) = self.shared.connection(requester).await?;
         Ok(self.lend(leader, connection))
     }
@@ -524,120 +521,6 @@ impl Shared {
         }
     }
 
-    async fn transact(
-        &self,
-        (leader, mut connection): (Arc<Leader>, Pooled),
-        work: Work<'_>,
-        deadline: Instant,
-    ) -> Attempt {
-        // A connection that is left inside a transaction must not be reused.
-        connection.close_on_drop();
-        let silent = connection.silent();
-        let mut tx = self.surroundings.tx(Connection::Postgres(&mut connection));
-        tx.reservations = Some(Arc::new(Reservations::new(&self.ledger)));
-        let is_alone = matches!(work, Work::One(_));
-        let applying = match work {
-            Work::One(job) => {
-                tx.begin_with(match job.requester() {
-                    Requester::Process => BEGIN,
-                    _ => BEGIN_FOR_CLIENT,
-                });
-                job.apply(&mut tx)
-            }
-            Work::Set(members) => {
-                tx.begin_with(sets::BEGIN);
-                Box::pin(sets::apply(members, &mut tx))
-            }
-        };
-        let ended = match leader.during_loan(&silent, deadline, applying).await {
-            Err(lapse) => return lapsed(lapse),
-            Ok(Ok(())) => self.commit(&leader, &silent, &mut tx, deadline).await,
-            // A connection that broke while it was idle: nothing was sent that could have happened.
-            Ok(Err(error)) if tx.is_unanswered() => return Attempt::Moved(error),
-            Ok(Err(error)) => {
-                let rolled_back = leader.during_loan(&silent, deadline, tx.control("ROLLBACK"));
-                Ended {
-                    reusable: matches!(rolled_back.await, Ok(Ok(()))),
-                    attempt: after_rollback(error),
-                }
-            }
-        };
-        let must_pause = is_alone
-            && matches!(ended.attempt, Attempt::Blocked(_))
-            && leader.queue(Need::Writes).has_waiters();
-        if ended.reusable {
-            connection.give_back();
-            if must_pause {
-                sleep(BLOCKED_PAUSE).await;
-            }
-        } else if matches!(ended.attempt, Attempt::Unknown) {
-            connection.close_after_commit();
-        }
-        ended.attempt
-    }
-
-    async fn commit(
-        &self,
-        leader: &Leader,
-        silent: &Silence,
-        tx: &mut Tx<'_>,
-        deadline: Instant,
-    ) -> Ended {
-        let began = Instant::now();
-        let committing = hearing(leader.commit(tx));
-        let committed = leader.during_loan(silent, deadline, committing).await;
-        if matches!(committed, Ok((Ok(_), _))) {
-            leader.commit_times().record(began, Instant::now());
-        }
-        let (attempt, reusable) = match committed {
-            Ok((Ok(_), Some(_))) if mutant::active(Mutant::TrustCommit) => (Attempt::Done, true),
-            Ok((Ok(Some(violation)), None)) => {
-                tracing::error!("not acknowledging a commit: {violation}");
-                self.seen.look_again(deadline).await;
-                (Attempt::Unknown, true)
-            }
-            Ok((Ok(None), None)) if began.elapsed() < PROMPT_COMMIT => (Attempt::Done, true),
-            Ok((Ok(None), None)) => (self.late_commit(leader, deadline).await, true),
-            Ok((Ok(_), Some(warning))) => {
-                tracing::error!(
-                    "PostgreSQL acknowledged a COMMIT that may not have reached any standby (was \
-                     the backend cancelled?): {warning}"
-                );
-                self.seen.expose();
-                (Attempt::Unknown, false)
-            }
-            Ok((Err(error), _)) => match sql_state(&error).as_deref() {
-                // Only these say for certain that nothing was committed; 40003 says that nobody knows.
-                Some(state) if state.starts_with("40") && state != "40003" => {
-                    (Attempt::Again(error.into()), true)
-                }
-                Some(state) if state.starts_with("23") => (Attempt::Failed(error.into()), true),
-                _ => {
-                    tracing::warn!(%error, "a COMMIT failed: its outcome is unknown");
-                    (Attempt::Unknown, false)
-                }
-            },
-            Err(lapse) => {
-                if lapse == Lapse::Late {
-                    self.seen.stall();
-                }
-                (Attempt::Unknown, false)
-            }
-        };
-        Ended { attempt, reusable }
-    }
-
-    /// What to make of a COMMIT that took long: see [`PROMPT_COMMIT`].
-    async fn late_commit(&self, leader: &Leader, deadline: Instant) -> Attempt {
-        if self.seen.needs_standby() || leader.has_standby_rule() {
-            self.seen.look_again(deadline).await;
-            if self.seen.refusal(Need::Writes).is_err() {
-                return Attempt::Unknown;
-            }
-        }
-        Attempt::Done
-    }
-
     /// Finds out what became of a commit, over another connection.
     async fn settle(&self, op: Option<OpId>, requester: Requester) -> Result<()> {
         let Some(op) = op else {
@@ -665,36 +548,6 @@ impl Shared {
             }
         }
         Err(MetadataError::OutcomeUnknown(op))
-    }
-}
-
-/// How a transaction ended, and whether its connection is still good.
-struct Ended {
-    attempt: Attempt,
-    reusable: bool,
-}
-
-/// What to do with a command that was given up before its COMMIT.
-fn lapsed(lapse: Lapse) -> Attempt {
-    match lapse {
-        Lapse::Late => Attempt::Failed(late()),
-        Lapse::Over | Lapse::Silent => Attempt::Moved(lapse.into()),
-    }
-}
-
-fn after_rollback(error: MetadataError) -> Attempt {
-    let again = match &error {
-        MetadataError::Database(error) => {
-            sql_state(error).is_some_and(|state| state.starts_with("40"))
-        }
-        _ => false,
-    };
-    match error {
-        error if error.is_lock_timeout() => Attempt::Blocked(error),
-        error if again => Attempt::Again(error),
-        // The connection broke, or the server is shutting down or a standby by now.
-        error @ MetadataError::Unavailable(_) => Attempt::Moved(error),
-        error => Attempt::Failed(error),
     }
 }
 

@@ -50,7 +50,7 @@ impl Readers {
         let permit = permit.map_err(|_| sqlx::Error::PoolTimedOut)?.ok();
         let permit = permit.filter(|_| !self.is_closed.load(Ordering::SeqCst));
         let run_on = match extent {
-            Extent::Lookup => RunOn::CallerUnless(Arc::clone(&self.stalls)),
+            Extent::Key | Extent::Lookup => RunOn::CallerUnless(Arc::clone(&self.stalls)),
             Extent::Any => RunOn::BlockingPool,
         };
         let _permit = permit.ok_or(sqlx::Error::PoolClosed)?;

@@ -84,7 +84,7 @@ impl Metadata {
         match self.context_status() {
             ContextStatus::Current => Ok(()),
             ContextStatus::Stale => Err(MetadataError::StaleContext),
-            ContextStatus::Unconfirmed => query!(self.reader(Lookup), Tx::confirm_context()),
+            ContextStatus::Unconfirmed => query!(self.reader(Key), Tx::confirm_context()),
         }
     }
 

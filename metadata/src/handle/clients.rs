@@ -4,7 +4,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Metadata;
 use crate::engine::Engine;
-use crate::engine::postgres::Need;
+use crate::engine::postgres::{Need, PostgresEngine};
 use crate::engine::requester::Requester;
 
 impl Metadata {
@@ -38,6 +38,14 @@ impl Metadata {
     #[must_use]
     pub fn admits_write(&self) -> bool {
         self.admits(Need::Writes) && self.admits(Need::Reads)
+    }
+
+    /// Whether the leader is in another region, and a PUT would now have a transaction of its own. A check before the
+    /// write then costs a round trip, and a refusal delays no other write.
+    #[must_use]
+    pub fn is_far_and_writes_alone(&self) -> bool {
+        let engine = self.inner.engine.with_servers();
+        engine.is_some_and(PostgresEngine::is_far_and_writes_alone)
     }
 
     fn admits(&self, need: Need) -> bool {

@@ -124,11 +124,11 @@ impl Metadata {
         key: &[u8],
         version: &VersionSelector,
     ) -> Result<Version> {
-        query!(self.reader(Lookup), versions::version(bucket, key, version))
+        query!(self.reader(Key), versions::version(bucket, key, version))
     }
 
     /// What a read begins with: a bucket, the version that is meant of a key, object or marker, and where its
-    /// byte `at` is, if one is asked for.
+    /// byte `at` is, if one is asked for. A negative `at` counts from the end, and stops at the first byte.
     ///
     /// # Errors
     /// `NoSuchBucket`, `NoSuchKey`, `NoSuchVersion`; `Unavailable`, `Database`, `Corrupt`.
@@ -138,7 +138,7 @@ impl Metadata {
         bucket: &str,
         key: &[u8],
         selector: &VersionSelector,
-        at: Option<u64>,
+        at: Option<i64>,
     ) -> Result<Found> {
         self.find_with(bucket, key, selector, at, Detail::Plain)
             .await
@@ -154,17 +154,17 @@ impl Metadata {
         bucket: &str,
         key: &[u8],
         selector: &VersionSelector,
-        at: Option<u64>,
+        at: Option<i64>,
         detail: Detail,
     ) -> Result<Found> {
         let (region, hint) = (&self.inner.region, &self.inner.replication_hint);
         let packed = match at {
             Some(at) => query!(
-                self.reader(Lookup),
+                self.reader(Key),
                 found::with_slice(bucket, key, selector, at, detail, region)
             ),
             None => query!(
-                self.reader(Lookup),
+                self.reader(Key),
                 found::without_slice(bucket, key, selector, detail, hint)
             ),
         }?;
@@ -245,7 +245,7 @@ impl Metadata {
         part_number: u32,
     ) -> Result<Option<ObjectPart>> {
         query!(
-            self.reader(Lookup),
+            self.reader(Key),
             versions::object_part(&version_uid, part_number)
         )
     }

@@ -52,7 +52,7 @@ impl Metadata {
         bucket: &Bucket,
         point: Option<&Point>,
         key: &[u8],
-        at: Option<u64>,
+        at: Option<i64>,
         detail: Detail,
     ) -> Result<Found> {
         if point.is_none() {
@@ -66,6 +66,8 @@ impl Metadata {
         }
         let version = self.objects_at(bucket, point, &[key.to_vec()]).await?.pop();
         let version = version.ok_or(MetadataError::NoSuchKey)?;
+        let at = at
+            .map(|at| u64::try_from(at).unwrap_or_else(|_| version.size.saturating_add_signed(at)));
         let first = match at.filter(|at| *at < version.size) {
             Some(at) => self.slices(version.uid, at..at + 1).await?.pop(),
             None => None,

@@ -28,7 +28,7 @@ impl Metadata {
     /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn upload(&self, bucket: BucketId, key: &[u8], id: Uuid) -> Result<Upload> {
-        query!(self.reader(Lookup), uploads::upload(bucket, key, &id))
+        query!(self.reader(Key), uploads::upload(bucket, key, &id))
     }
 
     /// The same with all its parts, in one round trip. An upload has at most 10,000.

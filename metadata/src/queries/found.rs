@@ -49,7 +49,7 @@ macro_rules! version_and {
     };
 }
 
-/// The same with the slice that has byte $3, which is `$placed` (see [`slices`]), and `$more`.
+/// The same with the slice that has byte $3 (from the end if it is negative), which is `$placed` (see [`slices`]), and `$more`.
 macro_rules! found {
     ($version:literal, $placed:expr $(, $more:expr)*) => {
         version_and!(
@@ -57,7 +57,8 @@ macro_rules! found {
             concat!(
                 "LEFT JOIN slices ON slices.owner = versions.uid AND slices.start = \
                  (SELECT MAX(first.start) FROM slices AS first \
-                 WHERE first.owner = versions.uid AND first.start <= $3) \
+                 WHERE first.owner = versions.uid AND first.start <= \
+                 CASE WHEN $3 >= 0 THEN $3 WHEN versions.size + $3 > 0 THEN versions.size + $3 ELSE 0 END) \
                  LEFT JOIN blobs ON blobs.blob_id = slices.blob_id ",
                 $placed
             ),
@@ -125,7 +126,7 @@ pub(crate) async fn with_slice(
     bucket: &str,
     key: &[u8],
     selector: &VersionSelector,
-    at: u64,
+    at: i64,
     detail: Detail,
     region: &Region,
 ) -> Result<PackedFound> {
@@ -244,10 +245,10 @@ impl PackedFound {
         &mut self,
         tx: &mut Tx<'_>,
         row: &Row,
-        at: u64,
+        at: i64,
         detail: Detail,
     ) -> Result<()> {
-        if at == 0 {
+        if at <= 0 {
             self.replication =
                 replication_status::read(tx, row, &self.bucket, &self.version).await?;
         }

@@ -222,6 +222,9 @@ pub(crate) const OLDEST_WITH_CLAIMS: &str = "0.13.0";
 /// The oldest binary that knows safe points and pins: others would free the bytes of a point, and drop pinned copies.
 pub(crate) const OLDEST_WITH_SAFE_POINTS: &str = "0.19.0";
 
+/// The oldest binary whose session reads find a COMMIT behind buffered writes: others could return an older state.
+pub(crate) const OLDEST_WITH_BUFFERED_WRITES: &str = "0.22.0";
+
 /// This binary's version.
 pub(crate) const OURS: &str = env!("CARGO_PKG_VERSION");
 

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use super::HistoryError;
 use crate::error::{MetadataError, Result};
 use crate::model::Bucket;
-use crate::sql::{Statement, Tx, values};
+use crate::sql::{Row, Statement, Tx, values};
 use crate::versions::write::{NewVersion, Writing};
 
 /// The cut after which a write is.
@@ -14,19 +14,36 @@ use crate::versions::write::{NewVersion, Writing};
 pub(crate) enum AfterCut {
     /// The newest when its statement runs.
     Newest,
-    /// The one that [`read_newest`] returned, 0 for none.
+    /// The one that [`newest_cut`] returned, 0 for none.
     Fixed(u64),
+}
+
+impl AfterCut {
+    /// Reads the row of [`newest_cut`].
+    pub(crate) fn read(bucket: &Bucket, row: Option<Row>) -> Result<Self> {
+        if !bucket.mode.has_history() || mutant::active(Mutant::CutForEachKey) {
+            return Ok(Self::Newest);
+        }
+        Ok(Self::Fixed(row.map_or(Ok(0), |row| row.number(0))?))
+    }
 }
 
 /// The newest cut, for a transaction that changes several keys and has locked them all. With a cut for each key, a
 /// cut that is committed meanwhile would have some of the changes.
+pub(crate) fn newest_cut(bucket: &str) -> Statement<'_> {
+    Statement::new(
+        "SELECT COALESCE(MAX(cut), 0) FROM cuts WHERE bucket_id = (SELECT bucket_id FROM buckets WHERE name = $1)",
+        values![bucket],
+    )
+}
+
+/// Sends [`newest_cut`] alone, if the bucket has history.
 pub(crate) async fn read_newest(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<AfterCut> {
-    if !bucket.mode.has_history() || mutant::active(Mutant::CutForEachKey) {
+    if !bucket.mode.has_history() {
         return Ok(AfterCut::Newest);
     }
-    let sql = "SELECT COALESCE(MAX(cut), 0) FROM cuts WHERE bucket_id = $1";
-    let row = tx.fetch_one(sql, values![bucket.id.0]).await?;
-    Ok(AfterCut::Fixed(row.map_or(Ok(0), |row| row.number(0))?))
+    let row = tx.fetch_statement(&newest_cut(&bucket.name)).await?.pop();
+    AfterCut::read(bucket, row)
 }
 
 /// Records the key's state, unless it has changed since the cut. The statement must run under the key's lock, and

@@ -4,6 +4,7 @@
 //! statement never changes which result a check reads.
 
 use std::marker::PhantomData;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Row, Statement, Tx};
@@ -86,6 +87,19 @@ impl<'v, R> Batch<'v, R> {
         }
         let batch = self.id;
         Ok(Results { batch, results })
+    }
+}
+
+impl<'v> Writes<'v> {
+    /// Like [`Batch::add`], for a write that nearly always changes a number of rows in `counts`. That lets a far gateway
+    /// [buffer](super::buffer) it. The caller must treat all those numbers alike: it may get the least instead of the real one.
+    pub(crate) fn expect(
+        &mut self,
+        mut statement: Statement<'v>,
+        counts: RangeInclusive<u64>,
+    ) -> CountHandle {
+        statement.expected = Some(counts.into_inner());
+        self.add(statement)
     }
 }
 

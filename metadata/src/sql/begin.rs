@@ -33,14 +33,14 @@ impl Tx<'_> {
         self.begin == Begin::Unanswered
     }
 
-    /// Begins the transaction by a message of its own, if it has not begun.
+    /// Begins the transaction by a message of its own, if it has not begun, or sends its buffered writes.
     pub(super) async fn begin(&mut self) -> Result<(), sqlx::Error> {
         if let Begin::Due(sql) = self.begin {
             self.begin = Begin::Unanswered;
             self.control(sql).await?;
             self.begin = Begin::Done;
         }
-        Ok(())
+        self.flush().await
     }
 
     /// Runs statements one after the other ([`Tx::fetch_batch`] returns their rows). PostgreSQL gets them as one
@@ -64,7 +64,7 @@ impl Tx<'_> {
         if statements.is_empty() {
             return Ok(Vec::new());
         }
-        if let Connection::Sqlite(_) = self.connection {
+        if let Connection::Sqlite(_) | Connection::Shared(_) = self.connection {
             let mut answers = Vec::with_capacity(statements.len());
             for statement in statements {
                 answers.push(if statement.is_lock {
@@ -75,6 +75,7 @@ impl Tx<'_> {
             }
             return Ok(answers);
         }
+        self.flush().await?;
         let begin = match self.begin {
             Begin::Due(sql) => Some(sql),
             Begin::Unanswered | Begin::Done => None,
@@ -106,11 +107,12 @@ impl Tx<'_> {
         let Connection::Postgres(connection) = &mut self.connection else {
             return Ok(Vec::new());
         };
-        let answers = send(connection, sql).await;
-        if !answers.as_ref().is_err_and(is_broken) {
+        let mut answers = Vec::new();
+        let sent = send(connection, sql, &mut answers).await;
+        if !sent.as_ref().is_err_and(is_broken) {
             self.begin = Begin::Done;
         }
-        let mut answers = answers?;
+        sent?;
         answers.drain(..begin.map_or(0, |sql| sql.split(';').count()));
         if let Some(check) = check {
             check.decide(answers.pop().unwrap_or_default().first())?;
@@ -122,9 +124,13 @@ impl Tx<'_> {
     }
 }
 
-/// Sends a message of several statements; the rows that each gave.
-async fn send(connection: &mut PgConnection, sql: String) -> Result<Vec<Vec<Row>>, sqlx::Error> {
-    let (mut answers, mut rows) = (Vec::new(), Vec::new());
+/// Sends a message of several statements, and appends the rows of each that succeeds to `answers`.
+pub(super) async fn send(
+    connection: &mut PgConnection,
+    sql: String,
+    answers: &mut Vec<Vec<Row>>,
+) -> Result<(), sqlx::Error> {
+    let mut rows = Vec::new();
     let mut stream = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_many(connection);
     while let Some(answer) = stream.try_next().await? {
         match answer {
@@ -132,7 +138,7 @@ async fn send(connection: &mut PgConnection, sql: String) -> Result<Vec<Vec<Row>
             Either::Left(_) => answers.push(std::mem::take(&mut rows)),
         }
     }
-    Ok(answers)
+    Ok(())
 }
 
 /// Whether an error is the connection's end and not a statement's: the server tells those that it ends

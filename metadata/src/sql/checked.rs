@@ -9,6 +9,7 @@ use std::sync::Arc;
 use sqlx::AssertSqlSafe;
 use tokio::time::Instant;
 
+use super::set::shared::SharedRead;
 use super::{Connection, Row, Statement, Tx, Value, postgres_arguments};
 use crate::context_cache::Assumption;
 use crate::error::{MetadataError, Result};
@@ -21,6 +22,13 @@ pub(crate) enum Purpose {
     Query,
     /// Its statements may change rows.
     Command,
+}
+
+/// The rows of a query, and the generation that the same statement found.
+#[derive(Clone)]
+pub(crate) struct Checkable {
+    pub(super) rows: Vec<Row>,
+    generation: Option<Row>,
 }
 
 /// A check that is about to be sent.
@@ -79,19 +87,24 @@ impl Tx<'_> {
         match self.due_check()? {
             None => {}
             Some(check) if check.purpose == Purpose::Query => {
-                return Box::pin(self.fetch_with_generation(check, sql, values)).await;
+                let found = Box::pin(self.fetch_checkable(sql, values)).await?;
+                check.decide(found.generation.as_ref())?;
+                return Ok(found.rows);
             }
             Some(_) => Box::pin(self.confirm_context()).await?,
         }
         self.fetch_unchecked(sql, values).await
     }
 
-    async fn fetch_with_generation(
+    /// Runs a query, and reads the generation in the same statement.
+    pub(super) async fn fetch_checkable(
         &mut self,
-        check: Check,
         sql: &'static str,
         values: &[Value<'_>],
-    ) -> Result<Vec<Row>> {
+    ) -> Result<Checkable> {
+        if let Connection::Shared(sharing) = self.connection {
+            return sharing.fetch(SharedRead::new(sql, values)).await;
+        }
         let sql = with_generation(sql);
         self.before(&sql).await?;
         let Connection::Postgres(connection) = &mut self.connection else {
@@ -100,7 +113,7 @@ impl Tx<'_> {
         let query = sqlx::query_with(AssertSqlSafe(sql.clone()), postgres_arguments(values)?);
         let rows = query.fetch_all(&mut **connection).await?;
         let mut rows: Vec<Row> = rows.into_iter().map(Row::from).collect();
-        check.decide(rows.first())?;
+        let generation = rows.first().cloned();
         if let [only] = rows.as_slice()
             && only.optional_number(IS_FOUND)?.is_none()
         {
@@ -108,10 +121,11 @@ impl Tx<'_> {
         }
         self.rows_visited += rows.len() as u64;
         self.after(&sql, rows.len() as u64).await?;
-        Ok(rows
-            .into_iter()
-            .map(|row| row.without(ADDED_COLUMNS))
-            .collect())
+        let rows = rows.into_iter().map(|row| row.without(ADDED_COLUMNS));
+        Ok(Checkable {
+            rows: rows.collect(),
+            generation,
+        })
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod batch;
 mod begin;
+pub(crate) mod buffer;
 mod checked;
 pub(crate) mod embedded;
 mod list;
@@ -25,7 +26,7 @@ use sqlx::postgres::PgArguments;
 use sqlx::{AssertSqlSafe, PgConnection};
 
 pub(crate) use batch::{CountHandle, Counts, Fetched, Reads, RowsHandle, Writes};
-pub(crate) use checked::Purpose;
+pub(crate) use checked::{Checkable, Purpose};
 pub(crate) use list::{Column, ListSql, list};
 pub(crate) use row::Row;
 pub(crate) use statement::Statement;
@@ -34,7 +35,9 @@ pub(crate) use value::Value;
 pub(crate) use value::values;
 
 use self::begin::Begin;
+use self::buffer::WriteBuffer;
 use self::embedded::Embedded;
+use self::set::shared::{ReadSharing, SharedRead};
 use crate::clock_guard::Moment;
 use crate::commands::quota::Reservations;
 use crate::context_cache::Assumption;
@@ -81,6 +84,8 @@ pub(crate) enum Connection<'c> {
     Postgres(&'c mut PgConnection),
     /// A share in a PostgreSQL transaction.
     Member(set::Member<'c>),
+    /// A query's share in statements of PostgreSQL. It can only read.
+    Shared(&'c dyn ReadSharing),
 }
 
 /// A connection inside a transaction (or about to send a single statement), and what commands need
@@ -88,6 +93,7 @@ pub(crate) enum Connection<'c> {
 pub(crate) struct Tx<'c> {
     connection: Connection<'c>,
     begin: Begin,
+    buffer: Option<WriteBuffer<'c>>,
     assumption: Option<(Arc<Assumption>, Purpose)>,
     hook: Option<Arc<dyn StatementHook>>,
     drives: Arc<DriveNumbers>,
@@ -122,6 +128,7 @@ impl<'c> Tx<'c> {
             region,
             connection,
             begin: Begin::Done,
+            buffer: None,
             assumption: None,
             hook,
             drives,
@@ -166,7 +173,7 @@ impl<'c> Tx<'c> {
     pub(crate) const fn member(&self) -> Option<set::Member<'c>> {
         match self.connection {
             Connection::Member(member) => Some(member),
-            Connection::Sqlite(_) | Connection::Postgres(_) => None,
+            Connection::Sqlite(_) | Connection::Postgres(_) | Connection::Shared(_) => None,
         }
     }
 
@@ -203,7 +210,9 @@ impl<'c> Tx<'c> {
     pub(crate) const fn dialect(&self) -> Dialect {
         match self.connection {
             Connection::Sqlite(_) => Dialect::Sqlite,
-            Connection::Postgres(_) | Connection::Member(_) => Dialect::Postgres,
+            Connection::Postgres(_) | Connection::Member(_) | Connection::Shared(_) => {
+                Dialect::Postgres
+            }
         }
     }
 
@@ -211,14 +220,14 @@ impl<'c> Tx<'c> {
     pub(crate) const fn sqlite(&mut self) -> Option<&mut Embedded> {
         match &mut self.connection {
             Connection::Sqlite(connection) => Some(connection),
-            Connection::Postgres(_) | Connection::Member(_) => None,
+            Connection::Postgres(_) | Connection::Member(_) | Connection::Shared(_) => None,
         }
     }
 
     /// PostgreSQL's connection itself, for statements that are generated from the schema.
     pub(crate) const fn postgres(&mut self) -> Option<&mut PgConnection> {
         match &mut self.connection {
-            Connection::Sqlite(_) | Connection::Member(_) => None,
+            Connection::Sqlite(_) | Connection::Member(_) | Connection::Shared(_) => None,
             Connection::Postgres(connection) => Some(connection),
         }
     }
@@ -320,6 +329,7 @@ impl<'c> Tx<'c> {
                     .write(&[Statement::new(sql, values).counted()])
                     .await?[0]
             }
+            Connection::Shared(_) => unreachable!("a query changes nothing"),
         };
         self.after(sql, changed).await?;
         Ok(changed)
@@ -348,6 +358,12 @@ impl<'c> Tx<'c> {
         if let Some(member) = self.member().filter(|_| !writes.is_empty()) {
             self.confirm_context().await?;
             return member.write(writes).await;
+        }
+        if self.buffer.is_some() {
+            self.confirm_context().await?;
+            if self.try_buffer(writes) {
+                return Ok(writes.iter().map(Statement::assumed_count).collect());
+            }
         }
         if writes.len() > 1 && self.dialect() == Dialect::Postgres {
             return Ok(self.send_together(writes).await?.0);
@@ -400,6 +416,7 @@ impl<'c> Tx<'c> {
                 .map(Row::from)
                 .collect(),
             Connection::Member(member) => member.read_one(&Statement::new(sql, values)).await?,
+            Connection::Shared(sharing) => sharing.fetch(SharedRead::new(sql, values)).await?.rows,
         };
         self.rows_visited += rows.len() as u64;
         self.after(sql, rows.len() as u64).await?;
@@ -449,6 +466,10 @@ impl<'c> Tx<'c> {
             // A transaction that has sent nothing has nothing to end.
             return Ok(());
         }
+        assert!(
+            sql != "COMMIT" || !self.has_pending_writes(),
+            "buffered writes would be lost"
+        );
         if let Some(hook) = &self.hook {
             hook.before(sql).await?;
         }
@@ -459,7 +480,9 @@ impl<'c> Tx<'c> {
             Connection::Postgres(connection) => {
                 sqlx::raw_sql(sql).execute(&mut **connection).await?;
             }
-            Connection::Member(_) => unreachable!("a member does not end its set's transaction"),
+            Connection::Member(_) | Connection::Shared(_) => {
+                unreachable!("a member does not end its set's transaction")
+            }
         }
         if let Some(hook) = &self.hook {
             hook.after(sql, 0).await?;
@@ -467,31 +490,22 @@ impl<'c> Tx<'c> {
         Ok(())
     }
 
-    /// Commits, and reads PostgreSQL's `synchronous_standby_names` and `holdfast.single_site` in the same round trip.
+    /// Commits, with any buffered writes, and reads PostgreSQL's `synchronous_standby_names` and `holdfast.single_site` in the same round trip.
     /// `None` if there was nothing to commit.
     pub(crate) async fn commit_showing_standbys(
         &mut self,
     ) -> Result<Option<(String, Option<String>)>, sqlx::Error> {
-        let hook = self.hook.clone();
-        let (Connection::Postgres(connection), Begin::Done | Begin::Unanswered) =
-            (&mut self.connection, self.begin)
-        else {
-            return self.control("COMMIT").await.map(|()| None);
-        };
-        if let Some(hook) = hook {
-            hook.before("COMMIT").await?;
+        if matches!(self.begin, Begin::Due(_)) {
+            return Ok(None);
         }
-        let both = sqlx::raw_sql(
-            "COMMIT; SELECT current_setting('synchronous_standby_names'), \
-             current_setting('holdfast.single_site', true)",
-        );
-        let row = both.fetch_all(&mut **connection).await?.pop();
-        self.after("COMMIT", 0).await?;
+        let commit = "COMMIT; SELECT current_setting('synchronous_standby_names'), \
+                      current_setting('holdfast.single_site', true)";
+        let row = self.send_commit(commit).await?;
         let row = row.ok_or(sqlx::Error::RowNotFound)?;
-        Ok(Some((
-            sqlx::Row::try_get(&row, 0)?,
-            sqlx::Row::try_get(&row, 1)?,
-        )))
+        let settings = row.text(0).and_then(|it| Ok((it, row.optional_text(1)?)));
+        settings
+            .map(Some)
+            .map_err(|it| sqlx::Error::Decode(it.into()))
     }
 
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {

@@ -49,7 +49,11 @@ pub(super) fn write_execute(sql: &mut String, statement: &Statement<'_>) -> bool
 }
 
 /// Appends `(a, b)`, or nothing for no values.
-fn write_list<'v>(sql: &mut String, values: &[Value<'v>], write: impl Fn(&Value<'v>, &mut String)) {
+pub(super) fn write_list<'v>(
+    sql: &mut String,
+    values: &[Value<'v>],
+    write: impl Fn(&Value<'v>, &mut String),
+) {
     for (place, value) in values.iter().enumerate() {
         sql.push_str(if place == 0 { "(" } else { ", " });
         write(value, sql);

@@ -9,6 +9,7 @@
 
 mod member;
 mod merge;
+pub(crate) mod shared;
 mod text;
 
 use futures::future::BoxFuture;

@@ -18,6 +18,8 @@ pub(crate) struct Statement<'v> {
     pub(super) comes_after: bool,
     /// Whether the caller reads how many rows it changed.
     pub(super) is_counted: bool,
+    /// The least and the most rows that its caller [expects](super::Writes::expect) it to change.
+    pub(super) expected: Option<(u64, u64)>,
     pub(super) id_column: Option<&'static str>,
     pub(super) set_sql: Option<&'static str>,
 }
@@ -31,6 +33,7 @@ impl<'v> Statement<'v> {
             is_lock: false,
             comes_after: false,
             is_counted: false,
+            expected: None,
             id_column: None,
             set_sql: None,
         }
@@ -54,6 +57,11 @@ impl<'v> Statement<'v> {
         self
     }
 
+    /// The count that a command gets while the write is buffered.
+    pub(super) fn assumed_count(&self) -> u64 {
+        self.expected.map_or(0, |(least, _)| least)
+    }
+
     /// The same kind of statement with another text and other values.
     pub(super) const fn with<'o>(
         &self,
@@ -66,6 +74,7 @@ impl<'v> Statement<'v> {
             is_lock: self.is_lock,
             comes_after: self.comes_after,
             is_counted: self.is_counted,
+            expected: self.expected,
             id_column: self.id_column,
             set_sql: self.set_sql,
         }

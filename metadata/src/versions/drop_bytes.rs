@@ -33,7 +33,8 @@ impl Dropped {
     pub(crate) fn add<'w>(writes: &mut Writes<'w>, owner: &'w Uuid, not_before_ms: u64) -> Self {
         Self {
             owner: *owner,
-            counts: drop_all_writes(owner, not_before_ms).map(|write| writes.add(write)),
+            counts: drop_all_writes(owner, not_before_ms)
+                .map(|write| writes.expect(write, 0..=ROWS_AT_ONCE - 1)),
         }
     }
 

@@ -41,6 +41,7 @@ mod drills;
 mod drive_duty;
 mod drive_races;
 mod failover;
+mod far;
 mod faults;
 mod forbidden;
 mod groups;

@@ -1,6 +1,7 @@
 //! Quotas: what counts, what is refused, and how far writers at once may overshoot.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_identity::AccountId;
@@ -189,39 +190,37 @@ async fn folding_changes_nothing(world: World) {
     put(&world, "x", 50).await.unwrap();
 }
 
-/// Eight writers stop before their COMMITs, all having looked; then all commit. On SQLite one
-/// follows the other, and the second is refused.
+/// A writer stops before its COMMIT, and further ones of its process arrive one by one. On PostgreSQL, a writer of
+/// another process does not see any of them.
 async fn writers_at_once_overshoot_by_what_is_under_way_at_most(world: World) {
-    const WRITERS: u64 = 8;
     let bucket = bucket(&world, Some(100), None).await;
     put(&world, "before", 50).await.unwrap();
     let gate = Arc::new(Gate::closed());
-    let is_postgres = world.is_postgres();
     let world = Arc::new(world.reopened_gated(&gate).await);
     gate.set(false);
     let mut writers = Vec::new();
-    for n in 0..WRITERS {
+    for n in 0..8 {
         let world = Arc::clone(&world);
         writers.push(tokio::spawn(async move {
             put(&world, &format!("k{n}"), 50).await
         }));
-        // Writers that start together would share a transaction, and count each other.
-        if is_postgres || n == 0 {
-            gate.reached.acquire().await.unwrap().forget();
+        match n {
+            0 => gate.reached.acquire().await.unwrap().forget(),
+            // Writers that start together would share a transaction.
+            _ => tokio::time::sleep(Duration::from_millis(60)).await,
         }
+    }
+    if world.is_postgres() {
+        let other = world.handle("other", None).await;
+        let unseen = world.put_of("b", "other", 50, "e");
+        other.put_object(unseen).await.unwrap();
     }
     gate.set(true);
     let outcomes = join_all(writers).await;
     let done = outcomes.iter().filter(|o| o.as_ref().unwrap().is_ok());
-    let done = done.count() as u64;
+    assert_eq!(done.count(), 1);
     let (_, bytes) = stored(&world, &bucket).await;
-    assert_eq!(bytes, 50 + done * 50);
-    if is_postgres {
-        // The very bound: all but one were not seen by the others.
-        assert_eq!(bytes, 100 + (WRITERS - 1) * 50);
-    } else {
-        assert_eq!(bytes, 100);
-    }
+    assert_eq!(bytes, if world.is_postgres() { 150 } else { 100 });
     is_over(put(&world, "late", 1).await, "bytes", 100);
 }
 

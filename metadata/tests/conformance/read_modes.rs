@@ -15,8 +15,8 @@ use holdfast_test_support::postgres::Pair;
 use holdfast_types::{Region, SystemClock};
 use tokio::time::{sleep, timeout};
 
-use super::postgres_server;
 use super::world::{World, on_sqlite, policy};
+use super::{far, postgres_server};
 
 const DATABASE: &str = "postgres";
 const HOUR: ReadMode = ReadMode::Bounded(Duration::from_secs(3600));
@@ -200,9 +200,21 @@ fn a_lagging_standby_serves_only_the_modes_that_it_meets() {
 
 #[test]
 fn a_session_waits_at_the_leader_for_a_commit_that_it_saw_on_a_standby() {
+    a_session_waits_for_a_commit(async |west| west.clone());
+}
+
+#[test]
+fn a_session_also_waits_for_a_commit_behind_buffered_writes() {
+    a_session_waits_for_a_commit(async |west| {
+        far::finish_upgrade(west).await;
+        west.for_clients()
+    });
+}
+
+fn a_session_waits_for_a_commit(writer: impl AsyncFnOnce(&Metadata) -> Metadata) {
     on_a_pair(async |pair| {
         let west = open(&config(&pair, pair.url(DATABASE)), "west").await;
-        let world = with_bucket(&west).await;
+        let world = with_bucket(&writer(&west).await).await;
         let first = write(&world, "1").await;
         let standby = view(&west, ReadMode::Session, Some(first)).await.metadata;
         let before = standby.session_token(first).await;

@@ -17,7 +17,7 @@ super::on_both! {
     of_concurrent_renames_of_one_object_one_wins,
 }
 
-fn rename_of(source: &Version, key: &str) -> RenameObject {
+pub(crate) fn rename_of(source: &Version, key: &str) -> RenameObject {
     RenameObject {
         op: OpId::generate(),
         bucket: "b".to_owned(),

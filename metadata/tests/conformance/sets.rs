@@ -1,6 +1,7 @@
 //! Concurrent writes that share a transaction on PostgreSQL: what they cost, and that each keeps its own outcome.
 
 mod effects;
+mod reads;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use holdfast_metadata::{CacheUse, Metadata, MetadataError, StatementHook};
 use tokio_util::sync::CancellationToken;
 
 use super::destinations::copy_west;
+use super::far::reopened_far;
 use super::hooks::{Gate, Loss, LostCommit, Stop, Watch};
 use super::invariants;
 use super::object_lock::sql;
@@ -26,12 +28,29 @@ super::on_both! {
 
 /// Runs a story on one thread, where commands that are started together always form one set.
 fn in_sets<H: StatementHook>(hook: Arc<H>, story: impl AsyncFnOnce(&World, &H) + Send) {
+    at_distance(Distance::Near, hook, story);
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Distance {
+    Near,
+    Far,
+}
+
+fn at_distance<H: StatementHook>(
+    distance: Distance,
+    hook: Arc<H>,
+    story: impl AsyncFnOnce(&World, &H) + Send,
+) {
     on_postgres(|world| async move {
         world.bucket("b").await;
         let run = || {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             runtime.enable_all().build().unwrap().block_on(async {
-                let world = world.reopened(hook.clone()).await;
+                let world = match distance {
+                    Distance::Near => world.reopened(hook.clone()).await,
+                    Distance::Far => reopened_far(world, hook.clone()).await,
+                };
                 story(&world, &hook).await;
                 invariants::check(&world).await;
             });
@@ -42,6 +61,15 @@ fn in_sets<H: StatementHook>(hook: Arc<H>, story: impl AsyncFnOnce(&World, &H) +
 
 fn watched(story: impl AsyncFnOnce(&World, &Watch) + Send) {
     in_sets(Arc::new(Watch::default()), story);
+}
+
+fn near_and_far(story: impl AsyncFn(&World, &Watch, Distance) + Sync) {
+    for distance in [Distance::Near, Distance::Far] {
+        let watch = Arc::new(Watch::default());
+        at_distance(distance, watch, async |world, watch| {
+            story(world, watch, distance).await
+        });
+    }
 }
 
 fn sent(watch: &Watch, sql: &str) -> usize {
@@ -69,25 +97,25 @@ async fn keys(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn sixty_four_writes_to_many_buckets_take_three_round_trips() {
-    watched(async |world, watch| {
+fn sixty_four_writes_to_many_buckets_take_three_round_trips_or_two_from_afar() {
+    near_and_far(async |world, watch, distance| {
+        let expected = (if distance == Distance::Far { 4 } else { 6 }, 2);
         // Nothing in a name may end a literal.
         let buckets = ["b", "NULL", "a'\"\\,{ü} $1", "d"];
         for bucket in &buckets[1..] {
             world.bucket(bucket).await;
         }
-        let places =
-            Vec::from_iter((0..128).map(|it| (buckets[it % 4], format!("'\\\0{}", it / 4))));
+        let places = Vec::from_iter((0..128).map(|it| (buckets[it % 4], format!("'\\\0{it}"))));
         for _ in ["create", "overwrite"] {
             watch.reset();
             let puts = places.iter().map(|it| world.put_of(it.0, &it.1, 10, "e"));
             assert_eq!(put_all(world, puts).await, ["ok"; 128]);
-            assert_eq!((watch.statements().len(), sent(watch, "COMMIT")), (6, 2));
+            assert_eq!((watch.statements().len(), sent(watch, "COMMIT")), expected);
         }
         assert_eq!(keys(world).await.len(), 32);
         watch.reset();
         join_all(places.iter().map(|it| world.delete(it.0, &it.1))).await;
-        assert_eq!((watch.statements().len(), sent(watch, "COMMIT")), (6, 2));
+        assert_eq!((watch.statements().len(), sent(watch, "COMMIT")), expected);
         assert!(keys(world).await.is_empty());
     });
 }
@@ -104,7 +132,7 @@ fn a_key_appears_once_in_a_set() {
 
 #[test]
 fn a_refused_member_fails_alone_and_leaves_no_trace() {
-    watched(async |world, watch| {
+    near_and_far(async |world, watch, distance| {
         let metadata = &world.metadata;
         let upload = world.upload("b", "if").await;
         let part = world.part("b", &upload, 1, 10).await;
@@ -131,7 +159,11 @@ fn a_refused_member_fails_alone_and_leaves_no_trace() {
                 "ok"
             ]
         );
-        assert_eq!(sent(watch, "COMMIT"), 1);
+        // From afar, the server stops the message with the fenced write before its COMMIT.
+        assert_eq!(
+            sent(watch, "COMMIT"),
+            1 + usize::from(distance == Distance::Far)
+        );
         assert_eq!(keys(world).await, ["a", "z"]);
         let surplus = ("heads of refused writes", "SELECT COUNT(*) - 2 FROM heads");
         invariants::check_none(world, &[surplus]).await;
@@ -143,7 +175,7 @@ fn a_refused_member_fails_alone_and_leaves_no_trace() {
 
 #[test]
 fn an_error_of_a_shared_statement_fails_only_its_cause() {
-    watched(async |world, _| {
+    near_and_far(async |world, _, _| {
         let mut all = puts(world, ["a", "bad", "c"]);
         all[1].etag = "\0".to_owned();
         assert_eq!(put_all(world, all).await, ["ok", "Database", "ok"]);
@@ -159,7 +191,7 @@ fn an_error_of_a_shared_statement_fails_only_its_cause() {
 
 #[test]
 fn removed_drives_count_against_their_own_blob() {
-    watched(async |world, _| {
+    near_and_far(async |world, _, _| {
         let mut all = puts(world, ["lost", "safe", "degraded"]);
         sql(world, "UPDATE drives SET duty = 'removed'").await;
         let fresh = World::around(world.metadata.clone()).await.drives;

@@ -42,6 +42,8 @@ pub enum Mutant {
     UnknownIsDone,
     /// A COMMIT of PostgreSQL is believed whatever warning came with it.
     TrustCommit,
+    /// A write that is sent with its COMMIT does not check how many rows it changed.
+    TrustAssumedCounts,
     /// What a PostgreSQL server shows after a crash is believed before any standby has it.
     SkipBarrier,
     /// Reads go on at a former leader of PostgreSQL, which does not know that another server leads.
@@ -157,6 +159,7 @@ impl Mutant {
             Self::RenameAcross => "rename-across",
             Self::UnknownIsDone => "unknown-is-done",
             Self::TrustCommit => "trust-commit",
+            Self::TrustAssumedCounts => "trust-assumed-counts",
             Self::SkipBarrier => "skip-barrier",
             Self::StaleLease => "stale-lease",
             Self::ListFromReplica => "list-from-replica",

@@ -4,6 +4,8 @@
 //! preparation of statements. So each request is repeated until background work stays out of it and its connection has
 //! prepared its statements.
 
+use std::time::Duration;
+
 use crate::support::client::{Call, Client};
 use crate::support::links::{End, Link};
 use crate::support::server::{Server, postgres};
@@ -18,6 +20,8 @@ const POLICY: &str = r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Acti
 struct Wire {
     client: Client,
     link: Link,
+    /// The round trips of a transaction.
+    write: u64,
 }
 
 impl Wire {
@@ -60,24 +64,30 @@ fn part(upload: &str) -> Call {
 }
 
 fn hot_requests_take_few_round_trips(wire: &Wire) {
-    let client = &wire.client;
-    wire.expect(3, 200, || object("PUT", "k").body(b"bytes"));
+    let (client, write) = (&wire.client, wire.write);
+    wire.expect(write, 200, || object("PUT", "k").body(b"bytes"));
     wire.expect(1, 200, || object("GET", "k"));
+    for suffix in ["bytes=-2", "bytes=-65536"] {
+        wire.expect(1, 206, || object("GET", "k").header("range", suffix));
+    }
     wire.expect(1, 200, || object("HEAD", "k"));
     wire.expect(1, 404, || object("GET", "missing"));
     let list = || Call::new("GET", &format!("/{BUCKET}")).query("list-type", "2");
     wire.expect(1, 200, list);
     wire.expect(1, 200, || list().query("delimiter", "/"));
     wire.expect(1, 200, || list().query("prefix", "nothing"));
-    wire.expect(3, 204, || {
+    wire.expect(write, 204, || {
         client.put(BUCKET, "deleted", b"bytes");
         object("DELETE", "deleted")
     });
-    wire.expect(4, 200, || {
+    wire.expect(write + 1, 200, || {
         object("PUT", "copy").header("x-amz-copy-source", &format!("/{BUCKET}/k"))
     });
-    wire.expect(4, 200, || part(&wire.begin_upload()));
-    wire.expect(4, 200, || {
+    wire.expect(write + 1, 200, || {
+        object("PUT", "large").body(&vec![0; 2 << 20])
+    });
+    wire.expect(write + 1, 200, || part(&wire.begin_upload()));
+    wire.expect(write + 1, 200, || {
         let upload = wire.begin_upload();
         let etag = client.expect(200, &part(&upload)).etag();
         let document = format!(
@@ -101,6 +111,7 @@ fn requests_on_postgres_take_few_round_trips_with_rights_included() {
     let wire = Wire {
         client: server.client(),
         link,
+        write: 3,
     };
     wire.client.create_bucket(BUCKET);
     hot_requests_take_few_round_trips(&wire);
@@ -109,4 +120,69 @@ fn requests_on_postgres_take_few_round_trips_with_rights_included() {
     wire.client.expect(204, &policy.body(POLICY.as_bytes()));
     hot_requests_take_few_round_trips(&wire);
     wire.expect(1, 403, || object("GET", "secret/k"));
+}
+
+/// The server has taken over, so it needs no standby. The bucket has history, as a replicated one does.
+#[test]
+fn a_gateway_in_another_region_saves_a_round_trip_of_each_write() {
+    let [link, of_others] = [(); 2].map(|()| Link::to(End::Unix(postgres().socket())));
+    let server = Server::prepare("far-round-trips");
+    let (database, server) = (server.database(), server.in_cluster());
+    let takeover = format!("ALTER DATABASE {database} SET holdfast.single_site = 'leader'");
+    assert!(postgres().run("psql", &["-d", &database, "-c", &takeover]));
+    let url = |link: &Link| format!("postgres://holdfast@{}/{database}", link.listen);
+    let mut server = server.on_database(&url(&of_others)).with_config(
+        r#"[storage_node]
+        reserve_bytes = 0
+        [metadata]
+        connections = 4
+        servers = [
+            { name = "leader", region = "far", host = "127.0.0.1" },
+            { name = "standby", region = "us-east-1", host = "/absent" },
+        ]
+        "#,
+    );
+    server.restart();
+    server.admin_does(&["finish-upgrade", "--yes"]);
+    let gateway = server.cluster().process("g1");
+    assert!(gateway.stop());
+    gateway.set_variable("HOLDFAST_METADATA_URL", &url(&link));
+    gateway.restart();
+    server.wait_until(
+        "it is ready again",
+        Duration::from_secs(60),
+        Server::is_ready,
+    );
+    let wire = Wire {
+        client: server.client_of("g1"),
+        link,
+        write: 2,
+    };
+    let client = &wire.client;
+    client.create_bucket(BUCKET);
+    server.admin_does(&["snapshot", "create", BUCKET, "first"]);
+    hot_requests_take_few_round_trips(&wire);
+    wire.expect(2, 200, || {
+        client.expect(204, &object("DELETE", "commit"));
+        object("PUT", "commit")
+            .header("if-none-match", "*")
+            .body(b"1")
+    });
+    client.expect(
+        412,
+        &object("PUT", "commit")
+            .header("if-none-match", "*")
+            .body(b"2"),
+    );
+    wire.expect(3, 200, || {
+        let token = client
+            .put(BUCKET, "old", b"bytes")
+            .header("x-amz-request-id")
+            .unwrap()
+            .to_owned();
+        let rename = object("PUT", "new")
+            .flag("renameObject")
+            .header("x-amz-client-token", &token);
+        rename.header("x-amz-rename-source", &format!("/{BUCKET}/old"))
+    });
 }

@@ -43,7 +43,7 @@ impl Handler {
         (name, bucket): (&BucketName, &Bucket),
         key: &ObjectKey,
         version_id: Option<&VersionId>,
-        at: Option<u64>,
+        at: Option<i64>,
         detail: Detail,
     ) -> Result<Found, S3Error> {
         let selector = convert::selector(version_id, bucket.mode)?;
@@ -116,7 +116,7 @@ impl Handler {
         (name, bucket): (&BucketName, &Bucket),
         key: &ObjectKey,
         selector: &VersionSelector,
-        at: Option<u64>,
+        at: Option<i64>,
         detail: Detail,
     ) -> Result<Found, MetadataError> {
         let found = self

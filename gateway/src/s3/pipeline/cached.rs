@@ -59,6 +59,7 @@ impl Caching {
             | OperationKind::ListObjectVersions
             | OperationKind::DeleteObject
             | OperationKind::CopyObject
+            | OperationKind::RenameObject
             | OperationKind::UploadPart => (CacheUse::Any, false),
             OperationKind::CompleteMultipartUpload => (CacheUse::Any, true),
             OperationKind::PutObject => (CacheUse::Recent, true),

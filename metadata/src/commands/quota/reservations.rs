@@ -1,4 +1,4 @@
-//! Quota reservations: the uncommitted bytes and objects of all open sets of one process.
+//! Quota reservations: the uncommitted bytes and objects of all open transactions of one process.
 //!
 //! A transaction can't see these writes in the database, and there may be 64 of them for each connection.
 
@@ -14,12 +14,14 @@ use crate::model::{Bucket, BucketId, Usage};
 #[derive(Default)]
 pub(crate) struct Ledger {
     entries: watch::Sender<Vec<Entry>>,
-    transactions: AtomicU64,
+    /// The source of increasing numbers for transactions and entries.
+    numbers: AtomicU64,
     /// The wrapping sum of all reservations that were ever released.
     released: Mutex<Usage>,
 }
 
 struct Entry {
+    number: u64,
     transaction: u64,
     bucket: BucketId,
     account: AccountId,
@@ -31,6 +33,14 @@ pub(crate) struct Reservations {
     ledger: Arc<Ledger>,
     transaction: u64,
     released_at_start: Usage,
+}
+
+/// One write's place in the ledger.
+pub(super) struct Reservation {
+    number: u64,
+    is_member: bool,
+    /// A transaction waits only for its first reservation, and only for earlier ones, so no two wait for each other.
+    pub(super) may_wait: bool,
 }
 
 /// The room that a write needs.
@@ -47,22 +57,13 @@ impl Needed {
             in_account: more,
         }
     }
-
-    fn beside(entries: &[Entry], bucket: &Bucket, more: Usage) -> Self {
-        let in_bucket = entries.iter().filter(|it| it.bucket == bucket.id);
-        let in_account = entries.iter().filter(|it| it.account == bucket.owner);
-        Self {
-            in_bucket: in_bucket.map(|it| it.more).fold(more, sum),
-            in_account: in_account.map(|it| it.more).fold(more, sum),
-        }
-    }
 }
 
 impl Reservations {
     pub(crate) fn new(ledger: &Arc<Ledger>) -> Self {
         Self {
             ledger: Arc::clone(ledger),
-            transaction: ledger.transactions.fetch_add(1, Ordering::Relaxed),
+            transaction: ledger.numbers.fetch_add(1, Ordering::Relaxed),
             released_at_start: *ledger.released.lock(),
         }
     }
@@ -76,12 +77,18 @@ impl Reservations {
         }
     }
 
-    /// Reserves `more`, and returns it together with the earlier reservations.
-    pub(super) fn reserve(&self, bucket: &Bucket, more: Usage) -> Needed {
-        let mut needed = Needed::alone(more);
+    /// Reserves `more` behind all earlier reservations.
+    pub(super) fn reserve(&self, bucket: &Bucket, more: Usage, is_member: bool) -> Reservation {
+        let mut reservation = Reservation {
+            number: 0,
+            is_member,
+            may_wait: false,
+        };
         self.ledger.entries.send_if_modified(|entries| {
-            needed = Needed::beside(entries, bucket, more);
+            reservation.number = self.ledger.numbers.fetch_add(1, Ordering::Relaxed);
+            reservation.may_wait = entries.iter().all(|it| it.transaction != self.transaction);
             entries.push(Entry {
+                number: reservation.number,
                 transaction: self.transaction,
                 bucket: bucket.id,
                 account: bucket.owner,
@@ -90,19 +97,30 @@ impl Reservations {
             // Only a release wakes the waiting writes.
             false
         });
-        needed
+        reservation
     }
 
-    /// `more` together with all reservations, and a future that ends with the next release.
+    /// The room for a reservation and the earlier ones, and a future that ends with the next release.
     pub(super) fn needed(
         &self,
-        bucket: &Bucket,
-        more: Usage,
+        reservation: &Reservation,
     ) -> (Needed, impl Future<Output = ()> + Send + use<>) {
-        let mut entries = self.ledger.entries.subscribe();
-        let needed = Needed::beside(&entries.borrow_and_update(), bucket, more);
+        let mut receiver = self.ledger.entries.subscribe();
+        let entries = receiver.borrow_and_update();
+        let (earlier, own) =
+            entries.split_at(entries.partition_point(|it| it.number < reservation.number));
+        // A lone transaction reads its own earlier writes from the database.
+        let unseen = |it: &&Entry| reservation.is_member || it.transaction != self.transaction;
+        let (own, earlier) = (&own[0], earlier.iter().filter(unseen));
+        let in_bucket = earlier.clone().filter(|it| it.bucket == own.bucket);
+        let in_account = earlier.filter(|it| it.account == own.account);
+        let needed = Needed {
+            in_bucket: in_bucket.map(|it| it.more).fold(own.more, sum),
+            in_account: in_account.map(|it| it.more).fold(own.more, sum),
+        };
+        drop(entries);
         (needed, async move {
-            let _closed = entries.changed().await;
+            let _closed = receiver.changed().await;
         })
     }
 }

@@ -26,6 +26,7 @@ use super::hosts::PATIENCE;
 use super::loans::{self, Backend, Loans, Orphan, Silence};
 use super::queues::QueuePlace;
 use crate::engine::DEADLINE;
+use crate::sql::buffer::PreparedWrites;
 
 /// Checks and prepares a new connection. After an error another one is opened.
 type Setup =
@@ -56,6 +57,7 @@ struct State {
 
 struct Open {
     connection: PgConnection,
+    prepared_writes: PreparedWrites,
     backend: Backend,
     opened: Instant,
     used: Instant,
@@ -162,6 +164,7 @@ impl Pool {
             let now = Instant::now();
             Ok(backend.ok().map(|backend| Open {
                 connection,
+                prepared_writes: PreparedWrites::default(),
                 backend,
                 opened: now,
                 used: now,
@@ -309,6 +312,11 @@ impl Pooled {
         self.ticket().silent.clone()
     }
 
+    pub(super) fn with_prepared_writes(&mut self) -> (&mut PgConnection, &mut PreparedWrites) {
+        let (open, _) = self.borrowed.as_mut().expect(BORROWED);
+        (&mut open.connection, &mut open.prepared_writes)
+    }
+
     /// Keeps a client's place until the connection is free again, which may be after the client has left.
     pub(super) fn holding(mut self, place: Option<QueuePlace>) -> Self {
         if let Some((_, ticket)) = &mut self.borrowed {
@@ -420,7 +428,8 @@ impl Ticket {
         open.used = Instant::now();
         let mut state = self.pool.state.lock();
         state.unanswered_checks = None;
-        if self.pool.closed.is_cancelled() || open.used - open.opened > MAX_AGE {
+        let is_spent = open.used - open.opened > MAX_AGE || open.prepared_writes.is_full();
+        if self.pool.closed.is_cancelled() || is_spent {
             tokio::spawn(open.close());
         } else {
             state.idle.push(open);

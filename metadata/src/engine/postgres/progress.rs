@@ -6,6 +6,8 @@
 use holdfast_model::session::{LogPosition, SessionToken};
 use sqlx::PgConnection;
 
+use crate::sql::buffer::COMMIT_MARKER;
+
 /// Records the leader's system identifier and timeline, unless they are there.
 pub(super) const RECORD_TIMELINE: &str = "INSERT INTO settings (name, value) \
      SELECT 'postgres_timeline', own.value FROM (SELECT to_hex(system_identifier) || '.' || \
@@ -24,7 +26,7 @@ const PROGRESS: &str = "SELECT value, pg_is_in_recovery(), \
 /// Transactions that are in their COMMIT, or whose statement this role can't see.
 const COMMITTING: &str = "SELECT backend_xid::text::bigint FROM pg_stat_activity \
      WHERE backend_xid IS NOT NULL AND usesysid IS NOT NULL AND datname = current_database() \
-     AND (query LIKE 'COMMIT%' OR state IS NULL OR state = 'disabled')";
+     AND (query LIKE 'COMMIT%' OR starts_with(query, $1) OR state IS NULL OR state = 'disabled')";
 
 /// What a server said when it was asked.
 #[derive(Debug, Clone, Copy)]
@@ -72,6 +74,9 @@ impl Progress {
 
 /// The ids of transactions that a standby may show and this leader does not show yet.
 pub(super) async fn committing(connection: &mut PgConnection) -> Result<Vec<u32>, sqlx::Error> {
-    let xids: Vec<i64> = sqlx::query_scalar(COMMITTING).fetch_all(connection).await?;
+    let xids: Vec<i64> = sqlx::query_scalar(COMMITTING)
+        .bind(COMMIT_MARKER)
+        .fetch_all(connection)
+        .await?;
     Ok(xids.into_iter().map(|xid| xid as u32).collect())
 }

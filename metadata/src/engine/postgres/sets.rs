@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Attempt, Shared, Work, after_rollback};
+use super::transaction::{Work, after_rollback};
+use super::{Attempt, Shared};
 use crate::commands::{SetKey, SetKind};
 use crate::engine::DEADLINE;
 use crate::engine::job::Job;
@@ -67,6 +68,13 @@ pub(super) struct Entry {
 }
 
 impl Sets {
+    /// Whether a client's PUT or DELETE would start at once, and not wait for a set.
+    pub(super) fn has_slot_for_clients(&self) -> bool {
+        let queues = self.0.lock();
+        let queue = queues.get(&(SetKind::Objects, false));
+        queue.is_none_or(|it| it.slots.available_permits() > 0)
+    }
+
     fn queue(&self, kind: SetKind, requester: &Requester) -> Arc<SetQueue> {
         let mut queues = self.0.lock();
         let queue = queues.entry((kind, matches!(requester, Requester::Process)));
@@ -106,6 +114,10 @@ impl SetQueue {
 }
 
 impl Entry {
+    pub(super) fn buffers_writes(&self) -> bool {
+        self.job.buffers_writes()
+    }
+
     fn finish(self, attempt: Option<Attempt>) {
         let _ = self.owner.send((self.job, attempt));
     }
@@ -217,7 +229,8 @@ fn outcome_for_each(attempt: Attempt, members: usize) -> Option<Attempt> {
 pub(super) async fn apply(members: &mut [Entry], tx: &mut Tx<'_>) -> Result<()> {
     let mut result = Ok(());
     for (index, dropout) in set::run(tx, members, |it, tx| it.job.apply(tx)).await? {
-        members[index].dropout = Some(dropout);
+        // With unverified counts, the whole set runs again.
+        members[index].dropout = Some(dropout).filter(|_| !tx.has_unverified_counts());
         result = Err(MetadataError::conflict("a write of the set failed"));
     }
     result

@@ -26,7 +26,7 @@ macro_rules! status_columns {
             ", '_', '-')), 'standard')), ",
             // The regions that have all its bytes. This looks at every slice, so it is NULL for a read from the middle
             // ($3) of an object of many parts: a download by ranges would cost the square of their number.
-            "CASE WHEN COALESCE($3, 0) = 0 OR COALESCE(versions.parts, 0) <= 100 THEN \
+            "CASE WHEN COALESCE($3, 0) <= 0 OR COALESCE(versions.parts, 0) <= 100 THEN \
              (SELECT string_agg(held.region, ' ') FROM slices AS opening \
              JOIN placements AS held ON held.blob_id = opening.blob_id \
              WHERE opening.owner = versions.uid AND opening.start = 0 AND ",

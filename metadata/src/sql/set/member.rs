@@ -96,7 +96,7 @@ impl<R> Waiting<R> {
 }
 
 impl OwnedValue {
-    fn of(value: &Value<'_>) -> Self {
+    pub(super) fn of(value: &Value<'_>) -> Self {
         match *value {
             Value::Number(number) => Self::Number(number),
             Value::Text(text) => Self::Text(text.map(str::to_owned)),

@@ -80,6 +80,11 @@ pub(super) async fn write(tx: &mut Tx<'_>, members: &[Waiting<u64>]) -> Result<V
     });
     let arrays = Vec::from_iter(groups.iter().map(|it| columns(it.uses.iter())));
     let statements = Vec::from_iter(groups.iter().zip(&arrays).map(|it| it.0.merged(it.1)));
+    if groups.iter().all(Group::expects_alike) && tx.try_buffer(&statements) {
+        let assumed = |it: &Collected| it.statement.assumed_count();
+        let of_member = |it: &Waiting<u64>| it.statements.iter().map(assumed).collect();
+        return Ok(members.iter().map(of_member).collect());
+    }
     let (_, row) = tx.send_together(&statements).await?;
     let mut results = empty_results(members);
     let with_ids = groups.iter().filter(|it| it.first().id_column.is_some());
@@ -95,6 +100,15 @@ pub(super) async fn write(tx: &mut Tx<'_>, members: &[Waiting<u64>]) -> Result<V
 impl<'w> Group<'w> {
     fn first(&self) -> &Statement<'static> {
         &self.uses[0].collected.statement
+    }
+
+    /// Whether the merged statement can check the counts of all members.
+    fn expects_alike(&self) -> bool {
+        let need = |it: &Statement<'_>| (it.is_counted, it.expected);
+        let first = need(self.first());
+        self.uses
+            .iter()
+            .all(|it| need(&it.collected.statement) == first)
     }
 
     fn distinct(&self) -> Vec<&[Use<'w>]> {

@@ -1,6 +1,7 @@
 //! The same writes must leave the same rows, whether they run in sets or one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use futures::future::join_all;
 use holdfast_metadata::lifecycle::TransitionTime;
@@ -8,7 +9,7 @@ use holdfast_metadata::model::{ListEntry, Versioning};
 use holdfast_types::{BlobId, FragmentIndex};
 use sqlx::AssertSqlSafe;
 
-use super::{sent, watched};
+use super::{Distance, at_distance, sent};
 use crate::destinations::copy_west;
 use crate::hooks::Watch;
 use crate::lifecycle::{DAY_MS, drops, expires, lone_markers, set_rules};
@@ -27,26 +28,40 @@ const IGNORED: &str = "{uid,owner,op_id,version_id,attributes,drives,drive_numbe
 
 #[test]
 fn sets_have_every_effect_of_single_writes() {
-    let [alone, together] = [Mode::Alone, Mode::Together].map(|mode| {
+    let runs = [
+        (Mode::Alone, Distance::Near),
+        (Mode::Together, Distance::Near),
+        (Mode::Together, Distance::Far),
+    ];
+    let [alone, together, far] = runs.map(|(mode, distance)| {
         let mut states = Vec::new();
-        watched(async |world, watch| {
-            let states = &mut states;
-            Script {
-                world,
-                watch,
-                mode,
-                states,
-            }
-            .run()
-            .await;
-        });
+        at_distance(
+            distance,
+            Arc::new(Watch::default()),
+            async |world, watch| {
+                let states = &mut states;
+                Script {
+                    world,
+                    watch,
+                    mode,
+                    distance,
+                    states,
+                }
+                .run()
+                .await;
+            },
+        );
         states
     });
-    assert_eq!(alone.len(), together.len());
+    assert_eq!([alone.len(); 2], [together.len(), far.len()]);
     for table in TABLES.split_whitespace() {
         assert!(alone.iter().any(|it| !it[table].is_empty()), "{table}");
         for (step, (alone, together)) in alone.iter().zip(&together).enumerate() {
             assert_eq!(alone[table], together[table], "{table} after step {step}");
+            assert_eq!(
+                alone[table], far[step][table],
+                "{table} after step {step}, from afar"
+            );
         }
     }
 }
@@ -61,6 +76,7 @@ struct Script<'s> {
     world: &'s World,
     watch: &'s Watch,
     mode: Mode,
+    distance: Distance,
     /// The rows of each table after each step.
     states: &'s mut Vec<BTreeMap<&'static str, Vec<String>>>,
 }
@@ -177,7 +193,17 @@ impl Script<'_> {
         if self.mode == Mode::Together {
             join_all(commands).await;
             let ends = ["COMMIT", "ROLLBACK"].map(|end| sent(self.watch, end));
-            assert_eq!(ends, [1, 0], "step {}", self.states.len());
+            // Only clients buffer their writes, and theirs of one key run in turn, even in different buckets.
+            let most = if self.distance == Distance::Far {
+                BUCKETS.len()
+            } else {
+                1
+            };
+            assert!(
+                (1..=most).contains(&ends[0]) && ends[1] == 0,
+                "step {}: {ends:?}",
+                self.states.len()
+            );
         } else {
             for command in commands {
                 command.await;

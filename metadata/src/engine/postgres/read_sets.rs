@@ -1,0 +1,237 @@
+//! Gathers clients' concurrent lookups into sets, each of which is one statement (`sql/set/shared.rs`).
+//!
+//! A lookup holds a connection for a round trip, so a gateway 80 ms from the leader could serve only 300 a second.
+//! While few lookups run, each has a connection of its own. Further ones join a set, which takes members for a
+//! fraction of a round trip and while it waits for a connection. Without that pause the first sets would take all
+//! connections together, and later reads would wait a whole round trip.
+//!
+//! A read's statement is sent after the read began, to a leader that was valid after that too. So no read joins a
+//! running statement, even for the same key.
+
+use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout};
+
+use super::leader::Lapse;
+use super::{CLOSED, Leader, Need, Pooled, Shared};
+use crate::engine::requester::Requester;
+use crate::engine::{Bounds, DEADLINE, Lent, Reader, Surroundings};
+use crate::error::{MetadataError, Result};
+use crate::sql::set::shared::{self, ReadSharing, SharedRead};
+use crate::sql::{Checkable, Connection};
+
+/// With this many statements running, further lookups join sets.
+const MAX_ALONE: usize = 8;
+
+const MAX_MEMBERS: usize = 128;
+
+/// With [`MAX_ALONE`], these fill the clients' share of the default pool.
+const SETS_PER_TRIP: u32 = 16;
+
+/// A longer statement has waited for something other than the network.
+const MAX_TRIP: Duration = Duration::from_millis(400);
+
+#[derive(Default)]
+pub(super) struct ReadSets {
+    /// For each text, the set that takes members.
+    open: Mutex<HashMap<&'static str, Arc<OpenSet>>>,
+    /// Lone lookups and sets, including those that wait.
+    running: AtomicUsize,
+    /// How long the latest of them held its connection.
+    trip_us: AtomicU32,
+}
+
+#[derive(Default)]
+struct OpenSet {
+    members: Mutex<Vec<Member>>,
+    full: Notify,
+}
+
+struct Member {
+    read: SharedRead,
+    response: oneshot::Sender<Result<Checkable>>,
+}
+
+/// Counts as a running statement until it is dropped.
+struct Running(Arc<Shared>);
+
+/// The connection of a lone lookup.
+struct Alone {
+    connection: Pooled,
+    running: Running,
+    since: Instant,
+}
+
+/// Takes the place of a connection for a lookup that joins sets.
+struct InSets(Arc<Shared>);
+
+impl Shared {
+    /// A reader for a client's query whose statements each find a few rows by a key.
+    pub(super) async fn lookup(self: &Arc<Self>, requester: &Requester) -> Result<Reader> {
+        let sets = &self.read_sets;
+        if sets.running.load(Ordering::Relaxed) >= MAX_ALONE || !sets.open.lock().is_empty() {
+            return Ok(Reader {
+                // The set has the hook and the deadlines.
+                surroundings: Surroundings {
+                    hook: None,
+                    ..self.surroundings.clone()
+                },
+                bounds: Bounds::None,
+                lent: Box::new(InSets(Arc::clone(self))),
+            });
+        }
+        let running = Running::new(self);
+        let (leader, connection) = self.connection(requester).await?;
+        Ok(Reader {
+            surroundings: self.surroundings.clone(),
+            bounds: Bounds::Leader(leader, connection.silent()),
+            lent: Box::new(Alone {
+                connection,
+                running,
+                since: Instant::now(),
+            }),
+        })
+    }
+
+    /// Adds the member to the open set of its text, or starts one.
+    fn join_read_set(self: &Arc<Self>, member: Member) {
+        let (sql, is_mergeable) = (member.read.sql, member.read.is_mergeable());
+        let mut open = self.read_sets.open.lock();
+        let set = Arc::clone(open.entry(sql).or_insert_with(|| {
+            let set = Arc::new(OpenSet::default());
+            tokio::spawn(Running::new(self).run_set(sql, Arc::clone(&set)));
+            set
+        }));
+        let mut members = set.members.lock();
+        members.push(member);
+        if members.len() == MAX_MEMBERS || !is_mergeable {
+            open.remove(sql);
+            set.full.notify_one();
+        }
+    }
+}
+
+impl ReadSets {
+    /// Returns the members that still wait.
+    fn close(&self, sql: &str, set: &Arc<OpenSet>) -> Vec<Member> {
+        let mut open = self.open.lock();
+        if open.get(sql).is_some_and(|it| Arc::ptr_eq(it, set)) {
+            open.remove(sql);
+        }
+        let mut members = std::mem::take(&mut *set.members.lock());
+        members.retain(|it| !it.response.is_closed());
+        members
+    }
+
+    fn record_trip(&self, since: Instant) {
+        let trip_us = since.elapsed().min(MAX_TRIP).as_micros() as u32;
+        self.trip_us.store(trip_us, Ordering::Relaxed);
+    }
+
+    fn pause(&self) -> Duration {
+        Duration::from_micros(self.trip_us.load(Ordering::Relaxed).into()) / SETS_PER_TRIP
+    }
+}
+
+impl Running {
+    fn new(shared: &Arc<Shared>) -> Self {
+        shared.read_sets.running.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(shared))
+    }
+
+    async fn run_set(self, sql: &'static str, set: Arc<OpenSet>) {
+        let _ = timeout(self.0.read_sets.pause(), set.full.notified()).await;
+        let loan = self.0.connection(&Requester::Clients).await;
+        let members = self.0.read_sets.close(sql, &set);
+        match self.send(loan, &members).await {
+            // The values of one member may be the cause.
+            Err(MetadataError::Database(_)) if members.len() > 1 => {
+                join_all(members.into_iter().map(|it| self.run_alone(it))).await;
+            }
+            results => respond(members, results),
+        }
+    }
+
+    async fn run_alone(&self, member: Member) {
+        let (loan, members) = (self.0.connection(&Requester::Clients).await, vec![member]);
+        let results = self.send(loan, &members).await;
+        respond(members, results);
+    }
+
+    async fn send(
+        &self,
+        loan: Result<(Arc<Leader>, Pooled)>,
+        members: &[Member],
+    ) -> Result<Vec<Checkable>> {
+        let (leader, mut connection) = loan?;
+        // Members have joined since the leader was chosen, perhaps after the end of its lease.
+        let current = self.0.seen.leader(Need::Reads, Instant::now() + DEADLINE);
+        if !Arc::ptr_eq(&leader, &current.await?) {
+            return Err(Lapse::Over.into());
+        }
+        let reads = Vec::from_iter(members.iter().map(|it| &it.read));
+        let mut results = Vec::new();
+        if !reads.is_empty() {
+            let (bounds, since) = (Bounds::Leader(leader, connection.silent()), Instant::now());
+            let mut tx = self
+                .0
+                .surroundings
+                .tx(Connection::Postgres(&mut connection));
+            results = bounds
+                .keep(pin!(shared::fetch_all(&mut tx, &reads)))
+                .await?;
+            self.0.read_sets.record_trip(since);
+        }
+        connection.give_back();
+        Ok(results)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.read_sets.running.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+fn respond(members: Vec<Member>, results: Result<Vec<Checkable>>) {
+    let results = match results {
+        Ok(results) => results.into_iter().map(Ok).collect(),
+        Err(error) => vec![Err(error); members.len()],
+    };
+    for (member, result) in members.into_iter().zip(results) {
+        let _ = member.response.send(result);
+    }
+}
+
+impl Lent for Alone {
+    fn connection(&mut self) -> Connection<'_> {
+        Connection::Postgres(&mut self.connection)
+    }
+
+    fn finish(self: Box<Self>) {
+        self.running.0.read_sets.record_trip(self.since);
+        self.connection.give_back();
+    }
+}
+
+impl Lent for InSets {
+    fn connection(&mut self) -> Connection<'_> {
+        Connection::Shared(self)
+    }
+}
+
+impl ReadSharing for InSets {
+    fn fetch(&self, read: SharedRead) -> BoxFuture<'_, Result<Checkable>> {
+        let (response, result) = oneshot::channel();
+        self.0.join_read_set(Member { read, response });
+        let closed = |_| Err(MetadataError::Unavailable(CLOSED.to_owned()));
+        Box::pin(async move { result.await.unwrap_or_else(closed) })
+    }
+}

@@ -1,0 +1,271 @@
+//! One attempt of a command or a set on a borrowed connection, from BEGIN to its outcome.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use holdfast_types::mutant::{self, Mutant};
+use tokio::time::{Instant, sleep};
+
+use super::leader::Lapse;
+use super::notices::hearing;
+use super::{Attempt, Leader, Need, Pooled, Shared, Silence, late, sets, sql_state};
+use crate::commands::oldest_binary;
+use crate::commands::quota::Reservations;
+use crate::engine::DEADLINE;
+use crate::engine::job::Job;
+use crate::engine::requester::Requester;
+use crate::error::MetadataError;
+use crate::schema::{OLDEST_WITH_BUFFERED_WRITES, at_least};
+use crate::sql::{Connection, Tx};
+
+/// A COMMIT that took longer may have waited for a standby that was then struck from the settings: the
+/// server lets go of those who wait, and says nothing.
+const PROMPT_COMMIT: Duration = Duration::from_secs(1);
+
+/// Begins a command. The level is said each time: a server, database or role may have another one
+/// as its default. At REPEATABLE READ a sweep that waited for a blob's lock would not see the
+/// reference that was added meanwhile, and delete bytes that are in use.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+
+/// Begins a client's command. A frozen gateway may hold as many keys as this one has connections, so a command that waits
+/// for a lock gives up its connection every second, and starts again.
+const BEGIN_FOR_CLIENT: &str =
+    "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = 1000";
+
+/// How long such a command leaves its connection to the writes that wait for one.
+const BLOCKED_PAUSE: Duration = Duration::from_secs(1);
+
+const CHECK_UPGRADE_EVERY: Duration = Duration::from_secs(2);
+
+/// The content of a transaction.
+pub(super) enum Work<'w> {
+    One(&'w mut dyn Job),
+    Set(&'w mut [sets::Entry]),
+}
+
+impl Work<'_> {
+    fn buffers_writes(&self) -> bool {
+        match self {
+            Self::One(job) => job.buffers_writes(),
+            Self::Set(members) => members.iter().all(sets::Entry::buffers_writes),
+        }
+    }
+}
+
+impl Shared {
+    /// Whether writes travel with their COMMIT. Beside the leader, bound statements are cheaper.
+    pub(super) fn buffers_writes(&self) -> bool {
+        self.allows_buffering.load(Ordering::Relaxed) && self.is_far()
+    }
+
+    fn is_far(&self) -> bool {
+        let leader_region = self.seen.leader_region();
+        leader_region.is_some_and(|it| it != self.surroundings.region)
+    }
+
+    /// Allows buffering as soon as no process can run that would overlook a COMMIT behind buffered writes.
+    pub(super) async fn await_finished_upgrade(self: Arc<Self>) {
+        while !(self.is_far() && self.is_upgrade_finished().await == Some(true)) {
+            sleep(CHECK_UPGRADE_EVERY).await;
+        }
+        self.allows_buffering.store(true, Ordering::Relaxed);
+    }
+
+    async fn is_upgrade_finished(&self) -> Option<bool> {
+        let (leader, mut connection) = self.connection(&Requester::Process).await.ok()?;
+        let silent = connection.silent();
+        let query = sqlx::query_scalar(oldest_binary::CURRENT).fetch_one(&mut *connection);
+        let oldest = leader.during_loan(&silent, Instant::now() + DEADLINE, query);
+        let oldest: String = oldest.await.ok()?.ok()?;
+        connection.give_back();
+        Some(at_least(&oldest, OLDEST_WITH_BUFFERED_WRITES))
+    }
+
+    pub(super) async fn transact(
+        &self,
+        (leader, mut connection): (Arc<Leader>, Pooled),
+        mut work: Work<'_>,
+        deadline: Instant,
+    ) -> Attempt {
+        // A connection that is left inside a transaction must not be reused.
+        connection.close_on_drop();
+        let mut buffers =
+            leader.has_standby_rule() && work.buffers_writes() && self.buffers_writes();
+        let ended = loop {
+            let running = self.run_once(&leader, &mut connection, &mut work, buffers, deadline);
+            match running.await {
+                Some(ended) => break ended,
+                None => buffers = false,
+            }
+        };
+        let must_pause = matches!(work, Work::One(_))
+            && matches!(ended.attempt, Attempt::Blocked(_))
+            && leader.queue(Need::Writes).has_waiters();
+        if ended.reusable {
+            connection.give_back();
+            if must_pause {
+                sleep(BLOCKED_PAUSE).await;
+            }
+        } else if matches!(ended.attempt, Attempt::Unknown) {
+            connection.close_after_commit();
+        }
+        ended.attempt
+    }
+
+    /// `None` if it was rolled back with unverified counts, and must run again without a buffer.
+    async fn run_once(
+        &self,
+        leader: &Leader,
+        connection: &mut Pooled,
+        work: &mut Work<'_>,
+        buffers: bool,
+        deadline: Instant,
+    ) -> Option<Ended> {
+        let silent = connection.silent();
+        let (connection, prepared) = connection.with_prepared_writes();
+        let mut tx = self.surroundings.tx(Connection::Postgres(connection));
+        tx.reservations = Some(Arc::new(Reservations::new(&self.ledger)));
+        if buffers {
+            tx.buffer_writes(prepared);
+        }
+        let applying = match work {
+            Work::One(job) => {
+                tx.begin_with(match job.requester() {
+                    Requester::Process => BEGIN,
+                    _ => BEGIN_FOR_CLIENT,
+                });
+                job.apply(&mut tx)
+            }
+            Work::Set(members) => {
+                tx.begin_with(sets::BEGIN);
+                Box::pin(sets::apply(members, &mut tx))
+            }
+        };
+        let error = match leader.during_loan(&silent, deadline, applying).await {
+            Err(lapse) => return Some(Ended::broken(lapsed(lapse))),
+            Ok(Ok(())) => match self.commit(leader, &silent, &mut tx, deadline).await {
+                Ok(ended) => return Some(ended),
+                Err(rejected) => rejected,
+            },
+            // A connection that broke while it was idle: nothing was sent that could have happened.
+            Ok(Err(error)) if tx.is_unanswered() => {
+                return Some(Ended::broken(Attempt::Moved(error)));
+            }
+            Ok(Err(error)) => error,
+        };
+        let rolled_back = leader.during_loan(&silent, deadline, tx.control("ROLLBACK"));
+        let reusable = matches!(rolled_back.await, Ok(Ok(())));
+        match (tx.has_unverified_counts(), reusable) {
+            (true, true) => None,
+            (true, false) => Some(Ended::broken(Attempt::Moved(error))),
+            (false, _) => Some(Ended {
+                attempt: after_rollback(error),
+                reusable,
+            }),
+        }
+    }
+
+    /// An error means that a buffered write was not accepted, so that the COMMIT has not run.
+    async fn commit(
+        &self,
+        leader: &Leader,
+        silent: &Silence,
+        tx: &mut Tx<'_>,
+        deadline: Instant,
+    ) -> Result<Ended, MetadataError> {
+        let began = Instant::now();
+        let committing = hearing(leader.commit(tx));
+        let committed = leader.during_loan(silent, deadline, committing).await;
+        if matches!(committed, Ok((Ok(_), _))) {
+            leader.commit_times().record(began, Instant::now());
+        }
+        let (attempt, reusable) = match committed {
+            Ok((Ok(_), Some(_))) if mutant::active(Mutant::TrustCommit) => (Attempt::Done, true),
+            Ok((Ok(Some(violation)), None)) => {
+                tracing::error!("not acknowledging a commit: {violation}");
+                self.seen.look_again(deadline).await;
+                (Attempt::Unknown, true)
+            }
+            Ok((Ok(None), None)) if began.elapsed() < PROMPT_COMMIT => (Attempt::Done, true),
+            Ok((Ok(None), None)) => (self.late_commit(leader, deadline).await, true),
+            Ok((Ok(_), Some(warning))) => {
+                tracing::error!(
+                    "PostgreSQL acknowledged a COMMIT that may not have reached any standby (was \
+                     the backend cancelled?): {warning}"
+                );
+                self.seen.expose();
+                (Attempt::Unknown, false)
+            }
+            Ok((Err(error), _)) if tx.has_unverified_counts() => return Err(error.into()),
+            Ok((Err(error), _)) => match sql_state(&error).as_deref() {
+                // Only these say for certain that nothing was committed; 40003 says that nobody knows.
+                Some(state) if state.starts_with("40") && state != "40003" => {
+                    (Attempt::Again(error.into()), true)
+                }
+                Some(state) if state.starts_with("23") => (Attempt::Failed(error.into()), true),
+                _ => {
+                    tracing::warn!(%error, "a COMMIT failed: its outcome is unknown");
+                    (Attempt::Unknown, false)
+                }
+            },
+            Err(lapse) => {
+                if lapse == Lapse::Late {
+                    self.seen.stall();
+                }
+                (Attempt::Unknown, false)
+            }
+        };
+        Ok(Ended { attempt, reusable })
+    }
+
+    /// What to make of a COMMIT that took long: see [`PROMPT_COMMIT`].
+    async fn late_commit(&self, leader: &Leader, deadline: Instant) -> Attempt {
+        if self.seen.needs_standby() || leader.has_standby_rule() {
+            self.seen.look_again(deadline).await;
+            if self.seen.refusal(Need::Writes).is_err() {
+                return Attempt::Unknown;
+            }
+        }
+        Attempt::Done
+    }
+}
+
+/// How a transaction ended, and whether its connection is still good.
+struct Ended {
+    attempt: Attempt,
+    reusable: bool,
+}
+
+impl Ended {
+    const fn broken(attempt: Attempt) -> Self {
+        Self {
+            attempt,
+            reusable: false,
+        }
+    }
+}
+
+/// What to do with a command that was given up before its COMMIT.
+fn lapsed(lapse: Lapse) -> Attempt {
+    match lapse {
+        Lapse::Late => Attempt::Failed(late()),
+        Lapse::Over | Lapse::Silent => Attempt::Moved(lapse.into()),
+    }
+}
+
+pub(super) fn after_rollback(error: MetadataError) -> Attempt {
+    let again = match &error {
+        MetadataError::Database(error) => {
+            sql_state(error).is_some_and(|state| state.starts_with("40"))
+        }
+        _ => false,
+    };
+    match error {
+        error if error.is_lock_timeout() => Attempt::Blocked(error),
+        error if again => Attempt::Again(error),
+        // The connection broke, or the server is shutting down or a standby by now.
+        error @ MetadataError::Unavailable(_) => Attempt::Moved(error),
+        error => Attempt::Failed(error),
+    }
+}

@@ -1,0 +1,165 @@
+//! A process in another region than the leader, whose clients' writes are sent with their COMMIT.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_metadata::command::ClientToken;
+use holdfast_metadata::model::OpId;
+use holdfast_metadata::{DatabaseServer, Metadata, MetadataError, StatementHook};
+use holdfast_types::Region;
+
+use super::hooks::{Loss, LostCommit, Watch};
+use super::object_lock::sql;
+use super::rename::rename_of;
+use super::shared_locks::monitor;
+use super::world::{Place, World, complete_of, on_postgres, query, region};
+use super::{invariants, snapshots};
+
+/// The same database, as if its server were in another region. After a takeover it needs no standby.
+async fn open_far(mut world: World, hook: Arc<dyn StatementHook>) -> World {
+    let Place::Postgres(database) = &world.place else {
+        panic!("only PostgreSQL can be far");
+    };
+    let takeover = format!("ALTER DATABASE {database} SET holdfast.single_site = 'leader'");
+    let takeover = sqlx::raw_sql(sqlx::AssertSqlSafe(takeover));
+    takeover.execute(&mut monitor(&world).await).await.unwrap();
+    let mut config = world.place.config("far");
+    let socket = config
+        .url
+        .split(['?', '&'])
+        .find_map(|it| it.strip_prefix("host="));
+    let server = |name: &str, region, host: Option<&str>| DatabaseServer {
+        name: name.to_owned(),
+        region,
+        host: host.map(str::to_owned),
+    };
+    config.servers = vec![
+        server("leader", Region::parse("far").unwrap(), socket),
+        server("standby", region(), Some("/absent")),
+    ];
+    config.local_reads = false;
+    world.metadata.clone().close().await;
+    let opened = Metadata::open_hooked(&config, region(), world.clock.clone(), Some(hook));
+    world.metadata = opened.await.unwrap().for_clients();
+    world
+}
+
+pub(crate) async fn finish_upgrade(metadata: &Metadata) {
+    metadata.finish_upgrade().await.unwrap();
+    let began = Instant::now();
+    while !metadata.is_far_and_writes_alone() {
+        assert!(began.elapsed().as_secs() < 60, "no write is buffered");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+pub(crate) async fn reopened_far(world: World, hook: Arc<dyn StatementHook>) -> World {
+    world.metadata.finish_upgrade().await.unwrap();
+    let world = open_far(world, hook).await;
+    finish_upgrade(&world.metadata).await;
+    world
+}
+
+async fn messages<T>(watch: &Watch, operation: impl Future<Output = T>) -> usize {
+    watch.reset();
+    operation.await;
+    watch.statements().len()
+}
+
+#[test]
+fn writes_take_two_round_trips_once_older_releases_are_locked_out() {
+    on_postgres(|world| async move {
+        let bucket = world.bucket("b").await;
+        world.versioned_bucket("versioned").await;
+        let watch = Arc::new(Watch::default());
+        let world = open_far(world, watch.clone()).await;
+        world.put("b", "k", 10, "e").await;
+        assert_eq!(messages(&watch, world.put("b", "k", 10, "e")).await, 3);
+
+        finish_upgrade(&world.metadata).await;
+        for has_history in [false, true] {
+            if has_history {
+                snapshots::take(&world.metadata, "b", "first").await;
+            }
+            let mut counts = Vec::new();
+            for name in ["b", "b", "versioned", "versioned"] {
+                counts.push(messages(&watch, world.put(name, "k", 10, "e")).await);
+            }
+            let source = world.current(&bucket, "k").await.unwrap();
+            counts.push(messages(&watch, world.copy(&source, "b", "copy")).await);
+            let mut rename = rename_of(&source, "renamed");
+            let [token, request] = [OpId::generate(), OpId::generate()];
+            rename.token = Some(ClientToken { token, request });
+            counts.push(messages(&watch, world.metadata.rename_object(rename)).await);
+            let upload = world.upload("b", "parts").await;
+            watch.reset();
+            let part = world.part("b", &upload, 1, 10).await;
+            counts.push(watch.statements().len());
+            let complete = complete_of("b", &upload, &[&part]);
+            counts.push(messages(&watch, world.metadata.complete_upload(complete)).await);
+            let listed = world.list(query(&bucket, 10)).await.0;
+            assert_eq!(listed, ["copy", "parts", "renamed"]);
+            for (name, key) in [("b", "copy"), ("b", "absent"), ("versioned", "k")] {
+                counts.push(messages(&watch, world.delete(name, key)).await);
+            }
+            assert_eq!(counts, [2; 11], "with history: {has_history}");
+        }
+        invariants::check(&world).await;
+    });
+}
+
+#[test]
+fn a_write_with_other_counts_than_expected_runs_again() {
+    on_postgres(|world| async move {
+        let bucket = world.bucket("b").await;
+        let world = reopened_far(world, Arc::new(Watch::default())).await;
+        let metadata = &world.metadata;
+        let fenced = world.put_of("b", "fenced", 10, "e");
+        metadata.resolve(fenced.op).await.unwrap();
+        let result = metadata.put_object(fenced).await;
+        let is_fenced = matches!(result, Err(MetadataError::Fenced));
+        assert!(is_fenced, "a fenced write: {result:?}");
+
+        // A part is replaced, and then an object with more slices than one transaction drops.
+        let upload = world.upload("b", "k").await;
+        world.part("b", &upload, 1, 7).await;
+        let mut parts = Vec::new();
+        for number in 1..=251 {
+            parts.push(world.part("b", &upload, number, 10).await);
+        }
+        let complete = complete_of("b", &upload, &Vec::from_iter(&parts));
+        metadata.complete_upload(complete).await.unwrap();
+        assert_eq!(world.current(&bucket, "k").await.unwrap().size, 2510);
+        world.put("b", "k", 5, "e").await;
+        invariants::check(&world).await;
+
+        // The repetition finds no source, but only because it has assumed that its token is new.
+        let mut rename = rename_of(&world.current(&bucket, "k").await.unwrap(), "renamed");
+        let [token, request] = [OpId::generate(), OpId::generate()];
+        rename.token = Some(ClientToken { token, request });
+        for _ in 0..2 {
+            rename.op = OpId::generate();
+            metadata.rename_object(rename.clone()).await.unwrap();
+        }
+
+        sql(&world, "UPDATE drives SET duty = 'removed'").await;
+        let result = metadata
+            .put_object(world.put_of("b", "lost", 10, "e"))
+            .await;
+        assert!(matches!(result, Err(MetadataError::DrivesRemoved)));
+        assert_eq!(world.list(query(&bucket, 10)).await.0, ["renamed"]);
+    });
+}
+
+#[test]
+fn a_lost_reply_is_resolved_and_the_write_is_not_repeated() {
+    on_postgres(|world| async move {
+        let bucket = world.versioned_bucket("b").await;
+        let hook = Arc::new(LostCommit::default());
+        let world = reopened_far(world, hook.clone()).await;
+        hook.lose(Loss::Reply);
+        world.put("b", "k", 10, "e").await;
+        assert_eq!(world.list_versions(query(&bucket, 10)).await.0, ["k"]);
+        invariants::check(&world).await;
+    });
+}
