@@ -95,6 +95,10 @@ impl Handler {
             origin: self.origin.clone(),
         };
         let published = self.publish(unpublished, self.put_or_stage(command)).await;
+        if let Err(MetadataError::PreconditionFailed { .. } | MetadataError::NoSuchKey) = published
+        {
+            self.metadata.note_refused_condition();
+        }
         let published = published.map_err(|e| target.error(e))?;
         let (key, written_ms) = (input.key.as_bytes(), published.last_modified_ms);
         let expiration = self
@@ -151,6 +155,7 @@ impl Handler {
             Err(error) => return Err(target.error(error)),
         };
         let checked = convert::stored_condition(condition).check_early(current.as_ref());
+        let checked = checked.inspect_err(|_| self.metadata.note_refused_condition());
         checked.map_err(|e| target.error(e))
     }
 }

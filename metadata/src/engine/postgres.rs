@@ -82,6 +82,9 @@ const RESOLVE_DEADLINE: Duration = Duration::from_secs(30);
 /// Begins a query of several statements that see one state.
 const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 
+/// Longer than the interval at which clients poll a lock file.
+const REFUSAL_MEMORY: Duration = Duration::from_secs(30);
+
 const CLOSED: &str = "the metadata is closed";
 
 /// See the module.
@@ -102,6 +105,8 @@ struct Shared {
     read_sets: ReadSets,
     /// See [`Shared::await_finished_upgrade`].
     allows_buffering: AtomicBool,
+    /// When the condition of a write last failed.
+    last_refusal: parking_lot::Mutex<Option<Instant>>,
     ledger: Arc<Ledger>,
     surroundings: Surroundings,
 }
@@ -174,6 +179,7 @@ impl PostgresEngine {
                 sets: Sets::default(),
                 read_sets: ReadSets::default(),
                 allows_buffering: AtomicBool::new(false),
+                last_refusal: parking_lot::Mutex::default(),
                 ledger: Arc::default(),
                 surroundings,
             }),
@@ -202,7 +208,15 @@ impl PostgresEngine {
 
     /// See [`crate::Metadata::is_far_and_writes_alone`].
     pub(crate) fn is_far_and_writes_alone(&self) -> bool {
-        self.shared.buffers_writes() && self.shared.sets.has_slot_for_clients()
+        let refusal = *self.shared.last_refusal.lock();
+        self.shared.buffers_writes()
+            && refusal.is_none_or(|at| at.elapsed() > REFUSAL_MEMORY)
+            && self.shared.sets.has_slot_for_clients()
+    }
+
+    /// See [`crate::Metadata::note_refused_condition`].
+    pub(crate) fn note_refused_condition(&self) {
+        *self.shared.last_refusal.lock() = Some(Instant::now());
     }
 
     /// See [`crate::Metadata::database_warnings`].
@@ -212,7 +226,11 @@ impl PostgresEngine {
 
     /// See [`crate::Metadata::admits_read`].
     pub(crate) fn admits(&self, need: Need) -> bool {
-        self.shared.seen.admits(need)
+        let in_sets = match need {
+            Need::Reads => self.shared.read_sets.waiting_members(),
+            Need::Writes => 0,
+        };
+        self.shared.seen.admits(need, in_sets)
     }
 
     /// See [`crate::Metadata::slow_database`].

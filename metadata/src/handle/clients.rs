@@ -40,12 +40,19 @@ impl Metadata {
         self.admits(Need::Writes) && self.admits(Need::Reads)
     }
 
-    /// Whether the leader is in another region, and a PUT would now have a transaction of its own. A check before the
-    /// write then costs a round trip, and a refusal delays no other write.
+    /// Whether the leader is in another region, a PUT would now have a transaction of its own, and no condition has failed
+    /// lately. A check before the write then costs a round trip, and is unlikely to spare other writes a delay.
     #[must_use]
     pub fn is_far_and_writes_alone(&self) -> bool {
         let engine = self.inner.engine.with_servers();
         engine.is_some_and(PostgresEngine::is_far_and_writes_alone)
+    }
+
+    /// Records that a write's condition has failed. Clients may be polling a lock file, and must not queue for its key.
+    pub fn note_refused_condition(&self) {
+        if let Some(engine) = self.inner.engine.with_servers() {
+            engine.note_refused_condition();
+        }
     }
 
     fn admits(&self, need: Need) -> bool {

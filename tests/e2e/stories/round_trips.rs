@@ -168,12 +168,12 @@ fn a_gateway_in_another_region_saves_a_round_trip_of_each_write() {
             .header("if-none-match", "*")
             .body(b"1")
     });
-    client.expect(
-        412,
-        &object("PUT", "commit")
+    // After the first refusal, clients that poll a lock file no longer take its key.
+    wire.expect(1, 412, || {
+        object("PUT", "commit")
             .header("if-none-match", "*")
-            .body(b"2"),
-    );
+            .body(b"2")
+    });
     wire.expect(3, 200, || {
         let token = client
             .put(BUCKET, "old", b"bytes")

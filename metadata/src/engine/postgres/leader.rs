@@ -329,9 +329,9 @@ impl Seen {
     }
 
     /// See [`ClientQueue::admits`]. Without a leader, requests wait for one instead.
-    pub(super) fn admits(&self, need: Need) -> bool {
+    pub(super) fn admits(&self, need: Need, in_sets: u32) -> bool {
         match self.advise(need) {
-            Advice::Go(leader) => leader.queue(need).admits(),
+            Advice::Go(leader) => leader.queue(need).admits(in_sets),
             Advice::Wait(_) | Advice::Refuse(_) => true,
         }
     }

@@ -24,6 +24,7 @@ pub(super) struct ClientQueue {
 struct Backlog {
     slots: u32,
     waiting: u32,
+    in_sets: u32,
     /// How long the latest users held their slots.
     holds: VecDeque<Duration>,
     last_refusal: Option<Instant>,
@@ -77,9 +78,11 @@ impl ClientQueue {
         self.backlog.lock().waiting > 0
     }
 
-    /// Whether a new request would get a slot soon enough.
-    pub(super) fn admits(&self) -> bool {
-        self.backlog.lock().admits(Instant::now())
+    /// Whether a new request would get a slot soon enough. `in_sets` further requests wait in sets, which have one place each.
+    pub(super) fn admits(&self, in_sets: u32) -> bool {
+        let mut backlog = self.backlog.lock();
+        backlog.in_sets = in_sets;
+        backlog.admits(Instant::now())
     }
 }
 
@@ -100,6 +103,7 @@ impl Backlog {
         Self {
             slots,
             waiting: 0,
+            in_sets: 0,
             holds,
             last_refusal: None,
             burst: Duration::ZERO,
@@ -132,7 +136,8 @@ impl Backlog {
             }
             false => (self.slots.max(SHORT_QUEUE), MAX_WAIT),
         };
-        let admits = self.waiting <= always_admitted || !self.would_wait(max_wait);
+        let is_short = self.waiting == 0 || self.waiting + self.in_sets <= always_admitted;
+        let admits = is_short || !self.would_wait(max_wait);
         if !admits {
             self.last_refusal = Some(now);
         }
@@ -187,6 +192,16 @@ mod tests {
             (0..60).for_each(|_| backlog.record(Duration::from_millis(100)));
             (0..waiting).for_each(|_| backlog.join(now));
             assert_eq!(backlog.admits(now + Duration::from_secs(age_secs)), admits);
+        }
+    }
+
+    #[test]
+    fn a_few_sets_with_many_members_are_no_short_queue() {
+        for (hold_ms, in_sets, admits) in [(3000, 10, true), (3000, 300, false), (80, 300, true)] {
+            let mut backlog = Backlog::new(3);
+            (0..15).for_each(|_| backlog.record(Duration::from_millis(hold_ms)));
+            (backlog.waiting, backlog.in_sets) = (3, in_sets);
+            assert_eq!(backlog.admits(Instant::now()), admits);
         }
     }
 

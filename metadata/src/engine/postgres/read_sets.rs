@@ -44,6 +44,8 @@ pub(super) struct ReadSets {
     open: Mutex<HashMap<&'static str, Arc<OpenSet>>>,
     /// Lone lookups and sets, including those that wait.
     running: AtomicUsize,
+    /// The members of sets that have no connection yet.
+    waiting: AtomicU32,
     /// How long the latest of them held its connection.
     trip_us: AtomicU32,
 }
@@ -111,6 +113,7 @@ impl Shared {
         }));
         let mut members = set.members.lock();
         members.push(member);
+        self.read_sets.waiting.fetch_add(1, Ordering::Relaxed);
         if members.len() == MAX_MEMBERS || !is_mergeable {
             open.remove(sql);
             set.full.notify_one();
@@ -119,6 +122,10 @@ impl Shared {
 }
 
 impl ReadSets {
+    pub(super) fn waiting_members(&self) -> u32 {
+        self.waiting.load(Ordering::Relaxed)
+    }
+
     /// Returns the members that still wait.
     fn close(&self, sql: &str, set: &Arc<OpenSet>) -> Vec<Member> {
         let mut open = self.open.lock();
@@ -126,6 +133,8 @@ impl ReadSets {
             open.remove(sql);
         }
         let mut members = std::mem::take(&mut *set.members.lock());
+        self.waiting
+            .fetch_sub(members.len() as u32, Ordering::Relaxed);
         members.retain(|it| !it.response.is_closed());
         members
     }

@@ -36,6 +36,10 @@ const BEGIN_FOR_CLIENT: &str =
 /// How long such a command leaves its connection to the writes that wait for one.
 const BLOCKED_PAUSE: Duration = Duration::from_secs(1);
 
+/// A deadline that passes during a COMMIT counts as a stalled standby. So a command that has long waited for locks sends
+/// its writes, which may wait again, on their own.
+const MIN_TIME_TO_BUFFER: Duration = Duration::from_secs(20);
+
 const CHECK_UPGRADE_EVERY: Duration = Duration::from_secs(2);
 
 /// The content of a transaction.
@@ -90,8 +94,10 @@ impl Shared {
     ) -> Attempt {
         // A connection that is left inside a transaction must not be reused.
         connection.close_on_drop();
-        let mut buffers =
-            leader.has_standby_rule() && work.buffers_writes() && self.buffers_writes();
+        let mut buffers = leader.has_standby_rule()
+            && deadline > Instant::now() + MIN_TIME_TO_BUFFER
+            && work.buffers_writes()
+            && self.buffers_writes();
         let ended = loop {
             let running = self.run_once(&leader, &mut connection, &mut work, buffers, deadline);
             match running.await {

@@ -41,7 +41,8 @@ impl SharedRead {
 
 /// Sends reads with the same text as one prepared statement. Those with the same values share their rows.
 ///
-/// PostgreSQL settles on a generic plan by itself, because it can't see the length of the arrays in this text.
+/// PostgreSQL can't see the length of the arrays in this text, so it settles on a generic plan. After a table has
+/// grown severalfold, that takes some dozen executions.
 pub(crate) async fn fetch_all(tx: &mut Tx<'_>, reads: &[&SharedRead]) -> Result<Vec<Checkable>> {
     let mut distinct = BTreeMap::<&[OwnedValue], Vec<usize>>::new();
     for (member, read) in reads.iter().enumerate() {
