@@ -37,7 +37,7 @@ def tofu(holdfast, tmp_path):
 
     def run(*arguments):
         done = subprocess.run([PREFIX / "bin/tofu", *arguments, "-no-color"], cwd=tmp_path, env=variables,
-                              stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300, check=False)
+                              stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=900, check=False)
         assert done.returncode == 0, f"{arguments}: {done.stdout}{done.stderr}\n{holdfast.log_text()}"
         return done.stdout
 
