@@ -224,7 +224,9 @@ class Story(BaseStory):
         assert re.search("m1 .* offline", self.follow(MACHINE, "2. Try to start the machine"))
         self.serves("m2")
         question = self.page("cluster.md").section("Stop a node", "console").splitlines()[0].removeprefix("$ ")
-        lab.refuses(question, "node m1 is offline", "m2")
+        # At first the reason is that m1's own last heartbeat still reaches it.
+        lab.refuses(question, "m2 may not stop now", "m2")
+        self.wait_for(question, "m2", "node m1 is offline")
         for disk in ["disk1", "disk2"]:
             lab.empty_disk("m1", disk)
         lab.install_system("m1")
