@@ -127,7 +127,9 @@ def drain(kubernetes, machine):
 def install_older_release(kubernetes):
     chart = kubernetes.folder / "older-chart"
     chart.mkdir()
-    run("bash", "-o", "pipefail", "-c", f"git -C '{ROOT}' archive 8f9f6edb docker | tar -x", cwd=chart)
+    # tests/run works in a copy below target.
+    checkout = run("git", "-C", ROOT, "rev-parse", "--show-toplevel").strip()
+    run("bash", "-o", "pipefail", "-c", f"git -C '{checkout}' archive 8f9f6edb docker | tar -x", cwd=chart)
     helm(kubernetes, "install", VALUES, chart=chart / "docker/helm/holdfast")
     kubernetes.run("kubectl", "create", "service", "nodeport", "outside", "--tcp=9000", f"--node-port={PORT}")
     kubernetes.run("kubectl", "set", "selector", "service", "outside", "app.kubernetes.io/component=gateway")
