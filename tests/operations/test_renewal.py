@@ -328,7 +328,9 @@ def test_a_released_plan_gains_renewers_and_a_removed_machine_is_revoked(site):
     peers = site.folder / "holdfast-cluster/machines/m1/etc/holdfast/peers"
     site.shell(f"{RELEASED} cluster init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 m4=10.0.0.4 --drive /srv/a --drive /srv/b")
     key = (peers / "key.pem").read_text()
-    site.follow(site.certs("renew"))
+    assert "`holdfast cluster apply" in site.certs("renew")
+    # Not the advised command: it would connect to the planned addresses. This one only writes the same folders.
+    site.shell("holdfast cluster init")
     assert (peers / "renewer.pem").exists() and (peers / "key.pem").read_text() == key
 
     serials = {site.serial("node/m4"), site.serial("gateway/m4")}
