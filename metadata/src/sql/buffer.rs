@@ -76,6 +76,9 @@ impl<'c> Tx<'c> {
         if self.begin != Begin::Done || writes.is_empty() || !writes.iter().all(is_known) {
             return false;
         }
+        if writes.iter().any(has_key_material) {
+            return false;
+        }
         buffer.pending.push(Buffered::new(writes));
         true
     }
@@ -196,6 +199,22 @@ fn write_check(
             " AND (SELECT COUNT(*) FROM write_{number}) BETWEEN ${least} AND ${most}"
         ),
     };
+}
+
+/// PostgreSQL logs the text of a message that fails, and a buffered write has its values in that text. A wrapped key in a
+/// log would outlive its object and the rotation of its master key.
+fn has_key_material(write: &Statement<'_>) -> bool {
+    let count = |text| write.sql.matches(text).count();
+    count("wrapped_key") > count("wrapped_key = NULL") || write.values.iter().any(describes_key)
+}
+
+/// Whether it holds the attributes of an object with SSE-C or SSE-KMS.
+fn describes_key(value: &Value<'_>) -> bool {
+    match value {
+        Value::Text(Some(text)) => text.contains(r#""encryption":{"#),
+        Value::Array(members) => members.iter().any(describes_key),
+        _ => false,
+    }
 }
 
 /// Whether a statement has failed, and not the connection or the server.

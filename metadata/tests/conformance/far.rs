@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_metadata::command::ClientToken;
-use holdfast_metadata::model::OpId;
+use holdfast_metadata::model::{Encryption, OpId};
 use holdfast_metadata::{DatabaseServer, Metadata, MetadataError, StatementHook};
 use holdfast_types::Region;
 
@@ -13,7 +13,7 @@ use super::object_lock::sql;
 use super::rename::rename_of;
 use super::shared_locks::monitor;
 use super::world::{Place, World, complete_of, on_postgres, query, region};
-use super::{invariants, snapshots};
+use super::{invariants, seals, snapshots};
 
 /// The same database, as if its server were in another region. After a takeover it needs no standby.
 async fn open_far(mut world: World, hook: Arc<dyn StatementHook>) -> World {
@@ -105,6 +105,27 @@ fn writes_take_two_round_trips_once_older_releases_are_locked_out() {
             assert_eq!(counts, [2; 11], "with history: {has_history}");
         }
         invariants::check(&world).await;
+    });
+}
+
+#[test]
+fn key_material_is_never_in_a_message_that_postgres_may_log() {
+    on_postgres(|world| async move {
+        world.bucket("b").await;
+        let watch = Arc::new(Watch::default());
+        let world = reopened_far(world, watch.clone()).await;
+        world.put("b", "first", 10, "e").await;
+        let mut described = world.put_of("b", "described", 10, "e");
+        described.attributes.encryption = Some(Encryption::CustomerKey {
+            salt: "c2FsdA==".to_owned(),
+            code: "Y29kZQ==".to_owned(),
+        });
+        let sealed = seals::sealed_put(&world, "sealed", seals::seal(None, 10));
+        let plain = world.put_of("b", "plain", 10, "e");
+        for (put, expected) in [(plain, 2), (described, 3), (sealed, 3)] {
+            let putting = async { world.metadata.put_object(put).await.unwrap() };
+            assert_eq!(messages(&watch, putting).await, expected);
+        }
     });
 }
 
