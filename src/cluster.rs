@@ -9,12 +9,15 @@ mod forgotten;
 mod gateway;
 mod init;
 mod joined;
+mod leader_position;
 mod machine;
 mod nodes;
 mod renewal;
 mod saved_certificate;
 mod server;
+mod standby_gateway;
 mod storage_node;
+mod waiting;
 mod worker;
 
 use std::net::SocketAddr;

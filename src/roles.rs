@@ -90,6 +90,7 @@ impl Roles {
         let master_keys = Arc::new(prepared.master_keys);
         let gateway = Gateway::start(
             &cluster,
+            None,
             node.fragments(),
             master_keys.keyring(),
             settings,

@@ -222,6 +222,9 @@ pub enum OpenError {
     /// Its servers have no leader that can be used.
     #[error("can't open the metadata: {0}")]
     NoLeader(String),
+    /// No leader responds, or no standby confirms it. That may pass.
+    #[error("can't open the metadata: {0}")]
+    LeaderOffline(String),
     /// The database said no.
     #[error("can't open the metadata: {0}")]
     Database(#[from] sqlx::Error),

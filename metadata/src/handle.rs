@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
+use holdfast_model::session::LogPosition;
 use holdfast_types::{BlobLocation, Clock, Region};
 
 use crate::clock_guard::ClockGuard;
@@ -19,7 +20,7 @@ use crate::config::MetadataConfig;
 use crate::context_cache::{Assumption, ContextCache};
 use crate::drive_numbers::{DriveNumbers, UnknownNumber};
 use crate::engine::database_clock::DatabaseClock;
-use crate::engine::postgres::Replica;
+use crate::engine::postgres::{PostgresEngine, Replica};
 use crate::engine::requester::Requester;
 use crate::engine::settings_cache::Cached;
 use crate::engine::{self, Engine, Surroundings};
@@ -142,37 +143,43 @@ impl Metadata {
         clock: Arc<dyn Clock>,
         hook: Option<Arc<dyn StatementHook>>,
     ) -> Result<Self, OpenError> {
-        let drives = Arc::new(DriveNumbers::default());
-        let rules = Arc::new(RuleCache::new(config.lifecycle_day()));
-        let database_clock = (engine::is_postgres(&config.url) && !clock.is_set())
-            .then(|| Arc::new(DatabaseClock::new(Arc::clone(&clock))));
-        let clock = match &database_clock {
-            Some(shared) => Arc::clone(shared) as Arc<dyn Clock>,
-            None => clock,
-        };
-        let guard = Arc::new(ClockGuard::new(Arc::clone(&clock)));
-        let surroundings = Surroundings {
-            clock,
-            database_clock,
-            guard: Arc::clone(&guard),
-            drives: Arc::clone(&drives),
-            hook,
-            garbage_grace_ms: config.garbage_grace_seconds.saturating_mul(1000),
-            rules: Arc::clone(&rules),
-            samples: config.samples,
-            in_regions: config.in_regions,
-            region: region.clone(),
-        };
-        let engine = Engine::open(config, &region, surroundings).await?;
+        let surroundings = surroundings(config, region, clock, hook);
+        let engine = Engine::open(config, &surroundings.region, surroundings.clone()).await?;
+        let metadata = Self::over(engine, surroundings, config);
+        metadata.resume_clock().await?;
+        // Saves the first requests a query. Where it fails they ask again.
+        if let Err(error) = metadata.learn_drives().await {
+            tracing::warn!(%error, "can't read the drive numbers yet");
+        }
+        Ok(metadata)
+    }
+
+    /// A handle that refuses every command and query, and offers a [local view](Self::local_view) while the region's
+    /// own PostgreSQL server has the `saved` [position](Self::position_to_save). It never looks for a leader.
+    ///
+    /// # Errors
+    /// `Address`, `Servers`, `Unsafe`.
+    pub fn open_without_leader(
+        config: &MetadataConfig,
+        region: Region,
+        clock: Arc<dyn Clock>,
+        saved: LogPosition,
+    ) -> Result<Self, OpenError> {
+        let surroundings = surroundings(config, region, clock, None);
+        let engine = PostgresEngine::open_without_leader(config, surroundings.clone(), saved)?;
+        Ok(Self::over(Engine::Postgres(engine), surroundings, config))
+    }
+
+    fn over(engine: Engine, surroundings: Surroundings, config: &MetadataConfig) -> Self {
         // From here on the clock shows what it will.
-        guard.begin_anew();
-        let metadata = Self {
+        surroundings.guard.begin_anew();
+        Self {
             inner: Arc::new(Inner {
                 engine,
-                region,
-                drives,
-                rules,
-                guard,
+                region: surroundings.region,
+                drives: surroundings.drives,
+                rules: surroundings.rules,
+                guard: surroundings.guard,
                 parsed_policies: ParsedPolicies::default(),
                 key_uses: RecentUses::default(),
                 secrets: Arc::default(),
@@ -187,13 +194,7 @@ impl Metadata {
             assumption: None,
             replica: None,
             requester: Requester::Process,
-        };
-        metadata.resume_clock().await?;
-        // Saves the first requests a query. Where it fails they ask again.
-        if let Err(error) = metadata.learn_drives().await {
-            tracing::warn!(%error, "can't read the drive numbers yet");
         }
-        Ok(metadata)
     }
 
     /// Waits for the commands under way, brings the log into the database and closes it, for all
@@ -298,6 +299,32 @@ impl Metadata {
             Err(miss) => miss,
         };
         Ok(query.await?.inspect(|row| cache.insert(&miss, name, row)))
+    }
+}
+
+fn surroundings(
+    config: &MetadataConfig,
+    region: Region,
+    clock: Arc<dyn Clock>,
+    hook: Option<Arc<dyn StatementHook>>,
+) -> Surroundings {
+    let database_clock = (engine::is_postgres(&config.url) && !clock.is_set())
+        .then(|| Arc::new(DatabaseClock::new(Arc::clone(&clock))));
+    let clock = match &database_clock {
+        Some(shared) => Arc::clone(shared) as Arc<dyn Clock>,
+        None => clock,
+    };
+    Surroundings {
+        guard: Arc::new(ClockGuard::new(Arc::clone(&clock))),
+        clock,
+        database_clock,
+        drives: Arc::default(),
+        hook,
+        garbage_grace_ms: config.garbage_grace_seconds.saturating_mul(1000),
+        rules: Arc::new(RuleCache::new(config.lifecycle_day())),
+        samples: config.samples,
+        in_regions: config.in_regions,
+        region,
     }
 }
 

@@ -67,7 +67,7 @@ pub use engine::sole_server::SoleServer;
 pub use error::{ErrorKind, MetadataError, OpenError};
 pub use handle::{ImageStream, LocalView, Metadata, UploadEntry, UploadPage};
 pub use holdfast_model::read_mode::{InvalidReadMode, ReadMode};
-pub use holdfast_model::session::{InvalidSessionToken, SessionToken};
+pub use holdfast_model::session::{InvalidSessionToken, LogPosition, SessionToken};
 pub use holdfast_model::storage_class;
 pub use hook::StatementHook;
 pub use postgres_url::{NotPostgres, PostgresUrl};

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use holdfast_admin::master_keys::MasterKeys;
 use holdfast_admin::{
-    Api, BalancerCheck, GatewayFront, LocalWorker, PolicyCache, Prober, serve_admin,
+    AdminFacts, Api, BalancerCheck, GatewayFront, LocalWorker, PolicyCache, Prober, serve_admin,
 };
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, NoObserver};
@@ -14,11 +15,13 @@ use holdfast_net::server::{Limits, Pressure, Transport};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+use uuid::Uuid;
 
 use super::announce;
-use super::joined::Joined;
+use super::nodes::Nodes;
 use super::server::Listeners;
 use crate::config::reachable;
+use crate::roles::Cluster;
 use crate::roles::admin::catalog;
 use crate::roles::console::Addresses;
 use crate::roles::gateway::Gateway;
@@ -27,7 +30,12 @@ use crate::start::Settings;
 /// What a gateway serves.
 pub(super) struct Served<'a> {
     pub(super) settings: &'a Settings,
-    pub(super) joined: &'a Joined,
+    pub(super) cluster: &'a Cluster,
+    /// Its id in the table of processes. It has none without a leader.
+    pub(super) id: Option<Uuid>,
+    pub(super) facts: &'a AdminFacts,
+    pub(super) nodes: &'a Nodes,
+    pub(super) master_keys: &'a Arc<MasterKeys>,
     pub(super) gateway: &'a Gateway,
     /// The worker in the same process, if there is one.
     pub(super) worker: Option<LocalWorker>,
@@ -35,11 +43,11 @@ pub(super) struct Served<'a> {
 
 impl Served<'_> {
     fn prober(&self, s3_url: &str) -> Option<Prober> {
-        let cluster = &self.joined.cluster;
+        let cluster = self.cluster;
         let listener = HttpUrl::parse(s3_url)
             .inspect_err(|error| tracing::warn!("can't probe {s3_url}: {error}"));
         let blobs = Blobs::new(
-            self.joined.nodes.fragments(),
+            self.nodes.fragments(),
             Arc::new(Vectorized::new()),
             &holdfast_erasure::Config::default(),
             Arc::new(NoObserver),
@@ -47,7 +55,7 @@ impl Served<'_> {
         Some(Prober {
             health: cluster.requests.clone(),
             cluster: cluster.id,
-            gateway: self.joined.gateway_id?,
+            gateway: self.id?,
             metadata: cluster.metadata.for_clients(),
             data: DataProbe::new(&self.gateway.operations, blobs),
             listener: listener.ok()?,
@@ -63,24 +71,24 @@ impl Served<'_> {
         listeners: Listeners,
         stop: &CancellationToken,
     ) {
-        let (settings, joined, gateway) = (self.settings, self.joined, self.gateway);
+        let (settings, cluster, gateway) = (self.settings, self.cluster, self.gateway);
         let s3_address = s3_listener.local_addr().unwrap_or(settings.listen);
         let s3_url = format!("{}://{}", listeners.scheme(), reachable(s3_address));
         if let Some(prober) = self.prober(&s3_url) {
             tokio::spawn(stop.clone().run_until_cancelled_owned(prober.run()));
         }
         let front = Arc::new(GatewayFront {
-            id: joined.gateway_id,
-            facts: joined.facts.clone(),
-            metadata: joined.cluster.metadata.clone(),
-            drives: joined.nodes.store.in_region(joined.cluster.region.clone()),
-            policies: PolicyCache::start(joined.cluster.metadata.clone()),
+            id: self.id,
+            facts: self.facts.clone(),
+            metadata: cluster.metadata.clone(),
+            drives: self.nodes.store.in_region(cluster.region.clone()),
+            policies: PolicyCache::start(cluster.metadata.clone()),
             metrics: gateway.metrics.clone(),
             blobs: gateway.blobs.clone(),
-            master_keys: Arc::clone(&joined.master_keys),
-            catalog: Api::of_catalog(catalog(joined.facts.clone(), &joined.cluster, gateway)),
+            master_keys: Arc::clone(self.master_keys),
+            catalog: Api::of_catalog(catalog(self.facts.clone(), cluster, gateway)),
             worker: self.worker,
-            balancer: BalancerCheck::new(&joined.cluster.requests),
+            balancer: BalancerCheck::new(&cluster.requests),
         });
         if let Some(alerts) = &listeners.alerts {
             alerts.watch_gateway(&front);
@@ -88,7 +96,7 @@ impl Served<'_> {
         let _checking = AbortOnDropHandle::new(Arc::clone(&front).start_balancer_check());
         announce(&format!(
             "Holdfast gateway serves S3 on {s3_url} (region {}), health and metrics on {}",
-            joined.cluster.region,
+            cluster.region,
             listeners.admin_url()
         ));
         if settings.s3.minio_compat {

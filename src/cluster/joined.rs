@@ -14,7 +14,8 @@ use holdfast_gateway::kms::RecentFailure;
 use holdfast_iam::oidc::Issuers;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, StorageReport};
 use holdfast_metadata::{
-    DatabaseServer, Metadata, MetadataConfig, MetadataError, OpenError, PostgresUrl, SoleServer,
+    DatabaseServer, LogPosition, Metadata, MetadataConfig, MetadataError, OpenError, PostgresUrl,
+    SoleServer,
 };
 use holdfast_net::peers::{PeerIdentity, PeerRole};
 use holdfast_remote::{NodeApi, RemoteStore};
@@ -43,10 +44,10 @@ pub(super) struct Joining {
     url: PostgresUrl,
     config: MetadataConfig,
     planned: Fixed,
-    root: KeyPair,
-    data: DataFolder,
+    pub(super) root: KeyPair,
+    pub(super) data: DataFolder,
     peers: PeerIdentity,
-    clock: Arc<dyn Clock>,
+    pub(super) clock: Arc<dyn Clock>,
     /// The storage node in this process, if there is one.
     pub(super) own_node: Weak<NodeApi>,
 }
@@ -101,6 +102,12 @@ impl Joining {
 
     async fn open_in(&self, region: Region) -> Result<Metadata, OpenError> {
         Metadata::open(&self.config, region, Arc::clone(&self.clock)).await
+    }
+
+    /// See [`Metadata::open_without_leader`].
+    pub(super) fn open_without_leader(&self, saved: LogPosition) -> Result<Metadata, OpenError> {
+        let (region, clock) = (self.planned.region.clone(), Arc::clone(&self.clock));
+        Metadata::open_without_leader(&self.config, region, clock, saved)
     }
 
     pub(super) fn peers(&self) -> PeerIdentity {
@@ -241,19 +248,7 @@ impl Joined {
             https,
             requests,
         };
-        let facts = AdminFacts {
-            version: env!("CARGO_PKG_VERSION"),
-            cluster: cluster.id,
-            first_region: cluster.first_region.clone(),
-            region: cluster.region.clone(),
-            layout: cluster.layout,
-            root_access_key: root.access_key,
-            metrics_readers: settings.metrics_readers.clone(),
-            https: cluster.https.clone(),
-            requests: cluster.requests.clone(),
-            began: Instant::now(),
-            began_at: SystemTime::now(),
-        };
+        let facts = facts_of(&cluster, settings, root);
         Ok(Self {
             data,
             cluster,
@@ -302,6 +297,22 @@ impl Joined {
         }
         tracing::info!("stopped");
         Ok(())
+    }
+}
+
+pub(super) fn facts_of(cluster: &Cluster, settings: &Settings, root: KeyPair) -> AdminFacts {
+    AdminFacts {
+        version: env!("CARGO_PKG_VERSION"),
+        cluster: cluster.id,
+        first_region: cluster.first_region.clone(),
+        region: cluster.region.clone(),
+        layout: cluster.layout,
+        root_access_key: root.access_key,
+        metrics_readers: settings.metrics_readers.clone(),
+        https: cluster.https.clone(),
+        requests: cluster.requests.clone(),
+        began: Instant::now(),
+        began_at: SystemTime::now(),
     }
 }
 

@@ -3,24 +3,21 @@
 //! The node starts first and stops last. It needs no database, so other machines can read its drives while this
 //! process waits for one, and requests in flight keep their drives during a stop. If any role ends, the process ends.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
-use holdfast_admin::{WaitingFront, serve_admin};
 use holdfast_admin_api::DEFAULT_REGION;
-use holdfast_metadata::{Metadata, OpenError};
+use holdfast_metadata::OpenError;
 use holdfast_net::server::Limits;
 use holdfast_types::Region;
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::joined::Joining;
 use super::listen;
 use super::server::{self, Listeners};
 use super::storage_node::OpenNode;
+use super::waiting::Waiting;
 use crate::config::Role;
-use crate::start::first_start::Fixed;
 use crate::start::{Settings, process, stop};
 
 pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
@@ -73,35 +70,17 @@ fn share_location(settings: &mut Settings) -> anyhow::Result<Region> {
 async fn serve(
     settings: &Settings,
     joining: Joining,
-    mut listeners: Listeners,
+    listeners: Listeners,
     has_used_drives: bool,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
-    let admin = listeners.admin.into_std()?;
-    let interim = TcpListener::from_std(admin.try_clone()?)?;
-    listeners.admin = TcpListener::from_std(admin)?;
-    let (opened, transport) = (stop.child_token(), listeners.admin_transport());
-    let since = Instant::now();
-    let (front, limits) = (Arc::new(WaitingFront { since }), listeners.limits.clone());
-    tokio::spawn(serve_admin(
-        interim,
-        transport,
-        front,
-        limits,
-        opened.clone(),
-    ));
-    let metadata = stop.run_until_cancelled(wait_for_database(&joining)).await;
-    if let Some(Ok(metadata)) = &metadata
-        && settings.wait_for_region
-        && stop
-            .run_until_cancelled(wait_for_region(metadata))
-            .await
-            .is_none()
-    {
-        return Ok(());
-    }
-    opened.cancel();
-    let Some(metadata) = metadata.transpose()? else {
+    let waiting = Waiting {
+        settings,
+        joining: &joining,
+        listeners: &listeners,
+        may_pass,
+    };
+    let Some((metadata, s3)) = waiting.for_database(None, stop).await? else {
         return Ok(());
     };
     let node = &settings.storage_node.node;
@@ -115,50 +94,7 @@ async fn serve(
              was lost, rebuild it from the drives with `holdfast admin metadata recover-backup` and `metadata restore`"
         );
     }
-    let s3 = listen(settings.listen, "S3").await?;
     server::serve(settings, (joining, metadata), Some(s3), listeners, stop).await
-}
-
-async fn wait_for_database(joining: &Joining) -> anyhow::Result<Metadata> {
-    let mut logged: Option<(String, Instant)> = None;
-    tracing::info!("connecting to the metadata database");
-    loop {
-        let error = match joining.open().await {
-            Ok(metadata) => return Ok(metadata),
-            Err(error) if may_pass(&error) => joining.explain(&error).to_string(),
-            Err(error) => return Err(joining.explain(&error)),
-        };
-        let is_known = |(last, at): &(String, Instant)| *last == error && at.elapsed() < LOG_AGAIN;
-        if !logged.as_ref().is_some_and(is_known) {
-            tracing::warn!(
-                "waiting for the metadata database; only the drives are served: {error}"
-            );
-            logged = Some((error, Instant::now()));
-        }
-        tokio::time::sleep(RETRY_AFTER).await;
-    }
-}
-
-/// The first process to join fixes the cluster's first region, so the machines of other regions wait.
-async fn wait_for_region(metadata: &Metadata) {
-    let region = metadata.region();
-    let mut logged: Option<Instant> = None;
-    loop {
-        let added = metadata.regions().await.unwrap_or_default();
-        let first = Fixed::of(metadata).await.unwrap_or_default();
-        if added.iter().any(|it| it.name == *region) || first.is_some_and(|it| it.region == *region)
-        {
-            return;
-        }
-        if logged.is_none_or(|at| at.elapsed() >= LOG_AGAIN) {
-            tracing::warn!(
-                "waiting until the cluster has the region {region}: run `holdfast admin apply \
-                 /etc/holdfast/cluster.toml --partial` in its first region"
-            );
-            logged = Some(Instant::now());
-        }
-        tokio::time::sleep(RETRY_AFTER).await;
-    }
 }
 
 /// Whether the database may become usable without a change to this process's settings.
@@ -169,15 +105,13 @@ fn may_pass(error: &OpenError) -> bool {
             code.as_deref() != Some(INVALID_PASSWORD)
         }
         // A new Patroni cluster is unsafe until its first standby is synchronous.
-        OpenError::NoLeader(_) | OpenError::Unsafe(_) => true,
+        OpenError::NoLeader(_) | OpenError::LeaderOffline(_) | OpenError::Unsafe(_) => true,
         _ => false,
     }
 }
 
 /// PostgreSQL's SQLSTATE.
 const INVALID_PASSWORD: &str = "28P01";
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-const LOG_AGAIN: Duration = Duration::from_secs(60);
 /// For other machines' transfers. It comes after the gateway's and the worker's deadlines, and the sum has to stay
 /// below the service's `TimeoutStopSec`.
 const NODE_STOP_DEADLINE: Duration = Duration::from_secs(5);

@@ -10,7 +10,7 @@ use holdfast_remote::RemoteStore;
 use holdfast_replication::nodes::refresh_members;
 use holdfast_types::FragmentStore;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::SavedCertificate;
 use super::renewal::{self, Renewal, Requests};
@@ -18,7 +18,7 @@ use super::renewal::{self, Renewal, Requests};
 /// See the module.
 pub(super) struct Nodes {
     pub(super) store: RemoteStore,
-    tasks: [JoinHandle<()>; 4],
+    tasks: [AbortOnDropHandle<()>; 4],
 }
 
 impl Nodes {
@@ -40,7 +40,7 @@ impl Nodes {
         // Its first pass logs a failure.
         renewal.renew_own().await.ok();
         let (requests, requested) = watch::channel(Requests::new());
-        let renew = tokio::spawn(renewal.run(requested));
+        let renew = AbortOnDropHandle::new(tokio::spawn(renewal.run(requested)));
         store.look().await;
         let (looking, reading, metadata) = (store.clone(), store.clone(), metadata.clone());
         let look = tokio::spawn(async move {
@@ -60,9 +60,11 @@ impl Nodes {
                 }
             }
         });
+        let [look, read, save] =
+            [look, read, tokio::spawn(saved.watch())].map(AbortOnDropHandle::new);
         Ok(Self {
             store,
-            tasks: [look, read, renew, tokio::spawn(saved.watch())],
+            tasks: [look, read, renew, save],
         })
     }
 

@@ -1,6 +1,8 @@
 //! The life of a process with a gateway, a worker, or both, from joining the cluster to leaving it.
 
+use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 
 use holdfast_admin::alerts::Alerts;
@@ -18,8 +20,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::forgotten::ForgottenWatch;
 use super::gateway::Served;
 use super::joined::{Joined, Joining, address_of};
+use super::waiting::{self, Waiting};
 use super::worker::ClusterWorker;
-use super::{announce, listen};
+use super::{announce, leader_position, listen};
 use crate::config::{Role, reachable};
 use crate::roles::gateway::Gateway;
 use crate::roles::worker::flush_journal;
@@ -34,7 +37,23 @@ pub(super) async fn run(role: Role, settings: Settings) -> anyhow::Result<()> {
     };
     let listeners = Listeners::open(&settings, process::limits()).await?;
     let joining = Joining::prepare(&settings, role)?;
-    let metadata = joining.open().await.map_err(|it| joining.explain(&it))?;
+    let may_be_cut_off = s3.is_some() && !settings.metadata_servers.is_empty();
+    let (metadata, s3) = match joining.open().await {
+        Err(error) if may_be_cut_off && waiting::is_leader_offline(&error) => {
+            drop(s3);
+            let waiting = Waiting {
+                settings: &settings,
+                joining: &joining,
+                listeners: &listeners,
+                may_pass: waiting::is_leader_offline,
+            };
+            let Some((metadata, s3)) = waiting.for_database(Some(error), &stop).await? else {
+                return Ok(());
+            };
+            (metadata, Some(s3))
+        }
+        opened => (opened.map_err(|it| joining.explain(&it))?, s3),
+    };
     serve(&settings, (joining, metadata), s3, listeners, &stop).await
 }
 
@@ -62,6 +81,17 @@ impl Listeners {
         })
     }
 
+    /// The same socket, for a service that runs until the process has joined. The alerts stay with the original.
+    pub(super) fn share(&self) -> io::Result<Self> {
+        Ok(Self {
+            admin: share(&self.admin)?,
+            admin_address: self.admin_address,
+            https: self.https.clone(),
+            limits: self.limits.clone(),
+            alerts: None,
+        })
+    }
+
     pub(super) fn scheme(&self) -> &'static str {
         if self.https.tls().is_some() {
             "https"
@@ -80,6 +110,11 @@ impl Listeners {
     pub(super) fn admin_url(&self) -> String {
         format!("{}://{}", self.scheme(), reachable(self.admin_address))
     }
+}
+
+/// A second listener on the same socket. Connections wait in its queue while neither accepts them.
+pub(super) fn share(listener: &TcpListener) -> io::Result<TcpListener> {
+    TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
 }
 
 /// Joins the cluster and serves until `stop`. There is a gateway if there is an `s3` listener.
@@ -113,7 +148,15 @@ pub(super) async fn serve(
     let providers = joined
         .gateway_id
         .map_or(Watched::RecentlySet, |_| Watched::All);
-    let gateway = Gateway::start(&joined.cluster, fragments, keyring, settings, providers).await?;
+    let gateway = Gateway::start(
+        &joined.cluster,
+        None,
+        fragments,
+        keyring,
+        settings,
+        providers,
+    )
+    .await?;
     joined.reported.get_or_init(|| {
         let kms_failure = gateway.operations.kms_failure();
         (
@@ -146,10 +189,16 @@ pub(super) async fn serve(
     }
     let api = worker.as_ref().map(ClusterWorker::api);
     if let Some(s3) = s3 {
+        let saving = leader_position::keep(metadata.clone(), settings.data.clone());
+        let _saving = AbortOnDropHandle::new(tokio::spawn(saving));
         let local = joined.worker_id.zip(api);
         let served = Served {
             settings,
-            joined: &joined,
+            cluster: &joined.cluster,
+            id: joined.gateway_id,
+            facts: &joined.facts,
+            nodes: &joined.nodes,
+            master_keys: &joined.master_keys,
             gateway: &gateway,
             worker: local.map(|(id, api)| LocalWorker { id, api }),
         };

@@ -18,6 +18,7 @@ use holdfast_gateway::rate::RateLimitKeeper;
 use holdfast_gateway::s3::pipeline::{Pipeline, PipelineParts};
 use holdfast_iam::Iam;
 use holdfast_iam::oidc::{Issuers, Watched};
+use holdfast_metadata::Metadata;
 use holdfast_s3::address::Addressing;
 use holdfast_s3::sigv4::Verifier;
 use holdfast_sealing::Keyring;
@@ -51,9 +52,10 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Ready to answer, for whoever listens.
+    /// Ready to answer, for whoever listens. A gateway without a leader reads its settings from a `standby`.
     pub(crate) async fn start(
         cluster: &Cluster,
+        standby: Option<&Metadata>,
         fragments: Arc<dyn FragmentStore>,
         keyring: Keyring,
         settings: &Settings,
@@ -93,9 +95,10 @@ impl Gateway {
             None => AuditLog::in_memory(this_process(), Arc::clone(clock)),
         };
         let issuers = Arc::new(Issuers::new(settings.s3.oidc_secrets.clone(), providers));
-        let rate_limits = Arc::new(RateLimitKeeper::new(metadata.clone()));
+        let source = standby.unwrap_or(metadata);
+        let rate_limits = Arc::new(RateLimitKeeper::new(source.clone()));
         rate_limits.read().await.context("can't read rate limits")?;
-        let compat = SharedCompat::new(metadata.clone(), &settings.s3);
+        let compat = SharedCompat::new(source.clone(), &settings.s3);
         compat.read().await.context("can't read minio_compat")?;
         Ok(Self {
             cluster: cluster.clone(),

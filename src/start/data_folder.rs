@@ -6,6 +6,7 @@
 //! DATA/root-key.env     the root key, when it was made here; mode 0600
 //! DATA/master-keys      the master keys of encryption; mode 0600
 //! DATA/alerts.json      the alerts that were posted, if there is a webhook
+//! DATA/leader-position  how far a standby must be for a gateway that starts without a leader
 //! DATA/metadata/        the metadata database, unless it is in PostgreSQL
 //! DATA/drives/01, 02... the drives; each may be a mount point or a link to one
 //! DATA/drives/link-01...  links to the folders that `--drive` lists

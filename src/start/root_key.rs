@@ -140,7 +140,7 @@ pub(crate) async fn record_in_cluster(
     Ok(())
 }
 
-fn row(root: &KeyPair, now_ms: u64) -> AccessKey {
+pub(crate) fn row(root: &KeyPair, now_ms: u64) -> AccessKey {
     AccessKey::root(
         root.access_key.clone(),
         root.secret_key.clone(),

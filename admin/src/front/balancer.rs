@@ -19,6 +19,7 @@ use futures::stream::FuturesUnordered;
 use holdfast_admin_api::api::GetHealth;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::probes::HealthView;
+use holdfast_metadata::ReadMode;
 use holdfast_metadata::cluster::ProcessRole;
 use holdfast_types::{Drive, FragmentStore as _, Layout};
 use http::Request;
@@ -164,8 +165,12 @@ impl GatewayFront {
 
     /// The admin listeners of other gateways in this region. `None` without the database.
     async fn peers(&self) -> Option<Vec<String>> {
-        self.metadata.healthy().ok()?;
-        let rows = timeout(TIMEOUT, self.metadata.processes()).await;
+        let standby = match self.metadata.healthy() {
+            Ok(()) => None,
+            Err(_) => Some(self.metadata.local_view(ReadMode::Local, None).await?),
+        };
+        let source = standby.as_ref().map_or(&self.metadata, |it| &it.metadata);
+        let rows = timeout(TIMEOUT, source.processes()).await;
         let mut rows = rows.ok()?.ok()?;
         rows.retain(|it| {
             let region = it.process.region.as_ref();
@@ -174,6 +179,10 @@ impl GatewayFront {
                 && Some(it.process.id) != self.id
                 && *region.unwrap_or(&self.facts.first_region) == self.facts.region
         });
+        // A standby that is cut off soon shows no recent heartbeat.
+        if standby.is_some() && rows.is_empty() {
+            return None;
+        }
         rows.sort_by_key(|it| (Reverse(it.process.reaches.len()), it.seen_ms_ago));
         let best = rows.into_iter().take(MAX_PEERS);
         Some(best.map(|it| it.process.admin_address).collect())

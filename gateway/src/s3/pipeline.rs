@@ -249,8 +249,8 @@ impl Pipeline {
             note_target(trail, head, route);
         }
         let outcomes = &self.metrics.outcomes;
-        let (watch, body) = outcomes.watch(head, route.as_ref().ok().map(|it| it.kind), body);
-        let answer = match plan.answer_locally(head, &addressing, id).await {
+        let (watch, mut body) = outcomes.watch(head, route.as_ref().ok().map(|it| it.kind), body);
+        let answer = match plan.answer_locally(head, &addressing, &mut body, id).await {
             Some(answer) => answer,
             None => {
                 self.answer_strongly(head, &addressing, route, body, id, &mut plan)

@@ -10,6 +10,7 @@
 mod commit_times;
 mod hosts;
 mod imported;
+mod isolation;
 mod key_queues;
 mod leader;
 mod loans;
@@ -35,6 +36,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use holdfast_model::session::LogPosition;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use tokio::sync::{mpsc, oneshot};
@@ -87,6 +89,8 @@ const REFUSAL_MEMORY: Duration = Duration::from_secs(30);
 
 const CLOSED: &str = "the metadata is closed";
 
+const NO_LEADER_YET: &str = "this process has not reached PostgreSQL's leader since it started";
+
 /// See the module.
 pub(crate) struct PostgresEngine {
     shared: Arc<Shared>,
@@ -137,9 +141,7 @@ impl PostgresEngine {
         region: &Region,
         surroundings: Surroundings,
     ) -> Result<Self, OpenError> {
-        let hosts = Hosts::parse(&config.url)?.with_settings();
-        let hosts = hosts.with_failover(config.failover)?;
-        let hosts = Arc::new(hosts.with_servers(&config.servers)?);
+        let hosts = hosts_of(config)?;
         let mut found = hosts.wait_for_leader().await?;
         if pooler::shares_backends(&mut found.connection, &found.options).await? {
             return Err(NoLeader::Pooler.into());
@@ -156,25 +158,63 @@ impl PostgresEngine {
         schema::migrate_postgres(&mut found.connection).await?;
         // The watch does this too, but on a large database it takes longer than a start waits for the watch.
         imported::adopt(&mut found.connection).await?;
-        let max_connections = config.postgres_connections.max(1);
-        let seen = Arc::new(Seen::new(hosts.failover(), max_connections));
         let (asks, asked) = mpsc::channel(1);
-        let closed = CancellationToken::new();
+        let mut engine = Self::new(config, Arc::clone(&hosts), asks, surroundings);
+        let (shared, closed) = (&engine.shared, &engine.closed);
         let watch = Watch {
             hosts: Arc::clone(&hosts),
-            seen: Arc::clone(&seen),
-            clock: surroundings.database_clock.clone(),
-            drives: Arc::clone(&surroundings.drives),
+            seen: Arc::clone(&shared.seen),
+            clock: shared.surroundings.database_clock.clone(),
+            drives: Arc::clone(&shared.surroundings.drives),
             asks: asked,
             closed: closed.clone(),
             claim: None,
         };
         tokio::spawn(watch.run(found));
-        let mut engine = Self {
+        if !hosts.voters().is_empty() {
+            let watching = isolation::watch(hosts, Arc::clone(&shared.seen));
+            tokio::spawn(closed.clone().run_until_cancelled_owned(watching));
+        }
+        engine.first_connection().await?;
+        if engine.has_servers() {
+            let waiting = Arc::clone(&engine.shared).await_finished_upgrade();
+            tokio::spawn(engine.closed.clone().run_until_cancelled_owned(waiting));
+        }
+        if config.local_reads {
+            engine.start_local_reads(region, None);
+        }
+        Ok(engine)
+    }
+
+    /// See [`crate::Metadata::open_without_leader`].
+    pub(crate) fn open_without_leader(
+        config: &MetadataConfig,
+        surroundings: Surroundings,
+        saved: LogPosition,
+    ) -> Result<Self, OpenError> {
+        let region = surroundings.region.clone();
+        let mut engine = Self::new(config, hosts_of(config)?, mpsc::channel(1).0, surroundings);
+        engine
+            .shared
+            .seen
+            .unusable(NO_LEADER_YET, Some(NO_LEADER_YET.to_owned()));
+        engine.start_local_reads(&region, Some(saved));
+        Ok(engine)
+    }
+
+    fn new(
+        config: &MetadataConfig,
+        hosts: Arc<Hosts>,
+        asks: mpsc::Sender<Ask>,
+        surroundings: Surroundings,
+    ) -> Self {
+        let seen = Seen::new(hosts.failover(), config.postgres_connections.max(1));
+        let closed = CancellationToken::new();
+        Self {
             hosts,
             local: None,
             shared: Arc::new(Shared {
-                seen,
+                seen: Arc::new(seen),
                 keys: KeyQueues::default(),
                 sets: Sets::default(),
                 read_sets: ReadSets::default(),
@@ -187,18 +227,15 @@ impl PostgresEngine {
             asks,
             _dropped: closed.clone().drop_guard(),
             closed,
-        };
-        engine.first_connection().await?;
-        if engine.has_servers() {
-            let waiting = Arc::clone(&engine.shared).await_finished_upgrade();
-            tokio::spawn(engine.closed.clone().run_until_cancelled_owned(waiting));
         }
-        let nearby = engine.hosts.in_region(region);
-        if config.local_reads && !nearby.is_empty() {
-            let (shared, closed) = (Arc::clone(&engine.shared), engine.closed.clone());
-            engine.local = Some(LocalReads::start(shared, nearby, max_connections, closed));
+    }
+
+    fn start_local_reads(&mut self, region: &Region, saved: Option<LogPosition>) {
+        let nearby = self.hosts.in_region(region);
+        if !nearby.is_empty() {
+            let (shared, closed) = (Arc::clone(&self.shared), self.closed.clone());
+            self.local = Some(LocalReads::start(shared, nearby, saved, closed));
         }
-        Ok(engine)
     }
 
     /// See [`crate::Metadata::leader_region`].
@@ -256,7 +293,7 @@ impl PostgresEngine {
     async fn first_connection(&self) -> Result<(), OpenError> {
         let connected = self.shared.connection(&Requester::Process).await;
         connected.map(drop).map_err(|error| {
-            OpenError::NoLeader(format!(
+            OpenError::LeaderOffline(format!(
                 "{error}; after a restart or failover, requests wait until a synchronous standby \
                  has caught up"
             ))
@@ -549,7 +586,7 @@ impl Shared {
         };
         tracing::warn!(?op, "the outcome of a COMMIT is unknown: resolving it");
         let deadline = Instant::now() + RESOLVE_DEADLINE;
-        while Instant::now() < deadline {
+        while Instant::now() < deadline && !self.seen.is_cut_off() {
             let (resolving, mut answer) = Pending::new(outcomes::Resolve { op }, None);
             let mut resolving = resolving.requested_by(requester.clone());
             if matches!(self.attempt(&mut resolving, deadline).await, Attempt::Done) {
@@ -567,6 +604,12 @@ impl Shared {
         }
         Err(MetadataError::OutcomeUnknown(op))
     }
+}
+
+fn hosts_of(config: &MetadataConfig) -> Result<Arc<Hosts>, OpenError> {
+    let hosts = Hosts::parse(&config.url)?.with_settings();
+    let hosts = hosts.with_failover(config.failover)?;
+    Ok(Arc::new(hosts.with_servers(&config.servers)?))
 }
 
 fn sql_state(error: &sqlx::Error) -> Option<String> {

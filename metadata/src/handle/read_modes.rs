@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
 use holdfast_model::read_mode::{ReadMode, SETTING};
-use holdfast_model::session::SessionToken;
+use holdfast_model::session::{LogPosition, SessionToken};
 
 use super::{Metadata, Result};
 use crate::drive_numbers::DriveNumbers;
@@ -78,6 +78,12 @@ impl Metadata {
     #[must_use]
     pub fn serves_local_reads(&self) -> bool {
         self.local_reads().and_then(LocalReads::replica).is_some()
+    }
+
+    /// A recent position of the leader, for [`Self::open_without_leader`] after a restart. Save it every ten seconds.
+    #[must_use]
+    pub fn position_to_save(&self) -> Option<LogPosition> {
+        self.local_reads()?.position_to_save()
     }
 
     /// Waits until the leader shows all that `token` covers: call it before a session reads there. Returns the

@@ -432,10 +432,25 @@ fn text(step: &Step, dialect: Dialect) -> String {
 
 /// Whether this binary may work with the schema that the database has by now.
 pub(crate) async fn check_postgres(connection: &mut sqlx::PgConnection) -> Result<(), OpenError> {
+    checked_version(connection).await.map(drop)
+}
+
+/// The same of a standby, which can't be migrated.
+pub(crate) async fn check_standby(connection: &mut sqlx::PgConnection) -> Result<(), OpenError> {
+    let found = checked_version(connection).await?;
+    if STEPS.iter().any(|step| step.version > found) {
+        return Err(OpenError::LeaderOffline(format!(
+            "schema version {found} must be migrated first, which needs the leader"
+        )));
+    }
+    Ok(())
+}
+
+async fn checked_version(connection: &mut sqlx::PgConnection) -> Result<u64, OpenError> {
     let rows: Vec<(String, String)> = sqlx::query_as("SELECT name, value FROM meta")
         .fetch_all(connection)
         .await?;
-    check_rows(&rows).map(drop)
+    check_rows(&rows)
 }
 
 fn check_rows(rows: &[(String, String)]) -> Result<u64, OpenError> {

@@ -129,6 +129,21 @@ impl Marker {
         })
     }
 
+    /// Whether the database holds the drives, for a process that only reads. It writes to neither.
+    ///
+    /// # Errors
+    /// The database can't be read.
+    #[boxed]
+    pub async fn holds_drives(&self) -> Result<bool, MetadataError> {
+        let records = self.marks.records().await?;
+        if records.claim != Claim::Held {
+            return Ok(false);
+        }
+        self.marks.store.use_epoch(records.epoch);
+        let (found, _) = self.read(|_| true).await;
+        Ok(superseded(&records, &found).is_none())
+    }
+
     async fn run(mut self, refused: CancellationToken) {
         loop {
             match self.round(Round::Mark).await {

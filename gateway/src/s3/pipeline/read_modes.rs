@@ -18,9 +18,13 @@ use holdfast_s3::response::ResponseBody;
 use holdfast_s3::route::Route;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response};
+use http_body::Body;
 use http_body_util::{BodyExt, Empty};
+use tokio::sync::SemaphorePermit;
 
-use super::Pipeline;
+use super::rewind::Recorder;
+use super::{InternalBody, Pipeline};
+use crate::audit::Trail;
 use crate::outcomes::Provoked;
 use crate::rate::Meters;
 use crate::s3::service::S3Service;
@@ -41,6 +45,8 @@ pub(super) struct ReadPlan {
     mode: Option<ReadMode>,
     session: Option<(SessionToken, Metadata)>,
     local: Option<Arc<(LocalView, Pipeline)>>,
+    /// It has a body, and continues to read after the head of its response.
+    is_get_objects: bool,
     /// Until then the answer says nothing of modes and sessions.
     is_authorized: bool,
     /// The request's bucket once it is loaded, for the CORS headers of the response.
@@ -63,7 +69,10 @@ impl Pipeline {
             return ReadPlan::default();
         };
         let leader = store.leader();
-        let is_read = [Method::GET, Method::HEAD, Method::OPTIONS].contains(&head.method);
+        let is_get_objects = head.method == Method::POST
+            && Route::of(head, addressing).is_ok_and(|it| it.kind == OperationKind::GetObjects);
+        let is_read =
+            is_get_objects || [Method::GET, Method::HEAD, Method::OPTIONS].contains(&head.method);
         let default = match asked.mode {
             None if is_read => bucket_default(leader, head, addressing),
             _ => None,
@@ -93,6 +102,7 @@ impl Pipeline {
             mode,
             session: token.map(|token| (token, leader.clone())),
             local,
+            is_get_objects,
             is_authorized: false,
             bucket: None,
             admitted: None,
@@ -112,13 +122,22 @@ impl ReadPlan {
         &mut self,
         head: &Parts,
         addressing: &Addressing,
+        body: &mut InternalBody,
         id: &str,
     ) -> Option<Result<Response<ResponseBody>, S3Error>> {
         let local = self.local.clone()?;
         let (_, pipeline) = &*local;
-        let body = Empty::<Bytes>::new().map_err(no_error).boxed_unsync();
+        let (mut local_body, mut kept) = (no_body(), None);
+        if self.is_get_objects {
+            let len = body.size_hint().upper().and_then(|it| it.try_into().ok());
+            let space = len.and_then(|len| pipeline.copy_budget.0.try_acquire_many(len).ok());
+            let max_len = space.as_ref().map_or(0, SemaphorePermit::num_permits);
+            let (recorder, first) =
+                Recorder::new(std::mem::replace(body, no_body()), max_len, || true);
+            (local_body, kept) = (InternalBody::new(first), Some((recorder, space)));
+        }
         let route = Route::of(head, addressing);
-        match Box::pin(pipeline.answer(head, addressing, route, body, id, self)).await {
+        match Box::pin(pipeline.answer(head, addressing, route, local_body, id, self)).await {
             Err(error)
                 if matches!(
                     error.code(),
@@ -127,6 +146,13 @@ impl ReadPlan {
                         | ErrorCode::InvalidToken
                 ) =>
             {
+                if let Some((recorder, _space)) = kept {
+                    let Some(replay) = recorder.rewind() else {
+                        return Some(Err(error));
+                    };
+                    *body = InternalBody::new(replay);
+                    Trail::of(head).restart();
+                }
                 tracing::debug!(%error, "a local read failed: retrying on the leader");
                 (self.local, self.is_authorized) = (None, false);
                 None
@@ -170,6 +196,11 @@ impl ReadPlan {
             Some(_) if has_failed && self.mode.is_some() => None,
             // The write may have happened all the same.
             Some((token, _)) if has_failed => Some(token.leader_only()),
+            // No position covers the objects that it has yet to read.
+            Some((token, _)) if self.is_get_objects => Some(SessionToken {
+                position: None,
+                xid_horizon: view.map_or(token.xid_horizon, |_| u64::MAX),
+            }),
             Some((token, leader)) => {
                 let server = view.map_or(leader, |view| &view.metadata);
                 Some(server.session_token(*token).await)
@@ -216,6 +247,7 @@ const fn follows_default(kind: OperationKind) -> bool {
     matches!(
         kind,
         OperationKind::GetObject
+            | OperationKind::GetObjects
             | OperationKind::HeadObject
             | OperationKind::GetObjectAttributes
             | OperationKind::GetObjectTagging
@@ -225,6 +257,10 @@ const fn follows_default(kind: OperationKind) -> bool {
             | OperationKind::HeadBucket
             | OperationKind::GetBucketLocation
     )
+}
+
+fn no_body() -> InternalBody {
+    Empty::<Bytes>::new().map_err(no_error).boxed_unsync()
 }
 
 const fn no_error(never: std::convert::Infallible) -> BodyError {

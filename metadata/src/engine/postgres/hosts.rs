@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::settings::Look;
 use super::standby_rule::StandbyRule;
-use super::{pooler, probe};
+use super::{isolation, pooler, probe};
 use crate::config::Failover;
 use crate::engine::DEADLINE;
 use crate::error::OpenError;
@@ -93,6 +93,9 @@ pub(crate) enum NoLeader {
     /// Nobody answered in time.
     #[error("PostgreSQL is not responding")]
     Silent,
+    /// Most servers are silent.
+    #[error("{}", isolation::CUT_OFF)]
+    CutOff,
     /// All that answered follow another.
     #[error("PostgreSQL has no leader: all reachable servers are standbys")]
     Standbys,
@@ -117,6 +120,9 @@ impl From<NoLeader> for OpenError {
     fn from(error: NoLeader) -> Self {
         match error {
             NoLeader::Failed(error) => Self::Database(error),
+            NoLeader::Silent | NoLeader::CutOff | NoLeader::Standbys => {
+                Self::LeaderOffline(error.to_string())
+            }
             error => Self::NoLeader(error.to_string()),
         }
     }
@@ -201,6 +207,14 @@ impl Hosts {
         !self.servers.is_empty()
     }
 
+    /// The servers of which a new leader needs a majority. None if that is unknown, as with two and an outside witness.
+    pub(super) fn voters(&self) -> &[PgConnectOptions] {
+        match self.has_servers() && self.each.len() > 2 {
+            true => &self.each,
+            false => &[],
+        }
+    }
+
     /// The servers of a region by name, and how to connect to them for local reads.
     pub(super) fn in_region(&self, region: &Region) -> Vec<(String, PgConnectOptions)> {
         // A query on a standby can hold up replay, and with it the leader's commits.
@@ -247,6 +261,14 @@ impl Hosts {
 
     /// Connects to the leader. Waits for a server that is just starting, or for a new leader.
     pub(super) async fn wait_for_leader(&self) -> Result<Found, NoLeader> {
+        tokio::select! {
+            biased;
+            found = self.find_repeatedly() => found,
+            () = isolation::detect(self) => Err(NoLeader::CutOff),
+        }
+    }
+
+    async fn find_repeatedly(&self) -> Result<Found, NoLeader> {
         let deadline = Instant::now() + DEADLINE;
         loop {
             match self.find(|_| {}).await {

@@ -15,12 +15,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::commit_times::{CommitTimes, SLOW_COMMIT, SLOW_COMMIT_IN_REGIONS};
 use super::hosts::PATIENCE;
-use super::late;
+use super::isolation::CUT_OFF;
 use super::loans::Silence;
 use super::pool::{Pool, Pooled};
 use super::queues::ClientQueue;
 use super::standby_rule::StandbyRule;
 use super::warnings::Checked;
+use super::{late, read_lease};
 use crate::cluster::SlowDatabase;
 use crate::config::Failover;
 use crate::engine::requester::Requester;
@@ -64,6 +65,8 @@ pub(crate) struct Leader {
     standby_rule: Option<StandbyRule>,
     /// Another one leads: whatever is under way here is given up.
     over: CancellationToken,
+    /// Ends the work under way too, but this server may be used again.
+    cut_off: Notify,
 }
 
 /// What a request needs the leader for.
@@ -115,10 +118,21 @@ struct View {
     is_stalled: bool,
     /// When the read lease ends, where one is needed: see `read_lease.rs`.
     lease_until: Option<Instant>,
+    /// See `isolation.rs`.
+    is_majority_silent: bool,
     looks: u64,
 }
 
 impl View {
+    fn misses_leader(&self) -> bool {
+        let is_overdue = |end| end < Instant::now() + read_lease::OVERDUE;
+        self.absence.is_some() || self.lease_until.is_some_and(is_overdue)
+    }
+
+    fn is_cut_off(&self) -> bool {
+        self.is_majority_silent && self.misses_leader()
+    }
+
     /// How long a connection may have been idle, and be used without a ping.
     fn trusted_idle(&self) -> Duration {
         match self.lease_until {
@@ -167,6 +181,7 @@ impl Leader {
             biased;
             output = work => Ok(output),
             () = self.over.cancelled() => Err(Lapse::Over),
+            () = self.cut_off.notified() => Err(Lapse::Over),
             () = sleep_until(deadline) => Err(Lapse::Late),
         }
     }
@@ -226,6 +241,7 @@ impl Seen {
             is_exposed: false,
             is_stalled: false,
             lease_until: None,
+            is_majority_silent: false,
             looks: 0,
         };
         Self {
@@ -258,6 +274,9 @@ impl Seen {
 
     fn advise(&self, need: Need) -> Advice {
         let view = self.view.borrow();
+        if view.is_cut_off() {
+            return Advice::Refuse(CUT_OFF.to_owned());
+        }
         if let Some((absence, since)) = &view.absence {
             let (why, may_end) = match absence {
                 Absence::Unusable(why) => return Advice::Refuse(why.clone()),
@@ -308,6 +327,15 @@ impl Seen {
     /// Whether a query would be sent to a leader without waiting for one.
     pub(super) fn is_ready(&self) -> bool {
         matches!(self.advise(Need::Reads), Advice::Go(_))
+    }
+
+    /// Whether there is no leader, or no standby has confirmed it for some seconds.
+    pub(super) fn misses_leader(&self) -> bool {
+        self.view.borrow().misses_leader()
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.view.borrow().is_cut_off()
     }
 
     /// Why a request would be refused now. One that would wait is none.
@@ -411,7 +439,7 @@ impl Seen {
         let mut view = self.view.subscribe();
         let looks = view.borrow().looks;
         self.wake.notify_one();
-        let looked = view.wait_for(|view| view.looks != looks);
+        let looked = view.wait_for(|view| view.looks != looks || view.is_cut_off());
         // Whoever asks finds out by itself that it is too late.
         let _ = timeout_at(deadline, looked).await;
     }
@@ -513,6 +541,7 @@ impl Seen {
             writes: ClientQueue::new(self.max_connections),
             standby_rule,
             over,
+            cut_off: Notify::new(),
         };
         let mut former = None;
         self.view.send_modify(|view| {
@@ -618,6 +647,21 @@ impl Seen {
                 view.absence = Some((Absence::Away, Instant::now()));
             }
             view.looks += 1;
+        });
+    }
+
+    /// Records whether most servers are silent. If the leader is still missed, the work under way ends.
+    pub(super) fn set_cut_off(&self, is_majority_silent: bool) {
+        self.view.send_if_modified(|view| {
+            let is_cut_off = is_majority_silent && view.misses_leader();
+            let was_cut_off = std::mem::replace(&mut view.is_majority_silent, is_cut_off);
+            if is_cut_off && !was_cut_off {
+                tracing::warn!("refusing writes and strong reads: {CUT_OFF}");
+            }
+            if let Some(leader) = view.leader.as_ref().filter(|_| is_cut_off) {
+                leader.cut_off.notify_waiters();
+            }
+            is_cut_off != was_cut_off
         });
     }
 

@@ -3,6 +3,9 @@
 //! One task samples the leader's log position, and notes the time before it asks. Another follows the local
 //! server. Once that has replayed a sample, it has every write that was acknowledged before the sample's
 //! time. Only this process's monotonic clock is involved, and no request waits for the leader.
+//!
+//! A process that started without a leader has no samples. It uses a position that its previous run saved, and can't
+//! tell how stale the server is.
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
@@ -22,11 +25,13 @@ use super::hosts::PATIENCE;
 use super::progress::Progress;
 use super::replica::{Replica, ReplicaState};
 use crate::engine::requester::Requester;
+use crate::schema;
 
 /// See the module.
 pub(crate) struct LocalReads {
     shared: Arc<Shared>,
-    max_connections: u32,
+    /// Only in a process that started without a leader.
+    saved: Option<LogPosition>,
     known: Mutex<Known>,
 }
 
@@ -44,9 +49,24 @@ impl LocalReads {
     /// The local server, if it answers and belongs to the leader's cluster.
     pub(crate) fn replica(&self) -> Option<Arc<Replica>> {
         let known = self.known.lock();
-        let (_, leader) = known.samples.back()?;
-        let replica = known.replica.clone();
-        replica.filter(|replica| replica.state().progress.position.system == leader.system)
+        let replica = known.replica.clone()?;
+        let position = replica.state().progress.position;
+        let is_usable = match self.saved {
+            Some(saved) => position.includes(saved),
+            None => position.system == known.samples.back()?.1.system,
+        };
+        is_usable.then_some(replica)
+    }
+
+    /// See [`crate::Metadata::position_to_save`].
+    pub(crate) fn position_to_save(&self) -> Option<LogPosition> {
+        let known = self.known.lock();
+        let (last_seen, newest) = *known.samples.back()?;
+        let recent = known.samples.iter().rev().take_while(|(at, sample)| {
+            (sample.system, sample.timeline) == (newest.system, newest.timeline)
+                && last_seen.duration_since(*at) <= SAVED_POSITION_AGE
+        });
+        recent.last().map(|(_, sample)| *sample)
     }
 
     /// A bucket's default mode, as the local server had it about a second ago.
@@ -76,7 +96,7 @@ impl LocalReads {
         };
         let replica = self.replica()?;
         let mut state = *replica.state();
-        let leader_seen = self.known.lock().samples.back()?.0;
+        let leader_seen = self.known.lock().samples.back().map(|(at, _)| *at);
         let mut pauses = CATCH_UP_PAUSES_MS.into_iter();
         loop {
             let staleness = state.complete_until.map(|moment| moment.elapsed());
@@ -92,7 +112,9 @@ impl LocalReads {
                 return None;
             }
             // A failover must not bring back a standby that was too stale before it.
-            if leader_seen.duration_since(state.complete_until?) > MAX_STALENESS_WITH_LEADER {
+            if let Some(leader_seen) = leader_seen
+                && leader_seen.duration_since(state.complete_until?) > MAX_STALENESS_WITH_LEADER
+            {
                 return None;
             }
             if bound.is_none_or(is_within) && floor.is_none_or(|floor| position.includes(floor)) {
@@ -126,12 +148,12 @@ impl LocalReads {
     pub(super) fn start(
         shared: Arc<Shared>,
         servers: Vec<(String, PgConnectOptions)>,
-        max_connections: u32,
+        saved: Option<LogPosition>,
         closed: CancellationToken,
     ) -> Arc<Self> {
         let local = Arc::new(Self {
             shared,
-            max_connections,
+            saved,
             known: Mutex::default(),
         });
         let this = Arc::clone(&local);
@@ -177,16 +199,18 @@ impl LocalReads {
         options: &PgConnectOptions,
     ) -> Result<Infallible, sqlx::Error> {
         let mut monitor = in_time(options.connect()).await?;
+        in_time(self.check_schema(&mut monitor)).await?;
         let opening = Replica::open(
             &mut monitor,
             options,
-            self.max_connections,
+            self.shared.seen.pool_size(),
             &self.shared.surroundings,
         );
         let replica = Arc::new(in_time(opening).await?);
         self.known.lock().replica = Some(Arc::clone(&replica));
         tracing::info!("the PostgreSQL server {name} serves local reads");
         loop {
+            in_time(self.check_schema(&mut monitor)).await?;
             let defaults = in_time(default_modes(&mut monitor)).await?;
             self.known.lock().defaults = defaults;
             let checked = timeout(PATIENCE, replica.check_pool(&mut monitor)).await;
@@ -196,6 +220,15 @@ impl LocalReads {
                 sleep(POLL_INTERVAL).await;
             }
         }
+    }
+
+    /// Without a leader, this process has neither migrated the schema nor locked out a migration.
+    async fn check_schema(&self, monitor: &mut PgConnection) -> Result<(), sqlx::Error> {
+        if self.saved.is_some() {
+            let checked = schema::check_standby(monitor).await;
+            checked.map_err(|error| sqlx::Error::Configuration(error.into()))?;
+        }
+        Ok(())
     }
 
     /// Whether there was one.
@@ -239,3 +272,7 @@ const CATCH_UP_PAUSES_MS: [u64; 3] = [0, 2, 8];
 /// A staler standby serves nothing while the leader can. Otherwise one whose replication has broken would
 /// accept deleted access keys for ever.
 const MAX_STALENESS_WITH_LEADER: Duration = Duration::from_secs(60);
+
+/// The standby may never have received the newest position. With the time between two saves, this stays below
+/// [`MAX_STALENESS_WITH_LEADER`].
+const SAVED_POSITION_AGE: Duration = Duration::from_secs(45);

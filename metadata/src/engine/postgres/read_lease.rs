@@ -25,6 +25,9 @@ use crate::commands::outcomes::BARRIER;
 const TERM: Duration = Duration::from_secs(12);
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
+/// A lease with less time left has missed two renewals.
+pub(super) const OVERDUE: Duration = TERM.saturating_sub(Duration::from_secs(3));
+
 /// A backend that waits for a standby outlives its connection. These locks let a process leave two behind at most.
 const TAKE_SLOT: &str =
     "SELECT CASE WHEN pg_try_advisory_lock($1) THEN true ELSE pg_try_advisory_lock($1 # 1) END";

@@ -1,5 +1,6 @@
 //! Read modes through the real binary: the database's leader is in the first region, and its standby in the west.
 
+mod cut_off;
 mod histories;
 
 use std::thread;
@@ -21,6 +22,22 @@ const DEADLINE: Duration = Duration::from_secs(40);
 
 fn get(key: &str, mode: &str) -> Call {
     Call::object("GET", BUCKET, key).header(READ, mode)
+}
+
+fn get_objects(key: &str) -> Call {
+    let document = format!("<GetObjects><Object><Key>{key}</Key></Object></GetObjects>");
+    let call = Call::new("POST", "/films").flag("x-holdfast-get-objects");
+    call.body(document.as_bytes())
+}
+
+#[track_caller]
+fn assert_archive(client: &Client, call: &Call, mode: &str, member: &[u8]) -> Response {
+    let response = client.expect(200, call);
+    assert_eq!(response.header(READ), Some(mode));
+    let mut blocks = response.body.chunks(512);
+    let is_member = |block: &[u8]| block.starts_with(member) && block[member.len()] == 0;
+    assert!(blocks.any(is_member), "{}", response.shown());
+    response
 }
 
 fn token(response: &Response) -> String {
@@ -155,6 +172,9 @@ impl Stage {
         assert_served(&self.west, &get("k", "local"), "local", b"old");
         assert_served(&self.west, &get("k", "bounded=60m"), "bounded=1h", b"old");
         assert_served(&self.east, &get("k", "local"), "strong", b"new");
+        let batch = |mode| get_objects("k").header(READ, mode);
+        assert_archive(&self.west, &batch("bounded=0s"), "strong", b"new");
+        assert_archive(&self.west, &batch("local"), "local", b"old");
         for call in [
             get("k", "bounded=0s"),
             get("k", "session"),
@@ -228,6 +248,15 @@ impl Stage {
             "session",
             b"new",
         );
+        assert_archive(west, &get_objects("k"), "bounded=1h", b"new");
+        // The token of an archive covers objects that are read after its head, so only the leader has it.
+        let in_session = get_objects("k").header(READ, "session");
+        let archive = assert_archive(
+            west,
+            &in_session.header(SESSION, &session),
+            "session",
+            b"new",
+        );
         let bucket = Call::new("GET", "/films");
         for call in [
             Call::object("GET", BUCKET, "k"),
@@ -258,6 +287,8 @@ impl Stage {
             get("k", "strong"),
             get("k", "bounded=500ms"),
             get("k", "session").header(SESSION, &too_new),
+            get("k", "session").header(SESSION, &token(&archive)),
+            get_objects("k").header(READ, "strong"),
             get("swept", "local"),
             bucket.flag("versioning"),
             Call::object("PUT", BUCKET, "k").header(READ, "local"),

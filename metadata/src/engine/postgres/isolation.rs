@@ -1,0 +1,64 @@
+//! Finds out that this process's region is cut off, so that requests don't wait for a failover that it can't see.
+//!
+//! A new leader needs a majority. While the leader is missed and most servers are silent, requests are refused at once.
+//! A server that refuses connections is reachable: it may be restarting.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use sqlx::postgres::PgConnectOptions;
+use sqlx::{ConnectOptions as _, Connection as _};
+use tokio::time::{sleep, timeout};
+
+use super::hosts::{Hosts, PATIENCE};
+use super::leader::Seen;
+
+pub(super) const CUT_OFF: &str = "PostgreSQL's leader and most of its other servers can't be reached: this region seems to be cut off";
+
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// A start has usually found its leader by then.
+const FIRST_CHECK_AFTER: Duration = Duration::from_secs(2);
+
+/// Runs until it is dropped.
+pub(super) async fn watch(hosts: Arc<Hosts>, seen: Arc<Seen>) {
+    loop {
+        sleep(CHECK_EVERY).await;
+        let is_cut_off = seen.misses_leader() && is_majority_silent(hosts.voters()).await;
+        seen.set_cut_off(is_cut_off);
+    }
+}
+
+/// For a start. Never ends while most servers respond.
+pub(super) async fn detect(hosts: &Hosts) {
+    sleep(FIRST_CHECK_AFTER).await;
+    while !is_majority_silent(hosts.voters()).await {
+        sleep(PATIENCE).await;
+    }
+}
+
+async fn is_majority_silent(servers: &[PgConnectOptions]) -> bool {
+    let responses = join_all(servers.iter().map(responds)).await;
+    2 * responses.into_iter().filter(|it| !it).count() > servers.len()
+}
+
+async fn responds(server: &PgConnectOptions) -> bool {
+    match timeout(PATIENCE, server.connect()).await {
+        Ok(Ok(connection)) => {
+            let _ = timeout(CHECK_EVERY, connection.close()).await;
+            true
+        }
+        // Other errors are a missing route, or a name that is not resolved.
+        Ok(Err(sqlx::Error::Io(error))) => matches!(
+            error.kind(),
+            ErrorKind::ConnectionRefused
+                | ErrorKind::ConnectionReset
+                | ErrorKind::UnexpectedEof
+                | ErrorKind::NotFound
+        ),
+        Ok(Err(_)) => true,
+        Err(_) => false,
+    }
+}

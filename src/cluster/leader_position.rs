@@ -1,0 +1,46 @@
+//! `DATA/leader-position`: a recent position of PostgreSQL's leader, as the text of a session token.
+//!
+//! A gateway that starts without a leader reads only from a standby that has this position. A standby whose replication
+//! broke long ago would accept deleted access keys.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use holdfast_metadata::{LogPosition, Metadata, SessionToken};
+use holdfast_runtime::durable;
+
+const FILE: &str = "leader-position";
+const SAVE_EVERY: Duration = Duration::from_secs(10);
+const FIRST_SAVE_AFTER: Duration = Duration::from_secs(1);
+
+pub(super) fn read(data: &Path) -> Option<LogPosition> {
+    let text = fs::read_to_string(data.join(FILE)).ok()?;
+    text.parse::<SessionToken>().ok()?.position
+}
+
+/// Runs until it is dropped. Writes nothing where the region has no server.
+pub(super) async fn keep(metadata: Metadata, data: PathBuf) {
+    let mut saved = None;
+    loop {
+        tokio::time::sleep(saved.map_or(FIRST_SAVE_AFTER, |_| SAVE_EVERY)).await;
+        let Some(position) = metadata.position_to_save().filter(|it| saved != Some(*it)) else {
+            continue;
+        };
+        let path = data.join(FILE);
+        let _ = tokio::task::spawn_blocking(move || save(&path, position)).await;
+        saved = Some(position);
+    }
+}
+
+/// After a failure the file is removed, because an old position would admit an old standby.
+fn save(path: &Path, position: LogPosition) {
+    let token = SessionToken::NEW.advanced_to(Some(position));
+    if let Err(error) = durable::replace(path, format!("{token}\n").as_bytes(), 0o644) {
+        let _ = fs::remove_file(path);
+        tracing::warn!(
+            "can't write {}, so after a restart without a leader this gateway serves no local reads: {error}",
+            path.display()
+        );
+    }
+}

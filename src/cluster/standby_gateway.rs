@@ -1,0 +1,177 @@
+//! The gateway of a process that has found no leader since it started.
+//!
+//! Joining the cluster needs writes. So this gateway takes the cluster's settings, keys and nodes from the region's
+//! standby, and serves the reads that their mode allows there. Its own metadata handle refuses everything else. The
+//! ordinary gateway replaces it once there is a leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use holdfast_admin::master_keys::MasterKeys;
+use holdfast_admin::{AdminFacts, RequestHealth};
+use holdfast_iam::oidc::Watched;
+use holdfast_metadata::{Metadata, ReadMode};
+use holdfast_replication::{Marker, Marks};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::SavedCertificate;
+use super::gateway::Served;
+use super::joined::facts_of;
+use super::nodes::Nodes;
+use super::server::Listeners;
+use super::waiting::Waiting;
+use crate::config::Destination;
+use crate::roles::Cluster;
+use crate::roles::gateway::Gateway;
+use crate::roles::worker::this_process;
+use crate::start::first_start::{self, Fixed};
+use crate::start::{Settings, root_key};
+
+/// See the module.
+pub(super) struct StandbyGateway {
+    settings: Settings,
+    cluster: Cluster,
+    facts: AdminFacts,
+    nodes: Nodes,
+    master_keys: Arc<MasterKeys>,
+    gateway: Gateway,
+}
+
+/// The conditions under which it may serve.
+pub(super) struct Checks<'a> {
+    settings: &'a Settings,
+    /// Its queries fail once the standby has restarted.
+    standby: Metadata,
+    marker: Marker,
+}
+
+impl StandbyGateway {
+    /// `metadata` was opened without a leader.
+    pub(super) async fn start<'a>(
+        waiting: &Waiting<'a>,
+        metadata: &Metadata,
+    ) -> anyhow::Result<(Self, Checks<'a>)> {
+        let (settings, joining) = (waiting.settings, waiting.joining);
+        ensure!(
+            !matches!(
+                settings.audit.destination(),
+                Ok(Some(Destination::Bucket(..)))
+            ),
+            "audit.target is a bucket, so the reads could not be recorded"
+        );
+        let view = metadata.local_view(ReadMode::Local, None).await;
+        let standby = view.context(NO_STANDBY)?.metadata;
+        let fixed = Fixed::of(&standby).await?;
+        let fixed = fixed.context("the standby has no cluster")?;
+        let (peers, clock) = (joining.peers(), &joining.clock);
+        metadata.use_root_key(root_key::row(&joining.root, clock.now_ms()));
+        let master_keys = MasterKeys::in_cluster(joining.data.master_keys(), &standby, clock);
+        let master_keys = Arc::new(master_keys.await?);
+        let saved =
+            SavedCertificate::load(&peers, Some(&settings.data), &settings.storage_node.drives);
+        let nodes = Nodes::start(&standby, peers.clone(), saved, settings.zone.clone()).await?;
+        nodes.store.set_own_node(joining.own_node.clone());
+        let marks = Marks::new(standby.clone(), nodes.fragments(), nodes.store.marks());
+        let checks = Checks {
+            settings,
+            standby,
+            marker: Marker::of_nodes(marks),
+        };
+        checks.run().await?;
+        let cluster = Cluster {
+            id: fixed.cluster,
+            first_region: fixed.region,
+            region: metadata.region().clone(),
+            layout: fixed.layout,
+            metadata: metadata.clone(),
+            clock: Arc::clone(clock),
+            reads: None,
+            https: waiting.listeners.https.clone().with_peers(peers),
+            requests: RequestHealth::new(this_process(), settings.alerts.delay()),
+        };
+        let gateway = Gateway::start(
+            &cluster,
+            Some(&checks.standby),
+            Arc::new(nodes.store.spooling_in(cluster.region.clone())),
+            master_keys.keyring(),
+            settings,
+            Watched::RecentlySet,
+        );
+        let started = Self {
+            gateway: gateway.await?,
+            settings: Settings {
+                stop_timeout: HANDOVER_DEADLINE,
+                ..settings.clone()
+            },
+            facts: facts_of(&cluster, settings, joining.root.clone()),
+            cluster,
+            nodes,
+            master_keys,
+        };
+        Ok((started, checks))
+    }
+
+    /// Serves until `end`, and then until the requests in flight have ended.
+    pub(super) async fn serve(
+        self,
+        s3: TcpListener,
+        mut listeners: Listeners,
+        end: CancellationToken,
+    ) {
+        tracing::warn!("serving only local reads, from the standby, until there is a leader");
+        listeners.https = self.cluster.https.clone();
+        let tls = listeners.https.tls();
+        let _renewing = tls.map(|it| AbortOnDropHandle::new(tokio::spawn(it.watch())));
+        let served = Served {
+            settings: &self.settings,
+            cluster: &self.cluster,
+            id: None,
+            facts: &self.facts,
+            nodes: &self.nodes,
+            master_keys: &self.master_keys,
+            gateway: &self.gateway,
+            worker: None,
+        };
+        served.serve(s3, listeners, &end).await;
+        self.gateway.drain().await;
+        self.gateway.stop().await;
+        self.nodes.stop().await;
+    }
+}
+
+impl Checks<'_> {
+    pub(super) async fn until_failure(&self) -> anyhow::Error {
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            if let Err(error) = self.run().await {
+                return error;
+            }
+        }
+    }
+
+    async fn run(&self) -> anyhow::Result<()> {
+        let fixed = Fixed::of(&self.standby).await?;
+        let fixed = fixed.context("the standby has no cluster")?;
+        // It fails for a region that was forgotten.
+        let region = first_start::region(&self.standby, &fixed, &self.settings.asked).await?;
+        ensure!(
+            region == *self.standby.region(),
+            "set cluster.region to {region}"
+        );
+        ensure!(
+            self.marker.holds_drives().await?,
+            "the standby's database was replaced, or has not yet claimed the drives"
+        );
+        Ok(())
+    }
+}
+
+const NO_STANDBY: &str = "this region's PostgreSQL server is offline, or lacks changes that the leader had when this gateway last reached it";
+
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+
+/// Downloads continue after the ordinary gateway has taken over. A stop of the process has its own deadline.
+const HANDOVER_DEADLINE: Duration = Duration::from_secs(24 * 3600);
