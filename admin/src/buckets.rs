@@ -23,7 +23,7 @@ use crate::quotas::quota_view;
 use crate::rate_limits::rate_limit_view;
 use crate::route::{Call, Reply, deleted, done, handlers, page_limit};
 
-handlers!(Catalog: list, create, delete, set_policy);
+handlers!(Catalog: list, create, delete, set_policy, set_streamed_uploads);
 
 /// Buckets on one page: each costs a read of its totals.
 const MAX_BUCKETS: usize = 100;
@@ -124,6 +124,24 @@ async fn set_policy(
     ))
 }
 
+async fn set_streamed_uploads(
+    catalog: &Catalog,
+    call: &Call<api::SetBucketStreamedUploads>,
+) -> Reply<DoneView> {
+    let (bucket, enabled) = (call.params.bucket.as_str(), call.body()?.enabled);
+    catalog
+        .metadata
+        .set_streamed_uploads(bucket, enabled)
+        .await?;
+    tracing::info!(
+        bucket,
+        enabled,
+        "set whether a bucket accepts streamed uploads"
+    );
+    let verb = if enabled { "accepts" } else { "refuses" };
+    done(format!("bucket {bucket} {verb} uploads of unknown length"))
+}
+
 impl Catalog {
     /// A bucket with what it holds, and what it may.
     pub(crate) async fn bucket_view(&self, bucket: Bucket) -> Result<BucketView, AdminError> {
@@ -148,6 +166,7 @@ impl Catalog {
             quota: quota_view(bucket.quota),
             counted: counted.map(usage_view),
             has_no_safe_points: bucket.replication.has_no_safe_points,
+            streamed_uploads: self.metadata.accepts_streamed_uploads(bucket.id).await?,
             name: bucket.name,
             created_ms: bucket.created_ms,
             versioning: bucket.versioning,

@@ -16,6 +16,7 @@ use holdfast_s3::own_headers::CommitWish;
 use crate::access::{Facts, action_of};
 use crate::audit::Trail;
 use crate::rate::Meters;
+use crate::s3::pipeline::Arrival;
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -42,6 +43,8 @@ pub struct Request {
     pub(crate) meters: Meters,
     /// The server sent it to itself, so its buckets were not loaded in advance.
     pub(crate) is_internal: bool,
+    /// Set for a PutObject of unknown length.
+    pub(crate) arrival: Option<Arrival>,
 }
 
 impl Request {
@@ -62,6 +65,7 @@ impl Request {
             trail: Trail::default(),
             meters: Meters::default(),
             is_internal: true,
+            arrival: None,
         }
     }
 

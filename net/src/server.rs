@@ -37,7 +37,7 @@ pub use limits::Limits;
 pub use pressure::Pressure;
 pub use proxies::{NamedBy, Network, Networks, Proxies};
 pub use request_body::{BodyError, RequestBody};
-pub use service::{HttpService, Outcome, Refusal, RequestId, Routine};
+pub use service::{AcceptedAt, HttpService, Outcome, Refusal, RequestId, Routine};
 pub use splice::{Pipe, Splicer};
 pub(crate) use tls::read_pair;
 pub use tls::{Reloaded, Replacement, Tls, TlsError, TlsFiles, TlsPair};

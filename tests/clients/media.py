@@ -12,8 +12,10 @@ import random
 import signal
 import subprocess
 import threading
+import time
 
 import pytest
+from test_policies import admin
 
 FRAMES = 500
 
@@ -87,6 +89,29 @@ def test_ffmpeg_decodes_the_same_frames_as_from_the_file(film, publish, start, f
     local, remote = (ffmpeg("-ss", start, "-i", source, "-f", "framecrc", "-") for source in [film, url])
     assert remote == local
     assert sum(not line.startswith("#") for line in remote.splitlines()) == frames
+
+
+@pytest.mark.parametrize("segment_seconds", [1, 20])
+def test_ffmpeg_publishes_hls(film, holdfast, s3, bucket, segment_seconds):
+    """ffmpeg sends no length and no signature, and waits for no response."""
+    admin(holdfast, "bucket", "streamed-uploads", bucket, "on")
+    s3.delete_public_access_block(Bucket=bucket)
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": {
+        "Effect": "Allow", "Principal": "*", "Action": ["s3:PutObject", "s3:GetObject"],
+        "Resource": f"arn:aws:s3:::{bucket}/*"}}))
+    url = f"{s3.meta.endpoint_url}/{bucket}/film/index.m3u8"
+    ffmpeg("-i", film, "-c", "copy", "-f", "hls", "-hls_time", segment_seconds, "-hls_list_size", 0, "-method", "PUT", url)
+
+    def is_complete():
+        if s3.list_objects_v2(Bucket=bucket)["KeyCount"] <= 20 // segment_seconds:
+            return False
+        return b"#EXT-X-ENDLIST" in s3.get_object(Bucket=bucket, Key="film/index.m3u8")["Body"].read()
+
+    deadline = time.monotonic() + 60
+    while not is_complete():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+    assert ffmpeg("-i", url, "-f", "md5", "-") == ffmpeg("-i", film, "-f", "md5", "-")
 
 
 def test_chromium_seeks_in_a_video(film, publish, in_chromium):

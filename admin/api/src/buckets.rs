@@ -22,6 +22,18 @@ endpoints! {
     /// Gives a bucket another storage policy.
     SetBucketStoragePolicy(bucket): PUT "/admin/v1/buckets/{bucket}/policy",
         BucketChange => DoneView;
+    /// Lets a bucket accept uploads of unknown length, or refuse them again.
+    SetBucketStreamedUploads(bucket): PUT "/admin/v1/buckets/{bucket}/streamed-uploads",
+        StreamedUploadsChoice => DoneView;
+}
+
+/// The body of `PUT /admin/v1/buckets/{bucket}/streamed-uploads`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct StreamedUploadsChoice {
+    /// Whether a PutObject may omit its length.
+    pub enabled: bool,
 }
 
 /// `GET /admin/v1/buckets`.
@@ -65,6 +77,9 @@ pub struct BucketView {
     /// Whether the bucket has opted out of safe points.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_no_safe_points: bool,
+    /// Whether it accepts uploads of unknown length.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub streamed_uploads: bool,
     /// Whether its bucket policy or its ACL grants something to everyone.
     #[serde(default)]
     pub public: bool,

@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use holdfast_admin_api::api;
-use holdfast_admin_api::buckets::BucketChange;
+use holdfast_admin_api::buckets::{BucketChange, StreamedUploadsChoice};
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::route::DeletedView;
 
@@ -53,6 +53,15 @@ pub enum BucketCommand {
         #[arg(value_name = "NAME")]
         name: String,
         /// Whether the bucket keeps safe points. They are on by default.
+        #[arg(value_parser = ["on", "off"])]
+        state: String,
+    },
+    /// Let a bucket accept uploads of unknown length, as ffmpeg sends them, or refuse them again.
+    StreamedUploads {
+        /// The bucket.
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Whether the bucket accepts them. They are off by default.
         #[arg(value_parser = ["on", "off"])]
         state: String,
     },
@@ -106,6 +115,13 @@ impl Admin {
             }
             BucketCommand::Reencode(args) => self.reencode(args).await,
             BucketCommand::ReadMode(args) => self.read_mode(args).await,
+            BucketCommand::StreamedUploads { name, state } => {
+                let choice = StreamedUploadsChoice {
+                    enabled: state == "on",
+                };
+                self.show(api::SetBucketStreamedUploads::new(name).with(&choice), done)
+                    .await
+            }
             BucketCommand::SafePoints { name, state } => {
                 let choice = SafePointsChoice {
                     enabled: state == "on",

@@ -179,6 +179,7 @@ impl Admin {
                 Some(mode).filter(|it| *it != ReadMode::default().to_string()),
             )
             .with("safe_points", bucket.has_no_safe_points.then_some(false))
+            .with("streamed_uploads", bucket.streamed_uploads.then_some(true))
             .with("versioning", retention.versioning.then_some(true))
             .with("object_lock", object_lock(retention.object_lock))
             .with("lifecycle", list(rules))

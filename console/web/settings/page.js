@@ -22,6 +22,7 @@ export async function settingsPage({ bucket }) {
     breadcrumbs(bucket, ""),
     header(["Settings of ", name(bucket)]),
     h("div.pairs", versioning(bucket), encryption(bucket), details && [storagePolicy(details), quota(details)]),
+    details && streamedUploads(details),
     accessSetting(bucket),
     [LIFECYCLE, REPLICATION, CORS, NOTIFICATIONS].map((kind) => ruleSetting(bucket, kind)),
     card(
@@ -158,6 +159,25 @@ function storagePolicy({ name: bucket, policy: current, has_no_safe_points: isOp
       ]),
     ];
   });
+}
+
+function streamedUploads({ name: bucket, streamed_uploads: isOn }) {
+  const verb = isOn ? "off" : "on";
+  const change = () =>
+    ask({
+      title: `Turn streamed uploads ${verb}`,
+      text: isOn
+        ? "Uploads without a length are then refused. ffmpeg does not report that."
+        : "An upload without a length, as ffmpeg sends it, is then stored even if its client does not wait for the response.",
+      submit: `Turn ${verb}`,
+      command: () => holdfast("bucket", "streamed-uploads", bucket, verb),
+      run: () => admin("PUT", `buckets/${bucket}/streamed-uploads`, { body: { enabled: !isOn } }),
+    });
+  return card(
+    "Streamed uploads",
+    may("SetBucketStreamedUploads") && button(`Turn ${verb}`, change),
+    h("p", isOn ? "Uploads of unknown length are accepted." : "Uploads of unknown length are refused, as at AWS."),
+  );
 }
 
 function quota({ name: bucket, quota: limit, counted, objects }) {

@@ -54,6 +54,7 @@ mod restore;
 mod service;
 mod snapshots;
 mod stream_in;
+mod streamed;
 mod tags;
 pub mod transfer;
 mod upload;
@@ -113,6 +114,7 @@ pub struct GatewayState {
     tasks: TaskTracker,
     import_source: Option<Arc<dyn import::ImportSource>>,
     batch_memory: Arc<get_objects::BatchMemory>,
+    stream_slots: streamed::StreamSlots,
     read_counter: Arc<demand::ReadCounter>,
     new_bucket_ownership: ObjectOwnership,
     compatibility: Compatibility,
@@ -173,6 +175,7 @@ impl Gateway {
             tasks: TaskTracker::new(),
             import_source: None,
             batch_memory: Arc::default(),
+            stream_slots: streamed::StreamSlots::default(),
             new_bucket_ownership: parts.new_bucket_ownership,
             compatibility: Compatibility::default(),
         };

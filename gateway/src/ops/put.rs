@@ -30,6 +30,17 @@ impl Handler {
         input: PutObjectInput,
         body: ObjectBody,
     ) -> Result<PutObjectOutput, S3Error> {
+        match &self.request.arrival {
+            Some(arrival) => self.put_streamed(arrival, input, body).await,
+            None => self.put_of_known_length(input, body).await,
+        }
+    }
+
+    pub(super) async fn put_of_known_length(
+        &self,
+        input: PutObjectInput,
+        body: ObjectBody,
+    ) -> Result<PutObjectOutput, S3Error> {
         let context = self.bucket_context(&input.bucket).await?;
         let bucket = &context.bucket;
         let access = self.new_object_access(&context, input.acl.as_ref()).await?;

@@ -15,12 +15,14 @@ use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Version;
 use holdfast_s3::checksum::ChecksumHasher;
 use holdfast_s3::error::{ErrorCode, S3Error};
-use holdfast_s3::name::{BucketName, ObjectKey, PartNumber, UploadId, VersionId};
+use holdfast_s3::name::{BucketName, ObjectKey, PartNumber, UploadId};
 use holdfast_s3::op::{
     AbortMultipartUploadInput, BodyClaims, ChecksumAlgorithm, ChecksumClaim,
-    CompleteMultipartUploadInput, CompletedPart, CreateBucketInput, CreateMultipartUploadInput,
-    ObjectAttributes, ObjectLock, TagSet, UploadPartInput, WriteCondition, WriteEncryption,
+    CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart, CreateBucketInput,
+    CreateMultipartUploadInput, ObjectAttributes, ObjectLock, TagSet, UploadPartInput,
+    WriteCondition, WriteEncryption,
 };
+use holdfast_sealing::CustomerKey;
 
 use super::convert;
 use super::copy_bytes::digested;
@@ -42,10 +44,11 @@ pub struct NewObject {
 }
 
 /// An upload under way.
-struct Parts<'a> {
+pub(super) struct Parts<'a> {
     gateway: &'a Gateway,
     context: &'a RequestContext,
-    object: &'a NewObject,
+    object: NewObject,
+    customer_key: Option<CustomerKey>,
     upload: UploadId,
     done: Vec<CompletedPart>,
     len: u64,
@@ -111,26 +114,12 @@ impl Gateway {
             encryption: WriteEncryption::BucketDefault,
             lock: ObjectLock::default(),
         };
-        let begun = S3Service::create_multipart_upload(self, context, begin).await?;
-        let mut parts = Parts {
-            gateway: self,
-            context,
-            object,
-            upload: begun.upload_id,
-            done: Vec::new(),
-            len: 0,
-        };
+        let mut parts = Parts::begin(self, context, begin).await?;
         let done = match parts.put_all(chunks).await {
-            Ok(()) => parts.complete().await,
+            Ok(()) => parts.complete(WriteCondition::IfAbsent).await,
             Err(error) => Err(error),
         };
-        let version = match done {
-            Ok(version) => version,
-            Err(error) => {
-                parts.abort().await;
-                return Err(error);
-            }
-        };
+        let version = parts.abort_after_error(done).await?.version_id;
         let bucket = Handler::for_read(self, context)
             .bucket(&object.bucket)
             .await?;
@@ -142,7 +131,28 @@ impl Gateway {
     }
 }
 
-impl Parts<'_> {
+impl<'a> Parts<'a> {
+    pub(super) async fn begin(
+        gateway: &'a Gateway,
+        context: &'a RequestContext,
+        input: CreateMultipartUploadInput,
+    ) -> Result<Self, S3Error> {
+        let customer_key = input.encryption.customer_key().cloned();
+        let begun = S3Service::create_multipart_upload(gateway, context, input).await?;
+        Ok(Self {
+            gateway,
+            context,
+            object: NewObject {
+                bucket: begun.bucket,
+                key: begun.key,
+            },
+            customer_key,
+            upload: begun.upload_id,
+            done: Vec::new(),
+            len: 0,
+        })
+    }
+
     async fn put_all(
         &mut self,
         chunks: impl Stream<Item = Result<Bytes, S3Error>> + Send,
@@ -164,7 +174,7 @@ impl Parts<'_> {
         Ok(())
     }
 
-    async fn put(&mut self, part: Vec<Bytes>, len: usize) -> Result<(), S3Error> {
+    pub(super) async fn put(&mut self, part: Vec<Bytes>, len: usize) -> Result<(), S3Error> {
         let number = PartNumber::new(self.done.len() as u32 + 1)
             .ok_or_else(|| S3Error::new(ErrorCode::EntityTooLarge))?;
         let mut hasher = ChecksumHasher::new(ChecksumAlgorithm::Crc64Nvme);
@@ -179,7 +189,7 @@ impl Parts<'_> {
             upload_id: self.upload.clone(),
             part_number: number,
             claims: claims.clone(),
-            customer_key: None,
+            customer_key: self.customer_key.clone(),
         };
         let bytes = stream::iter(part.into_iter().map(Ok)).boxed();
         let body = digested(bytes, len as u64, claims);
@@ -193,21 +203,32 @@ impl Parts<'_> {
         Ok(())
     }
 
-    async fn complete(&mut self) -> Result<Option<VersionId>, S3Error> {
+    pub(super) async fn complete(
+        &mut self,
+        condition: WriteCondition,
+    ) -> Result<CompleteMultipartUploadOutput, S3Error> {
         let input = CompleteMultipartUploadInput {
             bucket: self.object.bucket.clone(),
             key: self.object.key.clone(),
             upload_id: self.upload.clone(),
             parts: std::mem::take(&mut self.done),
-            condition: WriteCondition::IfAbsent,
+            condition,
             checksum: None,
             checksum_type: None,
             object_len: Some(self.len),
-            customer_key: None,
+            customer_key: self.customer_key.clone(),
         };
-        let completed =
-            S3Service::complete_multipart_upload(self.gateway, self.context, input).await?;
-        Ok(completed.version_id)
+        S3Service::complete_multipart_upload(self.gateway, self.context, input).await
+    }
+
+    pub(super) async fn abort_after_error<T>(
+        &self,
+        result: Result<T, S3Error>,
+    ) -> Result<T, S3Error> {
+        if result.is_err() {
+            self.abort().await;
+        }
+        result
     }
 
     async fn abort(&self) {

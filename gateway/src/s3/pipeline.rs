@@ -9,6 +9,7 @@ mod minio;
 mod operation;
 mod read_modes;
 mod rewind;
+mod streamed;
 mod website;
 
 use std::borrow::Cow;
@@ -43,6 +44,7 @@ use tracing::Span;
 
 use self::cached::CopyBudget;
 use self::read_modes::ReadPlan;
+use self::streamed::Arrivals;
 use crate::audit::{AuditLog, AuditService, AuditUnavailable, Trail};
 use crate::iam_api::{IamApi, is_iam_request};
 use crate::metrics::Metrics;
@@ -52,6 +54,7 @@ use crate::s3::service::S3Service;
 
 pub use self::minio::HealthProbe;
 pub use self::read_modes::LocalStore;
+pub(crate) use self::streamed::Arrival;
 
 /// The one body type inside the pipeline. With a type parameter, each kind of body would compile all of it again.
 pub type InternalBody = UnsyncBoxBody<Bytes, BodyError>;
@@ -82,6 +85,7 @@ pub struct Pipeline {
     service: Arc<dyn S3Service>,
     local_store: Option<Arc<dyn LocalStore>>,
     copy_budget: CopyBudget,
+    arrivals: Arc<Arrivals>,
     iam: Option<IamApi>,
     /// Set if the listener is compatible with MinIO.
     minio: Option<HealthProbe>,
@@ -108,6 +112,7 @@ impl Pipeline {
             service: parts.service,
             local_store: None,
             copy_budget: CopyBudget::default(),
+            arrivals: Arc::default(),
             iam: None,
             minio: None,
             minio_origins: Vec::new(),
@@ -411,7 +416,12 @@ impl HttpService for Pipeline {
     type Body = ResponseBody;
 
     async fn call(&self, request: Request<RequestBody>) -> Response<ResponseBody> {
-        self.serve(request).await
+        let (head, body) = request.into_parts();
+        let (arrival, request) = (self.arrival_of(&head), Request::from_parts(head, body));
+        match arrival {
+            Some(arrival) => Box::pin(self.serve_detached(request, arrival)).await,
+            None => self.serve(request).await,
+        }
     }
 
     fn refuse(&self, refusal: Refusal, id: RequestId) -> Response<ResponseBody> {

@@ -166,6 +166,29 @@ impl Metadata {
         query!(self.reader, buckets::setting(bucket, name))
     }
 
+    /// Whether a bucket accepts a PutObject of unknown length.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn accepts_streamed_uploads(&self, bucket: BucketId) -> Result<bool> {
+        Ok(self
+            .bucket_setting(bucket, STREAMED_UPLOADS)
+            .await?
+            .is_some())
+    }
+
+    /// Changes [`Self::accepts_streamed_uploads`].
+    ///
+    /// # Errors
+    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn set_streamed_uploads(&self, bucket: &str, are_on: bool) -> Result<()> {
+        let value = are_on.then(|| "on".to_owned());
+        self.set_bucket_setting(bucket, STREAMED_UPLOADS, value)
+            .await
+    }
+
     /// Gives a bucket's setting a value, or takes it away.
     ///
     /// # Errors
@@ -220,3 +243,5 @@ impl Metadata {
         )
     }
 }
+
+const STREAMED_UPLOADS: &str = "streamed_uploads";

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
+use super::activity::Activity;
 use super::connection::{self, Shared};
 use super::crowd::{Connections, Requests};
 use super::dates::Dates;
@@ -69,9 +70,10 @@ pub async fn serve<S: HttpService>(
         tokio::select! {
             () = stop.as_mut() => break,
             ((stream, peer), socket) = accepted => {
-                let shared = Arc::clone(&shared);
+                // Tasks start in any order, so the connection's time begins here.
+                let (shared, activity) = (Arc::clone(&shared), Arc::new(Activity::new()));
                 connections.spawn(async move {
-                    connection::run(stream, peer, shared).await;
+                    connection::run(stream, peer, shared, activity).await;
                     drop(socket);
                 });
             }

@@ -32,7 +32,7 @@ pub(super) enum Verdict {
 /// What a connection is doing. Times are milliseconds since it began, plus one; 0 is "not".
 #[derive(Debug)]
 pub(super) struct Activity {
-    began: Instant,
+    pub(super) began: Instant,
     requests_in_flight: AtomicUsize,
     /// When the last request ended, the client last took some of an answer that had to wait, or the connection began.
     idle_since: AtomicU64,

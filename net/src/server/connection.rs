@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
@@ -36,7 +36,7 @@ use super::limits::{
 };
 use super::request_body::{BodyState, RequestBody};
 use super::response_body::ResponseBody;
-use super::service::{HttpService, Refusal, RequestId};
+use super::service::{AcceptedAt, HttpService, Refusal, RequestId};
 use super::socket::Socket;
 use super::splice::Splicer;
 use super::streams::Streams;
@@ -100,8 +100,8 @@ pub(super) async fn run<S: HttpService>(
     stream: TcpStream,
     peer: SocketAddr,
     shared: Arc<Shared<S>>,
+    activity: Arc<Activity>,
 ) {
-    let activity = Arc::new(Activity::new());
     let socket = match Socket::new(stream, Arc::clone(&activity)) {
         Ok(socket) => socket,
         Err(error) => {
@@ -214,6 +214,7 @@ async fn drive<S: HttpService>(
     let certificates = wire.shown_certificates();
     // HTTP/2 has no `Connection: close`.
     let go_away = Notify::new();
+    let is_first = AtomicBool::new(true);
     let service = service_fn(|request: Request<Incoming>| {
         if request.version() == Version::HTTP_2 && shared.is_draining() {
             go_away.notify_one();
@@ -222,6 +223,9 @@ async fn drive<S: HttpService>(
         let (mut head, body) = request.into_parts();
         if let Some(certificates) = &certificates {
             head.extensions.insert(Arc::clone(certificates));
+        }
+        if is_first.swap(false, Ordering::Relaxed) {
+            head.extensions.insert(AcceptedAt(activity.began));
         }
         let observer = Arc::clone(&shared.service);
         let client = shared.transport.client_of(&head.headers, peer);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
+use tokio::time::Instant;
 use tracing::Level;
 
 use super::abort::AbortReason;
@@ -65,6 +66,10 @@ impl Refusal {
         }
     }
 }
+
+/// An extension of a connection's first request. These times keep the order of connections, which their tasks don't.
+#[derive(Debug, Clone, Copy)]
+pub struct AcceptedAt(pub Instant);
 
 /// A response extension for health checks and scrapes, which come every few seconds: the request is logged at DEBUG.
 #[derive(Debug, Clone, Copy)]

@@ -35,6 +35,7 @@ mod samples;
 mod settings;
 mod sigv2;
 mod snapshots;
+mod streamed;
 mod upkeep;
 mod verify;
 mod webhooks;

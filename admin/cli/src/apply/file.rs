@@ -140,6 +140,7 @@ pub(super) struct BucketEntry {
     #[serde(default, deserialize_with = "values::canonical::<_, ReadMode>")]
     pub(super) read_mode: Option<String>,
     pub(super) safe_points: Option<bool>,
+    pub(super) streamed_uploads: Option<bool>,
     versioning: Option<bool>,
     /// `Some(None)`: it must have no object lock.
     #[serde(default, deserialize_with = "retention::object_lock")]

@@ -19,4 +19,4 @@ mod trailer;
 
 pub use digest::BodyHasher;
 pub(crate) use reader::broken;
-pub use reader::{object_body, read_small};
+pub use reader::{object_body, read_small, streamed_body};

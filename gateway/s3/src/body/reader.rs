@@ -37,16 +37,44 @@ where
     let payload = payload.into();
     let framing =
         Framing::of(headers, payload.mode, &claims.checksum)?.at_most(MAX_SINGLE_BODY_LEN)?;
-    let digests = DigestSlot::new();
-    let reader = BodyReader::new(framing, payload, claims, digests.clone(), raw)?;
-    let stream = try_unfold(reader, |mut reader| async move {
-        Ok(reader.next().await?.map(|piece| (piece, reader)))
-    });
-    Ok(ObjectBody {
-        len: framing.decoded_len,
-        stream: stream.boxed(),
-        digests,
-    })
+    let reader = BodyReader::new(framing, payload, claims, DigestSlot::new(), raw)?;
+    Ok(reader.into_body(framing.decoded_len))
+}
+
+/// The body of a PutObject that has no length. The result's `len` is only an upper bound.
+///
+/// `raw` must end in an error unless its client has marked the end, as HTTP/1.1's chunked encoding does.
+///
+/// # Errors
+/// As [`object_body`]. AWS's own chunks still need their length.
+pub fn streamed_body<B>(
+    headers: &HeaderMap,
+    payload: Payload,
+    claims: BodyClaims,
+    raw: B,
+) -> Result<ObjectBody, S3Error>
+where
+    B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
+{
+    match Framing::of(headers, payload.mode, &claims.checksum) {
+        Err(error)
+            if error.code() != ErrorCode::MissingContentLength || payload.mode.is_chunked() =>
+        {
+            return Err(error);
+        }
+        _ => {}
+    }
+    let framing = Framing {
+        decoded_len: 0,
+        trailer: None,
+    };
+    let mut reader = BodyReader::new(framing, payload, claims, DigestSlot::new(), raw)?;
+    // No piece is known to be the last one.
+    reader.left = u64::MAX;
+    if let Some(work) = &mut reader.work {
+        work.decoder = Decoder::OpenEnded { len: 0 };
+    }
+    Ok(reader.into_body(MAX_SINGLE_BODY_LEN))
 }
 
 /// A whole body of at most `limit` bytes, verified: an XML document. A request without a body gives
@@ -110,6 +138,7 @@ struct Work {
 
 enum Decoder {
     Plain { remaining: u64 },
+    OpenEnded { len: u64 },
     Chunked(Box<ChunkedDecoder>),
 }
 
@@ -151,6 +180,18 @@ impl BodyReader {
             slot,
             work,
         })
+    }
+
+    fn into_body(self, len: u64) -> ObjectBody {
+        let digests = self.slot.clone();
+        let stream = try_unfold(self, |mut reader| async move {
+            Ok(reader.next().await?.map(|piece| (piece, reader)))
+        });
+        ObjectBody {
+            len,
+            stream: stream.boxed(),
+            digests,
+        }
     }
 
     /// The next piece; `None` after the last, when all has been verified.
@@ -202,6 +243,17 @@ impl Decoder {
     fn decode(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, S3Error> {
         match self {
             Self::Chunked(decoder) => decoder.decode(input),
+            Self::OpenEnded { len } => {
+                *len += input.len() as u64;
+                let so_far = Framing {
+                    decoded_len: *len,
+                    trailer: None,
+                };
+                so_far
+                    .at_most(MAX_SINGLE_BODY_LEN)
+                    .map_err(S3Error::closing)?;
+                Ok(Some(std::mem::take(input)).filter(|it| !it.is_empty()))
+            }
             Self::Plain { remaining } => {
                 let piece = std::mem::take(input);
                 *remaining = remaining
@@ -214,7 +266,7 @@ impl Decoder {
 
     fn finish(self, trailer: Option<ChecksumAlgorithm>) -> Result<Option<Checksum>, S3Error> {
         match self {
-            Self::Plain { remaining: 0 } => Ok(None),
+            Self::Plain { remaining: 0 } | Self::OpenEnded { .. } => Ok(None),
             Self::Plain { .. } => Err(S3Error::new(ErrorCode::IncompleteBody)),
             Self::Chunked(decoder) => {
                 let (tail, signer) = decoder.finish()?;

@@ -14,7 +14,7 @@ use holdfast_metadata::identity::{BucketContext, Context};
 use holdfast_model::timestamp::Timestamp;
 use holdfast_net::server::{AbortReason, Scheme};
 use holdfast_s3::address::{Addressing, Target, host};
-use holdfast_s3::body::{object_body, read_small};
+use holdfast_s3::body::{object_body, read_small, streamed_body};
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::head::Headers;
 use holdfast_s3::name::{BucketName, ObjectKey};
@@ -36,7 +36,7 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use super::read_modes::ReadPlan;
-use super::{InternalBody, Pipeline, metered, minio};
+use super::{Arrival, InternalBody, Pipeline, metered, minio};
 use crate::access::{self, Facts};
 use crate::audit::Trail;
 use crate::credentials::usable;
@@ -246,6 +246,7 @@ impl Pipeline {
         context: &Context,
         mut facts: Facts,
     ) -> Request {
+        let kind = facts.operation();
         facts.region = Some(Arc::clone(self.verifier.region()));
         facts.is_like_minio = self.minio.is_some();
         let (client, trail) = (head.extensions.get::<SocketAddr>(), Trail::of(head));
@@ -265,6 +266,7 @@ impl Pipeline {
             facts,
             meters: Meters::default(),
             is_internal: false,
+            arrival: arrival_of(head, kind).cloned(),
         }
     }
 
@@ -453,6 +455,12 @@ fn read_own_headers(head: &Parts, request: &mut Request) -> Result<(), S3Error> 
     Ok(())
 }
 
+fn arrival_of(head: &Parts, kind: OperationKind) -> Option<&Arrival> {
+    head.extensions
+        .get()
+        .filter(|_| kind == OperationKind::PutObject)
+}
+
 /// Parses the operation, its document read, and opens the body that the store will read.
 async fn take(
     head: &Parts,
@@ -467,7 +475,10 @@ async fn take(
         BodyUse::Object => {
             let operation = parse::operation(route, headers, b"")?;
             let claims = parse::body_claims(headers)?;
-            let body = object_body(&head.headers, payload, claims, body)?;
+            let body = match arrival_of(head, route.kind) {
+                Some(_) => streamed_body(&head.headers, payload, claims, body)?,
+                None => object_body(&head.headers, payload, claims, body)?,
+            };
             Ok((operation, Some(body)))
         }
         BodyUse::Document { max_len } => {

@@ -28,6 +28,7 @@ fn an_export_changes_nothing_in_its_store_and_recreates_it_in_an_empty_one() {
         "groups = [\"true\"]",
         "policies = [\"1e5\", \"read-only\"]",
         "read_mode = \"session\"",
+        "streamed_uploads = true",
         "quota = { bytes = 1000000001, objects = 7 }",
         "rate_limit = { bytes_per_second = \"5MiB\", requests_per_second = 900 }",
     ] {
@@ -93,6 +94,7 @@ fn set_up_by_hand(server: &Server) -> String {
         "bucket quota films --bytes 1000000001 --objects 7",
         "bucket rate-limit films --requests-per-second 900 --bytes-per-second 5MiB",
         "bucket read-mode films session",
+        "bucket streamed-uploads films on",
         "apply ACCESS",
         "bucket publish films --prefix ODD",
         "bucket create site",

@@ -1,6 +1,6 @@
 //! Buckets, their owners, regions and limits. None is ever deleted.
 
-use holdfast_admin_api::buckets::{BucketChange, BucketView};
+use holdfast_admin_api::buckets::{BucketChange, BucketView, StreamedUploadsChoice};
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::quotas::QuotaView;
 use holdfast_admin_api::rate_limits::RateLimitView;
@@ -120,6 +120,7 @@ fn create(entry: &BucketEntry, plan: &mut Plan) {
             .as_ref()
             .map(|it| format!(", read mode {it}")),
         (entry.safe_points == Some(false)).then(|| ", without safe points".to_owned()),
+        (entry.streamed_uploads == Some(true)).then(|| ", with streamed uploads".to_owned()),
     ];
     let account = entry.account.as_ref().map(|it| format!(" in account {it}"));
     let words = format!(
@@ -163,8 +164,12 @@ fn settings(entry: &BucketEntry, bucket: &BucketView, cluster: &Cluster) -> Vec<
             no_limit,
         )
     }));
+    let word = |are_on| if are_on { "on" } else { "off" }.to_owned();
+    settings.extend(entry.streamed_uploads.map(|wanted| {
+        let now = word(bucket.streamed_uploads);
+        setting("streamed_uploads", now, Some(word(wanted)), word(false))
+    }));
     settings.extend(entry.safe_points.map(|wanted| {
-        let word = |are_on| if are_on { "on" } else { "off" }.to_owned();
         setting(
             "safe_points",
             word(!bucket.has_no_safe_points),
@@ -243,6 +248,13 @@ fn update(
                     "safe points",
                     api::SetBucketSafePoints::new(name).with(&choice).untyped(),
                 )
+            }
+            "streamed_uploads" => {
+                let choice = StreamedUploadsChoice {
+                    enabled: wanted == "on",
+                };
+                let request = api::SetBucketStreamedUploads::new(name).with(&choice);
+                ("streamed uploads", request.untyped())
             }
             "regions" => {
                 let regions = regions_of(entry).unwrap_or_default();

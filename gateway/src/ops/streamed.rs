@@ -1,0 +1,187 @@
+//! PutObject with a body of unknown length, in a bucket that accepts that.
+//!
+//! A blob's layout depends on its length. So a short body is collected and then written as any other, and a longer one
+//! becomes a multipart upload, which is aborted if the stream is cut. One part is in memory at a time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_net::server::AbortReason;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::{
+    ByteStream, CompleteMultipartUploadOutput, CreateMultipartUploadInput, ObjectBody,
+    PutObjectInput, PutObjectOutput, WriteCondition,
+};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+use super::Handler;
+use super::error::metadata_failure;
+use super::object_lock::Carrier;
+use super::stream_in::Parts;
+use crate::s3::pipeline::Arrival;
+
+/// The least that a part may have.
+const PART_LEN: usize = 5 << 20;
+
+/// A shorter body needs no slot, so that playlists never wait behind segments.
+const SMALL_LEN: usize = 256 << 10;
+
+/// Together they hold 320 MiB at most.
+const SLOTS: usize = 64;
+
+/// Waiting comes before a refusal, which an encoder would not notice.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Bounds the memory of all streamed uploads.
+#[derive(Debug, Clone)]
+pub(super) struct StreamSlots(Arc<Semaphore>);
+
+impl Default for StreamSlots {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(SLOTS)))
+    }
+}
+
+impl StreamSlots {
+    async fn take(&self) -> Result<SemaphorePermit<'_>, S3Error> {
+        let slot = timeout(SLOT_TIMEOUT, self.0.acquire()).await;
+        slot.ok().and_then(Result::ok).ok_or_else(|| {
+            let why = "too many uploads of unknown length are running";
+            S3Error::slow_down(AbortReason::Memory, why, 1).closing()
+        })
+    }
+}
+
+/// Collects a stream into parts.
+struct PartReader {
+    stream: ByteStream,
+    part: Vec<u8>,
+    /// What was read and did not fit.
+    rest: Bytes,
+}
+
+impl PartReader {
+    /// Reads until the part has `len` bytes. Returns whether more follow; otherwise the body has been verified.
+    async fn fill(&mut self, len: usize) -> Result<bool, S3Error> {
+        loop {
+            let taken = self
+                .rest
+                .split_to(self.rest.len().min(len - self.part.len()));
+            self.part.extend_from_slice(&taken);
+            if !self.rest.is_empty() {
+                return Ok(true);
+            }
+            match self.stream.try_next().await? {
+                Some(piece) => self.rest = piece,
+                None => return Ok(false),
+            }
+        }
+    }
+
+    async fn fill_part(&mut self) -> Result<bool, S3Error> {
+        self.part.reserve_exact(PART_LEN - self.part.len());
+        self.fill(PART_LEN).await
+    }
+
+    fn take(&mut self) -> Bytes {
+        std::mem::take(&mut self.part).into()
+    }
+}
+
+impl Handler {
+    #[boxed]
+    pub(super) async fn put_streamed(
+        &self,
+        arrival: &Arrival,
+        input: PutObjectInput,
+        body: ObjectBody,
+    ) -> Result<PutObjectOutput, S3Error> {
+        let bucket = self.bucket(&input.bucket).await?;
+        let is_accepted = self.metadata.accepts_streamed_uploads(bucket.id).await;
+        if !is_accepted.map_err(metadata_failure)? {
+            let message = format!(
+                "You must provide the Content-Length HTTP header, or run `holdfast admin bucket streamed-uploads {} on`.",
+                bucket.name
+            );
+            return Err(S3Error::message(ErrorCode::MissingContentLength, message));
+        }
+        self.check_digest(
+            &bucket,
+            !input.lock.is_empty(),
+            &input.claims,
+            Carrier::Object,
+        )?;
+        let mut reader = PartReader {
+            stream: body.stream,
+            part: Vec::new(),
+            rest: Bytes::new(),
+        };
+        let slot = match reader.fill(SMALL_LEN).await? {
+            true => Some(self.stream_slots.take().await?),
+            false => None,
+        };
+        if slot.is_some() && reader.fill_part().await? {
+            return self.put_in_parts(arrival, input, reader).await;
+        }
+        let bytes = reader.take();
+        let collected = ObjectBody {
+            len: bytes.len() as u64,
+            stream: stream::iter([Ok(bytes)]).boxed(),
+            digests: body.digests,
+        };
+        arrival
+            .store_in_order(self.put_of_known_length(input, collected))
+            .await
+    }
+
+    /// `reader` has the first part.
+    async fn put_in_parts(
+        &self,
+        arrival: &Arrival,
+        input: PutObjectInput,
+        reader: PartReader,
+    ) -> Result<PutObjectOutput, S3Error> {
+        let begin = CreateMultipartUploadInput {
+            bucket: input.bucket,
+            key: input.key,
+            attributes: input.attributes,
+            storage_class: input.storage_class,
+            checksum: None,
+            encryption: input.encryption,
+            lock: input.lock,
+            acl: input.acl,
+        };
+        let mut parts = Parts::begin(self, &self.request, begin).await?;
+        let done = put_parts(&mut parts, reader, arrival, input.condition).await;
+        let done = parts.abort_after_error(done).await?;
+        Ok(PutObjectOutput {
+            etag: done.etag,
+            version_id: done.version_id,
+            checksum: done.checksum,
+            encryption: done.encryption,
+            expiration: done.expiration,
+        })
+    }
+}
+
+async fn put_parts(
+    parts: &mut Parts<'_>,
+    mut reader: PartReader,
+    arrival: &Arrival,
+    condition: WriteCondition,
+) -> Result<CompleteMultipartUploadOutput, S3Error> {
+    let mut has_more = true;
+    loop {
+        let part = reader.take();
+        let len = part.len();
+        parts.put(vec![part], len).await?;
+        if !has_more {
+            return arrival.store_in_order(parts.complete(condition)).await;
+        }
+        has_more = reader.fill_part().await?;
+    }
+}

@@ -1,0 +1,113 @@
+//! Uploads of unknown length, in HTTP's chunked encoding.
+
+use std::io::{BufReader, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use crate::support::client::{Call, Client};
+use crate::support::http::{self, Response};
+use crate::support::random::Random;
+use crate::support::server::Server;
+
+const BUCKET: &str = "live";
+const DEADLINE: Duration = Duration::from_secs(60);
+const PART_LEN: usize = 5 << 20;
+
+struct Upload(TcpStream);
+
+impl Upload {
+    /// `headers` are lines with their ends.
+    fn begin(client: &Client, key: &str, headers: &str) -> Self {
+        let target = client.presigned_target(&Call::object("PUT", BUCKET, key), DEADLINE);
+        let (mut stream, host) = (http::connect(client.address).unwrap(), client.address);
+        let head = format!(
+            "PUT {target} HTTP/1.1\r\nhost: {host}\r\ntransfer-encoding: chunked\r\n{headers}\r\n"
+        );
+        stream.write_all(head.as_bytes()).unwrap();
+        Self(stream)
+    }
+
+    fn send(mut self, bytes: &[u8]) -> Self {
+        for chunk in bytes.chunks(100_000) {
+            let len = format!("{:x}\r\n", chunk.len());
+            self.0
+                .write_all(&[len.as_bytes(), chunk, b"\r\n"].concat())
+                .unwrap();
+        }
+        self
+    }
+
+    fn end(mut self) -> Self {
+        self.0.write_all(b"0\r\n\r\n").unwrap();
+        self
+    }
+
+    fn response(&self) -> Response {
+        http::read_response(&mut BufReader::new(&self.0), "PUT").unwrap()
+    }
+}
+
+fn open_uploads(client: &Client) -> usize {
+    let listed = client.expect(200, &Call::new("GET", "/live").flag("uploads"));
+    String::from_utf8_lossy(&listed.body)
+        .matches("<Upload>")
+        .count()
+}
+
+#[test]
+fn a_bucket_stores_complete_streams_and_nothing_of_cut_ones() {
+    let mut server = Server::start("streamed");
+    let client = server.client();
+    client.create_bucket(BUCKET);
+    let refused = Upload::begin(&client, "k", "").end().response();
+    assert_eq!(refused.code(), "MissingContentLength");
+    assert!(refused.shown().contains("streamed-uploads live on"));
+    server.admin_does(&["bucket", "streamed-uploads", BUCKET, "on"]);
+
+    let film = Random::new(1).bytes(2 * PART_LEN + 1);
+    for len in [0, 1, 256 << 10, PART_LEN, PART_LEN + 1, film.len()] {
+        let upload = Upload::begin(&client, "k", "content-type: video/mp2t\r\n");
+        let stored = upload.send(&film[..len]).end().response();
+        assert_eq!(stored.status, 200, "{len}: {}", stored.shown());
+        assert_eq!(stored.etag().contains('-'), len > PART_LEN);
+        let read = client.get(BUCKET, "k");
+        assert!(read.body == film[..len], "{len}");
+        assert_eq!(read.header("content-type"), Some("video/mp2t"));
+    }
+
+    for len in [10, PART_LEN + 10] {
+        for (header, code) in [
+            ("content-md5: 1B2M2Y8AsgTpgAmY7PhCfg==\r\n", "BadDigest"),
+            ("if-none-match: *\r\n", "PreconditionFailed"),
+        ] {
+            let upload = Upload::begin(&client, "k", header).send(&film[..len]);
+            assert_eq!(upload.end().response().code(), code);
+        }
+        let cut = Upload::begin(&client, "k", "").send(&film[..len]);
+        cut.0.shutdown(std::net::Shutdown::Write).unwrap();
+        // As ffmpeg does: it waits for no response.
+        let key = format!("left-{len}");
+        drop(Upload::begin(&client, &key, "").send(&film[..len]).end());
+        server.wait_until("it is stored", DEADLINE, |_| {
+            client.get(BUCKET, &key).body == film[..len]
+        });
+    }
+    let cut = Upload::begin(&client, "k", "").send(&film);
+    server.wait_until("it has begun", DEADLINE, |_| open_uploads(&client) == 1);
+    drop(cut);
+    server.wait_until("it is aborted", DEADLINE, |_| open_uploads(&client) == 0);
+    assert!(client.get(BUCKET, "k").body == film);
+
+    let earlier = Upload::begin(&client, "k", "").send(&film);
+    server.wait_until("it has begun", DEADLINE, |_| open_uploads(&client) == 1);
+    let later = Upload::begin(&client, "k", "").send(b"later").end();
+    assert_eq!(later.response().status, 200);
+    assert_eq!(earlier.end().response().code(), "OperationAborted");
+    assert_eq!(
+        (client.get(BUCKET, "k").body, open_uploads(&client)),
+        (b"later".to_vec(), 0)
+    );
+
+    server.admin_does(&["bucket", "streamed-uploads", BUCKET, "off"]);
+    assert_eq!(Upload::begin(&client, "k", "").end().response().status, 411);
+}
