@@ -5,14 +5,14 @@ use std::time::Duration;
 use anyhow::bail;
 use holdfast_metadata::Metadata;
 use holdfast_types::Region;
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 /// See the module.
 pub(super) struct ForgottenWatch {
     region: Region,
     /// Ends when the process stops; whether it was this task that stopped it.
-    task: JoinHandle<bool>,
+    task: AbortOnDropHandle<bool>,
 }
 
 impl ForgottenWatch {
@@ -30,6 +30,7 @@ impl ForgottenWatch {
             stop.cancel();
             is_forgotten
         });
+        let task = AbortOnDropHandle::new(task);
         Ok(Self { region, task })
     }
 

@@ -21,8 +21,8 @@ use holdfast_net::peers::{PeerIdentity, PeerRole};
 use holdfast_remote::{NodeApi, RemoteStore};
 use holdfast_replication::{Marker, Marks, RunningMarker};
 use holdfast_types::{Clock, Region};
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use super::cut_off::CutOff;
@@ -38,6 +38,7 @@ use crate::start::first_start::Fixed;
 use crate::start::{DataFolder, MachineClock, Settings, first_start, lifecycle_day, root_key};
 
 /// All that can be checked and loaded before the database is needed.
+#[derive(Clone)]
 pub(super) struct Joining {
     /// The process has a row in the table of processes for each, as separate processes would.
     roles: &'static [ProcessRole],
@@ -45,7 +46,7 @@ pub(super) struct Joining {
     config: MetadataConfig,
     planned: Fixed,
     pub(super) root: KeyPair,
-    pub(super) data: DataFolder,
+    pub(super) data: Arc<DataFolder>,
     peers: PeerIdentity,
     pub(super) clock: Arc<dyn Clock>,
     /// The storage node in this process, if there is one.
@@ -87,7 +88,7 @@ impl Joining {
             url,
             config,
             root,
-            data: DataFolder::take(&settings.data)?,
+            data: Arc::new(DataFolder::take(&settings.data)?),
             planned: first_start::plan_cluster(&settings.asked)?,
             peers: settings.peers.asker(peer)?,
             clock: Arc::new(MachineClock::default()),
@@ -123,7 +124,7 @@ impl Joining {
 /// See the module.
 pub(super) struct Joined {
     /// Nobody else may have the folder, which has this process's keys.
-    data: DataFolder,
+    data: Arc<DataFolder>,
     pub(super) cluster: Cluster,
     pub(super) master_keys: Arc<MasterKeys>,
     pub(super) nodes: Nodes,
@@ -140,22 +141,23 @@ pub(super) struct Joined {
 }
 
 impl Joined {
-    /// `admin` is where this process's admin listener is.
+    /// `admin` is where this process's admin listener is. `metadata` is replaced if it was opened for another region.
     pub(super) async fn join(
         settings: &Settings,
-        joining: Joining,
-        mut metadata: Metadata,
+        joining: &Joining,
+        metadata: &mut Metadata,
         admin: SocketAddr,
         https: Https,
     ) -> anyhow::Result<Self> {
         let planned = &joining.planned;
-        let fixed = first_start::settle_cluster(&metadata, planned, &settings.asked).await?;
-        let region = first_start::region(&metadata, &fixed, &settings.asked).await?;
+        let fixed = first_start::settle_cluster(metadata, planned, &settings.asked).await?;
+        let region = first_start::region(metadata, &fixed, &settings.asked).await?;
         if region != planned.region {
-            metadata.close().await;
+            metadata.clone().close().await;
             let opened = joining.open_in(region.clone()).await;
-            metadata = opened.map_err(|error| joining.explain(&error))?;
+            *metadata = opened.map_err(|error| joining.explain(&error))?;
         }
+        let metadata = metadata.clone();
         let Joining {
             roles,
             config,
@@ -165,7 +167,7 @@ impl Joined {
             clock,
             own_node,
             ..
-        } = joining;
+        } = joining.clone();
         warn_of_servers(&metadata, &config.servers).await?;
         let sharing = metadata.serve_together().await?;
         first_start::default_policy(&metadata, &fixed).await?;
@@ -418,6 +420,7 @@ impl Presence {
                 }
             }
         });
+        let task = AbortOnDropHandle::new(task);
         KeptPresence { ids, stop, task }
     }
 }
@@ -425,7 +428,7 @@ impl Presence {
 struct KeptPresence {
     ids: Vec<Uuid>,
     stop: CancellationToken,
-    task: JoinHandle<()>,
+    task: AbortOnDropHandle<()>,
 }
 
 impl KeptPresence {

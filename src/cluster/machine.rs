@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::joined::Joining;
 use super::listen;
-use super::server::{self, Listeners};
+use super::server::Listeners;
 use super::storage_node::OpenNode;
 use super::waiting::Waiting;
 use crate::config::Role;
@@ -79,22 +79,12 @@ async fn serve(
         joining: &joining,
         listeners: &listeners,
         may_pass,
+        has_used_drives: Some(has_used_drives),
     };
-    let Some((metadata, s3)) = waiting.for_database(None, stop).await? else {
-        return Ok(());
-    };
-    let node = &settings.storage_node.node;
-    let is_empty = metadata.nodes().await.is_ok_and(|nodes| nodes.is_empty());
-    if is_empty && !has_used_drives {
-        metadata.forget_used_node(node).await?;
-    } else if is_empty {
-        metadata.note_used_node(node).await?;
-        tracing::error!(
-            "this machine's drives have been used, but the database has no storage nodes: check its URL. If the database \
-             was lost, rebuild it from the drives with `holdfast admin metadata recover-backup` and `metadata restore`"
-        );
+    match waiting.until_started(stop).await? {
+        Some((roles, s3)) => roles.serve(settings, Some(s3), listeners, stop).await,
+        None => Ok(()),
     }
-    server::serve(settings, (joining, metadata), Some(s3), listeners, stop).await
 }
 
 /// Whether the database may become usable without a change to this process's settings.

@@ -37,24 +37,23 @@ pub(super) async fn run(role: Role, settings: Settings) -> anyhow::Result<()> {
     };
     let listeners = Listeners::open(&settings, process::limits()).await?;
     let joining = Joining::prepare(&settings, role)?;
-    let may_be_cut_off = s3.is_some() && !settings.metadata_servers.is_empty();
-    let (metadata, s3) = match joining.open().await {
-        Err(error) if may_be_cut_off && waiting::is_leader_offline(&error) => {
-            drop(s3);
-            let waiting = Waiting {
-                settings: &settings,
-                joining: &joining,
-                listeners: &listeners,
-                may_pass: waiting::is_leader_offline,
-            };
-            let Some((metadata, s3)) = waiting.for_database(Some(error), &stop).await? else {
-                return Ok(());
-            };
-            (metadata, Some(s3))
-        }
-        opened => (opened.map_err(|it| joining.explain(&it))?, s3),
+    if s3.is_none() || settings.metadata_servers.is_empty() {
+        let mut metadata = joining.open().await.map_err(|it| joining.explain(&it))?;
+        let roles = Roles::start(&settings, &joining, &mut metadata, &listeners, &stop).await?;
+        return roles.serve(&settings, s3, listeners, &stop).await;
+    }
+    drop(s3);
+    let waiting = Waiting {
+        settings: &settings,
+        joining: &joining,
+        listeners: &listeners,
+        may_pass: waiting::is_leader_offline,
+        has_used_drives: None,
     };
-    serve(&settings, (joining, metadata), s3, listeners, &stop).await
+    match waiting.until_started(&stop).await? {
+        Some((roles, s3)) => roles.serve(&settings, Some(s3), listeners, &stop).await,
+        None => Ok(()),
+    }
 }
 
 /// The admin listener, and what it has in common with the S3 listener.
@@ -117,46 +116,127 @@ pub(super) fn share(listener: &TcpListener) -> io::Result<TcpListener> {
     TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
 }
 
-/// Joins the cluster and serves until `stop`. There is a gateway if there is an `s3` listener.
-pub(super) async fn serve(
-    settings: &Settings,
-    (joining, metadata): (Joining, Metadata),
-    s3: Option<TcpListener>,
-    mut listeners: Listeners,
-    stop: &CancellationToken,
-) -> anyhow::Result<()> {
-    listeners.https = listeners.https.with_peers(joining.peers());
-    let https = listeners.https.clone();
-    let joined = Joined::join(
-        settings,
-        joining,
-        metadata,
-        listeners.admin_address,
-        https.clone(),
-    )
-    .await?;
-    joined.stop_when_lost(stop);
-    let metadata = &joined.cluster.metadata;
-    let forgotten = ForgottenWatch::start(metadata, stop).await?;
-    let fragments = Arc::new(
-        joined
-            .nodes
-            .store
-            .spooling_in(joined.cluster.region.clone()),
-    );
+/// The roles of a process that has joined its cluster.
+pub(super) struct Roles {
+    joined: Joined,
+    forgotten: ForgottenWatch,
+    gateway: Gateway,
+    worker: Option<(ClusterWorker, ClockWatch)>,
+}
+
+impl Roles {
+    /// After an error nothing of them runs, so it can be tried again with another handle.
+    pub(super) async fn start(
+        settings: &Settings,
+        joining: &Joining,
+        metadata: &mut Metadata,
+        listeners: &Listeners,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<Self> {
+        let https = listeners.https.clone().with_peers(joining.peers());
+        let admin = listeners.admin_address;
+        let joined = Joined::join(settings, joining, metadata, admin, https).await?;
+        let forgotten = ForgottenWatch::start(metadata, stop).await?;
+        let gateway = start_gateway(settings, &joined).await?;
+        let mut worker = None;
+        if joined.worker_id.is_some() {
+            // Before the worker deletes anything: it records from when on the clock is trusted.
+            let clock_watch = ClockWatch::start(metadata.clone()).await;
+            match ClusterWorker::start(settings, &joined, &gateway).await {
+                Ok(started) => worker = Some((started, clock_watch)),
+                Err(error) => {
+                    gateway.drain().await;
+                    clock_watch.stop().await;
+                    return Err(error);
+                }
+            }
+        }
+        joined.stop_when_lost(stop);
+        Ok(Self {
+            joined,
+            forgotten,
+            gateway,
+            worker,
+        })
+    }
+
+    /// Serves until `stop`, and leaves the cluster. S3 is served if there is an `s3` listener.
+    pub(super) async fn serve(
+        self,
+        settings: &Settings,
+        s3: Option<TcpListener>,
+        mut listeners: Listeners,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<()> {
+        let (joined, gateway, (worker, clock_watch)) =
+            (self.joined, self.gateway, self.worker.unzip());
+        let (metadata, https) = (&joined.cluster.metadata, joined.cluster.https.clone());
+        listeners.https = https.clone();
+        if worker.is_some() {
+            let url = listeners.admin_url();
+            announce(&format!("Holdfast worker serves the admin API on {url}"));
+        }
+        let stand_by = || AbortOnDropHandle::new(tokio::spawn(journal_writer(&joined).stand_by()));
+        let standby = worker.is_none().then(stand_by);
+
+        let renew = |tls: Tls| AbortOnDropHandle::new(tokio::spawn(tls.watch()));
+        let renewing = https.tls().map(renew);
+        let following =
+            AbortOnDropHandle::new(tokio::spawn(https.clone().follow(metadata.clone())));
+        let watching = AbortOnDropHandle::new(tokio::spawn(watch_peers(
+            joined.facts.clone(),
+            metadata.clone(),
+        )));
+        if let Some((alerts, worker)) = listeners.alerts.as_ref().zip(worker.as_ref()) {
+            alerts.watch_worker(&worker.admin);
+        }
+        let api = worker.as_ref().map(ClusterWorker::api);
+        if let Some(s3) = s3 {
+            let saving = leader_position::keep(metadata.clone(), settings.data.clone());
+            let _saving = AbortOnDropHandle::new(tokio::spawn(saving));
+            let local = joined.worker_id.zip(api);
+            let served = Served {
+                settings,
+                cluster: &joined.cluster,
+                id: joined.gateway_id,
+                facts: &joined.facts,
+                nodes: &joined.nodes,
+                master_keys: &joined.master_keys,
+                gateway: &gateway,
+                worker: local.map(|(id, api)| LocalWorker { id, api }),
+            };
+            served.serve(s3, listeners, stop).await;
+        } else if let Some(api) = api {
+            let transport = listeners.admin_transport();
+            let (listener, limits) = (listeners.admin, listeners.limits);
+            let service = https.shared_by(Arc::new(api));
+            serve_admin(listener, transport, service, limits, stop.clone()).await;
+            drop(listeners.alerts);
+        }
+        drop((standby, renewing, following, watching));
+
+        match worker {
+            Some(worker) => worker.stop().await,
+            None => flush_journal(journal_writer(&joined)).await,
+        }
+        gateway.drain().await;
+        if let Some(clock_watch) = clock_watch {
+            clock_watch.stop().await;
+        }
+        gateway.stop().await;
+        joined.leave().await?;
+        self.forgotten.end().await
+    }
+}
+
+async fn start_gateway(settings: &Settings, joined: &Joined) -> anyhow::Result<Gateway> {
+    let cluster = &joined.cluster;
+    let fragments = Arc::new(joined.nodes.store.spooling_in(cluster.region.clone()));
     let keyring = joined.master_keys.keyring();
     let providers = joined
         .gateway_id
         .map_or(Watched::RecentlySet, |_| Watched::All);
-    let gateway = Gateway::start(
-        &joined.cluster,
-        None,
-        fragments,
-        keyring,
-        settings,
-        providers,
-    )
-    .await?;
+    let gateway = Gateway::start(cluster, None, fragments, keyring, settings, providers).await?;
     joined.reported.get_or_init(|| {
         let kms_failure = gateway.operations.kms_failure();
         (
@@ -166,63 +246,7 @@ pub(super) async fn serve(
             gateway.blobs.clone(),
         )
     });
-    let (mut clock_watch, mut worker) = (None, None);
-    if joined.worker_id.is_some() {
-        // Before the worker deletes anything: it records from when on the clock is trusted.
-        clock_watch = Some(ClockWatch::start(metadata.clone()).await);
-        worker = Some(ClusterWorker::start(settings, &joined, &gateway).await?);
-        let url = listeners.admin_url();
-        announce(&format!("Holdfast worker serves the admin API on {url}"));
-    }
-    let stand_by = || AbortOnDropHandle::new(tokio::spawn(journal_writer(&joined).stand_by()));
-    let standby = worker.is_none().then(stand_by);
-
-    let renew = |tls: Tls| AbortOnDropHandle::new(tokio::spawn(tls.watch()));
-    let renewing = https.tls().map(renew);
-    let following = AbortOnDropHandle::new(tokio::spawn(https.clone().follow(metadata.clone())));
-    let watching = AbortOnDropHandle::new(tokio::spawn(watch_peers(
-        joined.facts.clone(),
-        metadata.clone(),
-    )));
-    if let Some((alerts, worker)) = listeners.alerts.as_ref().zip(worker.as_ref()) {
-        alerts.watch_worker(&worker.admin);
-    }
-    let api = worker.as_ref().map(ClusterWorker::api);
-    if let Some(s3) = s3 {
-        let saving = leader_position::keep(metadata.clone(), settings.data.clone());
-        let _saving = AbortOnDropHandle::new(tokio::spawn(saving));
-        let local = joined.worker_id.zip(api);
-        let served = Served {
-            settings,
-            cluster: &joined.cluster,
-            id: joined.gateway_id,
-            facts: &joined.facts,
-            nodes: &joined.nodes,
-            master_keys: &joined.master_keys,
-            gateway: &gateway,
-            worker: local.map(|(id, api)| LocalWorker { id, api }),
-        };
-        served.serve(s3, listeners, stop).await;
-    } else if let Some(api) = api {
-        let transport = listeners.admin_transport();
-        let (listener, limits) = (listeners.admin, listeners.limits);
-        let service = https.shared_by(Arc::new(api));
-        serve_admin(listener, transport, service, limits, stop.clone()).await;
-        drop(listeners.alerts);
-    }
-    drop((standby, renewing, following, watching));
-
-    match worker {
-        Some(worker) => worker.stop().await,
-        None => flush_journal(journal_writer(&joined)).await,
-    }
-    gateway.drain().await;
-    if let Some(clock_watch) = clock_watch {
-        clock_watch.stop().await;
-    }
-    gateway.stop().await;
-    joined.leave().await?;
-    forgotten.end().await
+    Ok(gateway)
 }
 
 /// For a gateway, which writes its region's journal while no worker does.

@@ -1,4 +1,4 @@
-//! A gateway's start while it waits for the metadata database.
+//! A gateway's start while it waits for the metadata database, and until it has joined its cluster.
 //!
 //! The admin listener reports the wait. The S3 port stays closed, so that clients and load balancers go to another
 //! gateway, unless the region's standby can serve local reads.
@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_admin::{WaitingFront, serve_admin};
-use holdfast_metadata::{Metadata, OpenError};
+use holdfast_metadata::{ErrorKind, Metadata, MetadataError, OpenError};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::joined::Joining;
-use super::server::{Listeners, share};
+use super::server::{Listeners, Roles, share};
 use super::standby_gateway::StandbyGateway;
 use super::{leader_position, listen};
 use crate::start::Settings;
@@ -28,6 +28,8 @@ pub(super) struct Waiting<'a> {
     pub(super) listeners: &'a Listeners,
     /// Whether to try again after this error.
     pub(super) may_pass: fn(&OpenError) -> bool,
+    /// Of the storage node in this process, if there is one.
+    pub(super) has_used_drives: Option<bool>,
 }
 
 /// The services that run during the wait.
@@ -38,61 +40,90 @@ struct Interim {
 }
 
 impl Waiting<'_> {
-    /// The database and the S3 listener; `None` after `stop`. `failed` is the error of an earlier attempt.
-    pub(super) async fn for_database(
+    /// The started roles and the S3 listener; `None` after `stop`.
+    pub(super) async fn until_started(
         &self,
-        failed: Option<OpenError>,
         stop: &CancellationToken,
-    ) -> anyhow::Result<Option<(Metadata, TcpListener)>> {
+    ) -> anyhow::Result<Option<(Roles, TcpListener)>> {
         let mut interim = Interim {
             end: stop.child_token(),
             tasks: TaskTracker::new(),
             s3: None,
         };
         let leader_offline = CancellationToken::new();
-        let opened = tokio::select! {
-            () = stop.cancelled() => Ok(None),
-            opened = self.open(failed, &leader_offline) => opened.map(Some),
+        let started = tokio::select! {
+            started = self.start(&leader_offline, stop) => started,
             Err(error) = self.serve_meanwhile(&mut interim, &leader_offline) => Err(error),
         };
         interim.end.cancel();
-        let Ok(Some(metadata)) = opened else {
+        let Ok(Some(roles)) = started else {
             drop(interim.s3);
             interim.tasks.close();
             let _ = tokio::time::timeout(self.settings.stop_timeout, interim.tasks.wait()).await;
-            return opened.map(|_| None);
+            return started.map(|_| None);
         };
         let s3 = match interim.s3 {
             Some(s3) => s3,
             None => listen(self.settings.listen, "S3").await?,
         };
-        Ok(Some((metadata, s3)))
+        Ok(Some((roles, s3)))
     }
 
-    async fn open(
+    /// Begins again if the leader is lost halfway.
+    async fn start(
         &self,
-        mut failed: Option<OpenError>,
         leader_offline: &CancellationToken,
-    ) -> anyhow::Result<Metadata> {
+        stop: &CancellationToken,
+    ) -> anyhow::Result<Option<Roles>> {
+        loop {
+            let Some(opened) = stop.run_until_cancelled(self.open(leader_offline)).await else {
+                return Ok(None);
+            };
+            let mut metadata = opened?;
+            match self.join(&mut metadata, stop).await {
+                Err(error) if is_outage(&error) || metadata.healthy().is_err() => {
+                    tracing::warn!(
+                        "lost the metadata database while joining the cluster: {error:#}"
+                    );
+                    leader_offline.cancel();
+                    // Closing waits for connections, which may be silent.
+                    tokio::spawn(metadata.close());
+                    tokio::time::sleep(RETRY_AFTER).await;
+                }
+                joined => return joined.map(Some),
+            }
+        }
+    }
+
+    async fn join(
+        &self,
+        metadata: &mut Metadata,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<Roles> {
+        if let Some(has_used_drives) = self.has_used_drives {
+            report_used_drives(metadata, &self.settings.storage_node.node, has_used_drives).await?;
+        }
+        Roles::start(self.settings, self.joining, metadata, self.listeners, stop).await
+    }
+
+    async fn open(&self, leader_offline: &CancellationToken) -> anyhow::Result<Metadata> {
         let mut log = RepeatedWarning::default();
         tracing::info!("connecting to the metadata database");
         let metadata = loop {
-            if let Some(error) = &failed {
-                if is_leader_offline(error) {
-                    leader_offline.cancel();
-                }
-                let error = self.joining.explain(error);
-                log.warn(format!("waiting for the metadata database: {error}"));
-                tokio::time::sleep(RETRY_AFTER).await;
-            }
-            match self.joining.open().await {
+            let error = match self.joining.open().await {
                 Ok(metadata) => break metadata,
-                Err(error) if (self.may_pass)(&error) => failed = Some(error),
+                Err(error) if (self.may_pass)(&error) => error,
                 Err(error) => return Err(self.joining.explain(&error)),
+            };
+            if is_leader_offline(&error) {
+                leader_offline.cancel();
             }
+            let error = self.joining.explain(&error);
+            log.warn(format!("waiting for the metadata database: {error}"));
+            tokio::time::sleep(RETRY_AFTER).await;
         };
         if self.settings.wait_for_region {
-            wait_for_region(&metadata).await;
+            wait_for_region(&metadata, leader_offline).await;
         }
         Ok(metadata)
     }
@@ -104,6 +135,10 @@ impl Waiting<'_> {
         leader_offline: &CancellationToken,
     ) -> anyhow::Result<Infallible> {
         let since = Instant::now();
+        if self.has_used_drives.is_none() {
+            // In an ordinary start of `holdfast gateway`, a response of `/healthz` means that it serves.
+            leader_offline.cancelled().await;
+        }
         let mut front = self.report_wait(interim, since)?;
         leader_offline.cancelled().await;
         let Some(saved) = leader_position::read(&self.settings.data) else {
@@ -160,22 +195,56 @@ pub(super) fn is_leader_offline(error: &OpenError) -> bool {
     }
 }
 
+fn is_outage(error: &anyhow::Error) -> bool {
+    let kind = error.downcast_ref().map(MetadataError::kind);
+    matches!(
+        kind,
+        Some(ErrorKind::Unavailable | ErrorKind::OutcomeUnknown)
+    )
+}
+
+/// Used drives beside a database without nodes suggest that the database was lost.
+async fn report_used_drives(
+    metadata: &Metadata,
+    node: &str,
+    has_used_drives: bool,
+) -> Result<(), MetadataError> {
+    let is_empty = metadata.nodes().await.is_ok_and(|nodes| nodes.is_empty());
+    if is_empty && !has_used_drives {
+        metadata.forget_used_node(node).await?;
+    } else if is_empty {
+        metadata.note_used_node(node).await?;
+        tracing::error!(
+            "this machine's drives have been used, but the database has no storage nodes: check its URL. If the database \
+             was lost, rebuild it from the drives with `holdfast admin metadata recover-backup` and `metadata restore`"
+        );
+    }
+    Ok(())
+}
+
 /// The first process to join fixes the cluster's first region, so the machines of other regions wait.
-async fn wait_for_region(metadata: &Metadata) {
+async fn wait_for_region(metadata: &Metadata, leader_offline: &CancellationToken) {
     let (region, mut log) = (metadata.region(), RepeatedWarning::default());
     loop {
-        let added = metadata.regions().await.unwrap_or_default();
-        let first = Fixed::of(metadata).await.unwrap_or_default();
-        if added.iter().any(|it| it.name == *region) || first.is_some_and(|it| it.region == *region)
-        {
-            return;
-        }
-        log.warn(format!(
-            "waiting until the cluster has the region {region}: run `holdfast admin apply \
-             /etc/holdfast/cluster.toml --partial` in its first region"
-        ));
+        log.warn(match has_own_region(metadata).await {
+            Ok(true) => return,
+            Ok(false) => format!(
+                "waiting until the cluster has the region {region}: run `holdfast admin apply \
+                 /etc/holdfast/cluster.toml --partial` in its first region"
+            ),
+            Err(error) => {
+                leader_offline.cancel();
+                format!("waiting for the metadata database: {error:#}")
+            }
+        });
         tokio::time::sleep(RETRY_AFTER).await;
     }
+}
+
+async fn has_own_region(metadata: &Metadata) -> anyhow::Result<bool> {
+    let region = metadata.region();
+    let (added, first) = (metadata.regions().await?, Fixed::of(metadata).await?);
+    Ok(added.iter().any(|it| it.name == *region) || first.is_some_and(|it| it.region == *region))
 }
 
 /// Logs the same warning once a minute.

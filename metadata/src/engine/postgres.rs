@@ -194,10 +194,7 @@ impl PostgresEngine {
     ) -> Result<Self, OpenError> {
         let region = surroundings.region.clone();
         let mut engine = Self::new(config, hosts_of(config)?, mpsc::channel(1).0, surroundings);
-        engine
-            .shared
-            .seen
-            .unusable(NO_LEADER_YET, Some(NO_LEADER_YET.to_owned()));
+        engine.shared.seen.refuse_all(NO_LEADER_YET);
         engine.start_local_reads(&region, Some(saved));
         Ok(engine)
     }

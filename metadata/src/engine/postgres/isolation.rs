@@ -15,7 +15,8 @@ use tokio::time::{sleep, timeout};
 use super::hosts::{Hosts, PATIENCE};
 use super::leader::Seen;
 
-pub(super) const CUT_OFF: &str = "PostgreSQL's leader and most of its other servers can't be reached: this region seems to be cut off";
+pub(super) const CUT_OFF: &str =
+    "most PostgreSQL servers can't be reached: this region seems to be cut off";
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 

@@ -681,6 +681,12 @@ impl Seen {
         });
     }
 
+    /// The same for a handle that never looks for a leader, which is no error.
+    pub(super) fn refuse_all(&self, shown: &str) {
+        let absence = (Absence::Unusable(shown.to_owned()), Instant::now());
+        self.view.send_modify(|view| view.absence = Some(absence));
+    }
+
     /// Replaces the warnings, logs those that are new, and sets the pool's share.
     pub(super) fn warn(&self, checked: Checked) {
         let warnings = checked.warnings;

@@ -124,7 +124,27 @@ fn a_cut_off_region_refuses_at_once_and_serves_local_reads_after_a_restart() {
     fs::write(&position, saved).unwrap();
     gateway.restart();
     server.wait_until("it serves local reads", DEADLINE, is_local);
-    leader.heal();
+
+    // A join that fails halfway is repeated, and local reads continue meanwhile.
+    let lock = "BEGIN; LOCK processes IN SHARE MODE; SELECT pg_sleep(200)";
+    let locker = format!("FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query = '{lock}'");
+    thread::scope(|scope| {
+        scope.spawn(|| pair.ask("postgres", lock));
+        server.wait_until("it is locked", DEADLINE, |_| {
+            pair.sql("postgres", &format!("SELECT COUNT(*) {locker}"))
+                .trim()
+                == "1"
+        });
+        leader.heal();
+        server.wait_until("the join has failed", 2 * DEADLINE, |it| {
+            assert_served(&west, &get("k", "local"), "local", b"old");
+            it.log().contains("while joining the cluster")
+        });
+        pair.sql(
+            "postgres",
+            &format!("SELECT pg_terminate_backend(pid) {locker}"),
+        );
+    });
     server.wait_until("it has joined", 2 * DEADLINE, |_| {
         let write = Call::object("PUT", BUCKET, "k").body(b"new");
         west.try_send(&write).is_ok_and(|it| it.status == 200)
