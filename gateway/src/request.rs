@@ -16,7 +16,7 @@ use holdfast_s3::own_headers::CommitWish;
 use crate::access::{Facts, action_of};
 use crate::audit::Trail;
 use crate::rate::Meters;
-use crate::s3::pipeline::Arrival;
+use crate::s3::pipeline::{Arrival, OtherWrite};
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -45,6 +45,7 @@ pub struct Request {
     pub(crate) is_internal: bool,
     /// Set for a PutObject of unknown length.
     pub(crate) arrival: Option<Arrival>,
+    pub(crate) other_write: Option<OtherWrite>,
 }
 
 impl Request {
@@ -66,6 +67,7 @@ impl Request {
             meters: Meters::default(),
             is_internal: true,
             arrival: None,
+            other_write: None,
         }
     }
 

@@ -26,6 +26,7 @@ use super::Handler;
 use super::error::{Target, corrupt, provoked};
 use super::handler::WriteMode;
 use super::{convert, kms};
+use crate::s3::pipeline::Arrival;
 
 /// How often parts that were replaced between the lookup and the command are looked up again.
 const ATTEMPTS: u32 = 3;
@@ -221,7 +222,11 @@ impl Handler {
             origin: self.origin.clone(),
         };
         match &self.mode {
-            WriteMode::Direct => self.metadata.complete_upload(command).await,
+            WriteMode::Direct => {
+                let place = self.among_streams(&command.bucket, &command.key);
+                Arrival::overtake(place, self.metadata.complete_upload(command), Result::is_ok)
+                    .await
+            }
             WriteMode::Staged(group) => self.metadata.stage_complete(*group, command).await,
             WriteMode::Foreign(foreign) => {
                 let write = ForeignWrite::Complete(command);

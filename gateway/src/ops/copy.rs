@@ -32,6 +32,7 @@ use super::error::{Target, provoked};
 use super::version::Found;
 use super::whole::whole;
 use crate::access;
+use crate::s3::pipeline::Arrival;
 
 /// How often a source that went away between the lookup and the command is looked up again.
 const ATTEMPTS: u32 = 3;
@@ -196,7 +197,10 @@ impl Handler {
         };
         match self.mode.group() {
             Some(group) => self.metadata.stage_copy(group, command).await,
-            None => self.metadata.copy_object(command).await,
+            None => {
+                let place = self.among_streams(&command.bucket, &command.key);
+                Arrival::overtake(place, self.metadata.copy_object(command), Result::is_ok).await
+            }
         }
     }
 

@@ -21,6 +21,7 @@ use super::convert;
 use super::error::Target;
 use super::handler::WriteMode;
 use crate::access::{self, Object};
+use crate::s3::pipeline::Arrival;
 
 /// Deletes of one request that are under way at once: enough to fill a group commit, few enough
 /// that one request leaves room in the queue for others.
@@ -113,7 +114,16 @@ impl Handler {
                 ));
             }
             WriteMode::Staged(group) => self.metadata.stage_delete(*group, command).await,
-            WriteMode::Direct => self.metadata.delete_object(command).await,
+            WriteMode::Direct => {
+                let place = self
+                    .among_streams(&command.bucket, &command.key)
+                    .filter(|_| object.version_id.is_none());
+                let has_effect = |deleted: &Result<_, _>| match deleted {
+                    Err(MetadataError::NoSuchKey) => !object.condition.needs_object(),
+                    other => other.is_ok(),
+                };
+                Arrival::overtake(place, self.metadata.delete_object(command), has_effect).await
+            }
         };
         match deleted {
             Ok(outcome) => Ok(DeleteObjectOutput {

@@ -19,6 +19,7 @@ use super::error::Target;
 use super::handler::WriteMode;
 use super::{Handler, convert};
 use crate::access;
+use crate::s3::pipeline::Arrival;
 
 impl Handler {
     pub(super) async fn create_group(
@@ -86,7 +87,10 @@ impl Handler {
     /// Publishes an object, or stages it if the request names a group.
     pub(super) async fn put_or_stage(&self, put: PutObject) -> Result<Published, MetadataError> {
         match &self.mode {
-            WriteMode::Direct => self.metadata.put_object(put).await,
+            WriteMode::Direct => {
+                let place = self.among_streams(&put.bucket, &put.key);
+                Arrival::overtake(place, self.metadata.put_object(put), Result::is_ok).await
+            }
             WriteMode::Staged(group) => self.metadata.stage_put(*group, put).await,
             WriteMode::Foreign(foreign) => {
                 let write = ForeignWrite::Put(Box::new(put));

@@ -18,6 +18,7 @@ use super::error::Target;
 use super::version::{Found, LOOKUPS, kept_changing};
 use super::{Handler, convert};
 use crate::access::{self, Object};
+use crate::s3::pipeline::Arrival;
 
 impl Handler {
     pub(super) async fn rename_object(&self, input: RenameObjectInput) -> Result<(), S3Error> {
@@ -34,7 +35,9 @@ impl Handler {
                 }
                 (Err(refusal), None) => return Err(refusal),
             };
-            match self.metadata.rename_object(rename).await {
+            let place = self.among_streams(&rename.bucket, &rename.key);
+            match Arrival::overtake(place, self.metadata.rename_object(rename), Result::is_ok).await
+            {
                 Err(MetadataError::SourceChanged) => {}
                 done => return done.map_err(|error| target.error(error)),
             }

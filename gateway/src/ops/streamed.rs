@@ -93,6 +93,11 @@ impl PartReader {
 }
 
 impl Handler {
+    /// The argument of [`Arrival::overtake`], for each commit that replaces or deletes a key's current version.
+    pub(super) fn among_streams(&self, bucket: &str, key: &[u8]) -> Option<Arrival> {
+        self.request.other_write.as_ref()?.at(bucket, key)
+    }
+
     #[boxed]
     pub(super) async fn put_streamed(
         &self,

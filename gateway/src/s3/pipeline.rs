@@ -54,7 +54,7 @@ use crate::s3::service::S3Service;
 
 pub use self::minio::HealthProbe;
 pub use self::read_modes::LocalStore;
-pub(crate) use self::streamed::Arrival;
+pub(crate) use self::streamed::{Arrival, OtherWrite};
 
 /// The one body type inside the pipeline. With a type parameter, each kind of body would compile all of it again.
 pub type InternalBody = UnsyncBoxBody<Bytes, BodyError>;
@@ -415,11 +415,15 @@ impl std::fmt::Debug for Pipeline {
 impl HttpService for Pipeline {
     type Body = ResponseBody;
 
+    fn queues_write(&self, head: &Parts) -> bool {
+        self.streamed_key(head).is_some()
+    }
+
     async fn call(&self, request: Request<RequestBody>) -> Response<ResponseBody> {
         let (head, body) = request.into_parts();
         let (arrival, request) = (self.arrival_of(&head), Request::from_parts(head, body));
         match arrival {
-            Some(arrival) => Box::pin(self.serve_detached(request, arrival)).await,
+            Some(it) => Box::pin(self.serve_detached(request, it)).await,
             None => self.serve(request).await,
         }
     }

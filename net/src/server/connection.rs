@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
 use http::header::{CONNECTION, DATE, EXPECT, HeaderValue};
+use http::request::Parts;
 use http::{Method, Request, Response, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
@@ -65,11 +66,12 @@ impl<S: HttpService> Shared<S> {
         self.limits.is_draining.load(Ordering::Relaxed)
     }
 
-    fn admit(&self, method: &Method, client: Option<ClientKey>) -> Result<Place, AbortReason> {
+    fn admit(&self, head: &Parts, client: Option<ClientKey>) -> Result<Place, AbortReason> {
         let request = self.requests.enter(client);
         let request = request.ok_or(AbortReason::TooManyRequests)?;
-        let write = match *method {
+        let write = match head.method {
             Method::GET | Method::HEAD => None,
+            _ if self.service.queues_write(head) => None,
             _ => Some(
                 self.writes
                     .enter(client)
@@ -325,7 +327,7 @@ async fn answer<S: HttpService>(
     let (body, state) = RequestBody::new(incoming, &shared.limits);
     exchange.has_body(Arc::clone(&state));
     let place = match has_place {
-        true => shared.admit(&head.method, shared.transport.sharer(client.address)),
+        true => shared.admit(&head, shared.transport.sharer(client.address)),
         false => Err(AbortReason::TooManyConnections),
     };
     let checked = head::check(&mut head)

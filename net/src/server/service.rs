@@ -6,6 +6,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
 use tokio::time::Instant;
@@ -104,6 +105,11 @@ pub trait HttpService: Send + Sync + 'static {
 
     /// Whether requests carry a [`super::Splicer`] where the connection allows it.
     const SPLICES: bool = false;
+
+    /// Whether the service queues this write itself, so that it is not refused at the limit of writes.
+    fn queues_write(&self, _head: &Parts) -> bool {
+        false
+    }
 
     /// Answers one request. The future is dropped when the client has gone.
     fn call(

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::support::client::{Call, Client};
+use crate::support::digest::md5_base64;
 use crate::support::http::{self, Response};
 use crate::support::random::Random;
 use crate::support::server::Server;
@@ -108,6 +109,48 @@ fn a_bucket_stores_complete_streams_and_nothing_of_cut_ones() {
         (b"later".to_vec(), 0)
     );
 
+    let batch = b"<Delete><Object><Key>k</Key></Object></Delete>";
+    for (status, later) in [
+        (200, Call::object("PUT", BUCKET, "k")),
+        (
+            200,
+            Call::new("POST", "/live")
+                .flag("delete")
+                .body(batch)
+                .header("content-md5", &md5_base64(batch)),
+        ),
+        (204, Call::object("DELETE", BUCKET, "k")),
+    ] {
+        let earlier = Upload::begin(&client, "k", "").send(&film);
+        server.wait_until("it has begun", DEADLINE, |_| open_uploads(&client) == 1);
+        client.expect(status, &later);
+        assert_eq!(earlier.end().response().code(), "OperationAborted");
+    }
+    assert_eq!(client.get(BUCKET, "k").status, 404);
+
     server.admin_does(&["bucket", "streamed-uploads", BUCKET, "off"]);
     assert_eq!(Upload::begin(&client, "k", "").end().response().status, 411);
+}
+
+#[test]
+fn a_burst_of_streams_waits_and_the_last_playlist_stays() {
+    let mut server = Server::start("streamed-burst");
+    let client = server.client();
+    client.create_bucket(BUCKET);
+    server.admin_does(&["bucket", "streamed-uploads", BUCKET, "on"]);
+    let key = |number: usize| format!("segment-{number}");
+    let open: Vec<_> = (0..300)
+        .map(|number| Upload::begin(&client, &key(number), "").send(b"segment"))
+        .collect();
+    for number in 0..50 {
+        drop(Upload::begin(&client, "playlist", "").send(&[number]).end());
+    }
+    for upload in open {
+        drop(upload.end());
+    }
+    server.wait_until("all are stored", DEADLINE, |_| {
+        client.get(BUCKET, "playlist").body == [49]
+            && (0..300).all(|number| client.get(BUCKET, &key(number)).body == b"segment")
+    });
+    assert_eq!(client.get(BUCKET, "playlist").body, [49]);
 }

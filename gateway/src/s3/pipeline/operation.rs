@@ -267,6 +267,7 @@ impl Pipeline {
             meters: Meters::default(),
             is_internal: false,
             arrival: arrival_of(head, kind).cloned(),
+            other_write: self.other_write(head),
         }
     }
 

@@ -1,23 +1,25 @@
 //! Runs a PutObject of unknown length in a task of its own, so that it is stored although its client has left.
 //!
 //! Encoders such as ffmpeg close the connection after the last chunk, and send the next version of a playlist at once. So
-//! each such upload is stored only if no upload of its key that began later has been.
+//! each such upload is stored only if no write of its key that began later has been.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use holdfast_net::server::{AcceptedAt, RequestBody};
+use holdfast_net::server::{
+    AbortReason, AcceptedAt, HttpService as _, Refusal, RequestBody, RequestId,
+};
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::op::OperationKind;
 use holdfast_s3::response::ResponseBody;
 use holdfast_s3::route::Route;
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::request::Parts;
-use http::{Method, Request, Response, Version};
+use http::{Method, Request, Response, StatusCode, Version};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::sync::{RwLock, Semaphore, oneshot};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument as _;
 
 use super::Pipeline;
@@ -25,10 +27,31 @@ use super::Pipeline;
 /// A request that follows the accept of its connection within this time began with it.
 const MAX_REORDERING: Duration = Duration::from_secs(5);
 
+/// Uploads that run at once. The others wait with their connections, because an encoder would not notice a refusal.
+const MAX_RUNNING: usize = 256;
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The keys that have such uploads in progress.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Arrivals {
     keys: Mutex<HashMap<String, Weak<KeyOrder>>>,
+    running: Semaphore,
+}
+
+impl Default for Arrivals {
+    fn default() -> Self {
+        Self {
+            keys: Mutex::default(),
+            running: Semaphore::new(MAX_RUNNING),
+        }
+    }
+}
+
+/// Any other write that began while streamed uploads were in progress.
+#[derive(Debug, Clone)]
+pub(crate) struct OtherWrite {
+    began: Instant,
+    arrivals: Arc<Arrivals>,
 }
 
 /// An upload's place among those of its key.
@@ -40,15 +63,19 @@ pub(crate) struct Arrival {
 
 #[derive(Debug)]
 struct KeyOrder {
-    /// When the last upload that may have been stored began.
-    last_stored: tokio::sync::Mutex<Option<Instant>>,
+    /// Exclusive for a streamed upload, and shared by other writes.
+    storing: RwLock<()>,
+    /// When the last write that may have been stored began.
+    last_stored: Mutex<Option<Instant>>,
+    /// An upload that arrives after a response began after it, however old its connection is.
+    last_answered: Mutex<Option<Instant>>,
     key: String,
     arrivals: Arc<Arrivals>,
 }
 
 impl Pipeline {
-    /// `None` for every other request. Only over HTTP/1.1: hyper reports a cancelled HTTP/2 stream as a body's end.
-    pub(super) fn arrival_of(&self, head: &Parts) -> Option<Arrival> {
+    /// The key of a streamed upload. Only over HTTP/1.1: hyper reports a cancelled HTTP/2 stream as a body's end.
+    pub(super) fn streamed_key(&self, head: &Parts) -> Option<String> {
         let has = |name: &str| head.headers.contains_key(name);
         if head.method != Method::PUT
             || head.version != Version::HTTP_11
@@ -59,12 +86,23 @@ impl Pipeline {
             return None;
         }
         let route = Route::of(head, &self.addressing).ok()?;
-        let (bucket, key) = (
-            route.target.bucket()?.as_str(),
-            route.target.key()?.as_str(),
-        );
-        let (key, accepted) = (format!("{bucket}/{key}"), head.extensions.get().copied());
-        (route.kind == OperationKind::PutObject).then(|| self.arrivals.arrive(key, accepted))
+        let (bucket, key) = (route.target.bucket()?, route.target.key()?);
+        (route.kind == OperationKind::PutObject).then(|| name(bucket.as_str(), key.as_bytes()))
+    }
+
+    pub(super) fn arrival_of(&self, head: &Parts) -> Option<Arrival> {
+        let key = self.streamed_key(head)?;
+        Some(self.arrivals.arrive(key, head.extensions.get().copied()))
+    }
+
+    pub(super) fn other_write(&self, head: &Parts) -> Option<OtherWrite> {
+        let is_unaffected = head.method.is_safe()
+            || head.extensions.get::<Arrival>().is_some()
+            || self.arrivals.keys.lock().is_empty();
+        (!is_unaffected).then(|| OtherWrite {
+            began: Instant::now(),
+            arrivals: Arc::clone(&self.arrivals),
+        })
     }
 
     pub(super) async fn serve_detached(
@@ -75,21 +113,50 @@ impl Pipeline {
         request.extensions_mut().insert(arrival.clone());
         let (pipeline, (respond, response)) = (self.clone(), oneshot::channel());
         let serving = async move {
-            let sent = respond.send(pipeline.serve(request).await);
-            if let Err(status) = sent.map_err(|unsent| unsent.status().as_u16()) {
-                tracing::info!(
-                    status,
-                    "a streamed upload ended after its client had disconnected"
-                );
-                // An earlier upload of this client may not have been read yet.
-                sleep(MAX_REORDERING).await;
-                drop(arrival);
-            }
+            let sent = respond.send(pipeline.serve_in_turn(request).await);
+            let Err(status) = sent.map_err(|unsent| unsent.status()) else {
+                return arrival.order.mark_answered();
+            };
+            log_without_client(status);
+            // An earlier upload of this client may not have been read yet.
+            sleep(MAX_REORDERING).await;
+            drop(arrival);
         };
         tokio::spawn(serving.in_current_span());
         response
             .await
             .expect("a request ends with a response or a panic")
+    }
+
+    async fn serve_in_turn(&self, request: Request<RequestBody>) -> Response<ResponseBody> {
+        if let Ok(Ok(_turn)) = timeout(QUEUE_TIMEOUT, self.arrivals.running.acquire()).await {
+            return self.serve(request).await;
+        }
+        tracing::warn!("refused a streamed upload: too many are waiting");
+        let id = request.extensions().get().copied();
+        let mut response = self.refuse(Refusal::TooMany, id.unwrap_or_else(RequestId::generate));
+        response.extensions_mut().insert(AbortReason::TooManyWrites);
+        response
+    }
+}
+
+fn name(bucket: &str, key: &[u8]) -> String {
+    format!("{bucket}/{}", String::from_utf8_lossy(key))
+}
+
+fn log_without_client(status: StatusCode) {
+    // A conflict means that the key has a later version.
+    let is_lost = !status.is_success() && status != StatusCode::CONFLICT;
+    let status = status.as_u16();
+    match is_lost {
+        true => tracing::warn!(
+            status,
+            "a streamed upload failed after its client had disconnected"
+        ),
+        false => tracing::info!(
+            status,
+            "a streamed upload ended after its client had disconnected"
+        ),
     }
 }
 
@@ -98,7 +165,9 @@ impl Arrivals {
         let mut keys = self.keys.lock();
         let order = keys.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let order = Arc::new(KeyOrder {
-                last_stored: tokio::sync::Mutex::default(),
+                storing: RwLock::default(),
+                last_stored: Mutex::default(),
+                last_answered: Mutex::default(),
                 key: key.clone(),
                 arrivals: Arc::clone(self),
             });
@@ -106,7 +175,9 @@ impl Arrivals {
             order
         });
         let began = match accepted {
-            Some(AcceptedAt(at)) if at.elapsed() < MAX_REORDERING => at,
+            Some(AcceptedAt(at)) if at.elapsed() < MAX_REORDERING => {
+                at.max(order.last_answered.lock().unwrap_or(at))
+            }
             _ => Instant::now(),
         };
         Arrival { began, order }
@@ -114,17 +185,18 @@ impl Arrivals {
 }
 
 impl Arrival {
-    /// Runs `store` while no other upload of the key is being stored.
+    /// Runs `store` while no other write of the key is being stored.
     ///
     /// # Errors
-    /// `OperationAborted` if a later upload has been stored; those of `store`.
+    /// `OperationAborted` if a later write has been stored; those of `store`.
     pub(crate) async fn store_in_order<T>(
         &self,
         store: impl Future<Output = Result<T, S3Error>>,
     ) -> Result<T, S3Error> {
-        let mut last_stored = self.order.last_stored.lock().await;
-        if *last_stored > Some(self.began) {
-            let message = "A streamed upload of this key that began later has been stored, so this one was not.";
+        let _exclusive = self.order.storing.write().await;
+        if *self.order.last_stored.lock() > Some(self.began) {
+            let message =
+                "A write of this key that began later has been stored, so this upload was not.";
             return Err(S3Error::message(ErrorCode::OperationAborted, message));
         }
         let stored = store.await;
@@ -132,9 +204,52 @@ impl Arrival {
             .as_ref()
             .is_err_and(|it| it.status().is_client_error())
         {
-            *last_stored = Some(self.began);
+            self.mark_stored();
         }
         stored
+    }
+
+    /// Runs the commit of another write. If that `has_effect`, no earlier upload of the key is stored afterwards.
+    pub(crate) async fn overtake<T>(
+        arrival: Option<Self>,
+        commit: impl Future<Output = T>,
+        has_effect: impl FnOnce(&T) -> bool,
+    ) -> T {
+        let _shared = match &arrival {
+            Some(arrival) => Some(arrival.order.storing.read().await),
+            None => None,
+        };
+        let outcome = commit.await;
+        if let Some(arrival) = arrival.as_ref().filter(|_| has_effect(&outcome)) {
+            arrival.mark_stored();
+            arrival.order.mark_answered();
+        }
+        outcome
+    }
+
+    fn mark_stored(&self) {
+        let mut last_stored = self.order.last_stored.lock();
+        *last_stored = (*last_stored).max(Some(self.began));
+    }
+}
+
+impl OtherWrite {
+    /// Its place among the uploads of a key, if there are any.
+    pub(crate) fn at(&self, bucket: &str, key: &[u8]) -> Option<Arrival> {
+        let order = self
+            .arrivals
+            .keys
+            .lock()
+            .get(&name(bucket, key))?
+            .upgrade()?;
+        let began = self.began;
+        Some(Arrival { began, order })
+    }
+}
+
+impl KeyOrder {
+    fn mark_answered(&self) {
+        *self.last_answered.lock() = Some(Instant::now());
     }
 }
 
@@ -168,7 +283,8 @@ mod tests {
             accepted.push(AcceptedAt(Instant::now()));
             sleep(Duration::from_millis(1)).await;
         }
-        let arrive = |key: &str, number: usize| arrivals.arrive(key.to_owned(), Some(accepted[number]));
+        let arrive =
+            |key: &str, number: usize| arrivals.arrive(key.to_owned(), Some(accepted[number]));
         let [refused, third, first, second] = [3, 2, 0, 1].map(|it| arrive("b/k", it));
         let other = arrive("b/other", 0);
         store(&refused, Some(ErrorCode::PreconditionFailed)).await;
@@ -179,6 +295,8 @@ mod tests {
             Some(ErrorCode::OperationAborted)
         );
         assert_eq!(store(&other, None).await, None);
+        third.order.mark_answered();
+        assert_eq!(store(&arrive("b/k", 0), None).await, None);
         sleep(MAX_REORDERING).await;
         let after_idling = arrive("b/k", 0);
         assert_eq!(store(&after_idling, None).await, None);
