@@ -39,6 +39,6 @@ pub use proxies::{NamedBy, Network, Networks, Proxies};
 pub use request_body::{BodyError, RequestBody};
 pub use service::{AcceptedAt, HttpService, Outcome, Refusal, RequestId, Routine};
 pub use splice::{Pipe, Splicer};
-pub(crate) use tls::read_pair;
 pub use tls::{Reloaded, Replacement, Tls, TlsError, TlsFiles, TlsPair};
+pub(crate) use tls::{provider, read_pair};
 pub use transport::{Scheme, TlsVersion, Transport};

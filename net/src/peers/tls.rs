@@ -13,14 +13,14 @@ use http::request::Parts;
 use parking_lot::{Mutex, RwLock};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{
-    CertificateError, CipherSuite, ClientConfig, DigitallySignedStruct, DistinguishedName, Error,
-    OtherError, ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError,
+    ServerConfig, SignatureScheme,
 };
 use tokio_rustls::TlsConnector;
 use tracing::info;
@@ -30,7 +30,7 @@ use super::certificate::PeerCertificate;
 use super::credentials::{Credentials, Expiry};
 use super::refusals::Cause;
 use super::{Peer, PeerError, PeerFiles, PeerRole};
-use crate::server::Tls;
+use crate::server::{Tls, provider};
 use crate::wire::{TlsError, Wire, server_name};
 
 /// The TLS server name at which an admin listener presents its peer certificate instead of the HTTPS certificate.
@@ -65,11 +65,7 @@ impl ShownCertificates {
 
 impl TlsProof {
     pub(super) fn load(files: &PeerFiles, me: Peer) -> Result<Self, PeerError> {
-        let mut provider = ring::default_provider();
-        // Every byte of an object passes through it, and AES-128 has 10 rounds where AES-256 has 14.
-        let suites = &mut provider.cipher_suites;
-        suites.sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
-        let provider = Arc::new(provider);
+        let provider = Arc::new(provider());
         let credentials = Credentials::read(files, &me, &provider)?;
         Ok(Self {
             me,

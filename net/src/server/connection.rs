@@ -347,9 +347,11 @@ async fn answer<S: HttpService>(
             if let Some(version) = activity.tls_version.get() {
                 head.extensions.insert(*version);
             }
-            let is_plain = version == Version::HTTP_11 && shared.transport.tls.is_none();
-            if S::SPLICES && is_plain && head.method == Method::GET {
-                head.extensions.insert(Splicer(Arc::clone(activity)));
+            if S::SPLICES && version == Version::HTTP_11 && head.method == Method::GET {
+                head.extensions.insert(Splicer {
+                    activity: Arc::clone(activity),
+                    is_encrypted: shared.transport.tls.is_some(),
+                });
             }
             call(&*shared.service, Request::from_parts(head, body), id).await
         }

@@ -12,6 +12,7 @@ mod slow_readers;
 mod stopping;
 mod tls;
 
+use std::io::Write as _;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -27,8 +28,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::{
-    AbortReason, BodyError, HttpService, Limits, Outcome, Refusal, RequestBody, RequestId, Scheme,
-    Stopped, Transport, serve,
+    AbortReason, BodyError, HttpService, Limits, Outcome, Pipe, Refusal, RequestBody, RequestId,
+    Scheme, Splicer, Stopped, Transport, serve,
 };
 
 /// Answers by path: `/echo` gives the body back, `/early` does not read it, `/wait` answers when
@@ -71,8 +72,20 @@ fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<Full<Bytes>> {
         .unwrap()
 }
 
+const SPLICED_BYTES: usize = 1_000_000;
+
+fn spliced_text() -> String {
+    let numbers = (0..SPLICED_BYTES / 8).map(|it| format!("{it:8}"));
+    numbers.collect()
+}
+
 impl HttpService for TestService {
     type Body = Full<Bytes>;
+    const SPLICES: bool = true;
+
+    fn queues_write(&self, head: &http::request::Parts) -> bool {
+        head.uri.path() == "/queued"
+    }
 
     async fn call(&self, request: Request<RequestBody>) -> Response<Full<Bytes>> {
         let (head, body) = request.into_parts();
@@ -100,6 +113,12 @@ impl HttpService for TestService {
                 text(StatusCode::OK, "waited")
             }
             "/big" => text(StatusCode::OK, vec![b'b'; 64 << 20]),
+            "/spliced" => {
+                let (pipe, mut writer) = Pipe::open(SPLICED_BYTES).unwrap();
+                writer.write_all(spliced_text().as_bytes()).unwrap();
+                let splicer = head.extensions.get::<Splicer>().unwrap();
+                text(StatusCode::OK, splicer.placeholder(pipe))
+            }
             "/client" => text(StatusCode::OK, client.to_string()),
             "/scheme" => text(StatusCode::OK, scheme.as_str()),
             "/panic" => panic!("a test wants it"),

@@ -21,7 +21,7 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{InconsistentKeys, ServerConfig};
+use rustls::{CipherSuite, InconsistentKeys, ServerConfig};
 use sha2::{Digest, Sha256};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_rustls::server::TlsStream;
@@ -100,7 +100,7 @@ impl Tls {
     /// # Errors
     /// If it can't be read or does not fit together.
     pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(provider());
         let contents = Contents::read(&files)?;
         let (digest, pair) = (contents.digest(), TlsPair::new(&contents, &files)?);
         let kept = Arc::new(Kept {
@@ -113,6 +113,8 @@ impl Tls {
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(Arc::<Kept>::clone(&kept));
+        // OpenSSL's clients put AES-256 first.
+        config.ignore_client_order = has_aes_instructions();
         config.alpn_protocols = ALPN.iter().map(|name| name.to_vec()).collect();
         Ok(Self {
             config: Arc::new(config),
@@ -274,6 +276,28 @@ impl fmt::Debug for Kept {
             .field("files", &self.files)
             .finish_non_exhaustive()
     }
+}
+
+/// Prefers AES-128, as S3 does: every byte passes through the cipher, and it has 10 rounds where AES-256 has 14.
+pub(crate) fn provider() -> CryptoProvider {
+    const PREFERRED: [CipherSuite; 3] = [
+        CipherSuite::TLS13_AES_128_GCM_SHA256,
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+        CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+    ];
+    let mut provider = ring::default_provider();
+    let suites = &mut provider.cipher_suites;
+    suites.sort_by_key(|it| !PREFERRED.contains(&it.suite()));
+    provider
+}
+
+pub(super) fn has_aes_instructions() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return std::arch::is_x86_feature_detected!("aes");
+    #[cfg(target_arch = "aarch64")]
+    return std::arch::is_aarch64_feature_detected!("aes");
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    false
 }
 
 pub(crate) fn read_pair(

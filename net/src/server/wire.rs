@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
 use super::activity::Activity;
@@ -18,6 +18,8 @@ use crate::peers::ShownCertificates;
 pub(super) struct Wire {
     stream: Stream,
     activity: Arc<Activity>,
+    /// It followed the bytes of the last read.
+    read_error: Option<io::Error>,
 }
 
 #[derive(Debug)]
@@ -31,6 +33,7 @@ impl Wire {
         Self {
             stream: Stream::Plain(socket),
             activity,
+            read_error: None,
         }
     }
 
@@ -38,6 +41,7 @@ impl Wire {
         Self {
             stream: Stream::Tls(Box::new(stream)),
             activity,
+            read_error: None,
         }
     }
 }
@@ -67,13 +71,46 @@ impl AsyncRead for Wire {
             return Poll::Ready(Err(error));
         }
         let before = buf.filled().len();
-        ready!(match &mut self.stream {
+        let this = &mut *self;
+        ready!(match &mut this.stream {
             Stream::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
-            Stream::Tls(tls) => Pin::new(tls).poll_read(cx, buf),
+            Stream::Tls(tls) => poll_read_some(tls, &mut this.read_error, cx, buf),
         })?;
         self.activity.received(&buf.filled()[before..]);
         Poll::Ready(Ok(()))
     }
+}
+
+/// hyper's buffer grows with the reads, and a larger one leaves the processor's cache. Below TLS that saves no system call.
+const TLS_READ_BYTES: usize = 64 << 10;
+
+/// Reads about [`TLS_READ_BYTES`] at most.
+fn poll_read_some(
+    tls: &mut (impl AsyncBufRead + Unpin),
+    later_error: &mut Option<io::Error>,
+    cx: &mut Context<'_>,
+    buf: &mut ReadBuf<'_>,
+) -> Poll<io::Result<()>> {
+    if let Some(error) = later_error.take() {
+        return Poll::Ready(Err(error));
+    }
+    let mut read = 0;
+    while read < TLS_READ_BYTES && buf.remaining() > 0 {
+        let record = match Pin::new(&mut *tls).poll_fill_buf(cx) {
+            Poll::Ready(Ok(record)) if !record.is_empty() => record,
+            other if read == 0 => return other.map_ok(drop),
+            Poll::Ready(Err(error)) => {
+                *later_error = Some(error);
+                break;
+            }
+            _ => break,
+        };
+        let len = record.len().min(buf.remaining());
+        buf.put_slice(&record[..len]);
+        Pin::new(&mut *tls).consume(len);
+        read += len;
+    }
+    Poll::Ready(Ok(()))
 }
 
 impl AsyncWrite for Wire {
@@ -93,9 +130,14 @@ impl AsyncWrite for Wire {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.stream {
+        let this = &mut *self;
+        match &mut this.stream {
             Stream::Plain(socket) => Pin::new(socket).poll_write_vectored(cx, bufs),
-            Stream::Tls(tls) => Pin::new(tls).poll_write_vectored(cx, bufs),
+            Stream::Tls(tls) => {
+                let write =
+                    |parts: &[io::IoSlice<'_>]| Pin::new(tls).poll_write_vectored(cx, parts);
+                this.activity.pipes.poll_write_with(bufs, write)
+            }
         }
     }
 

@@ -107,6 +107,8 @@ async fn writes_have_a_limit_of_their_own_and_a_stop_cuts_off_the_rest() {
     let mut refused = send(&server, "DELETE /x HTTP/1.1\r\nHost: h\r\n\r\n").await;
     assert_eq!(refused.response().await.0, 503);
     assert_eq!(server.take_aborts(1).await, [AbortReason::TooManyWrites]);
+    let queued = "PUT /queued HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
+    assert!(server.exchange(queued).await.starts_with("HTTP/1.1 200"));
     let _read = waiting(&server, "GET").await;
     assert_eq!(send(&server, BIG).await.response().await.0, 503);
     assert_eq!(server.take_aborts(1).await, [AbortReason::TooManyRequests]);

@@ -18,7 +18,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::super::{Reloaded, Tls, TlsError, TlsFiles, Transport};
-use super::{Limits, Server, WAIT};
+use super::{Limits, Server, WAIT, spliced_text};
 
 /// A folder with a certificate and its key.
 pub(super) struct Pair {
@@ -134,6 +134,43 @@ async fn the_whole_of_a_large_answer_arrives_and_then_the_end() {
     let answer = ask(&mut client, "/big").await;
     let (_, body) = answer.split_once("\r\n\r\n").unwrap();
     assert_eq!(body.len(), 64 << 20);
+}
+
+#[tokio::test]
+async fn pipes_are_encrypted_in_order_while_the_socket_is_full() {
+    let (pair, cert) = Pair::new();
+    let (server, _) = server(pair.files(), Limits::default()).await;
+    let mut client = connect(&server, &cert, &[b"http/1.1"]).await.unwrap();
+    let requests = "GET /spliced HTTP/1.1\r\nHost: h\r\n\r\n".repeat(7);
+    client.write_all(requests.as_bytes()).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    let answers = ask(&mut client, "/scheme").await;
+    assert_eq!(
+        answers
+            .matches(&format!("\r\n\r\n{}HTTP", spliced_text()))
+            .count(),
+        7
+    );
+    assert!(answers.ends_with("https"));
+}
+
+#[tokio::test]
+async fn a_client_that_prefers_aes_256_gets_aes_128() {
+    let (pair, cert) = Pair::new();
+    let (server, _) = server(pair.files(), Limits::default()).await;
+    let client = connect(&server, &cert, &[]).await.unwrap();
+    let suite = client
+        .get_ref()
+        .1
+        .negotiated_cipher_suite()
+        .unwrap()
+        .suite();
+    let is_short = suite == rustls::CipherSuite::TLS13_AES_128_GCM_SHA256;
+    assert_eq!(
+        is_short,
+        super::super::tls::has_aes_instructions(),
+        "{suite:?}"
+    );
 }
 
 #[tokio::test]

@@ -126,7 +126,7 @@ async fn splice(
         let splicer = head.extensions.get::<Splicer>()?;
         let len = store
             .splice_len(header, first, count)
-            .filter(|len| *len >= MIN_SPLICED_BYTES)?;
+            .filter(|len| *len >= splicer.min_bytes())?;
         let pipes = (0..len).step_by(Pipe::MAX_BYTES).map(|start| {
             let len = Pipe::MAX_BYTES.min(len - start);
             Pipe::open(len).map(|(pipe, writer)| (pipe, (writer, len)))
@@ -145,9 +145,6 @@ async fn splice(
     response.headers_mut().insert(STORED, 1.into());
     Ok(Some(response))
 }
-
-/// Shorter reads are not worth the system calls of a pipe.
-const MIN_SPLICED_BYTES: usize = 128 << 10;
 
 /// Reads blocks from the device, and responds with only the position of the first bad one.
 async fn verify(
