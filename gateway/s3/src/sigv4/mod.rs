@@ -18,6 +18,7 @@ mod credential;
 mod error;
 mod header;
 mod key;
+mod key_cache;
 mod payload;
 mod policy;
 mod query;

@@ -15,7 +15,8 @@ use super::canonical::{canonical_request, decode_query};
 use super::credential::{Credential, CredentialStore};
 use super::error::AuthError;
 use super::header::{self, Claim};
-use super::key::{SigningContext, SigningKey, sha256_hex, string_to_sign};
+use super::key::{SigningContext, sha256_hex, string_to_sign};
+use super::key_cache::signing_key;
 use super::payload::{PayloadMode, declared_hash};
 use super::query::{self, Parameters, Presigned};
 use super::redact;
@@ -400,7 +401,7 @@ impl Unverified {
         let Some(credential) = credential else {
             return Err(AuthError::UnknownAccessKey { access_key });
         };
-        let key = SigningKey::derive(&credential.secret, &scope);
+        let key = signing_key(&access_key, &credential.secret, &scope);
         let canonical = canonical_request(
             &head.method,
             head.uri.path(),
