@@ -39,6 +39,9 @@ const PIECES_IN_FLIGHT_BYTES: u64 = 64 << 20;
 
 /// On a small machine the processor, not the drives, bounds the pieces, and other requests queue behind all in flight.
 const PIECES_BYTES_PER_CORE: u64 = 12 << 20;
+/// Four pieces. They keep a core busy, and delay other requests by only milliseconds. A client that this starves takes
+/// its blocks at once, and so stops counting as slow.
+const SLOW_PIECES_BYTES_PER_CORE: u64 = 3 << 20;
 
 /// How long a run from far drives waits for a slow client. Players read in bursts, and a second read costs the link.
 const FAR_RUNS_KEPT: Duration = Duration::from_secs(5);
@@ -49,6 +52,8 @@ pub(crate) struct DownloadLimits {
     runs_in_flight: Budget,
     /// Acquired before the reads' budget, never after it.
     pub(super) pieces_in_flight: Budget,
+    /// The same for clients that are known to be slow. Their sockets have data for a while, so no other waits behind them.
+    pub(super) slow_pieces_in_flight: Budget,
     /// The same for far drives, so that a slow link delays no local download.
     pub(super) far_pieces_in_flight: Budget,
 }
@@ -62,6 +67,9 @@ impl DownloadLimits {
             trials: Budget::new(TRIAL_BYTES),
             runs_in_flight: Budget::new(RUNS_IN_FLIGHT_BYTES.max(reads_bytes / 8)),
             pieces_in_flight: Budget::new(pieces_bytes.min(cores * PIECES_BYTES_PER_CORE)),
+            slow_pieces_in_flight: Budget::new(
+                pieces_bytes.min(cores * SLOW_PIECES_BYTES_PER_CORE),
+            ),
             far_pieces_in_flight: Budget::new(reads_bytes / 4),
         }
     }
@@ -194,7 +202,7 @@ impl Download {
             .take_while(|end| end - rest.start <= PIECE_BYTES)
             .last();
         let piece = rest.start..last.unwrap_or(first).min(rest.end);
-        (piece, RunMemory::Awaited(self.sharer))
+        (piece, RunMemory::Awaited(self.sharer, self.speed.pace()))
     }
 
     /// Keeps the runs while the client takes a block.

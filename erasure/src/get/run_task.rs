@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 
 use super::download::{Spare, Watch};
 use super::read_ahead::{memory_of_range, stripes_with};
+use super::speed::Pace;
 use super::spooled::SpooledRun;
 use super::{GetError, acquire};
 use crate::budget::{Share, Sharer};
@@ -30,7 +31,7 @@ pub(super) enum RunMemory {
     /// It is spare, and held until the run's last block is taken.
     Extra(Spare),
     /// The task waits for it, and returns it when the blocks are read. They are then the client's own memory.
-    Awaited(Sharer),
+    Awaited(Sharer, Pace),
 }
 
 /// A task that reads one run. Dropped, it stops.
@@ -61,7 +62,7 @@ impl RunTask {
                 watch,
             } => (Some(spare), Some((in_flight, watch)), None),
             RunMemory::Extra(spare) => (Some(spare), None, None),
-            RunMemory::Awaited(sharer) => (None, None, Some(sharer)),
+            RunMemory::Awaited(sharer, pace) => (None, None, Some((sharer, pace))),
         };
         let end = range.end;
         // Tasks start in any order, but far calls must queue in the order of their bytes.
@@ -121,14 +122,15 @@ async fn await_memory(
     reading: &Reading,
     range: &Range<u64>,
     begun: Begun,
-    waiter: Option<Sharer>,
+    waiter: Option<(Sharer, Pace)>,
 ) -> Result<Option<[Share; 2]>, GetError> {
-    let Some(sharer) = waiter else {
+    let Some((sharer, pace)) = waiter else {
         return Ok(None);
     };
     let (shared, needed) = (&reading.shared, memory_of_range(&reading.location, range));
     let pieces = match reading.far {
         Some(_) => &shared.downloads.far_pieces_in_flight,
+        None if pace == Pace::Slow => &shared.downloads.slow_pieces_in_flight,
         None => &shared.downloads.pieces_in_flight,
     };
     let turn = acquire(pieces, needed, sharer, begun).await?;

@@ -10,7 +10,7 @@ use holdfast_storage_node::memory::MemoryFault as Fault;
 use holdfast_types::FragmentStore as _;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Lab, body, bytes, location, read, spec};
 use crate::put::{SLOW_STRIPES_AT_ONCE, TURN_TIMEOUT};
@@ -219,6 +219,27 @@ async fn a_large_budget_does_not_let_a_crowd_flood_the_drives() {
     // The read-ahead of at most 128 stripes, and 85 single blocks.
     assert!(calls <= 128 * 4 + 85, "{calls}");
     assert!(firsts.into_iter().all(|it| it.unwrap().is_ok()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_download_does_not_queue_behind_slow_ones() {
+    let (lab, call) = (Lab::over(store_with(6), 2 << 30), Duration::from_millis(4));
+    let receipt = lab.put("4+2", &bytes(8 * BLOCK, 1)).await;
+    let mut slow: Vec<_> = (0..1000).map(|_| download(&lab, &receipt)).collect();
+    join_all(slow.iter_mut().map(|it| take(it, 1, PAUSE))).await;
+    for drive in lab.store.drives() {
+        lab.store.fault(drive.id, Fault::SlowRead(call));
+    }
+    // More than may read ahead on trial.
+    let mut new: Vec<_> = (0..150).map(|_| download(&lab, &receipt)).collect();
+    let first_blocks = async {
+        sleep(call / 4).await;
+        let began = Instant::now();
+        join_all(new.iter_mut().map(|it| it.next())).await;
+        began.elapsed()
+    };
+    let (_, waited) = tokio::join!(join_all(slow.iter_mut().map(|it| it.next())), first_blocks);
+    assert!(waited < 6 * call, "{waited:?} of the paused clock");
 }
 
 #[tokio::test(start_paused = true)]
