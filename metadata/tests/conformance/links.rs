@@ -1,5 +1,7 @@
 //! The ordering rules of imports and links.
 
+use std::time::{Duration, Instant};
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::foreign::{Arrival, Foreign, ForeignWrite, ImportPlace};
 use holdfast_metadata::imports::{ImportJob, ImportPhase, Pass};
@@ -11,11 +13,12 @@ use holdfast_metadata::links::{
 use holdfast_metadata::model::{Bucket, ListEntry, VersionId};
 use holdfast_metadata::notification::LogBounds;
 use holdfast_sealing::Keyring;
+use sqlx::Connection as _;
 
-use super::invariants;
 use super::lifecycle::{DAY_MS, done, drops, set_rules};
 use super::secrets::rotate;
-use super::world::{HOUR_MS, World, query, region};
+use super::world::{HOUR_MS, Place, World, query, region};
+use super::{invariants, postgres_server};
 
 super::on_both! {
     imported_versions_go_beneath_a_new_write,
@@ -218,8 +221,25 @@ async fn change(world: &World, count: usize) {
     world.changes_after(Default::default(), count).await;
 }
 
+/// A transaction of another database that is just ending can hide, for one query, a change that was visible before.
+async fn has_unread_changes(world: &World) -> bool {
+    let Place::Postgres(database) = &world.place else {
+        return false;
+    };
+    let url = postgres_server::server().unwrap().url(database, "unread");
+    let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
+    let unread = sqlx::query_scalar(
+        "SELECT EXISTS (SELECT FROM changes c, change_consumers r WHERE r.name = 'links/' \
+         AND (c.transaction_id, c.change_number) > (r.transaction_id, r.change_number))",
+    );
+    unread.fetch_one(&mut connection).await.unwrap()
+}
+
 pub(crate) async fn due(world: &World, route: &Route) -> Vec<QueuedKey> {
-    while world.metadata.feed_routes().await.unwrap() {}
+    let deadline = Instant::now() + Duration::from_secs(300);
+    while world.metadata.feed_routes().await.unwrap() || has_unread_changes(world).await {
+        assert!(Instant::now() < deadline, "the change log is not read");
+    }
     while world.metadata.queue_compared_keys(route.id).await.unwrap() {}
     world.metadata.due_keys(route, 10).await.unwrap()
 }
