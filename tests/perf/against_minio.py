@@ -5,11 +5,13 @@ By default each is one process on six folders. With --cluster each has six nodes
 count: for Holdfast also the gateway, the worker, PostgreSQL and its synchronous standby. With --machines each has three
 processes with two drives, which for Holdfast are `cluster run`. With --tls both use TLS to the
 client and between the nodes; without it neither does. The servers take turns, and the cheapest run of each row counts.
+--other adds a second build of Holdfast, such as an earlier release.
 
 Needs root, curl 7.87, `unshare` and `ip`, and for --cluster what cluster.py needs. conda-forge has MinIO as
 `minio-server`.
 
     cargo build --profile dist && tests/perf/against_minio.py --minio PATH [--cluster | --machines] [--tls] [--quick] [--only WORDS]
+        [--other PATH]
 """
 
 import argparse
@@ -125,7 +127,6 @@ def holdfast(binary: str, folder: pathlib.Path, nodes: int, tls: bool) -> Iterat
 
 @contextlib.contextmanager
 def minio(program: str, folder: pathlib.Path, nodes: int, tls: bool) -> Iterator[Store]:
-    folder.mkdir()
     certificate = None
     if tls:
         certificate, key = self_signed(folder, ADDRESS)
@@ -156,7 +157,7 @@ def minio(program: str, folder: pathlib.Path, nodes: int, tls: bool) -> Iterator
             process.wait()
 
 
-def compare(own: Store, other: Store, folder: pathlib.Path, options: argparse.Namespace) -> None:
+def compare(stores: dict[str, Store], folder: pathlib.Path, options: argparse.Namespace) -> None:
     def load(size: int, count: int, streams: int) -> Load:
         file = folder / str(size)
         file.write_bytes(os.urandom(size))
@@ -166,30 +167,34 @@ def compare(own: Store, other: Store, folder: pathlib.Path, options: argparse.Na
     rows = [("PUT 4 KiB", small.put), ("GET 4 KiB", small.get), ("HEAD 4 KiB", small.head),
             ("PUT 1 MiB", middle.put), ("GET 1 MiB", middle.get), ("PUT 64 MiB", large.put), ("GET 64 MiB", large.get),
             ("multipart 256 MiB", parts.multipart)]
-    for store in own, other:
+    for store in stores.values():
         store.curl("", "--fail", "--request", "PUT")
-    print(f"| CPU-ms/op | {' | '.join(own.pids)} | Holdfast | MinIO | ratio |\n|{'---|' * (len(own.pids) + 4)}")
+    own, *baselines = stores
+    titles = [*stores[own].pids, own, *(title for name in baselines for title in (name, "ratio"))]
+    print(f"| CPU-ms/op | {' | '.join(titles)} |\n|{'---|' * (len(titles) + 1)}")
     for name, work in (row for row in rows if options.only in row[0]):
-        runs: list[list[dict[str, float]]] = [[], []]
+        runs: list[list[dict[str, float]]] = [[] for _ in stores]
         for turn in range(options.repeat):
-            for store, done in zip((own, other), runs, strict=True):
+            for store, done in zip(stores.values(), runs, strict=True):
                 done.append(store.cpu_ms(lambda store, work=work, turn=turn: work(store, turn)))
-                # Writes that one store has left must not be charged to the other.
+                # Writes that one store has left must not be charged to the next.
                 os.sync()
-        ours, theirs = (min(done, key=lambda run: sum(run.values())) for done in runs)
-        total, their_total = sum(ours.values()), sum(theirs.values())
-        cells = " | ".join(f"{it:,.2f}" for it in [*ours.values(), total, their_total, total / their_total])
-        print(f"| {name} | {cells} |", flush=True)
+        ours, *theirs = (min(done, key=lambda run: sum(run.values())) for done in runs)
+        cells = [*ours.values(), total := sum(ours.values())]
+        for run in theirs:
+            cells += [sum(run.values()), total / sum(run.values())]
+        print(f"| {name} | {' | '.join(f'{it:,.2f}' for it in cells)} |", flush=True)
     if not options.only:
         for it in small, middle, large:
-            it.check(own)
-            it.check(other)
+            for store in stores.values():
+                it.check(store)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default=str(ROOT / "target/dist/holdfast"))
     parser.add_argument("--minio", metavar="PATH", required=True, help="the MinIO server")
+    parser.add_argument("--other", metavar="PATH", help="another build of Holdfast")
     shape = parser.add_mutually_exclusive_group()
     shape.add_argument("--cluster", dest="nodes", action="store_const", const=6, default=1, help="six nodes each")
     shape.add_argument("--machines", dest="nodes", action="store_const", const=3, help="three machines each")
@@ -206,9 +211,14 @@ def main() -> None:
         folder = pathlib.Path(name)
         # PostgreSQL runs as another user.
         folder.chmod(0o755)
-        with (holdfast(os.path.abspath(options.binary), folder, options.nodes, options.tls) as own,
-              minio(os.path.abspath(options.minio), folder / "minio", options.nodes, options.tls) as other):
-            compare(own, other, folder, options)
+        with contextlib.ExitStack() as running:
+            stores = {}
+            for title, start, program in [("Holdfast", holdfast, options.binary), ("other", holdfast, options.other),
+                                          ("MinIO", minio, options.minio)]:
+                if program:
+                    (folder / title).mkdir()
+                    stores[title] = running.enter_context(start(os.path.abspath(program), folder / title, options.nodes, options.tls))
+            compare(stores, folder, options)
 
 
 if __name__ == "__main__":

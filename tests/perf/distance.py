@@ -148,13 +148,19 @@ class Rows:
         self.whole("multipart", "parts of 8 MiB")
 
     def sync(self) -> None:
+        size = self.size // 2
+
         def rate(link: Link) -> float:
             with self.stored(Link()) as store:
                 store.admin("policy update default --commit sync")
                 store.separate(link)
-                return store.bench(EAST, "put", self.size // 2)
+                return store.bench(EAST, "put", size)
 
-        show(f"PUT into both regions, {self.options.mib // 2:,} MiB, MB/s", rate(FAR), "no delay", rate(NEAR))
+        near = rate(NEAR)
+        show(f"PUT into both regions, {size // MIB:,} MiB, MB/s", rate(FAR), "no delay", near)
+        with self.stored(NEAR) as store:
+            seconds = size / store.bench(EAST, "put", size) / 1e6 + store.copy()
+        show("the same without delay, MB/s", near, "a PUT and then its copy", size / seconds / 1e6)
 
     def loss(self) -> None:
         with self.stored(Link(100, self.options.mbit, 0.0001), ("put", self.size, 1)) as store:
@@ -224,7 +230,7 @@ def main() -> None:
     parser.add_argument("--objects", type=int, help="the number of small objects (default: 100000, quick: 10000)")
     parser.add_argument("--mbit", type=int, default=1000, help="the rate of the link in the row `loss` (default: 1000)")
     parser.add_argument("--congestion", default="", help="TCP's congestion control, such as cubic (default: the kernel's)")
-    parser.add_argument("--tls", action="store_true", help="TLS to the storage nodes")
+    parser.add_argument("--tls", action=argparse.BooleanOptionalAction, default=True, help="TLS to the storage nodes")
     options = parser.parse_args()
     if unknown := set(options.rows) - set(Rows.NAMES):
         parser.error(f"no row {unknown.pop()}: choose from {', '.join(Rows.NAMES)}")

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What writes of 4 KiB cost PostgreSQL's leader, and the rate of a gateway that is 100 ms from it.
+"""What objects of 4 KiB cost PostgreSQL's leader, and the rates of a gateway that is far from it.
 
     cargo build --release && target/venv/bin/python tests/perf/metadata.py [--binary PATH] [--quick]
 
@@ -24,6 +24,8 @@ CLIENTS, FAR_CLIENTS = 32, 256
 # Writes get three quarters of the pool, and hold a connection for three round trips and the standby's.
 FAR_CONNECTIONS = 8
 FAR_BOUND = FAR_CONNECTIONS * 0.75 / 0.32
+# In seconds. With a shorter one the processor, and not the round trip, would bound the reads.
+READ_TRIP = 0.3
 
 
 async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, seconds: float) -> None:
@@ -82,6 +84,12 @@ def put(cluster: Cluster, url: str, bucket: str, count: int, clients: int, prefi
                                     f"--concurrency {clients} --endpoint {url} --json"))["seconds"]
 
 
+def get(cluster: Cluster, url: str, count: int, clients: int, options: str = "") -> float:
+    """Returns seconds."""
+    return json.loads(cluster.shell(f"holdfast bench get --size 4KiB --objects 500 --count {count} {options} "
+                                    f"--concurrency {clients} --endpoint {url} --json"))["seconds"]
+
+
 @contextlib.contextmanager
 def row(database: Database, name: str, keys: int) -> Iterator[None]:
     before = database.counters()
@@ -102,11 +110,23 @@ def costs(cluster: Cluster, count: int) -> None:
         put(cluster, cluster.s3_url, "near", count, CLIENTS, "many")
     with row(database, "PUT, one client", count // 20):
         lone_ms = 1000 * put(cluster, cluster.s3_url, "near", count // 20, 1, "lone") / (count // 20)
+    for clients in [CLIENTS, FAR_CLIENTS]:
+        with row(database, f"GET, {clients} clients", 2 * count):
+            get(cluster, cluster.s3_url, 2 * count, clients)
     pages = [[{"Key": it["Key"]} for it in page["Contents"]] for page in s3.get_paginator("list_objects_v2").paginate(Bucket="near")]
     with row(database, "DeleteObjects", sum(map(len, pages))):
         for page in pages:
             assert "Errors" not in s3.delete_objects(Bucket="near", Delete={"Objects": page})
     print(f"\nA lone PUT takes {lone_ms:.1f} ms, of which it waits 20 for the standby.")
+
+
+def far_reads(cluster: Cluster, count: int) -> None:
+    cluster.environment["HOLDFAST_METADATA_URL"] = f"postgres://holdfast@127.0.0.1:{cluster.database.delayed_port(READ_TRIP)}/holdfast"
+    cluster.config = ""
+    url = cluster.start_gateway("far-reader")
+    get(cluster, url, count // 2, FAR_CLIENTS)
+    per_trip = count / get(cluster, url, count, FAR_CLIENTS) * READ_TRIP
+    print(f"\n{FAR_CLIENTS} clients finish {per_trip:.0f} strong GETs in each round trip to the leader.", flush=True)
 
 
 def far_gateway(cluster: Cluster, count: int) -> None:
@@ -133,14 +153,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default=str(ROOT / "target/release/holdfast"))
     parser.add_argument("--quick", action="store_true", help="a fifth of the objects")
-    parser.add_argument("--only", choices=["costs", "far"])
+    parser.add_argument("--only", choices=["costs", "far", "reads"])
     options = parser.parse_args()
     count = 5120 if options.quick else 25600
     with Cluster(options.binary, peers="secret", database=Database) as cluster:
-        if options.only != "far":
+        get(cluster, cluster.s3_url, 500, CLIENTS, "--prepare")
+        if options.only in (None, "costs"):
             costs(cluster, count)
-        if options.only != "costs":
+        if options.only in (None, "far"):
             far_gateway(cluster, count // 2)
+        if options.only in (None, "reads"):
+            far_reads(cluster, 2 * count)
 
 
 if __name__ == "__main__":

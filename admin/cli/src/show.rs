@@ -93,7 +93,11 @@ pub(super) fn bucket(bucket: &BucketView) -> String {
         ("confined to", confinement(bucket)),
         ("access", access(bucket).to_owned()),
     ];
-    rows.extend(bucket.streamed_uploads.then(|| ("uploads", "also streamed".to_owned())));
+    rows.extend(
+        bucket
+            .streamed_uploads
+            .then(|| ("uploads", "also streamed".to_owned())),
+    );
     rows.extend(bucket.owner.clone().map(|owner| ("owner", owner)));
     let mut text = String::new();
     for (label, value) in rows {
