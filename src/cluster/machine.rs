@@ -79,6 +79,7 @@ async fn serve(
         joining: &joining,
         listeners: &listeners,
         may_pass,
+        reports_at_once: true,
         has_used_drives: Some(has_used_drives),
     };
     match waiting.until_started(stop).await? {

@@ -48,6 +48,7 @@ pub(super) async fn run(role: Role, settings: Settings) -> anyhow::Result<()> {
         joining: &joining,
         listeners: &listeners,
         may_pass: waiting::is_leader_offline,
+        reports_at_once: false,
         has_used_drives: None,
     };
     match waiting.until_started(&stop).await? {

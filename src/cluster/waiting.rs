@@ -28,6 +28,9 @@ pub(super) struct Waiting<'a> {
     pub(super) listeners: &'a Listeners,
     /// Whether to try again after this error.
     pub(super) may_pass: fn(&OpenError) -> bool,
+    /// Whether the admin listener responds before an attempt has failed. A response of `holdfast gateway`'s `/healthz`
+    /// otherwise means that it serves.
+    pub(super) reports_at_once: bool,
     /// Of the storage node in this process, if there is one.
     pub(super) has_used_drives: Option<bool>,
 }
@@ -135,8 +138,7 @@ impl Waiting<'_> {
         leader_offline: &CancellationToken,
     ) -> anyhow::Result<Infallible> {
         let since = Instant::now();
-        if self.has_used_drives.is_none() {
-            // In an ordinary start of `holdfast gateway`, a response of `/healthz` means that it serves.
+        if !self.reports_at_once {
             leader_offline.cancelled().await;
         }
         let mut front = self.report_wait(interim, since)?;

@@ -419,6 +419,10 @@ impl HttpService for Pipeline {
         self.streamed_key(head).is_some()
     }
 
+    async fn finish_detached(&self) {
+        self.arrivals.finished().await;
+    }
+
     async fn call(&self, request: Request<RequestBody>) -> Response<ResponseBody> {
         let (head, body) = request.into_parts();
         let (arrival, request) = (self.arrival_of(&head), Request::from_parts(head, body));

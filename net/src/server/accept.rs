@@ -84,7 +84,11 @@ pub async fn serve<S: HttpService>(
     shared.stop.cancel();
     connections.close();
     let mut cut_connections = 0;
-    if timeout(stop_deadline, connections.wait()).await.is_err() {
+    let finished = async {
+        connections.wait().await;
+        shared.service.finish_detached().await;
+    };
+    if timeout(stop_deadline, finished).await.is_err() {
         cut_connections = connections.len();
         warn!(
             cut_connections,

@@ -111,6 +111,11 @@ pub trait HttpService: Send + Sync + 'static {
         false
     }
 
+    /// Waits for the requests that continue without their connections. A stop gives them the rest of its deadline.
+    fn finish_detached(&self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
+
     /// Answers one request. The future is dropped when the client has gone.
     fn call(
         &self,

@@ -20,6 +20,7 @@ use http::{Method, Request, Response, StatusCode, Version};
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 
 use super::Pipeline;
@@ -36,13 +37,18 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Arrivals {
     keys: Mutex<HashMap<String, Weak<KeyOrder>>>,
     running: Semaphore,
+    unfinished: TaskTracker,
 }
 
 impl Default for Arrivals {
     fn default() -> Self {
+        // A closed tracker still counts, and its `wait` returns whenever it is empty.
+        let unfinished = TaskTracker::new();
+        unfinished.close();
         Self {
             keys: Mutex::default(),
             running: Semaphore::new(MAX_RUNNING),
+            unfinished,
         }
     }
 }
@@ -65,9 +71,9 @@ pub(crate) struct Arrival {
 struct KeyOrder {
     /// Exclusive for a streamed upload, and shared by other writes.
     storing: RwLock<()>,
-    /// When the last write that may have been stored began.
+    /// When the last stored write began.
     last_stored: Mutex<Option<Instant>>,
-    /// An upload that arrives after a response began after it, however old its connection is.
+    /// An upload that arrives after a success was reported began after it, however old its connection is.
     last_answered: Mutex<Option<Instant>>,
     key: String,
     arrivals: Arc<Arrivals>,
@@ -112,11 +118,17 @@ impl Pipeline {
     ) -> Response<ResponseBody> {
         request.extensions_mut().insert(arrival.clone());
         let (pipeline, (respond, response)) = (self.clone(), oneshot::channel());
+        let unfinished = self.arrivals.unfinished.token();
         let serving = async move {
-            let sent = respond.send(pipeline.serve_in_turn(request).await);
-            let Err(status) = sent.map_err(|unsent| unsent.status()) else {
-                return arrival.order.mark_answered();
-            };
+            let response = pipeline.serve_in_turn(request).await;
+            let status = response.status();
+            if status.is_success() && !respond.is_closed() {
+                arrival.order.mark_answered();
+            }
+            drop(unfinished);
+            if respond.send(response).is_ok() {
+                return;
+            }
             log_without_client(status);
             // An earlier upload of this client may not have been read yet.
             sleep(MAX_REORDERING).await;
@@ -161,6 +173,11 @@ fn log_without_client(status: StatusCode) {
 }
 
 impl Arrivals {
+    /// Waits until no streamed upload is queued or running.
+    pub(super) async fn finished(&self) {
+        self.unfinished.wait().await;
+    }
+
     fn arrive(self: &Arc<Self>, key: String, accepted: Option<AcceptedAt>) -> Arrival {
         let mut keys = self.keys.lock();
         let order = keys.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -199,14 +216,7 @@ impl Arrival {
                 "A write of this key that began later has been stored, so this upload was not.";
             return Err(S3Error::message(ErrorCode::OperationAborted, message));
         }
-        let stored = store.await;
-        if !stored
-            .as_ref()
-            .is_err_and(|it| it.status().is_client_error())
-        {
-            self.mark_stored();
-        }
-        stored
+        store.await.inspect(|_| self.mark_stored())
     }
 
     /// Runs the commit of another write. If that `has_effect`, no earlier upload of the key is stored afterwards.
@@ -287,7 +297,9 @@ mod tests {
             |key: &str, number: usize| arrivals.arrive(key.to_owned(), Some(accepted[number]));
         let [refused, third, first, second] = [3, 2, 0, 1].map(|it| arrive("b/k", it));
         let other = arrive("b/other", 0);
-        store(&refused, Some(ErrorCode::PreconditionFailed)).await;
+        for code in [ErrorCode::PreconditionFailed, ErrorCode::SlowDown] {
+            assert_eq!(store(&refused, Some(code)).await, Some(code));
+        }
         assert_eq!(store(&first, None).await, None);
         assert_eq!(store(&third, None).await, None);
         assert_eq!(
