@@ -146,9 +146,15 @@ impl Pipeline {
 
     /// Passes new requests to `other` while `is_on` is set, so that no request sees a mix of two pipelines' settings.
     #[must_use]
-    pub fn with_alternative(mut self, is_on: Arc<AtomicBool>, other: Self) -> Self {
+    pub fn with_alternative(mut self, is_on: Arc<AtomicBool>, mut other: Self) -> Self {
+        other.arrivals = Arc::clone(&self.arrivals);
         self.alternative = Some((is_on, Arc::new(other)));
         self
+    }
+
+    fn active_alternative(&self) -> Option<&Self> {
+        let (is_on, other) = self.alternative.as_ref()?;
+        is_on.load(Ordering::Relaxed).then_some(other)
     }
 
     /// Answers one request, under the id that the server gave it.
@@ -162,9 +168,7 @@ impl Pipeline {
     /// [`Pipeline::serve`] for a body that is boxed already.
     #[boxed]
     pub async fn send(&self, request: Request<InternalBody>) -> Response<ResponseBody> {
-        if let Some((is_on, other)) = &self.alternative
-            && is_on.load(Ordering::Relaxed)
-        {
+        if let Some(other) = self.active_alternative() {
             return other.send(request).await;
         }
         let (mut head, body) = request.into_parts();

@@ -109,6 +109,19 @@ fn a_bucket_stores_complete_streams_and_nothing_of_cut_ones() {
         (b"later".to_vec(), 0)
     );
 
+    let earlier = Upload::begin(&client, "k", "").send(&film);
+    server.wait_until("it has begun", DEADLINE, |_| open_uploads(&client) == 1);
+    let form = client.post_form(BUCKET, &[("key".to_owned(), "k".to_owned())], b"form");
+    assert_eq!(form.status, 204);
+    assert_eq!(earlier.end().response().code(), "OperationAborted");
+
+    // The listener then passes requests to a second pipeline.
+    let file = server.data().with_file_name("cluster.toml");
+    std::fs::write(&file, "gateway.minio_compat = true").unwrap();
+    server.admin_does(&["apply", file.to_str().unwrap(), "--partial"]);
+    server.wait_until("it is compatible", DEADLINE, |_| {
+        client.get("minio", "health/live").status == 200
+    });
     let batch = b"<Delete><Object><Key>k</Key></Object></Delete>";
     for (status, later) in [
         (200, Call::object("PUT", BUCKET, "k")),
@@ -153,4 +166,24 @@ fn a_burst_of_streams_waits_and_the_last_playlist_stays() {
             && (0..300).all(|number| client.get(BUCKET, &key(number)).body == b"segment")
     });
     assert_eq!(client.get(BUCKET, "playlist").body, [49]);
+}
+
+#[test]
+fn a_stop_waits_for_streams_whose_client_has_left() {
+    let mut server = Server::start("streamed-stop");
+    let client = server.client();
+    client.create_bucket(BUCKET);
+    server.admin_does(&["bucket", "streamed-uploads", BUCKET, "on"]);
+    let film = Random::new(2).bytes(PART_LEN + 100_000);
+    let key = |number: usize| format!("film-{number}");
+    let open: Vec<_> = (0..8)
+        .map(|number| Upload::begin(&client, &key(number), "").send(&film))
+        .collect();
+    server.wait_until("all have begun", DEADLINE, |_| open_uploads(&client) == 8);
+    for upload in open {
+        drop(upload.end());
+    }
+    assert!(server.stop());
+    server.restart();
+    assert!((0..8).all(|number| server.client().get(BUCKET, &key(number)).body == film));
 }

@@ -91,7 +91,8 @@ impl Pipeline {
         {
             return None;
         }
-        let route = Route::of(head, &self.addressing).ok()?;
+        let addressing = &self.active_alternative().unwrap_or(self).addressing;
+        let route = Route::of(head, addressing).ok()?;
         let (bucket, key) = (route.target.bucket()?, route.target.key()?);
         (route.kind == OperationKind::PutObject).then(|| name(bucket.as_str(), key.as_bytes()))
     }
