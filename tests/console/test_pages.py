@@ -24,6 +24,7 @@ def test_each_setting_is_saved_and_its_command_does_the_same(store, tab, bucket)
         ("Encryption", "Enable", {}, "On:"),
         ("Storage policy", "Change", {"Policy": "mirrored"}, "copies:2"),
         ("Quota", "Change", {"Size": "1.5 GiB"}, "0 B of 1.5 GiB"),
+        ("Streamed uploads", "Turn on", {}, "are accepted"),
         ("Access", "Make public", {"Prefix": "it's/"}, "begins with it's/"),
         ("Lifecycle", "Add rule", {"After days": "30", "Prefix": "<logs>/"}, "begin with <logs>/: delete after 30 days"),
         ("CORS", "Add rule", {"Sites": "https://a.example/, https://b.example"}, "GET, HEAD from https://a.example,"),

@@ -93,7 +93,11 @@ impl Served {
 }
 
 async fn joined(nodes: &[&Served], cluster: ClusterId) -> RemoteStore {
-    let store = RemoteStore::new(PeerIdentity::loopback_only());
+    joined_as(PeerIdentity::loopback_only(), nodes, cluster).await
+}
+
+async fn joined_as(peers: PeerIdentity, nodes: &[&Served], cluster: ClusterId) -> RemoteStore {
+    let store = RemoteStore::new(peers);
     let mut members = Members::default();
     for node in nodes {
         let view = store.ask(&node.member).await.unwrap();

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use holdfast_net::peers::{Authority, PeerFiles, PeersConfig};
 use holdfast_net::server::{HttpService, Refusal, RequestBody, RequestId};
 use holdfast_types::mark::{Epoch, Mark};
 use http::header::TRANSFER_ENCODING;
@@ -76,10 +77,44 @@ struct Lab {
 
 impl Lab {
     async fn start() -> Self {
+        Self::start_with(None).await
+    }
+
+    async fn with_tls() -> Self {
+        let authority = Authority::open(&Authority::create("lab").unwrap()).unwrap();
+        Self::start_with(Some(["node/n1", "gateway/g1"].map(|peer| {
+            let (peer, folder) = (peer.parse().unwrap(), TempDir::new().unwrap());
+            let (issued, files) = (
+                authority.issue(&peer).unwrap(),
+                PeerFiles::in_folder(folder.path()),
+            );
+            std::fs::write(&files.authority, authority.pem()).unwrap();
+            std::fs::write(files.revoked.as_ref().unwrap(), "").unwrap();
+            std::fs::write(&files.cert, &issued.certificate).unwrap();
+            std::fs::write(&files.key, issued.key.as_str()).unwrap();
+            PeerIdentity::load(&PeersConfig::Tls(files), peer).unwrap()
+        })))
+        .await
+    }
+
+    /// `peers` are the node and its client.
+    async fn start_with(peers: Option<[PeerIdentity; 2]>) -> Self {
         let folder = TempDir::new().unwrap();
         let mut node = Served::with_folders("n1", folder.path(), &["1"], "127.0.0.1:0").await;
+        let (tls, api, client) = match peers {
+            Some([own, client]) => (
+                own.server_tls(),
+                Arc::new(NodeApi::new(Arc::clone(&node.node), own)),
+                client,
+            ),
+            None => (
+                None,
+                node.api.upgrade().unwrap(),
+                PeerIdentity::loopback_only(),
+            ),
+        };
         let recorder = Arc::new(Recorder {
-            api: node.api.upgrade().unwrap(),
+            api,
             requests: Mutex::default(),
             clients: Mutex::default(),
             drops_stored: false.into(),
@@ -92,12 +127,15 @@ impl Lab {
         let (service, never) = (Arc::clone(&recorder), std::future::pending());
         tokio::spawn(serve(
             listener,
-            Transport::default(),
+            Transport {
+                tls,
+                ..Transport::default()
+            },
             service,
             Limits::default(),
             never,
         ));
-        let store = joined(&[&node], ClusterId::generate()).await;
+        let store = joined_as(client, &[&node], ClusterId::generate()).await;
         let (drive, sample) = (store.drives()[0].id, Sample::new("4+2", 9_000_003, 1));
         sample.put(&store, drive).await.unwrap();
         recorder.clients.lock().clear();
@@ -165,6 +203,18 @@ async fn damage_in_spliced_blocks_is_withheld_and_counted_on_the_node() {
     file.set_len(len - 5000).unwrap();
     assert_eq!(lab.read(&[0, 1, 17]).await, ["copied"]);
     assert_eq!(lab.bad_blocks(), 6);
+}
+
+#[tokio::test]
+async fn with_tls_only_the_reader_verifies_long_reads() {
+    let lab = Lab::with_tls().await;
+    for _ in 0..2 {
+        assert_eq!(lab.read(&[]).await, ["spliced"]);
+    }
+    assert_eq!(lab.recorder.clients.lock().len(), 1);
+    lab.file().0.write_all_at(b"damage", 200_000).unwrap();
+    assert_eq!(lab.read(&[1]).await, ["spliced", "copied"]);
+    assert_eq!(lab.bad_blocks(), 1);
 }
 
 #[tokio::test]
