@@ -2,7 +2,7 @@
 """Many slow clients at once: how many fail, the server's peak memory, and the time of a small GET beside them.
 
 1,000 downloads at 1 Mbit/s run beside 300 uploads at 256 kbit/s. Then 1,500 downloads are opened, paused and read to
-their end. The server is a `holdfast serve`, the gateway of a cluster of six nodes, or MinIO with 4+2 on six folders; all
+their end. Last, fast clients transfer the same bytes as the slow ones, for a comparison of the CPU time. The server is a `holdfast serve`, the gateway of a cluster of six nodes, or MinIO with 4+2 on six folders; all
 with their defaults. conda-forge has MinIO as `minio-server`.
 
 Needs Python's standard library and 20,000 open files; openssl for --tls; for --cluster what cluster.py needs.
@@ -28,6 +28,7 @@ from servers import (
     ROOT,
     Cluster,
     Server,
+    cpu_seconds,
     free_port,
     listens,
     self_signed,
@@ -41,6 +42,7 @@ class Endpoint:
     url: str
     environment: dict[str, str]
     pid: int
+    all_pids: set[int]
 
     def start(self, line: str) -> subprocess.Popen[bytes]:
         command = [self.binary, "bench", *line.split(), "--endpoint", self.url, "--json"]
@@ -64,13 +66,14 @@ def figures(bench: subprocess.Popen[bytes]) -> dict[str, Any]:
 @contextlib.contextmanager
 def serve(binary: str, folder: pathlib.Path, tls: bool) -> Iterator[Endpoint]:
     with Server(binary, folder, tls) as server:
-        yield Endpoint(binary, server.s3_url, server.environment, server.process.pid)
+        yield Endpoint(binary, server.s3_url, server.environment, server.process.pid, {server.process.pid})
 
 
 @contextlib.contextmanager
 def gateway(binary: str, folder: pathlib.Path, tls: bool) -> Iterator[Endpoint]:
     with Cluster(binary, tls=tls, parent=folder) as cluster:
-        yield Endpoint(binary, cluster.s3_url, cluster.environment, cluster.of_role("gateway")[0].pid)
+        pids = set().union(*cluster.pids().values())
+        yield Endpoint(binary, cluster.s3_url, cluster.environment, cluster.of_role("gateway")[0].pid, pids)
 
 
 @contextlib.contextmanager
@@ -91,7 +94,7 @@ def minio(program: str, binary: str, folder: pathlib.Path, tls: bool) -> Iterato
         wait("MinIO listens", lambda: listens(port))
         # It answers 503 until it has formatted its drives.
         time.sleep(5)
-        yield Endpoint(binary, f"{'https' if tls else 'http'}://127.0.0.1:{port}", environment, process.pid)
+        yield Endpoint(binary, f"{'https' if tls else 'http'}://127.0.0.1:{port}", environment, process.pid, {process.pid})
     finally:
         process.kill()
         process.wait()
@@ -110,16 +113,26 @@ def measure(endpoint: Endpoint, quick: bool) -> None:
     print("| work | completed | failed | median, ms | peak memory, MiB |\n|---|---|---|---|---|")
     show("GET 2 MiB, alone", endpoint.run(f"{picture} --prepare"), endpoint.take_peak_mib())
 
+    began = cpu_seconds(endpoint.all_pids)
     downloads = endpoint.start(f"{film} --concurrency 1000 --count 1000 --stream-rate 1Mbit")
     uploads = endpoint.start("put --size 2MiB --prefix upload --concurrency 300 --count 300 --stream-rate 256kbit")
     time.sleep(15)
     show("GET 2 MiB, beside the next two", endpoint.run(picture))
     show("1,000 downloads at 1 Mbit/s", figures(downloads))
     show("300 uploads at 256 kbit/s", figures(uploads), endpoint.take_peak_mib())
+    slow_seconds = cpu_seconds(endpoint.all_pids) - began
 
     paused = "get --size 2MiB --objects 20 --prefix picture" if quick else film
     paused_run = endpoint.run(f"{paused} --concurrency 1500 --count 1500 --pause 20s")
     show("1,500 downloads, paused for 20 s", paused_run, endpoint.take_peak_mib())
+
+    began = cpu_seconds(endpoint.all_pids)
+    show("the same 1,000 downloads, 4 at a time at full speed", endpoint.run(f"{film} --concurrency 4 --count 1000"))
+    show("the same 300 uploads", endpoint.run("put --size 2MiB --prefix fast --concurrency 4 --count 300"))
+    show("the same GETs of 2 MiB", endpoint.run(picture.removesuffix(" --rate 10")))
+    fast_seconds = cpu_seconds(endpoint.all_pids) - began
+    print(f"\nCPU seconds of all server processes: {slow_seconds:.1f} for the slow clients, {fast_seconds:.1f} at full speed, "
+          f"ratio {slow_seconds / fast_seconds:.2f}", flush=True)
 
 
 def main() -> None:
