@@ -29,6 +29,7 @@ pub(crate) struct Route(Mutex<State>);
 struct State {
     window: Window,
     in_flight_bytes: u64,
+    waiting_bytes: u64,
     delivered_bytes: u64,
     /// By turn, then by arrival.
     waiting: BTreeMap<(u64, u64), Waiter>,
@@ -74,6 +75,7 @@ impl Route {
         Self(Mutex::new(State {
             window: Window::new(round_trip),
             in_flight_bytes: 0,
+            waiting_bytes: 0,
             delivered_bytes: 0,
             waiting: BTreeMap::new(),
             arrivals: 0,
@@ -88,6 +90,12 @@ impl Route {
 
     pub(crate) fn in_flight_bytes(&self) -> u64 {
         self.0.lock().in_flight_bytes
+    }
+
+    /// The bytes in flight, and those of the calls that wait for the window.
+    pub(crate) fn requested_bytes(&self) -> u64 {
+        let state = self.0.lock();
+        state.in_flight_bytes + state.waiting_bytes
     }
 
     fn latency(&self) -> Duration {
@@ -115,6 +123,7 @@ impl Route {
         let mut state = self.0.lock();
         *turn = state.turn.max(*turn) + bytes;
         state.arrivals += 1;
+        state.waiting_bytes += bytes;
         let (key, waited) = ((*turn, state.arrivals), state.is_full());
         let waiter = Waiter {
             bytes,
@@ -138,6 +147,7 @@ impl Route {
         let mut state = self.0.lock();
         while !state.is_full() {
             let ((turn, _), waiter) = state.waiting.pop_first()?;
+            state.waiting_bytes -= waiter.bytes;
             if waiter.admit.is_closed() {
                 continue;
             }

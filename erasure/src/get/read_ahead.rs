@@ -99,10 +99,16 @@ impl ReadAhead {
             return None;
         }
         let bytes = wanted_bytes.min(WINDOWS_AHEAD * window_bytes);
-        let route_bytes = bytes.max(flow.route.in_flight_bytes() * k / far_blocks);
+        // No client waits for a backlog's calls, so they may be longer. That matters when busy processors have shrunk the
+        // window: calls of one block would load them further.
+        let (load_bytes, runs_per_window) = match reading.is_region_copy {
+            true => (flow.route.requested_bytes(), 4),
+            false => (flow.route.in_flight_bytes(), 16),
+        };
+        let route_bytes = bytes.max(load_bytes * k / far_blocks);
         let run_bytes = (route_bytes / FAR_RUNS_AT_ONCE)
             .min(bytes / 2)
-            .min(window_bytes / 16);
+            .min(window_bytes / runs_per_window);
         let run_stripes = stripes_of(
             run_bytes.clamp(MIN_FAR_BYTES, k * MAX_FAR_CALL_BYTES),
             layout,

@@ -133,6 +133,22 @@ async fn calls_grow_with_the_bytes_in_flight_of_all_readers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backlog_of_parts_takes_long_calls_although_the_window_is_small() {
+    let (lab, _) = far_lab(400 * MBIT);
+    copy(&lab.blobs, &blob(&lab, 8).await, 32);
+    sleep(20 * SECOND).await;
+    lab.store.take_reads();
+    sleep(10 * SECOND).await;
+    let calls = lab.store.take_reads();
+    let blocks: u64 = calls.iter().map(|it| it.count).sum();
+    assert!(
+        2 * blocks > 3 * calls.len() as u64,
+        "{blocks} in {}",
+        calls.len()
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_backlog_fills_a_link_without_a_standing_queue() {
     let mut loads = Vec::new();
     for (mbit, processes) in [(1, 1), (5, 1), (5, 3), (40, 1), (40, 3), (200, 1)] {
