@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -58,6 +58,14 @@ pub async fn serve<S: HttpService>(
         abort: CancellationToken::new(),
     });
     let connections = TaskTracker::new();
+    let start = |(stream, peer), socket: OwnedSemaphorePermit| {
+        // Tasks start in any order, so the connection's time begins here.
+        let (shared, activity) = (Arc::clone(&shared), Arc::new(Activity::new()));
+        connections.spawn(async move {
+            connection::run(stream, peer, shared, activity).await;
+            drop(socket);
+        });
+    };
     let mut stop = pin!(stop);
     loop {
         let socket = Arc::clone(&sockets).acquire_owned();
@@ -69,15 +77,18 @@ pub async fn serve<S: HttpService>(
         };
         tokio::select! {
             () = stop.as_mut() => break,
-            ((stream, peer), socket) = accepted => {
-                // Tasks start in any order, so the connection's time begins here.
-                let (shared, activity) = (Arc::clone(&shared), Arc::new(Activity::new()));
-                connections.spawn(async move {
-                    connection::run(stream, peer, shared, activity).await;
-                    drop(socket);
-                });
-            }
+            (connection, socket) = accepted => start(connection, socket),
         }
+    }
+    // The clients in the kernel's queue may have sent their requests already.
+    for _ in 0..ACCEPT_QUEUE {
+        let Ok(socket) = Arc::clone(&sockets).try_acquire_owned() else {
+            break;
+        };
+        let Some(connection) = accept_queued(&listener) else {
+            break;
+        };
+        start(connection, socket);
     }
     // The kernel refuses new connections from here on.
     drop(listener);
@@ -111,4 +122,11 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
             }
         }
     }
+}
+
+/// Asks the kernel, because tokio may not have noticed the connection yet.
+fn accept_queued(listener: &TcpListener) -> Option<(TcpStream, SocketAddr)> {
+    let (socket, peer) = SockRef::from(listener).accept().ok()?;
+    socket.set_nonblocking(true).ok()?;
+    Some((TcpStream::from_std(socket.into()).ok()?, peer.as_socket()?))
 }

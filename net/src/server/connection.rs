@@ -20,7 +20,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout, timeout_at};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Level, debug, error, info};
 
@@ -31,9 +31,10 @@ use super::dates::Dates;
 use super::exchange::{Exchange, Place};
 use super::head;
 use super::limits::{
-    DRAIN_BYTES, DRAIN_TIMEOUT, H2_CONNECTION_WINDOW_BYTES, H2_MAX_LOCAL_RESETS,
-    H2_MAX_PENDING_RESETS, H2_MAX_STREAMS, H2_SEND_BUFFER_BYTES, H2_STREAM_WINDOW_BYTES, Limits,
-    MAX_HEAD_BYTES, MAX_PARSED_HEADERS, READ_BUFFER_BYTES, UNPLACED_TIMEOUT,
+    DRAIN_BYTES, DRAIN_TIMEOUT, FIRST_REQUEST_GRACE, H2_CONNECTION_WINDOW_BYTES,
+    H2_MAX_LOCAL_RESETS, H2_MAX_PENDING_RESETS, H2_MAX_STREAMS, H2_SEND_BUFFER_BYTES,
+    H2_STREAM_WINDOW_BYTES, Limits, MAX_HEAD_BYTES, MAX_PARSED_HEADERS, READ_BUFFER_BYTES,
+    UNPLACED_TIMEOUT,
 };
 use super::request_body::{BodyState, RequestBody};
 use super::response_body::ResponseBody;
@@ -182,8 +183,12 @@ async fn in_time<T, S>(
     peer: SocketAddr,
     shared: &Shared<S>,
 ) -> Option<T> {
+    let stopped = async {
+        shared.stop.cancelled().await;
+        sleep(FIRST_REQUEST_GRACE).await;
+    };
     tokio::select! {
-        () = shared.stop.cancelled() => None,
+        () = stopped => None,
         done = timeout_at(deadline, work) => match done {
             Ok(Ok(done)) => Some(done),
             Ok(Err(error)) => {
@@ -261,6 +266,12 @@ async fn drive<S: HttpService>(
     let mut stopping = false;
     // Each poll locks the token, so connections must not share one.
     let (stop, abort) = (shared.stop.child_token(), shared.abort.child_token());
+    let mut stopped = pin!(async {
+        stop.cancelled().await;
+        if is_first.load(Ordering::Relaxed) {
+            sleep(FIRST_REQUEST_GRACE).await;
+        }
+    });
     loop {
         tokio::select! {
             result = connection.as_mut() => {
@@ -272,7 +283,7 @@ async fn drive<S: HttpService>(
                 }
                 return;
             }
-            () = stop.cancelled(), if !stopping => {
+            () = stopped.as_mut(), if !stopping => {
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
             }

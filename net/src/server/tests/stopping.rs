@@ -1,5 +1,6 @@
 //! A stop finishes what is in flight, and does not wait for ever.
 
+use std::io::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -39,6 +40,24 @@ async fn requests_in_flight_are_finished_and_idle_connections_closed() {
     assert!(busy.is_closed_within(WAIT).await);
     let stopped = timeout(WAIT, server.stopped).await.unwrap().unwrap();
     assert_eq!(stopped, Stopped { cut_connections: 0 });
+}
+
+#[tokio::test]
+async fn requests_that_wait_to_be_accepted_are_served() {
+    let mut server = Server::start().await;
+    // Nothing here yields, so the server first runs after the stop.
+    let queued = [(); 20].map(|()| {
+        let mut stream = std::net::TcpStream::connect(server.address).unwrap();
+        let request = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n";
+        stream.write_all(request).unwrap();
+        stream
+    });
+    server.begin_stop();
+    timeout(WAIT, server.stopped).await.unwrap().unwrap();
+    for stream in queued {
+        let response = std::io::read_to_string(stream).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    }
 }
 
 #[tokio::test]
