@@ -15,7 +15,7 @@ use holdfast_replication::ClockWatch;
 use holdfast_replication::journal::{JournalDrives, JournalWriter};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::forgotten::ForgottenWatch;
 use super::gateway::Served;
@@ -123,6 +123,8 @@ pub(super) struct Roles {
     forgotten: ForgottenWatch,
     gateway: Gateway,
     worker: Option<(ClusterWorker, ClockWatch)>,
+    /// The gateway that served local reads before the join, while it finishes its requests.
+    pub(super) standby_gateway: Option<TaskTracker>,
 }
 
 impl Roles {
@@ -158,6 +160,7 @@ impl Roles {
             forgotten,
             gateway,
             worker,
+            standby_gateway: None,
         })
     }
 
@@ -206,7 +209,13 @@ impl Roles {
                 gateway: &gateway,
                 worker: local.map(|(id, api)| LocalWorker { id, api }),
             };
-            served.serve(s3, listeners, stop).await;
+            let finishing = async {
+                if let Some(tasks) = &self.standby_gateway {
+                    stop.cancelled().await;
+                    let _late = tokio::time::timeout(settings.stop_timeout, tasks.wait()).await;
+                }
+            };
+            tokio::join!(served.serve(s3, listeners, stop), finishing);
         } else if let Some(api) = api {
             let transport = listeners.admin_transport();
             let (listener, limits) = (listeners.admin, listeners.limits);

@@ -8,6 +8,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use holdfast_admin::{WaitingFront, serve_admin};
 use holdfast_metadata::{ErrorKind, Metadata, MetadataError, OpenError};
 use tokio::net::TcpListener;
@@ -59,12 +60,13 @@ impl Waiting<'_> {
             Err(error) = self.serve_meanwhile(&mut interim, &leader_offline) => Err(error),
         };
         interim.end.cancel();
-        let Ok(Some(roles)) = started else {
+        interim.tasks.close();
+        let Ok(Some(mut roles)) = started else {
             drop(interim.s3);
-            interim.tasks.close();
             let _ = tokio::time::timeout(self.settings.stop_timeout, interim.tasks.wait()).await;
             return started.map(|_| None);
         };
+        roles.standby_gateway = Some(interim.tasks);
         let s3 = match interim.s3 {
             Some(s3) => s3,
             None => listen(self.settings.listen, "S3").await?,
@@ -126,7 +128,8 @@ impl Waiting<'_> {
             tokio::time::sleep(RETRY_AFTER).await;
         };
         if self.settings.wait_for_region {
-            wait_for_region(&metadata, leader_offline).await;
+            let has_used_drives = self.has_used_drives == Some(true);
+            wait_for_region(&metadata, has_used_drives, leader_offline).await?;
         }
         Ok(metadata)
     }
@@ -225,11 +228,19 @@ async fn report_used_drives(
 }
 
 /// The first process to join fixes the cluster's first region, so the machines of other regions wait.
-async fn wait_for_region(metadata: &Metadata, leader_offline: &CancellationToken) {
+async fn wait_for_region(
+    metadata: &Metadata,
+    has_used_drives: bool,
+    leader_offline: &CancellationToken,
+) -> anyhow::Result<()> {
     let (region, mut log) = (metadata.region(), RepeatedWarning::default());
     loop {
         log.warn(match has_own_region(metadata).await {
-            Ok(true) => return,
+            Ok(true) => return Ok(()),
+            Ok(false) if has_used_drives && matches!(metadata.forgotten_mark(region).await, Ok(Some(_))) => bail!(
+                "region {region} was removed with `region forget`, and this machine's drives are from before that: it can \
+                 join again only as a new machine, with empty drives"
+            ),
             Ok(false) => format!(
                 "waiting until the cluster has the region {region}: run `holdfast admin apply \
                  /etc/holdfast/cluster.toml --partial` in its first region"

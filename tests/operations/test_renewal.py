@@ -308,6 +308,12 @@ def test_another_region_is_renewed_until_it_is_forgotten():
 
         west.kill()
         wait("region forget", lambda: cluster.admin("region forget west --yes >&2 && echo done || sleep 5"), seconds=300)
+        config = cluster.folder / "w1.toml"
+        original = config.read_text()
+        config.write_text(original.replace("layout =", "wait_for_region = true, layout ="))
+        with pytest.raises(AssertionError, match="only as a new machine"):
+            west.start()
+        config.write_text(original)
         expire("w1")
         with pytest.raises(AssertionError, match="region add"):
             west.start()

@@ -99,8 +99,8 @@ impl ReadAhead {
             return None;
         }
         let bytes = wanted_bytes.min(WINDOWS_AHEAD * window_bytes);
-        // No client waits for a backlog's calls, so they may be longer. That matters when busy processors have shrunk the
-        // window: calls of one block would load them further.
+        // A backlog needs throughput and no early first byte, so its calls are longer. That matters when busy processors
+        // have shrunk the window: calls of one block would load them further.
         let (load_bytes, runs_per_window) = match reading.is_region_copy {
             true => (flow.route.requested_bytes(), 4),
             false => (flow.route.in_flight_bytes(), 16),

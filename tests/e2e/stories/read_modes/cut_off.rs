@@ -1,6 +1,7 @@
 //! The west reaches only its standby: the leader and the witness are silent.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::thread;
 use std::time::Duration;
@@ -128,7 +129,7 @@ fn a_cut_off_region_refuses_at_once_and_serves_local_reads_after_a_restart() {
     // A join that fails halfway is repeated, and local reads continue meanwhile.
     let lock = "BEGIN; LOCK processes IN SHARE MODE; SELECT pg_sleep(200)";
     let locker = format!("FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query = '{lock}'");
-    thread::scope(|scope| {
+    let mut download = thread::scope(|scope| {
         scope.spawn(|| pair.ask("postgres", lock));
         server.wait_until("it is locked", DEADLINE, |_| {
             pair.sql("postgres", &format!("SELECT COUNT(*) {locker}"))
@@ -140,14 +141,27 @@ fn a_cut_off_region_refuses_at_once_and_serves_local_reads_after_a_restart() {
             assert_served(&west, &get("k", "local"), "local", b"old");
             it.log().contains("while joining the cluster")
         });
+        let mut download = BufReader::new(http::connect(west.address).unwrap());
+        let request = west.signed(&get("film", "local"));
+        download.get_mut().write_all(&request).unwrap();
+        download.fill_buf().unwrap();
         pair.sql(
             "postgres",
             &format!("SELECT pg_terminate_backend(pid) {locker}"),
         );
+        download
     });
     server.wait_until("it has joined", 2 * DEADLINE, |_| {
         let write = Call::object("PUT", BUCKET, "k").body(b"new");
         west.try_send(&write).is_ok_and(|it| it.status == 200)
     });
     assert_served(&west, &get("k", "strong"), "strong", b"new");
+
+    // A stop also waits for the requests from before the join.
+    let gateway = server.cluster().process("g2");
+    thread::scope(|scope| {
+        scope.spawn(|| assert!(gateway.stop()));
+        thread::sleep(Duration::from_secs(3));
+        assert!(http::read_response(&mut download, "GET").unwrap().body == film);
+    });
 }
