@@ -32,12 +32,11 @@ const PIECE_BYTES: u64 = Layout::DEFAULT_BLOCK_LEN as u64;
 const TRIAL_BYTES: u64 = 96 << 20;
 
 /// The memory of the runs, and of the single pieces, that downloads are reading from drives at one time. A deeper queue
-/// only makes reads late, and late reads are repeated on other drives. Pieces have their own limit, so that a short
-/// download does not queue behind a thousand slow ones.
+/// only makes reads late, and late reads are repeated on other drives.
 const RUNS_IN_FLIGHT_BYTES: u64 = 128 << 20;
 const PIECES_IN_FLIGHT_BYTES: u64 = 64 << 20;
 
-/// On a small machine the processor, not the drives, bounds the pieces, and other requests queue behind all in flight.
+/// On a small machine the processor, not the drives, bounds the pieces of long downloads, and other requests queue behind all in flight.
 const PIECES_BYTES_PER_CORE: u64 = 12 << 20;
 /// Four pieces. They keep a core busy, and delay other requests by only milliseconds. A client that this starves takes
 /// its blocks at once, and so stops counting as slow.
@@ -52,6 +51,8 @@ pub(crate) struct DownloadLimits {
     runs_in_flight: Budget,
     /// Acquired before the reads' budget, never after it.
     pub(super) pieces_in_flight: Budget,
+    /// The same for downloads that have just begun, so that a short one does not queue behind a thousand long ones.
+    pub(super) new_pieces_in_flight: Budget,
     /// The same for clients that are known to be slow. Their sockets have data for a while, so no other waits behind them.
     pub(super) slow_pieces_in_flight: Budget,
     /// The same for far drives, so that a slow link delays no local download.
@@ -67,6 +68,7 @@ impl DownloadLimits {
             trials: Budget::new(TRIAL_BYTES),
             runs_in_flight: Budget::new(RUNS_IN_FLIGHT_BYTES.max(reads_bytes / 8)),
             pieces_in_flight: Budget::new(pieces_bytes.min(cores * PIECES_BYTES_PER_CORE)),
+            new_pieces_in_flight: Budget::new(pieces_bytes),
             slow_pieces_in_flight: Budget::new(
                 pieces_bytes.min(cores * SLOW_PIECES_BYTES_PER_CORE),
             ),
@@ -122,12 +124,12 @@ impl Download {
         }
     }
 
-    /// How far to read ahead now; `None` for a slow client.
+    /// How far to read ahead now; `None` for a slow client, and for one that has not proved fast in its trial.
     pub(super) fn read_ahead(&self, reading: &Reading, far_blocks: u64) -> Option<ReadAhead> {
         if far_blocks > 0 {
             let least_bytes = match self.speed.pace() {
                 Pace::Slow | Pace::Recovering => 0,
-                Pace::Unknown | Pace::Fast => INITIAL_FAR_BYTES,
+                Pace::New | Pace::Unknown | Pace::Fast => INITIAL_FAR_BYTES,
             };
             return ReadAhead::far(reading, far_blocks, least_bytes);
         }
@@ -136,9 +138,9 @@ impl Download {
         let generous = ReadAhead::generous(layout);
         let wished = memory_of_run(location, generous.run_stripes);
         let is_generous = match self.speed.pace() {
-            Pace::Slow => return None,
+            Pace::Slow | Pace::Unknown => return None,
             Pace::Recovering => false,
-            Pace::Unknown => {
+            Pace::New => {
                 shared.downloads.trials.used_bytes() + wished <= TRIAL_BYTES / 3
                     && shared.reads.has_plenty_for(wished)
             }
@@ -170,7 +172,7 @@ impl Download {
             _ => (None, FAR_RUNS_KEPT),
         };
         let trial = match self.speed.pace() {
-            Pace::Unknown => Some(limits.trials.take_free(bytes, self.sharer)?),
+            Pace::New | Pace::Unknown => Some(limits.trials.take_free(bytes, self.sharer)?),
             Pace::Slow | Pace::Recovering | Pace::Fast => None,
         };
         let spare = Spare {

@@ -131,6 +131,7 @@ async fn await_memory(
     let pieces = match reading.far {
         Some(_) => &shared.downloads.far_pieces_in_flight,
         None if pace == Pace::Slow => &shared.downloads.slow_pieces_in_flight,
+        None if pace == Pace::New => &shared.downloads.new_pieces_in_flight,
         None => &shared.downloads.pieces_in_flight,
     };
     let turn = acquire(pieces, needed, sharer, begun).await?;

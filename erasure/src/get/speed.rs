@@ -15,12 +15,16 @@ const FAST_BYTES_PER_SEC: u64 = 4 << 20;
 pub(super) const MAX_LAG: Duration = Duration::from_millis(500);
 /// A client that has taken so much without lagging is fast. Socket buffers alone take less.
 const PROOF_BYTES: u64 = 4 << 20;
+/// How long a download is [`Pace::New`] after its first block.
+const TRIAL_TIME: Duration = Duration::from_secs(2);
 
 /// A client's speed, in the classes that decide its read-ahead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Pace {
-    /// It has taken too little to tell.
+    /// It has just begun, and has taken too little to tell.
     #[default]
+    New,
+    /// The same after [`TRIAL_TIME`]. An overloaded server can't tell slow clients from fast ones, because all wait for it.
     Unknown,
     Slow,
     /// It was slow, and has caught up.
@@ -40,12 +44,15 @@ struct Meter {
     taken_bytes: u64,
     /// When the last block was handed out, and its length. `None` while the client waits for us.
     handed: Option<(Instant, u64)>,
+    first_handed_at: Option<Instant>,
 }
 
 impl Speed {
     /// The client was given a block.
     pub(super) fn handed(&self, bytes: usize) {
-        self.0.lock().handed = Some((Instant::now(), bytes as u64));
+        let (mut meter, now) = (self.0.lock(), Instant::now());
+        meter.handed = Some((now, bytes as u64));
+        meter.first_handed_at.get_or_insert(now);
     }
 
     /// The client asks for the next block.
@@ -57,10 +64,16 @@ impl Speed {
         };
         meter.lag = lag.min(MAX_LAG);
         meter.taken_bytes += bytes;
+        let is_past_trial = meter
+            .first_handed_at
+            .is_some_and(|at| at.elapsed() >= TRIAL_TIME);
         meter.pace = match meter.pace {
             _ if lag >= MAX_LAG => Pace::Slow,
             Pace::Slow if lag.is_zero() => Pace::Recovering,
-            Pace::Unknown | Pace::Recovering if meter.taken_bytes >= PROOF_BYTES => Pace::Fast,
+            Pace::New | Pace::Unknown | Pace::Recovering if meter.taken_bytes >= PROOF_BYTES => {
+                Pace::Fast
+            }
+            Pace::New if is_past_trial => Pace::Unknown,
             same => same,
         };
         if meter.pace == Pace::Slow {
@@ -107,7 +120,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_pace_follows_the_client_and_not_the_drives() {
         let speed = Speed::default();
-        assert_eq!(take(&speed, 31, 20).await, Pace::Unknown);
+        assert_eq!(take(&speed, 30, 20).await, Pace::New);
+        advance(TRIAL_TIME).await;
+        assert_eq!(take(&speed, 1, 20).await, Pace::Unknown);
         assert_eq!(take(&speed, 1, 20).await, Pace::Fast);
         advance(Duration::from_secs(60)).await;
         assert_eq!(speed.pace(), Pace::Fast, "it waited for a drive");

@@ -243,6 +243,33 @@ async fn a_new_download_does_not_queue_behind_slow_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_short_download_overtakes_a_crowd_that_waits_for_the_drives() {
+    let (lab, call) = (
+        Lab::over(store_with(6), 2 << 30),
+        Duration::from_millis(200),
+    );
+    let long = lab.put("4+2", &bytes(31 * BLOCK, 1)).await;
+    let data = bytes(16 * BLOCK, 2);
+    let short = lab.put("4+2", &data).await;
+    for drive in lab.store.drives() {
+        lab.store.fault(drive.id, Fault::SlowRead(call));
+    }
+    for _ in 0..1000 {
+        tokio::spawn(download(&lab, &long).for_each(|block| async { drop(block.unwrap()) }));
+    }
+    sleep(Duration::from_secs(12)).await;
+    let before = lab.blobs.counters().bytes_got;
+    assert!(
+        before < 1000 * 16 * BLOCK as u64,
+        "the crowd is still waiting"
+    );
+    let began = Instant::now();
+    assert!(take(&mut download(&lab, &short), 16, Duration::ZERO).await == data);
+    let waited = began.elapsed();
+    assert!(waited < 4 * call, "{waited:?} of the paused clock");
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_uploads_take_turns_to_write_but_not_behind_slow_drives_for_ever() {
     let lab = Lab::over(store_with(6), 2 * 50 * SMALL_STRIPE_MEMORY);
     for drive in lab.store.drives() {
