@@ -120,7 +120,7 @@ fn a_bucket_stores_complete_streams_and_nothing_of_cut_ones() {
     std::fs::write(&file, "gateway.minio_compat = true").unwrap();
     server.admin_does(&["apply", file.to_str().unwrap(), "--partial"]);
     server.wait_until("it is compatible", DEADLINE, |_| {
-        client.get("minio", "health/live").status == 200
+        http::get(client.address, "/minio/health/live").is_ok_and(|it| it.status == 200)
     });
     let batch = b"<Delete><Object><Key>k</Key></Object></Delete>";
     for (status, later) in [
