@@ -85,15 +85,15 @@ def put(cluster: Cluster, url: str, bucket: str, count: int, clients: int, prefi
 
 
 def put_if_absent(cluster: Cluster, url: str, bucket: str, count: int, clients: int) -> float:
-    """Returns seconds."""
+    """Returns the objects stored in a second. A PUT that gets 503 is not repeated."""
     (cluster.folder / "object").write_bytes(bytes(4096))
     began = time.monotonic()
-    statuses = cluster.shell(f"""curl --no-progress-meter --parallel --parallel-immediate --parallel-max {clients} \\
+    statuses = cluster.shell(f"""curl --no-progress-meter --parallel --parallel-immediate --parallel-max {clients} -o /dev/null \\
         --aws-sigv4 aws:amz:us-east-1:s3 --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" --write-out '%{{http_code}} ' \\
         -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -H 'If-None-Match: *' -H Expect: -T object '{url}/{bucket}/new[1-{count}]'""")
-    if statuses.split() != ["200"] * count:
-        raise SystemExit(f"a conditional PUT failed: {statuses.replace('200 ', '')[:500]}")
-    return time.monotonic() - began
+    if unexpected := set(statuses.split()) - {"200", "503"}:
+        raise SystemExit(f"a conditional PUT got the status {unexpected.pop()}")
+    return statuses.count("200") / (time.monotonic() - began)
 
 
 def get(cluster: Cluster, url: str, count: int, clients: int, options: str = "") -> float:
@@ -159,7 +159,7 @@ def far_gateway(cluster: Cluster, count: int) -> None:
     print(f"| bound with a transaction for each, calculated | {FAR_BOUND:.0f} |")
     for name, used in [("one bucket", buckets[:1]), (f"{len(buckets)} buckets", buckets)]:
         print(f"| {name} | {rate(used, count, FAR_CLIENTS):.0f} |", flush=True)
-    print(f"| one bucket, with If-None-Match | {count / put_if_absent(cluster, url, buckets[0], count, FAR_CLIENTS):.0f} |", flush=True)
+    print(f"| one bucket, with If-None-Match | {put_if_absent(cluster, url, buckets[0], count, FAR_CLIENTS):.0f} |", flush=True)
 
 
 def main() -> None:
