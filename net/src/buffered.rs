@@ -31,6 +31,10 @@ impl<S> Buffered<S> {
             expects_more: false,
         }
     }
+
+    pub(crate) const fn get_ref(&self) -> &S {
+        &self.stream
+    }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Buffered<S> {

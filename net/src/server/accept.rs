@@ -4,6 +4,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
@@ -55,6 +56,7 @@ pub async fn serve<S: HttpService>(
         limits,
         transport,
         stop: CancellationToken::new(),
+        is_stopping: AtomicBool::new(false),
         abort: CancellationToken::new(),
     });
     let connections = TaskTracker::new();
@@ -80,6 +82,7 @@ pub async fn serve<S: HttpService>(
             (connection, socket) = accepted => start(connection, socket),
         }
     }
+    shared.is_stopping.store(true, Ordering::Relaxed);
     // The clients in the kernel's queue may have sent their requests already.
     for _ in 0..ACCEPT_QUEUE {
         let Ok(socket) = Arc::clone(&sockets).try_acquire_owned() else {

@@ -31,10 +31,9 @@ use super::dates::Dates;
 use super::exchange::{Exchange, Place};
 use super::head;
 use super::limits::{
-    DRAIN_BYTES, DRAIN_TIMEOUT, FIRST_REQUEST_GRACE, H2_CONNECTION_WINDOW_BYTES,
-    H2_MAX_LOCAL_RESETS, H2_MAX_PENDING_RESETS, H2_MAX_STREAMS, H2_SEND_BUFFER_BYTES,
-    H2_STREAM_WINDOW_BYTES, Limits, MAX_HEAD_BYTES, MAX_PARSED_HEADERS, READ_BUFFER_BYTES,
-    UNPLACED_TIMEOUT,
+    DRAIN_BYTES, DRAIN_TIMEOUT, H2_CONNECTION_WINDOW_BYTES, H2_MAX_LOCAL_RESETS,
+    H2_MAX_PENDING_RESETS, H2_MAX_STREAMS, H2_SEND_BUFFER_BYTES, H2_STREAM_WINDOW_BYTES, Limits,
+    MAX_HEAD_BYTES, MAX_PARSED_HEADERS, READ_BUFFER_BYTES, STOP_GRACE, UNPLACED_TIMEOUT,
 };
 use super::request_body::{BodyState, RequestBody};
 use super::response_body::ResponseBody;
@@ -58,13 +57,21 @@ pub(super) struct Shared<S> {
     pub(super) dates: Dates,
     /// Finish what is in flight, then close.
     pub(super) stop: CancellationToken,
+    /// Whether `stop` is cancelled, for requests to read without its lock.
+    pub(super) is_stopping: AtomicBool,
     /// Close now.
     pub(super) abort: CancellationToken,
 }
 
 impl<S: HttpService> Shared<S> {
+    /// Whether each request is the last of its connection.
     fn is_draining(&self) -> bool {
-        self.limits.is_draining.load(Ordering::Relaxed)
+        self.limits.is_draining.load(Ordering::Relaxed) || self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// A TLS handshake and the request after it each get this time, and both must end well before the stop's deadline.
+    fn stop_grace(&self) -> Duration {
+        STOP_GRACE.min(self.limits.stop_deadline / 4)
     }
 
     fn admit(&self, head: &Parts, client: Option<ClientKey>) -> Result<Place, AbortReason> {
@@ -177,7 +184,7 @@ async fn turn_away<S: HttpService>(
 }
 
 /// What comes before HTTP, with its deadline. `None` if it did not come.
-async fn in_time<T, S>(
+async fn in_time<T, S: HttpService>(
     work: impl Future<Output = Result<T, TransportError>>,
     deadline: Instant,
     peer: SocketAddr,
@@ -185,7 +192,7 @@ async fn in_time<T, S>(
 ) -> Option<T> {
     let stopped = async {
         shared.stop.cancelled().await;
-        sleep(FIRST_REQUEST_GRACE).await;
+        sleep(shared.stop_grace()).await;
     };
     tokio::select! {
         () = stopped => None,
@@ -218,7 +225,7 @@ async fn drive<S: HttpService>(
         }
     };
     let mut taken = pin!(taken);
-    let certificates = wire.shown_certificates();
+    let (certificates, socket) = (wire.shown_certificates(), wire.socket().clone());
     // HTTP/2 has no `Connection: close`.
     let go_away = Notify::new();
     let is_first = AtomicBool::new(true);
@@ -268,8 +275,10 @@ async fn drive<S: HttpService>(
     let (stop, abort) = (shared.stop.child_token(), shared.abort.child_token());
     let mut stopped = pin!(async {
         stop.cancelled().await;
-        if is_first.load(Ordering::Relaxed) {
-            sleep(FIRST_REQUEST_GRACE).await;
+        // hyper would close the connection as idle, although its client may have sent a whole request.
+        let is_next_unread = !activity.has_requests() && socket.has_waiting_input();
+        if is_first.load(Ordering::Relaxed) || is_next_unread {
+            sleep(shared.stop_grace()).await;
         }
     });
     loop {

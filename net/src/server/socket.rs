@@ -1,6 +1,7 @@
 //! A connection's socket: reports what it does, and can be closed without a reset.
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -41,6 +42,12 @@ impl Socket {
     /// Puts back what was read beyond what was wanted.
     pub(super) fn unread(&mut self, bytes: Bytes) {
         self.unread = bytes;
+    }
+
+    /// Asks the kernel, because tokio may not have noticed the input yet.
+    pub(super) fn has_waiting_input(&self) -> bool {
+        let peeked = SockRef::from(&*self.stream).peek(&mut [MaybeUninit::uninit()]);
+        peeked.is_ok_and(|bytes| bytes > 0)
     }
 
     /// Ends our side and throws away what the client still sends, within limits, so that it can

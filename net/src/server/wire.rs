@@ -47,6 +47,13 @@ impl Wire {
 }
 
 impl Wire {
+    pub(super) fn socket(&self) -> &Socket {
+        match &self.stream {
+            Stream::Plain(socket) => socket,
+            Stream::Tls(tls) => tls.get_ref().0.get_ref(),
+        }
+    }
+
     /// What the client proved itself with when the connection began.
     pub(super) fn shown_certificates(&self) -> Option<Arc<ShownCertificates>> {
         let Stream::Tls(tls) = &self.stream else {

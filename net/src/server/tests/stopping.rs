@@ -57,7 +57,43 @@ async fn requests_that_wait_to_be_accepted_are_served() {
     for stream in queued {
         let response = std::io::read_to_string(stream).unwrap();
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        assert!(response.contains("connection: close"), "{response}");
     }
+}
+
+#[tokio::test]
+async fn unread_requests_on_used_connections_are_served() {
+    let (mut server, request) = (Server::start().await, b"GET / HTTP/1.1\r\nHost: h\r\n\r\n");
+    let mut clients = Vec::new();
+    for _ in 0..20 {
+        let mut client = server.connect().await;
+        client.send(request).await;
+        assert_eq!(client.response().await.0, 200);
+        clients.push(client);
+    }
+    // Nothing here yields, so the server first runs after the stop.
+    for client in &clients {
+        assert_eq!(client.0.try_write(request).unwrap(), request.len());
+    }
+    server.begin_stop();
+    for mut client in clients {
+        assert_eq!(client.response().await.0, 200);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unused_connection_ends_before_a_short_deadline() {
+    let mut server = Server::with(Limits {
+        stop_deadline: Duration::from_millis(800),
+        ..Limits::default()
+    })
+    .await;
+    let _unused = std::net::TcpStream::connect(server.address).unwrap();
+    server.begin_stop();
+    assert_eq!(
+        server.stopped.await.unwrap(),
+        Stopped { cut_connections: 0 }
+    );
 }
 
 #[tokio::test]
