@@ -1,14 +1,15 @@
-//! Stops a gateway or worker whose region was removed with `region forget` while it was cut off or frozen.
+//! Detects that a process's region was removed with `region forget`: at its start, or while it was cut off or frozen.
 
 use std::time::Duration;
 
 use anyhow::bail;
 use holdfast_metadata::Metadata;
-use holdfast_types::Region;
+use holdfast_metadata::drives::DriveDuty;
+use holdfast_types::{DriveId, Region};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// See the module.
+/// Stops the process when its region is forgotten.
 pub(super) struct ForgottenWatch {
     region: Region,
     /// Ends when the process stops; whether it was this task that stopped it.
@@ -46,6 +47,20 @@ impl ForgottenWatch {
         }
         Ok(())
     }
+}
+
+/// Whether `region forget` removed these drives with the process's region, and that region has had no drives since.
+///
+/// It compares drives and not names: a restored database may lack a new machine that has an old one's name.
+pub(super) async fn are_forgotten(metadata: &Metadata, drives: &[DriveId]) -> anyhow::Result<bool> {
+    let region = metadata.region();
+    if drives.is_empty() || metadata.forgotten_mark(region).await?.is_none() {
+        return Ok(false);
+    }
+    let mut records = metadata.drive_records().await?;
+    records.retain(|it| it.drive.as_ref().is_some_and(|it| it.region == *region));
+    Ok(records.iter().all(|it| it.duty == DriveDuty::Removed)
+        && records.iter().any(|it| drives.contains(&it.id)))
 }
 
 async fn mark_changes(metadata: &Metadata, at_start: Option<String>) {

@@ -16,7 +16,7 @@ use super::joined::Joining;
 use super::listen;
 use super::server::Listeners;
 use super::storage_node::OpenNode;
-use super::waiting::Waiting;
+use super::waiting::{OwnDrives, Waiting};
 use crate::config::Role;
 use crate::start::{Settings, process, stop};
 
@@ -40,14 +40,14 @@ pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
         stop_deadline: NODE_STOP_DEADLINE,
         ..limits
     };
-    let has_used_drives = node.has_used_drives();
+    let drives = node.own_drives();
     let serving = node.serve(limits, close_drives.clone());
     let stop_with_node = stop.clone().drop_guard();
     let node = tokio::spawn(async move {
         serving.await;
         drop(stop_with_node);
     });
-    let served = serve(&settings, joining, listeners, has_used_drives, &stop).await;
+    let served = serve(&settings, joining, listeners, drives, &stop).await;
     close_drives.cancel();
     node.await.context("the storage node failed")?;
     served
@@ -71,7 +71,7 @@ async fn serve(
     settings: &Settings,
     joining: Joining,
     listeners: Listeners,
-    has_used_drives: bool,
+    drives: OwnDrives,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     let waiting = Waiting {
@@ -80,7 +80,7 @@ async fn serve(
         listeners: &listeners,
         may_pass,
         reports_at_once: true,
-        has_used_drives: Some(has_used_drives),
+        own_drives: Some(drives),
     };
     match waiting.until_started(stop).await? {
         Some((roles, s3)) => roles.serve(settings, Some(s3), listeners, stop).await,

@@ -10,6 +10,7 @@ use holdfast_types::Region;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use super::waiting::OwnDrives;
 use super::{SavedCertificate, announce, listen};
 use crate::cli::RoleArgs;
 use crate::config::{Config, PeersConfig, Role, StorageNodeConfig, reachable};
@@ -84,9 +85,12 @@ impl OpenNode {
         Arc::downgrade(&self.api)
     }
 
-    /// Whether a cluster has formatted its drives.
-    pub(super) fn has_used_drives(&self) -> bool {
-        self.node.view().cluster.is_some()
+    pub(super) fn own_drives(&self) -> OwnDrives {
+        let view = self.node.view();
+        OwnDrives {
+            are_used: view.cluster.is_some(),
+            ids: view.drives.iter().map(|it| it.id).collect(),
+        }
     }
 
     /// Serves until `stop`, then closes the drives.

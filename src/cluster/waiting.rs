@@ -8,13 +8,15 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::ensure;
 use holdfast_admin::{WaitingFront, serve_admin};
 use holdfast_metadata::{ErrorKind, Metadata, MetadataError, OpenError};
+use holdfast_types::DriveId;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::forgotten::are_forgotten;
 use super::joined::Joining;
 use super::server::{Listeners, Roles, share};
 use super::standby_gateway::StandbyGateway;
@@ -32,8 +34,14 @@ pub(super) struct Waiting<'a> {
     /// Whether the admin listener responds before an attempt has failed. A response of `holdfast gateway`'s `/healthz`
     /// otherwise means that it serves.
     pub(super) reports_at_once: bool,
-    /// Of the storage node in this process, if there is one.
-    pub(super) has_used_drives: Option<bool>,
+    pub(super) own_drives: Option<OwnDrives>,
+}
+
+/// The drives of the storage node in this process.
+pub(super) struct OwnDrives {
+    /// Whether a cluster has formatted them.
+    pub(super) are_used: bool,
+    pub(super) ids: Vec<DriveId>,
 }
 
 /// The services that run during the wait.
@@ -105,8 +113,14 @@ impl Waiting<'_> {
         metadata: &mut Metadata,
         stop: &CancellationToken,
     ) -> anyhow::Result<Roles> {
-        if let Some(has_used_drives) = self.has_used_drives {
-            report_used_drives(metadata, &self.settings.storage_node.node, has_used_drives).await?;
+        if let Some(drives) = &self.own_drives {
+            ensure!(
+                !are_forgotten(metadata, &drives.ids).await?,
+                "region {} was removed with `region forget`, and this machine's drives are from before that: it can join \
+                 again only as a new machine, with empty drives",
+                metadata.region()
+            );
+            report_used_drives(metadata, &self.settings.storage_node.node, drives.are_used).await?;
         }
         Roles::start(self.settings, self.joining, metadata, self.listeners, stop).await
     }
@@ -128,8 +142,8 @@ impl Waiting<'_> {
             tokio::time::sleep(RETRY_AFTER).await;
         };
         if self.settings.wait_for_region {
-            let has_used_drives = self.has_used_drives == Some(true);
-            wait_for_region(&metadata, has_used_drives, leader_offline).await?;
+            let drives = self.own_drives.as_ref().map_or(&[][..], |it| &it.ids);
+            wait_for_region(&metadata, drives, leader_offline).await;
         }
         Ok(metadata)
     }
@@ -230,17 +244,15 @@ async fn report_used_drives(
 /// The first process to join fixes the cluster's first region, so the machines of other regions wait.
 async fn wait_for_region(
     metadata: &Metadata,
-    has_used_drives: bool,
+    own_drives: &[DriveId],
     leader_offline: &CancellationToken,
-) -> anyhow::Result<()> {
+) {
     let (region, mut log) = (metadata.region(), RepeatedWarning::default());
     loop {
         log.warn(match has_own_region(metadata).await {
-            Ok(true) => return Ok(()),
-            Ok(false) if has_used_drives && matches!(metadata.forgotten_mark(region).await, Ok(Some(_))) => bail!(
-                "region {region} was removed with `region forget`, and this machine's drives are from before that: it can \
-                 join again only as a new machine, with empty drives"
-            ),
+            Ok(true) => return,
+            // The join refuses them.
+            Ok(false) if matches!(are_forgotten(metadata, own_drives).await, Ok(true)) => return,
             Ok(false) => format!(
                 "waiting until the cluster has the region {region}: run `holdfast admin apply \
                  /etc/holdfast/cluster.toml --partial` in its first region"

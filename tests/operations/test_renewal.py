@@ -315,9 +315,20 @@ def test_another_region_is_renewed_until_it_is_forgotten():
             west.start()
         config.write_text(original)
         expire("w1")
-        with pytest.raises(AssertionError, match="region add"):
+        with pytest.raises(AssertionError, match="only as a new machine"):
             west.start()
         assert renewals() == "2"
+
+
+def test_a_machine_of_the_forgotten_first_region_is_refused():
+    with Machines() as cluster:
+        east = cluster.add("e1")
+        cluster.admin("region add west")
+        cluster.admin_url = cluster.add("w1", "west").admin_url
+        east.kill()
+        wait("region forget", lambda: cluster.admin("region forget us-east-1 --yes >&2 && echo done || sleep 5"), seconds=300)
+        with pytest.raises(AssertionError, match="only as a new machine"):
+            east.start()
 
 
 def test_an_interrupted_switch_of_the_authority_is_repeated():
