@@ -42,6 +42,8 @@ const ADMITTED_ROUND_TRIPS: u32 = 25;
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(600);
 const MIN_WINDOW_BYTES: u64 = 2 << 20;
 const MAX_WINDOW_BYTES: u64 = 512 << 20;
+/// Bytes from the region's spool widen the window only this far, because the next copies may have to cross a slow link.
+const MAX_SPOOLED_WINDOW_BYTES: u64 = 64 << 20;
 
 /// Which lane a blob belongs in.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,7 +93,9 @@ struct Load {
     counted_bytes: u64,
     /// Of the admitted copies.
     unread_bytes: u64,
-    rate: DeliveryRate,
+    link_rate: DeliveryRate,
+    /// Of the link and the spool together.
+    total_rate: DeliveryRate,
     round_trip: Duration,
 }
 
@@ -102,9 +106,9 @@ impl Load {
 
     fn window(&self) -> u64 {
         let time = Duration::from_secs(ADMITTED_SECONDS) + self.round_trip * ADMITTED_ROUND_TRIPS;
-        self.rate
-            .bytes_in(time)
-            .clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES)
+        let with_spool = self.total_rate.bytes_in(time).min(MAX_SPOOLED_WINDOW_BYTES);
+        let bytes = self.link_rate.bytes_in(time).max(with_spool);
+        bytes.clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES)
     }
 }
 
@@ -175,6 +179,12 @@ impl Lane {
     }
 }
 
+/// Where one copy's samples of its lane's rates begin.
+pub(super) struct SampleStarts {
+    link: SampleStart,
+    total: SampleStart,
+}
+
 /// A copy's place in its lane, until it is dropped.
 pub(super) struct Slot {
     lane: Arc<Lane>,
@@ -194,19 +204,25 @@ impl Slot {
         &self.lane.small_reads
     }
 
-    pub(super) fn start_reading(&self) -> SampleStart {
-        self.lane.load.lock().rate.start()
+    pub(super) fn start_reading(&self) -> SampleStarts {
+        let load = self.lane.load.lock();
+        SampleStarts {
+            link: load.link_rate.start(),
+            total: load.total_rate.start(),
+        }
     }
 
     /// Counts a block that has arrived. Its `spooled_bytes` say nothing about the link's rate.
-    pub(super) fn record(&self, start: &mut SampleStart, bytes: u64, spooled_bytes: u64) {
+    pub(super) fn record(&self, start: &mut SampleStarts, bytes: u64, spooled_bytes: u64) {
         let mut load = self.lane.load.lock();
         let bytes = bytes
             .max(MIN_COUNTED_BYTES)
             .min(self.unread_bytes.load(Ordering::Relaxed));
         self.unread_bytes.fetch_sub(bytes, Ordering::Relaxed);
         load.unread_bytes -= bytes;
-        load.rate.record(start, bytes.saturating_sub(spooled_bytes));
+        let crossed_bytes = bytes.saturating_sub(spooled_bytes);
+        load.link_rate.record(&mut start.link, crossed_bytes);
+        load.total_rate.record(&mut start.total, bytes);
     }
 
     /// Waits until the copy may transfer.
@@ -281,6 +297,21 @@ mod tests {
         assert_eq!(peak(&parts, fast, 200, 8 << 20).await, 64);
         peak(&parts, slow, 20, 8 << 20).await;
         assert_eq!(peak(&parts, slow, 20, 8 << 20).await, 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn copies_from_the_spool_run_side_by_side_but_prove_no_fast_link() {
+        let (lane, len) = (lane(), 8 << 20);
+        let mut admitted = 0;
+        for _ in 0..10 {
+            let slots = Vec::from_iter(std::iter::from_fn(|| admit(&lane, Turn::Written, len)));
+            admitted = slots.len();
+            sleep(2 * ROUND_TRIP).await;
+            for slot in slots {
+                slot.record(&mut slot.start_reading(), len, len);
+            }
+        }
+        assert_eq!(admitted, 8);
     }
 
     #[tokio::test]

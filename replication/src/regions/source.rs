@@ -17,8 +17,8 @@ use holdfast_types::{BlobLocation, Region};
 use tokio::time::{Instant, sleep};
 
 use super::lane::SMALL_BYTES;
+use super::lane::SampleStarts;
 use super::one::Copying;
-use super::rate::SampleStart;
 use crate::moves::Role;
 use crate::verify::content::base64;
 
@@ -45,7 +45,7 @@ pub(super) struct Source<'c> {
     blobs: Blobs,
     places: Vec<BlobLocation>,
     reading: Option<(Region, BlobStream)>,
-    start: SampleStart,
+    start: SampleStarts,
     prefetched: Option<(Region, Bytes)>,
     has_begun: bool,
     was_suspended: bool,
