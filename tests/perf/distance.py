@@ -137,11 +137,14 @@ class Rows:
         show("the test network: 16 plain TCP streams, MB/s", rate(FAR), "no delay", rate(NEAR))
 
     def whole(self, work: str = "put", name: str = "one PUT") -> None:
-        def rates(link: Link) -> tuple[float, float]:
+        def rates(link: Link) -> tuple[float, float, float]:
             with self.stored(link, (work, self.size, 1)) as store:
-                return store.bench(WEST, "get", self.size), self.size / store.copy() / 1e6
+                copy = self.size / store.copy() / 1e6
+            # A GET leaves the bytes in the region's spool, so the copy after it does not measure the link.
+            with self.stored(link, (work, self.size, 1)) as store:
+                return copy, store.bench(WEST, "get", self.size), self.size / store.copy() / 1e6
 
-        for kind, near, far in zip(["GET from the other region", "copy"], rates(NEAR), rates(FAR)):
+        for kind, near, far in zip(["copy", "GET from the other region", "copy after that GET"], rates(NEAR), rates(FAR)):
             show(f"{kind}, {self.options.mib:,} MiB in {name}, MB/s", far, "no delay", near)
 
     def parts(self) -> None:
