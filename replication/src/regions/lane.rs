@@ -35,8 +35,6 @@ const MIN_ADMITTED: u64 = 2;
 /// A transfer takes a permit for each [`PERMIT_BYTES`] of its blob: 16 to 64 run at once.
 const PERMITS: usize = 64;
 const PERMIT_BYTES: u64 = 256 << 10;
-/// From this budget for writes on, a permit covers twice the bytes. Sixteen parts of 8 MiB don't fill a fast, long link.
-const LARGE_BUDGET_BYTES: u64 = 512 << 20;
 /// The window is the bytes that arrive in [`ADMITTED_SECONDS`] and so many round trips, which cover a copy's transactions.
 const ADMITTED_ROUND_TRIPS: u32 = 25;
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(600);
@@ -226,12 +224,8 @@ impl Slot {
     }
 
     /// Waits until the copy may transfer.
-    pub(super) async fn permit(&self, write_budget_bytes: u64) -> Option<SemaphorePermit<'_>> {
-        let permit_bytes = match write_budget_bytes >= LARGE_BUDGET_BYTES {
-            true => 2 * PERMIT_BYTES,
-            false => PERMIT_BYTES,
-        };
-        let permits = self.len.min(SMALL_BYTES).div_ceil(permit_bytes) as u32;
+    pub(super) async fn permit(&self) -> Option<SemaphorePermit<'_>> {
+        let permits = self.len.min(SMALL_BYTES).div_ceil(PERMIT_BYTES) as u32;
         if self.is_first {
             return self.lane.transferring.try_acquire_many(permits).ok();
         }
@@ -314,18 +308,6 @@ mod tests {
         assert_eq!(admitted, 8);
     }
 
-    #[tokio::test]
-    async fn a_large_budget_allows_more_transfers() {
-        for (budget_mib, transfers) in [(128, 16), (512, 32)] {
-            let lane = lane();
-            let slots = [(); 40].map(|()| lane.admit(Turn::Written, 8 << 20, ROUND_TRIP));
-            let permits = slots
-                .each_ref()
-                .map(|it| it.permit(budget_mib << 20).now_or_never());
-            assert_eq!(permits.iter().flatten().count(), transfers);
-        }
-    }
-
     #[tokio::test(start_paused = true)]
     async fn a_backfill_that_fills_a_lane_leaves_room_for_one_of_each_other_turn() {
         let (lane, huge) = (lane(), 5 << 30);
@@ -333,12 +315,12 @@ mod tests {
         let backfill = Vec::from_iter(std::iter::from_fn(|| admit(&lane, Turn::Older, huge)));
         let _permits: Vec<_> = backfill
             .iter()
-            .map(|it| it.permit(0).now_or_never())
+            .map(|it| it.permit().now_or_never())
             .collect();
         assert_eq!(lane.transferring.available_permits(), 0);
         for turn in [Turn::Awaited, Turn::Written] {
             let slot = admit(&lane, turn, huge).unwrap();
-            assert!(slot.permit(0).now_or_never().is_some());
+            assert!(slot.permit().now_or_never().is_some());
             assert!(admit(&lane, turn, huge).is_none());
         }
     }

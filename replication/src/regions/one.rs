@@ -206,7 +206,7 @@ impl Copying {
         source.prefetch().await;
         let _permit = tokio::select! {
             biased;
-            permit = self.slot.permit(self.blobs.memory_use().limit_bytes) => permit,
+            permit = self.slot.permit() => permit,
             () = self.lane_changes(owed) => return Err(Copied::Not("its nearest source has changed".to_owned())),
         };
         // Boxed, so that the thousands of waiting copies stay small.

@@ -16,8 +16,7 @@ use holdfast_metadata::regions::demand::DEMAND_QUEUE;
 use holdfast_types::{BlobLocation, Region};
 use tokio::time::{Instant, sleep};
 
-use super::lane::SMALL_BYTES;
-use super::lane::SampleStarts;
+use super::lane::{SMALL_BYTES, SampleStarts};
 use super::one::Copying;
 use crate::moves::Role;
 use crate::verify::content::base64;
