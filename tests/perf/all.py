@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Prints the figures of distance, large transfers, slow clients and metadata, each beside its baseline. Needs root.
 
-    cargo build --release && tests/run install venv minio && target/venv/bin/python tests/perf/all.py [--quick] [--other PATH]
+    cargo build --profile dist && tests/run install venv minio && target/venv/bin/python tests/perf/all.py [--quick] [--other PATH]
 
 It runs the other scripts of this folder, which describe their methods, and continues after one fails.
 """
@@ -31,12 +31,12 @@ def benchmarks(minio: str, other: str | None) -> list[tuple[str, list[str]]]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", default=str(ROOT / "target/release/holdfast"))
+    parser.add_argument("--binary", default=str(ROOT / "target/dist/holdfast"))
     parser.add_argument("--minio", default=str(ROOT / "target/minio/bin/minio"))
     parser.add_argument("--other", metavar="PATH", help="also measure this build, such as an earlier release")
     parser.add_argument("--quick", action="store_true", help="smaller loads")
     options = parser.parse_args()
-    for program, remedy in [(options.binary, "cargo build --release"), (options.minio, "tests/run install minio")]:
+    for program, remedy in [(options.binary, "cargo build --profile dist"), (options.minio, "tests/run install minio")]:
         if not os.access(program, os.X_OK):
             parser.error(f"{program} is not an executable: run `{remedy}`")
     failed = []

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Copies and reads between two regions 100 ms apart, each beside its baseline. Needs root, PostgreSQL and 20 GB.
 
-    cargo build --release && target/venv/bin/python tests/perf/distance.py [--quick] [ROW...]
+    cargo build --profile dist && target/venv/bin/python tests/perf/distance.py [--quick] [ROW...]
 
 Every measurement starts a new cluster in network namespaces (tests/lab/wan.py), with the kernel's default TCP buffers.
 PostgreSQL's leader is in the east and its synchronous standby in the west. Objects are written in the east while the
@@ -227,7 +227,7 @@ class Rows:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("rows", nargs="*", metavar="ROW", help=f"{', '.join(Rows.NAMES)} (default: all)")
-    parser.add_argument("--binary", default=str(ROOT / "target/release/holdfast"))
+    parser.add_argument("--binary", default=str(ROOT / "target/dist/holdfast"))
     parser.add_argument("--quick", action="store_true", help="smaller and fewer objects, so the first seconds weigh more")
     parser.add_argument("--mib", type=int, help="the large object's size (default: 2048, quick: 512)")
     parser.add_argument("--objects", type=int, help="the number of small objects (default: 100000, quick: 10000)")

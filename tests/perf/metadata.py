@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What objects of 4 KiB cost PostgreSQL's leader, and the rates of a gateway that is far from it.
 
-    cargo build --release && target/venv/bin/python tests/perf/metadata.py [--binary PATH] [--quick]
+    cargo build --profile dist && target/venv/bin/python tests/perf/metadata.py [--binary PATH] [--quick]
 
 Each commit waits 20 ms for the standby. The leader's CPU time includes the journal and all workers, until they have caught
 up. Its unit is a plain insert: one committed row with a random primary key, from 32 clients of pgbench, before the cluster
@@ -164,7 +164,7 @@ def far_gateway(cluster: Cluster, count: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", default=str(ROOT / "target/release/holdfast"))
+    parser.add_argument("--binary", default=str(ROOT / "target/dist/holdfast"))
     parser.add_argument("--quick", action="store_true", help="a fifth of the objects")
     parser.add_argument("--only", choices=["costs", "far", "reads"])
     options = parser.parse_args()
