@@ -320,7 +320,7 @@ def test_another_region_is_renewed_until_it_is_forgotten():
         assert renewals() == "2"
 
 
-def test_a_machine_of_the_forgotten_first_region_is_refused():
+def test_the_forgotten_first_region_takes_only_new_machines():
     with Machines() as cluster:
         east = cluster.add("e1")
         cluster.admin("region add west")
@@ -329,6 +329,7 @@ def test_a_machine_of_the_forgotten_first_region_is_refused():
         wait("region forget", lambda: cluster.admin("region forget us-east-1 --yes >&2 && echo done || sleep 5"), seconds=300)
         with pytest.raises(AssertionError, match="only as a new machine"):
             east.start()
+        cluster.add("e2")
 
 
 def test_an_interrupted_switch_of_the_authority_is_repeated():
