@@ -125,6 +125,10 @@ impl Activity {
             .fetch_add(bytes.len() as u64, Ordering::Relaxed);
     }
 
+    pub(super) fn has_partial_head(&self) -> bool {
+        self.head_since.load(Ordering::Relaxed) != 0
+    }
+
     /// Whether so much has come that no head can still be incomplete.
     pub(super) fn head_too_large(&self) -> bool {
         self.head_bytes.load(Ordering::Relaxed) > MAX_UNPARSED_HEAD_BYTES
@@ -179,7 +183,7 @@ impl Activity {
         }
     }
 
-    fn is_h2(&self) -> bool {
+    pub(super) fn is_h2(&self) -> bool {
         self.is_h2.load(Ordering::Relaxed)
     }
 

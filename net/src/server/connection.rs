@@ -276,8 +276,9 @@ async fn drive<S: HttpService>(
     let mut stopped = pin!(async {
         stop.cancelled().await;
         // hyper would close the connection as idle, although its client may have sent a whole request.
-        let is_next_unread = !activity.has_requests() && socket.has_waiting_input();
-        if is_first.load(Ordering::Relaxed) || is_next_unread {
+        let is_next_arriving =
+            !activity.has_requests() && (activity.has_partial_head() || socket.has_waiting_input());
+        if is_first.load(Ordering::Relaxed) || is_next_arriving {
             sleep(shared.stop_grace()).await;
         }
     });
@@ -289,10 +290,17 @@ async fn drive<S: HttpService>(
                     if is_bad_head(&*error, activity) {
                         shared.closes(activity, peer.address, AbortReason::BadHead);
                     }
+                } else if activity.is_h2() || socket.has_waiting_input() {
+                    // An HTTP/2 client sends window updates while it reads the end of a response.
+                    activity.leaves_input_unread();
                 }
                 return;
             }
             () = stopped.as_mut(), if !stopping => {
+                // hyper would wait for the rest of a first head.
+                if is_first.load(Ordering::Relaxed) && !activity.is_h2() {
+                    return;
+                }
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
             }

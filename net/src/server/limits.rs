@@ -172,7 +172,7 @@ pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Connections that wait in the kernel to be accepted; `net.core.somaxconn` caps it. With the usual 128, some
 /// connections of a burst are delayed by a second or reset.
 pub(super) const ACCEPT_QUEUE: i32 = 4096;
-/// During a stop, a connection that is new or has unread input gets this long for one more request.
+/// During a stop, a connection that is new or whose next request is arriving gets this long for one more request.
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(1);
 /// A peer that vanished without a word is noticed by the kernel after this long. HTTP/2's pings would not do: a slow
 /// reader sees one only after all the data before it.

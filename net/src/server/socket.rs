@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::retry_on_intr;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -70,6 +72,29 @@ impl Socket {
         };
         // Past the limit the client gets its reset.
         let _timed_out = timeout(LINGER_TIMEOUT, discard).await;
+    }
+
+    /// Waits until the kernel has sent all that was written, or the connection has failed.
+    ///
+    /// A closed socket loses its unsent bytes when more input arrives, or when the process's container is removed.
+    fn poll_sent(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // From here on, the socket is writable only without unsent bytes.
+        SockRef::from(&*self.stream).set_tcp_notsent_lowat(1)?;
+        loop {
+            ready!(self.stream.poll_write_ready(cx))?;
+            // tokio's readiness may be from before that.
+            let checked = self.stream.try_io(Interest::WRITABLE, || {
+                let mut sockets = [PollFd::new(&*self.stream, PollFlags::OUT)];
+                match retry_on_intr(|| poll(&mut sockets, Some(&Timespec::default())))? {
+                    0 => Err(io::ErrorKind::WouldBlock.into()),
+                    _ => Ok(()),
+                }
+            });
+            match checked {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                checked => return Poll::Ready(checked),
+            }
+        }
     }
 
     fn shutdown_write(&self) -> io::Result<()> {
@@ -164,7 +189,8 @@ impl AsyncWrite for Socket {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_sent(cx))?;
         match self.shutdown_write() {
             // The client was faster.
             Err(error) if error.kind() == io::ErrorKind::NotConnected => Poll::Ready(Ok(())),

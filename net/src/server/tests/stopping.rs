@@ -4,10 +4,11 @@ use std::io::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::{Client, Limits, Server, Stopped, WAIT};
+use crate::server::limits::UNSENT_BYTES;
 
 async fn in_flight(server: &Server) -> Client {
     let mut client = server.connect().await;
@@ -82,18 +83,64 @@ async fn unread_requests_on_used_connections_are_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unused_connection_ends_before_a_short_deadline() {
+async fn connections_without_a_whole_head_end_before_a_short_deadline() {
     let mut server = Server::with(Limits {
         stop_deadline: Duration::from_millis(800),
         ..Limits::default()
     })
     .await;
     let _unused = std::net::TcpStream::connect(server.address).unwrap();
+    let mut begun = std::net::TcpStream::connect(server.address).unwrap();
+    begun.write_all(b"GET / HTTP/1.1\r\nHo").unwrap();
     server.begin_stop();
     assert_eq!(
         server.stopped.await.unwrap(),
         Stopped { cut_connections: 0 }
     );
+}
+
+/// Half of the kernel's limit for unsent bytes, so the server writes them at once.
+const TAIL_BYTES: usize = UNSENT_BYTES as usize / 2;
+
+/// A client whose response has been written, and waits in the server's kernel.
+async fn with_unsent_response(server: &Server) -> Client {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(4096).unwrap();
+    let mut client = Client(socket.connect(server.address).await.unwrap());
+    let head = format!("PUT /echo HTTP/1.1\r\nHost: h\r\nContent-Length: {TAIL_BYTES}\r\n\r\n");
+    client.send(head + &"x".repeat(TAIL_BYTES)).await;
+    client.0.peek(&mut [0]).await.unwrap();
+    client
+}
+
+#[tokio::test]
+async fn the_end_of_a_response_survives_input_during_a_stop() {
+    let mut server = Server::start().await;
+    let mut client = with_unsent_response(&server).await;
+    server.begin_stop();
+    let early = timeout(Duration::from_millis(200), &mut server.stopped).await;
+    assert!(early.is_err(), "the stop did not wait for the response");
+    client.send("GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    assert_eq!(client.response().await, (200, "x".repeat(TAIL_BYTES)));
+    drop(client);
+    let stopped = timeout(WAIT, server.stopped).await.unwrap().unwrap();
+    assert_eq!(stopped, Stopped { cut_connections: 0 });
+}
+
+#[tokio::test]
+async fn an_unsent_response_counts_as_cut_unless_its_client_has_left() {
+    let mut server = Server::with(Limits {
+        stop_deadline: Duration::from_secs(1),
+        ..Limits::default()
+    })
+    .await;
+    let _stalled = with_unsent_response(&server).await;
+    let leaving = with_unsent_response(&server).await;
+    server.begin_stop();
+    tokio::task::yield_now().await;
+    drop(leaving);
+    let stopped = timeout(WAIT, server.stopped).await.unwrap().unwrap();
+    assert_eq!(stopped, Stopped { cut_connections: 1 });
 }
 
 #[tokio::test]
