@@ -158,6 +158,7 @@ def test_a_strict_audit_log_that_fails_counts(hook: Hook) -> None:
         (cluster.folder / "audit.log").symlink_to("/dev/full")
         machine.kill()
         machine.start("/healthz")
+        wait("the S3 port", lambda: fetch(machine.s3_url)[0])
         with repeating(cluster, put) as codes:
             hook.expect("writes-failing", "began")
         assert codes == {"ServiceUnavailable"}
