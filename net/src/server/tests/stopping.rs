@@ -82,6 +82,22 @@ async fn unread_requests_on_used_connections_are_served() {
     }
 }
 
+#[tokio::test]
+async fn a_half_read_head_on_a_used_connection_is_served() {
+    let mut server = Server::start().await;
+    let (mut idle, mut client) = (server.connect().await, server.connect().await);
+    client.send("GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    assert_eq!(client.response().await.0, 200);
+    client.send("GET / HTTP/1.1\r\nHo").await;
+    // The server reads that while it serves the other connection.
+    idle.send("GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    assert_eq!(idle.response().await.0, 200);
+    server.begin_stop();
+    assert!(idle.is_closed_within(WAIT).await);
+    client.send("st: h\r\n\r\n").await;
+    assert_eq!(client.response().await.0, 200);
+}
+
 #[tokio::test(start_paused = true)]
 async fn connections_without_a_whole_head_end_before_a_short_deadline() {
     let mut server = Server::with(Limits {
