@@ -9,6 +9,8 @@ mod availability;
 mod clocks;
 mod cut_off;
 mod database;
+mod database_access;
+mod database_age;
 mod database_disks;
 mod drills;
 pub(crate) mod facts;
@@ -79,6 +81,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
     findings.extend(database::findings(facts));
     // Without the database no heartbeat is recorded and all background work fails. Those are symptoms.
     let has_database = Verdict::of(&findings) != Verdict::Critical;
+    findings.extend(database_age::findings(facts));
     findings.extend(regions::findings(facts));
     findings.extend(storage::findings(facts));
     findings.extend(replaced_drives::findings(facts));

@@ -8,6 +8,7 @@
 mod buckets;
 mod checks;
 mod data_path;
+mod database;
 mod drives;
 mod findings;
 mod history;
@@ -43,15 +44,17 @@ impl Admin {
         let mut page = Page(requests);
         // These query the database. Each has a deadline, so that an outage does not fail the scrape that reports it.
         let mut rollbacks = Page(String::new());
-        let (facts, drive_stats, on_demand, (), ()) = tokio::join!(
+        let (facts, drive_stats, on_demand, tables, (), ()) = tokio::join!(
             self.gather_facts(),
             self.upkeep.drives.host.stats(),
             regions::demand_usage(self),
+            database::tables(self),
             buckets::show(self, &mut page),
             metadata::show_rollbacks(self, &mut rollbacks),
         );
         page.0.push_str(&rollbacks.0);
         findings::show(&facts, &mut page);
+        database::show(&facts, tables, &mut page);
         data_path::show(&self.metrics.blobs, &mut page);
         drives::show(self, drive_stats, &mut page);
         repair::show(self, &mut page);

@@ -59,6 +59,7 @@ mod sql;
 mod tables;
 pub mod transfer;
 mod versions;
+pub mod vitals;
 pub mod walk;
 
 pub use config::{Failover, MetadataConfig};
@@ -72,4 +73,4 @@ pub use holdfast_model::session::{InvalidSessionToken, LogPosition, SessionToken
 pub use holdfast_model::storage_class;
 pub use hook::StatementHook;
 pub use postgres_url::{NotPostgres, PostgresUrl};
-pub use servers::{DatabaseProbe, DatabaseServer, ServerProbe, ServerState};
+pub use servers::{ConnectFailure, DatabaseProbe, DatabaseServer, ServerProbe, ServerState};

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgConnectOptions;
 
 use crate::postgres_url::{self, PostgresUrl, without_brackets};
+use crate::vitals::Vitals;
 
 /// One PostgreSQL server, leader or standby.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +72,13 @@ pub struct DatabaseProbe {
 }
 
 impl DatabaseProbe {
+    /// The leader, if it has reported its vitals.
+    #[must_use]
+    pub fn vitals(&self) -> Option<(&ServerProbe, &Vitals)> {
+        let mut servers = self.servers.iter();
+        servers.find_map(|it| Some((it, it.vitals.as_ref()?)))
+    }
+
     /// The server that may commit alone since a takeover, according to the leader.
     #[must_use]
     pub fn single_site(&self) -> Option<&ServerProbe> {
@@ -98,6 +106,62 @@ pub struct ServerProbe {
     pub single_site: Option<String>,
     /// The state of etcd, Patroni and the database machines' disks as `KEY=VALUE` words, if a monitor runs beside the server.
     pub monitor_report: Option<String>,
+    /// Why it is [unreachable](ServerState::Unreachable), if that is not because it is offline.
+    pub failure: Option<ConnectFailure>,
+    /// Only of a leader, and only if it reported them in time.
+    pub vitals: Option<Vitals>,
+}
+
+/// Why a connection fails although the server may be running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConnectFailure {
+    /// The password is wrong, or the role does not exist.
+    Password,
+    /// `pg_hba.conf` or the role's rights forbid the connection, or the database is closed.
+    Forbidden,
+    /// The server has no such database.
+    NoDatabase,
+    /// The server, the role or the database is at its limit of connections.
+    TooManyConnections,
+    /// This process does not accept the server's certificate.
+    Certificate,
+    /// This process can't open a socket.
+    FileDescriptors,
+}
+
+impl ConnectFailure {
+    pub(crate) fn of(error: &sqlx::Error) -> Option<Self> {
+        const ENFILE: i32 = 23;
+        const EMFILE: i32 = 24;
+        match error {
+            sqlx::Error::Database(error) => match &*error.code()? {
+                "28P01" => Some(Self::Password),
+                "28000" | "42501" | "55000" => Some(Self::Forbidden),
+                "3D000" => Some(Self::NoDatabase),
+                "53300" => Some(Self::TooManyConnections),
+                _ => None,
+            },
+            sqlx::Error::Io(error) if matches!(error.raw_os_error(), Some(ENFILE | EMFILE)) => {
+                Some(Self::FileDescriptors)
+            }
+            _ => postgres_url::explain_certificate(error).map(|_| Self::Certificate),
+        }
+    }
+
+    /// A clause that names no host or role, so clients may see it.
+    #[must_use]
+    pub const fn reason(self) -> &'static str {
+        match self {
+            Self::Password => "PostgreSQL refuses Holdfast's password",
+            Self::Forbidden => "PostgreSQL does not allow Holdfast's role to connect",
+            Self::NoDatabase => "Holdfast's database does not exist in PostgreSQL",
+            Self::TooManyConnections => "PostgreSQL has no free connection for Holdfast",
+            Self::Certificate => "Holdfast does not accept PostgreSQL's TLS certificate",
+            Self::FileDescriptors => {
+                "this process has no free file descriptor for a connection to PostgreSQL"
+            }
+        }
+    }
 }
 
 /// What a server reported. Positions are byte offsets in the write-ahead log, if the server shows them.

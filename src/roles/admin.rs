@@ -115,6 +115,7 @@ impl Administered<'_> {
                 samples: worker.checking.samples.clone(),
                 parity: worker.checking.parity.clone(),
                 lag: Default::default(),
+                tables: Default::default(),
             },
         });
         admin.report_room_to_imports();

@@ -36,19 +36,27 @@ class Database:
         self.run("initdb", "-U", "holdfast", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync", "-D", "0")
         settings = SETTINGS.format(address=self.address, standbys="*" if self.ports[1:] else "")
         (self.folder / "0/postgresql.auto.conf").write_text(settings)
-        for server, port in enumerate(self.ports):
-            if server:
-                self.run("pg_basebackup", *self.leader(), "-R", "-c", "fast", "--no-sync", "-D", server)
-            self.run("pg_ctl", "-D", server, "-l", f"log{server}", "-o", f"-k {self.folder} -p {port}", "-w", "start")
-            self.pids.add(int((self.folder / f"{server}/postmaster.pid").read_text().split()[0]))
+        for server in range(len(self.ports)):
+            self.start_server(server)
         self.run("createdb", *self.leader(), "holdfast")
+
+    def start_server(self, server):
+        if server:
+            self.run("pg_basebackup", *self.leader(), "-R", "-c", "fast", "--no-sync", "-D", server)
+        self.run("pg_ctl", "-D", server, "-l", f"log{server}", "-o", f"-k {self.folder} -p {self.ports[server]}", "-w", "start")
+        self.pids.add(int((self.folder / f"{server}/postmaster.pid").read_text().split()[0]))
 
     def leader(self):
         return ["-h", self.folder, "-p", self.ports[0], "-U", "holdfast"]
 
+    def program(self, name):
+        """From the folder in HOLDFAST_TEST_POSTGRES_BIN, or else from Debian's newest version."""
+        if folder := os.environ.get("HOLDFAST_TEST_POSTGRES_BIN"):
+            return pathlib.Path(folder, name).resolve()
+        return max(pathlib.Path("/usr/lib/postgresql").glob(f"*/bin/{name}"), default=name)
+
     def run(self, program, *arguments, **options):
-        program = max(pathlib.Path("/usr/lib/postgresql").glob(f"*/bin/{program}"), default=program)
-        return subprocess.check_output([*self.user, program, *map(str, arguments)], cwd=self.folder, encoding="utf-8", **options)
+        return subprocess.check_output([*self.user, self.program(program), *map(str, arguments)], cwd=self.folder, encoding="utf-8", **options)
 
     def stop(self):
         for running in self.folder.glob("*/postmaster.pid"):

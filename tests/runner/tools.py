@@ -61,6 +61,7 @@ CONDA = {
     "minio": "minio-server=2025.01.20.14.49.07 minio-client=2025.08.13.08.35.41",
     "minio-2023": "minio-server=2023.08.23.10.07.06",
     "opentofu": "opentofu=1.11.5 terraform-provider-aws=6.46.0",
+    "postgres-newest": "postgresql=18.6",
     "vault": "vault=2.0.1",
 }
 PYTHON = {

@@ -1,15 +1,15 @@
 //! Findings about the metadata: PostgreSQL's servers, or SQLite's journal.
 
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
-use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::findings::{Code, Finding, Subject, Verdict};
 use holdfast_admin_api::status::cluster::{DatabaseRole, DatabaseStatus};
 use holdfast_admin_api::units::{bytes, count};
 use holdfast_metadata::ServerState;
 use holdfast_metadata::journal::JournalState;
 
 use super::facts::Facts;
-use super::failover;
 use super::text::listed;
+use super::{database_access, database_age, failover};
 use crate::drives::below_quorum::ways_out;
 
 /// Four segments of PostgreSQL's log: far more than a standby that keeps up is behind.
@@ -17,13 +17,17 @@ const LAG_LIMIT_BYTES: u64 = 64 << 20;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let servers = facts.database_statuses();
-    let mut findings = Vec::new();
+    let mut findings = database_access::findings(facts);
+    let is_explained =
+        Verdict::of(&findings) == Verdict::Critical || database_age::stops_writes(facts);
     // Each of these names the servers that cause it.
-    match no_leader(facts, &servers).or_else(|| no_standby(facts, &servers)) {
+    let no_leader = no_leader(facts, &servers).filter(|_| !is_explained);
+    match no_leader.or_else(|| no_standby(facts, &servers)) {
         Some(mut outage) => {
             if let Some(advice) = failover::takeover_advice(facts) {
                 outage.next_step = advice;
-                return vec![outage];
+                findings.push(outage);
+                return findings;
             }
             if let Some(advice) = servers
                 .iter()
@@ -34,7 +38,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             findings.push(outage);
         }
         None => {
-            findings.extend(refusal(facts));
+            findings.extend(refusal(facts).filter(|_| !is_explained));
             findings.extend(servers.iter().filter_map(|it| unwell_server(facts, it)));
         }
     }
@@ -149,7 +153,16 @@ fn refusal(facts: &Facts) -> Option<Finding> {
 
 fn unwell_server(facts: &Facts, server: &DatabaseStatus) -> Option<Finding> {
     // The finding about the takeover says how the other site's server returns.
-    if facts.database.as_ref()?.single_site().is_some() {
+    let probe = facts.database.as_ref()?;
+    if probe.single_site().is_some() {
+        return None;
+    }
+    // `database_access.rs` reports a server that runs and can't be used.
+    let mut failing = probe
+        .servers
+        .iter()
+        .filter(|it| it.is_in_url && it.failure.is_some());
+    if failing.any(|it| it.name == server.name) {
         return None;
     }
     let mut regions = facts.regions().into_iter();
@@ -257,7 +270,7 @@ fn described(servers: &[DatabaseStatus]) -> String {
     servers.iter().map(one).collect::<Vec<_>>().join("; ")
 }
 
-fn server_subject(name: &str, region: Option<String>) -> Subject {
+pub(super) fn server_subject(name: &str, region: Option<String>) -> Subject {
     Subject {
         region,
         server: Some(name.to_owned()),

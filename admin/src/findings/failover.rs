@@ -173,6 +173,8 @@ mod tests {
     /// The reports of the leader and two standbys.
     fn code(reports: [&str; 3]) -> Option<Code> {
         let server = |(index, report): (usize, &str)| ServerProbe {
+            failure: None,
+            vitals: None,
             name: format!("db{index}"),
             address: String::new(),
             region: None,

@@ -1,6 +1,7 @@
 //! The rules, case by case: each case changes the facts of a healthy store and names the findings that follow.
 
 mod cases;
+mod database;
 mod requests;
 
 use std::collections::BTreeSet;
@@ -57,6 +58,8 @@ fn cluster() -> Facts {
         is_in_url: true,
         single_site: None,
         monitor_report: None,
+        failure: None,
+        vitals: None,
         state,
     };
     let servers = vec![

@@ -3,6 +3,7 @@
 use holdfast_erasure::Blobs;
 use holdfast_gateway::metrics::Metrics as GatewayMetrics;
 use holdfast_metadata::regions::Lags;
+use holdfast_metadata::vitals::TableStatistics;
 use holdfast_replication::{
     InventoryReport, LifecycleReport, ParityReport, RebalanceHandle, ReencodeHandle, SampleReport,
     SpreadHandle,
@@ -33,4 +34,6 @@ pub struct Sources {
     pub parity: watch::Receiver<ParityReport>,
     /// What regions do not have yet.
     pub lag: Sampled<Lags>,
+    /// The statistics of PostgreSQL's tables.
+    pub tables: Sampled<Vec<TableStatistics>>,
 }

@@ -238,6 +238,8 @@ mod tests {
     /// standby that is not listed.
     fn copies(servers: &str) -> MetadataCopies {
         let server = |(index, word): (usize, &str)| ServerProbe {
+            failure: None,
+            vitals: None,
             name: format!("db{index}"),
             address: String::new(),
             region: Region::parse(word.trim_end_matches('!')).ok(),

@@ -271,6 +271,7 @@ impl Server {
                 samples: watch::channel(Default::default()).1,
                 parity: watch::channel(Default::default()).1,
                 lag: Default::default(),
+                tables: Default::default(),
             },
             policies: crate::writability::PolicyCache::start(metadata.clone()),
         };

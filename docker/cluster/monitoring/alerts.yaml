@@ -60,10 +60,15 @@ groups:
         expr: max(holdfast_reconcile_pending) > 0
         labels: {severity: page}
         annotations: {summary: "The database was restored or has lost commits. Nothing is deleted until it is reconciled"}
+      - alert: DatabaseWraparound
+        expr: max(holdfast_database_transaction_id_age) > 1e9
+        for: 5m
+        labels: {severity: page}
+        annotations: {summary: "PostgreSQL has used half of its transaction ids, and stops writes when they run out. Run holdfast admin status"}
       - alert: CriticalFinding
         expr: >-
           max by (code, region, zone, node, folder, process, server, worker) (holdfast_finding{level="critical",
-          code!~"no-gateway|reads-failing|writes-failing|address-unreachable|no-worker|no-database-leader|no-database-standby|region-offline|objects-unreadable|data-damaged|reconcile-pending"})
+          code!~"no-gateway|reads-failing|writes-failing|address-unreachable|no-worker|no-database-leader|no-database-standby|region-offline|objects-unreadable|data-damaged|reconcile-pending|database-wraparound"})
         for: 2m
         labels: {severity: page}
         annotations: {summary: "Critical finding {{ $labels.code }}{{ with or $labels.server $labels.process $labels.worker $labels.node $labels.region }} ({{ . }}){{ end }}. Run holdfast admin status"}
@@ -89,6 +94,18 @@ groups:
         for: 5m
         labels: {severity: look}
         annotations: {summary: "Database server {{ $labels.server }} is offline"}
+      - alert: DatabaseDeadRows
+        expr: >-
+          max by (table) (holdfast_database_table_dead_rows) > 1e6
+          and max by (table) (holdfast_database_table_dead_rows) > max by (table) (holdfast_database_table_rows) / 5
+        for: 6h
+        labels: {severity: look}
+        annotations: {summary: "PostgreSQL's vacuum does not keep up with the table {{ $labels.table }}"}
+      - alert: DatabaseLarge
+        expr: sum(max by (table) (holdfast_database_table_bytes)) > 1e12
+        for: 1h
+        labels: {severity: look}
+        annotations: {summary: "The database has over 1 TB, which is more than one leader should hold"}
       - alert: DriveNotOnline
         expr: >-
           ((max by (drive, state) (holdfast_drive_state{state!="online", state!="draining"}) == 1)

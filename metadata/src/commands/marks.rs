@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::error::Result;
 use crate::marks::{Claim, EPOCH_ROW, MarkRequest};
-use crate::queries::marks;
+use crate::queries::{horizon, marks};
 use crate::sql::{Column, ListSql, Reads, Statement, Tx, list, values};
 
 /// Gives the epoch an id if it has none: in a new database, or one of an older release.
@@ -133,6 +133,20 @@ pub(crate) async fn note_rollback(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -
     set(tx, EPOCH_ROW, &Claim::Waiting.row(epoch.id)).await?;
     await_reconcile(tx).await?;
     Ok(true)
+}
+
+/// Enters the reconcile state because acknowledged commits are missing, unless another process has done so.
+pub(crate) async fn note_lost_commits(tx: &mut Tx<'_>) -> Result<()> {
+    let sql = "SELECT value FROM meta WHERE name = $1 FOR UPDATE";
+    let row = tx.fetch_one(sql, values![EPOCH_ROW]).await?;
+    let row = row.map(|it| it.text(0)).transpose()?;
+    if horizon::reconcile_pending(tx).await?.is_some() {
+        return Ok(());
+    }
+    if let Some((id, Claim::Held)) = row.as_deref().and_then(Claim::parse_row) {
+        set(tx, EPOCH_ROW, &Claim::Waiting.row(id)).await?;
+    }
+    await_reconcile(tx).await
 }
 
 /// Ends a claim: with a new epoch of this number, or (`None`) by a refusal. Whether it did.

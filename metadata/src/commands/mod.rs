@@ -83,7 +83,7 @@ pub(crate) trait Apply: Send + Sync + 'static {
     const BUFFERS_WRITES: bool = false;
 
     /// The attempt whose row decides what happened when a COMMIT's reply is lost. Without one the
-    /// command then fails with `OutcomeUnknown`.
+    /// command then fails with `OutcomeUnknown`. Every commit must write the row: a new leader without it has lost the commit.
     fn op(&self) -> Option<OpId> {
         None
     }

@@ -7,6 +7,8 @@
 //! a standby's word, is resolved by inserting the same attempt as aborted: the row that is there first
 //! says what happened. The outcome of a command without such a row stays [unknown](super::commits).
 
+mod acknowledged;
+mod barrier;
 mod commit_times;
 mod hosts;
 mod imported;
@@ -29,6 +31,7 @@ mod sets;
 mod settings;
 mod standby_rule;
 mod transaction;
+mod vitals;
 mod warnings;
 mod watch;
 
@@ -45,6 +48,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
+use self::acknowledged::Acknowledged;
 use self::hosts::NoLeader;
 use self::key_queues::KeyQueues;
 use self::leader::Seen;
@@ -64,7 +68,7 @@ use crate::commands::quota::Ledger;
 use crate::config::MetadataConfig;
 use crate::error::{MetadataError, OpenError, Result};
 use crate::model::OpId;
-use crate::schema;
+use crate::schema::{self, vacuum};
 use crate::servers::DatabaseProbe;
 
 pub(crate) use self::hosts::Hosts;
@@ -87,6 +91,8 @@ const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 /// Longer than the interval at which clients poll a lock file.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(30);
 
+const RETRY_THRESHOLDS: Duration = Duration::from_secs(600);
+
 const CLOSED: &str = "the metadata is closed";
 
 const NO_LEADER_YET: &str = "this process has not reached PostgreSQL's leader since it started";
@@ -104,6 +110,7 @@ pub(crate) struct PostgresEngine {
 
 struct Shared {
     seen: Arc<Seen>,
+    acknowledged: Arc<Acknowledged>,
     keys: KeyQueues,
     sets: Sets,
     read_sets: ReadSets,
@@ -158,19 +165,24 @@ impl PostgresEngine {
         schema::migrate_postgres(&mut found.connection).await?;
         // The watch does this too, but on a large database it takes longer than a start waits for the watch.
         imported::adopt(&mut found.connection).await?;
+        let has_thresholds = vacuum::set_thresholds(&mut found.connection).await;
         let (asks, asked) = mpsc::channel(1);
         let mut engine = Self::new(config, Arc::clone(&hosts), asks, surroundings);
         let (shared, closed) = (&engine.shared, &engine.closed);
         let watch = Watch {
             hosts: Arc::clone(&hosts),
             seen: Arc::clone(&shared.seen),
-            clock: shared.surroundings.database_clock.clone(),
-            drives: Arc::clone(&shared.surroundings.drives),
+            surroundings: shared.surroundings.clone(),
+            acknowledged: Arc::clone(&shared.acknowledged),
             asks: asked,
             closed: closed.clone(),
             claim: None,
         };
         tokio::spawn(watch.run(found));
+        if !matches!(has_thresholds, Ok(true)) {
+            let setting = set_thresholds_later(Arc::clone(&hosts));
+            tokio::spawn(closed.clone().run_until_cancelled_owned(setting));
+        }
         if !hosts.voters().is_empty() {
             let watching = isolation::watch(hosts, Arc::clone(&shared.seen));
             tokio::spawn(closed.clone().run_until_cancelled_owned(watching));
@@ -212,6 +224,7 @@ impl PostgresEngine {
             local: None,
             shared: Arc::new(Shared {
                 seen: Arc::new(seen),
+                acknowledged: Arc::default(),
                 keys: KeyQueues::default(),
                 sets: Sets::default(),
                 read_sets: ReadSets::default(),
@@ -514,7 +527,12 @@ impl Shared {
         let result = self.finish(&mut *job, first, deadline).await;
         drop(turns);
         match result {
-            Some(Ok(())) => job.committed(),
+            Some(Ok(())) => {
+                if let Some(op) = job.op() {
+                    self.acknowledged.add(op);
+                }
+                job.committed();
+            }
             Some(Err(error)) => job.failed(error),
             None => job.unknown(),
         }
@@ -602,6 +620,22 @@ impl Shared {
             }
         }
         None
+    }
+}
+
+/// For tables that were being vacuumed at the start.
+async fn set_thresholds_later(hosts: Arc<Hosts>) {
+    loop {
+        sleep(RETRY_THRESHOLDS).await;
+        if let Ok(mut connection) = hosts.connect().await {
+            match vacuum::set_thresholds(&mut connection).await {
+                Ok(true) => return,
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "can't set the thresholds of PostgreSQL's vacuum")
+                }
+            }
+        }
     }
 }
 

@@ -6,9 +6,11 @@ use async_recursion::async_recursion as boxed;
 
 use super::{Metadata, Result};
 use crate::membership::{self, Membership};
+use crate::queries::tables;
 use crate::queues::floors::Floors;
 use crate::queues::time_floors::TimeFloors;
 use crate::queues::{self, OldestTransaction, Queue, old_transaction};
+use crate::vitals::TableStatistics;
 
 /// Polls.
 impl Metadata {
@@ -44,6 +46,18 @@ impl Metadata {
             return Ok(None);
         }
         query!(self.reader, old_transaction::oldest())
+    }
+
+    /// The sizes and row counts of the tables in PostgreSQL. Empty with SQLite.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn table_statistics(&self) -> Result<Vec<TableStatistics>> {
+        if self.is_embedded() {
+            return Ok(Vec::new());
+        }
+        query!(self.reader, tables::statistics())
     }
 
     /// Brings `members` up to date.

@@ -8,6 +8,7 @@ mod generation;
 mod index_triggers;
 pub(crate) mod journal_triggers;
 pub(crate) mod own_tables;
+pub(crate) mod vacuum;
 
 use sqlx::AssertSqlSafe;
 
@@ -285,11 +286,35 @@ pub(crate) async fn migrate_postgres(connection: &mut sqlx::PgConnection) -> Res
     try_migrate_postgres(connection).await
 }
 
+/// Begins the migration's transaction as soon as no vacuum is in its way.
+async fn begin_migration(connection: &mut sqlx::PgConnection) -> Result<(), OpenError> {
+    let mut logged = String::new();
+    loop {
+        let exists = sqlx::query_scalar("SELECT to_regclass('meta') IS NOT NULL");
+        let from = match exists.fetch_one(&mut *connection).await? {
+            true => checked_version(connection).await?,
+            false => 0,
+        };
+        // At a stricter level the versions would be read as they were before the lock was waited for.
+        sqlx::raw_sql("BEGIN ISOLATION LEVEL READ COMMITTED")
+            .execute(&mut *connection)
+            .await?;
+        let is_free = vacuum::keep_out(connection, from).await;
+        if matches!(is_free, Ok(true)) {
+            return Ok(());
+        }
+        sqlx::raw_sql("ROLLBACK").execute(&mut *connection).await?;
+        is_free?;
+        let message = vacuum::describe_wait(connection, from).await?;
+        if message != logged {
+            tracing::warn!("{message}");
+            logged = message;
+        }
+    }
+}
+
 async fn try_migrate_postgres(connection: &mut sqlx::PgConnection) -> Result<(), OpenError> {
-    // At a stricter level the versions would be read as they were before the lock was waited for.
-    sqlx::raw_sql("BEGIN ISOLATION LEVEL READ COMMITTED")
-        .execute(&mut *connection)
-        .await?;
+    begin_migration(connection).await?;
     let migrated = migrate_within_postgres(connection, NEWEST).await;
     let end = if migrated.is_ok() {
         "COMMIT"

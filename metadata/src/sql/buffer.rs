@@ -19,6 +19,10 @@ use super::{Connection, Row, Statement, Tx, Value, statement};
 /// Begins a message that ends with a COMMIT: session reads find committing transactions by their text.
 pub(crate) const COMMIT_MARKER: &str = "/* COMMIT */ ";
 
+/// Surround the statements that share a message with a COMMIT, because any warning in its response counts as the COMMIT's.
+pub(crate) const HIDE_WARNINGS: &str = "SET LOCAL client_min_messages = error; ";
+pub(crate) const SHOW_WARNINGS: &str = "SET LOCAL client_min_messages = warning; ";
+
 /// Workloads use a few dozen. A connection that has prepared this many is replaced.
 const MAX_PREPARED: usize = 128;
 
@@ -139,7 +143,11 @@ impl WriteBuffer<'_> {
             });
             let _ = write!(executions, "EXECUTE write_{index}{}; ", write.arguments);
         }
-        let before_commit = prepared.len() - known + writes;
+        let mut before_commit = prepared.len() - known + writes;
+        if !commit.is_empty() {
+            executions = format!("{HIDE_WARNINGS}{executions}{SHOW_WARNINGS}");
+            before_commit += 2;
+        }
         let sent = begin::send(connection, sql + &executions + commit, results).await;
         // A PREPARE that has succeeded survives a rollback.
         prepared.truncate(known + results.len());

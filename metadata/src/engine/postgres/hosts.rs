@@ -13,6 +13,7 @@ use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::leader::AWAY;
 use super::settings::Look;
 use super::standby_rule::StandbyRule;
 use super::{isolation, pooler, probe};
@@ -20,7 +21,7 @@ use crate::config::Failover;
 use crate::engine::DEADLINE;
 use crate::error::OpenError;
 use crate::postgres_url;
-use crate::servers::{self, DatabaseProbe, DatabaseServer};
+use crate::servers::{self, ConnectFailure, DatabaseProbe, DatabaseServer};
 
 /// Prepared statements kept a connection: more than all that exist here.
 const STATEMENTS: usize = 256;
@@ -105,6 +106,23 @@ pub(crate) enum NoLeader {
     /// Correct the address.
     #[error("the URL names PostgreSQL servers that do not belong to the same replication cluster")]
     Strangers,
+    /// All servers were created again.
+    #[error(
+        "PostgreSQL was replaced by another installation since this process started. If that has          Holdfast's data, restart this process"
+    )]
+    Replaced,
+}
+
+impl NoLeader {
+    /// The reason for clients, which names no host or role.
+    pub(super) fn reason(&self) -> &'static str {
+        match self {
+            Self::Failed(error) => ConnectFailure::of(error).map_or(AWAY, ConnectFailure::reason),
+            Self::Certificate(_) => ConnectFailure::Certificate.reason(),
+            Self::Pooler => pooler::UNSUPPORTED,
+            _ => AWAY,
+        }
+    }
 }
 
 impl From<sqlx::Error> for NoLeader {
@@ -119,6 +137,12 @@ impl From<sqlx::Error> for NoLeader {
 impl From<NoLeader> for OpenError {
     fn from(error: NoLeader) -> Self {
         match error {
+            // Other processes soon shrink their pools.
+            NoLeader::Failed(error)
+                if ConnectFailure::of(&error) == Some(ConnectFailure::TooManyConnections) =>
+            {
+                Self::LeaderOffline(error.to_string())
+            }
             NoLeader::Failed(error) => Self::Database(error),
             NoLeader::Silent | NoLeader::CutOff | NoLeader::Standbys => {
                 Self::LeaderOffline(error.to_string())
@@ -194,6 +218,12 @@ impl Hosts {
         let mut timelines = self.timelines.lock();
         let used = timelines.entry(leads.system).or_default();
         *used = leads.timeline.max(*used);
+    }
+
+    /// Whether this leader may be a standby of one that this process has used. A server that hides its timeline may be.
+    pub(super) fn may_be_promoted(&self, leads: Leads) -> bool {
+        let used = self.timelines.lock().get(&leads.system).copied();
+        used.is_some_and(|used| used < leads.timeline || leads.timeline == 0)
     }
 
     /// The same, knowing in which region each server is.
@@ -360,10 +390,12 @@ impl Hosts {
         let leader = leaders.pop().ok_or(failed)?;
         // Behind one name the system changes with a major upgrade.
         if self.are_several() {
-            let system = *self.system.get_or_init(|| leader.leads.system);
-            let mut all = leaders.iter().chain([&leader]);
-            if all.any(|found| found.leads.system != system) {
+            let system = leader.leads.system;
+            if leaders.iter().any(|found| found.leads.system != system) {
                 return Err(NoLeader::Strangers);
+            }
+            if *self.system.get_or_init(|| system) != system {
+                return Err(NoLeader::Replaced);
             }
         }
         let used = self.timelines.lock().get(&leader.leads.system).copied();

@@ -41,7 +41,7 @@ const CHOOSING: Duration = Duration::from_secs(40);
 /// How many may wait for a leader at once.
 const WAITING: usize = 4096;
 
-const AWAY: &str = "PostgreSQL can't be reached";
+pub(super) const AWAY: &str = "PostgreSQL can't be reached";
 const UNCONFIRMED: &str =
     "waiting for a synchronous standby to catch up with the newly started PostgreSQL leader";
 const UNLEASED: &str =
@@ -147,8 +147,8 @@ impl View {
 enum Absence {
     /// Waiting does not help, for this reason.
     Unusable(String),
-    /// No server leads, as far as can be seen.
-    Away,
+    /// No server leads, as far as can be seen, with the reason for clients.
+    Away(&'static str),
     /// No standby has confirmed what the leader shows.
     Unconfirmed,
 }
@@ -280,7 +280,7 @@ impl Seen {
         if let Some((absence, since)) = &view.absence {
             let (why, may_end) = match absence {
                 Absence::Unusable(why) => return Advice::Refuse(why.clone()),
-                Absence::Away => (AWAY, self.waits_for_leader()),
+                Absence::Away(why) => (*why, self.waits_for_leader()),
                 Absence::Unconfirmed => (UNCONFIRMED, true),
             };
             return if may_end && since.elapsed() < CHOOSING {
@@ -498,6 +498,11 @@ impl Seen {
         view.leader.as_ref().map_or(0, |leader| leader.marker)
     }
 
+    /// Whether a barrier has succeeded since this server was found to lead.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.view.borrow().is_confirmed
+    }
+
     pub(super) fn needs_lease(&self) -> bool {
         self.view.borrow().lease_until.is_some()
     }
@@ -639,12 +644,14 @@ impl Seen {
         });
     }
 
-    /// Takes note that nobody leads.
-    pub(super) fn away(&self, why: &str) {
+    /// Takes note that nobody leads. `why` is for the log, `shown` for clients.
+    pub(super) fn away(&self, why: &str, shown: &'static str) {
         self.view.send_modify(|view| {
-            if !matches!(view.absence, Some((Absence::Away, _))) {
+            if let Some((Absence::Away(known), _)) = &mut view.absence {
+                *known = shown;
+            } else {
                 tracing::warn!("PostgreSQL is unavailable: {why}");
-                view.absence = Some((Absence::Away, Instant::now()));
+                view.absence = Some((Absence::Away(shown), Instant::now()));
             }
             view.looks += 1;
         });
@@ -666,8 +673,8 @@ impl Seen {
     }
 
     /// Refuses requests at once until a leader is found. `why` is for the log, `shown` for clients.
-    pub(super) fn unusable(&self, why: &str, shown: Option<String>) {
-        let absence = Absence::Unusable(shown.unwrap_or_else(|| AWAY.to_owned()));
+    pub(super) fn unusable(&self, why: &str, shown: &str) {
+        let absence = Absence::Unusable(shown.to_owned());
         self.view.send_modify(|view| {
             if view
                 .absence

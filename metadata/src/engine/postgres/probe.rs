@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, Connection as _};
+use sqlx::{ConnectOptions as _, Connection as _, Row as _};
 use tokio::time::timeout;
 
-use super::standby_rule;
-use crate::servers::{DatabaseProbe, DatabaseServer, ServerProbe, ServerState, address_of};
+use super::{standby_rule, vitals};
+use crate::servers::{
+    ConnectFailure, DatabaseProbe, DatabaseServer, ServerProbe, ServerState, address_of,
+};
 
 /// Logical replication has a database, and backups can't be promoted: neither counts as a standby.
 /// A server with `holdfast.monitored` must have a monitor, which needs some seconds to connect after a start.
@@ -67,9 +69,12 @@ pub(super) async fn probe(
                 state: ServerState::Unreachable(format!("no response in {} s", limit.as_secs())),
                 single_site: None,
                 monitor_report: None,
+                failure: None,
+                vitals: None,
             };
             let result = timeout(limit, query(&options, &mut probe)).await;
             if let Ok(Err(error)) = result {
+                probe.failure = ConnectFailure::of(&error);
                 probe.state = ServerState::Unreachable(error.to_string());
             }
             probe
@@ -90,9 +95,9 @@ async fn query(options: &PgConnectOptions, probe: &mut ServerProbe) -> Result<()
     let (is_standby, is_streaming, setting, standbys, single_site, monitor_report): Role =
         sqlx::query_as(ROLE).fetch_one(&mut connection).await?;
     // A server with storage of its own kind may have no log positions, and a managed one may hide them.
-    let position = sqlx::query_scalar::<_, Option<i64>>(POSITION).fetch_one(&mut connection);
-    let position = position.await.ok().flatten().map(i64::cast_unsigned);
-    let _already_answered = connection.close().await;
+    let position = sqlx::raw_sql(POSITION).fetch_one(&mut connection).await;
+    let position = position.and_then(|it| it.try_get::<i64, _>(0));
+    let position = position.ok().map(i64::cast_unsigned);
     (probe.single_site, probe.monitor_report) = (single_site, monitor_report);
     probe.state = match is_standby {
         true => ServerState::Standby {
@@ -105,5 +110,13 @@ async fn query(options: &PgConnectOptions, probe: &mut ServerProbe) -> Result<()
             standbys_needed: standby_rule::parse(&setting).0,
         },
     };
+    // Last, because the state must be known even if the time runs out here.
+    if !is_standby {
+        match vitals::read(&mut connection).await {
+            Ok(vitals) => probe.vitals = Some(vitals),
+            Err(error) => tracing::debug!(%error, "can't read PostgreSQL's vitals"),
+        }
+    }
+    let _already_answered = connection.close().await;
     Ok(())
 }

@@ -16,11 +16,10 @@ use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, PgConnection};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::barrier;
 use super::leader::{SHARE, Seen, pin};
-use super::notices::hearing;
 use super::settings::Look;
 use super::standby_rule::StandbyRule;
-use crate::commands::outcomes::BARRIER;
 
 const TERM: Duration = Duration::from_secs(12);
 const RENEW_EVERY: Duration = Duration::from_secs(1);
@@ -103,6 +102,6 @@ async fn is_setting_safe(connection: &mut PgConnection, rule: &StandbyRule) -> O
 /// The new end of the lease. A commit that came with a warning has waited for no standby.
 async fn commit_barrier(connection: &mut PgConnection) -> Option<Instant> {
     let sent = Instant::now();
-    let committing = hearing(sqlx::query(BARRIER).execute(connection));
-    matches!(timeout(TERM, committing).await, Ok((Ok(_), None))).then(|| sent + TERM)
+    let committed = timeout(TERM, barrier::commit(connection)).await;
+    matches!(committed, Ok(Ok(None))).then(|| sent + TERM)
 }

@@ -20,19 +20,32 @@ const MIN_SHARE: u32 = 3;
 
 /// Every role may read these. Logical replication has a database, and backups can't be promoted.
 /// After a takeover, asynchronous standbys are expected.
+///
+/// There is a row for each limit on connections: the server's, and those of the role and the database if they have one.
 const FACTS: &str = "SELECT (SELECT COUNT(*) FROM pg_stat_replication JOIN pg_stat_activity USING (pid) \
      WHERE datid IS NULL AND pg_stat_replication.application_name NOT IN ('pg_basebackup', 'pg_receivewal')) \
      AS standbys, btrim(current_setting('synchronous_standby_names')) <> '' \
      OR COALESCE(current_setting('holdfast.single_site', true), '') <> '' AS are_synchronous, \
-     COUNT(*) AS processes, CAST(COALESCE(SUM(CAST(objid AS BIGINT)), 0) AS BIGINT) AS wanted, \
-     CAST(current_setting('max_connections') AS BIGINT) \
-     - CAST(current_setting('superuser_reserved_connections') AS BIGINT) \
-     - COALESCE(CAST(current_setting('reserved_connections', true) AS BIGINT), 0) AS allowed, \
      EXISTS (SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' \
      AND query_start < clock_timestamp() - INTERVAL '5 seconds') AS is_commit_waiting, \
      btrim(current_setting('synchronous_standby_names')) <> '' AS commits_wait, \
-     (SELECT COUNT(*) FROM pg_stat_activity WHERE datid IS NOT NULL AND usename <> session_user) AS of_other_roles \
-     FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2 AND CAST(classid AS BIGINT) = $1";
+     name, allowed, COUNT(*) FILTER (WHERE announced IS NOT NULL) AS processes, \
+     CAST(COALESCE(SUM(announced), 0) AS BIGINT) AS wanted, COUNT(*) FILTER (WHERE usename <> session_user) AS of_other_roles \
+     FROM (SELECT 'server' AS name, CAST(current_setting('max_connections') AS BIGINT) \
+     - CAST(current_setting('superuser_reserved_connections') AS BIGINT) \
+     - COALESCE(CAST(current_setting('reserved_connections', true) AS BIGINT), 0) AS allowed \
+     UNION ALL SELECT 'role', rolconnlimit FROM pg_roles WHERE rolname = session_user AND rolconnlimit >= 0 AND NOT rolsuper \
+     UNION ALL SELECT 'database', datconnlimit FROM pg_database WHERE datname = current_database() AND datconnlimit >= 0 \
+     AND current_setting('is_superuser') = 'off') AS limits \
+     JOIN (SELECT usename, datname, announced FROM pg_stat_activity LEFT JOIN \
+     (SELECT pid, CAST(objid AS BIGINT) AS announced FROM pg_locks \
+     WHERE locktype = 'advisory' AND objsubid = 2 AND CAST(classid AS BIGINT) = $1) AS locks USING (pid) \
+     WHERE datid IS NOT NULL) AS sessions \
+     ON name = 'server' OR (name = 'role' AND usename = session_user) OR (name = 'database' AND datname = current_database()) \
+     GROUP BY name, allowed ORDER BY name";
+
+/// The columns of [`FACTS`].
+type Facts = (i64, bool, bool, bool, String, i64, i64, i64, i64);
 
 /// The result of [`check`].
 pub(super) struct Checked {
@@ -61,17 +74,9 @@ pub(super) async fn check(
     pool_size: u32,
 ) -> Result<Checked, sqlx::Error> {
     let facts = sqlx::query_as(FACTS).bind(i64::from(LIMIT_LOCK));
-    let row: (i64, bool, i64, i64, i64, bool, bool, i64) = facts.fetch_one(connection).await?;
-    let (
-        standbys,
-        are_synchronous,
-        processes,
-        wanted,
-        allowed,
-        is_commit_waiting,
-        commits_wait,
-        of_other_roles,
-    ) = row;
+    let rows: Vec<Facts> = facts.fetch_all(connection).await?;
+    let &(standbys, are_synchronous, is_commit_waiting, commits_wait, ..) =
+        rows.first().ok_or(sqlx::Error::RowNotFound)?;
     let mut warnings = Vec::new();
     if standbys > 0 && !are_synchronous {
         warnings.push(
@@ -86,15 +91,25 @@ pub(super) async fn check(
                 .to_owned(),
         );
     }
-    if wanted > allowed {
+    let mut share = pool_size;
+    for (.., limit, allowed, processes, wanted, of_other_roles) in rows {
+        share = share.min(pool_share(pool_size, wanted, allowed - of_other_roles));
+        if wanted <= allowed {
+            continue;
+        }
+        let (of, setting) = match limit.as_str() {
+            "role" => (" from their role", "the role's CONNECTION LIMIT"),
+            "database" => (" to their database", "the database's CONNECTION LIMIT"),
+            _ => ("", "max_connections"),
+        };
         warnings.push(format!(
             "Holdfast's processes ({processes}) may open {wanted} connections, but PostgreSQL accepts \
-             {allowed}: each uses fewer, so requests may be slow or fail under load. Raise max_connections, or lower [metadata] connections"
+             {allowed}{of}: each uses fewer, so requests may be slow or fail under load. Raise {setting}, or lower [metadata] connections"
         ));
     }
     Ok(Checked {
         warnings,
-        pool_share: pool_share(pool_size, wanted, allowed - of_other_roles),
+        pool_share: share,
         lacks_standby: is_commit_waiting
             || (commits_wait && standbys == 0 && failover == Some(Failover::Standbys)),
     })

@@ -20,15 +20,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
+use super::acknowledged::Acknowledged;
 use super::hosts::{Found, Hosts, Leads, NoLeader, PATIENCE};
-use super::leader::{SHARE, Seen, pin};
-use super::notices::hearing;
+use super::leader::{AWAY, SHARE, Seen, pin};
 use super::progress::RECORD_TIMELINE;
 use super::settings::Look;
-use super::{imported, read_lease, warnings};
-use crate::commands::outcomes::BARRIER;
-use crate::drive_numbers::DriveNumbers;
-use crate::engine::database_clock::DatabaseClock;
+use super::{barrier, imported, read_lease, warnings};
+use crate::engine::Surroundings;
 use crate::engine::sole_server::{Claim, Sharing, SoleServer};
 use crate::error::OpenError;
 
@@ -41,6 +39,12 @@ const WARN_EVERY: Duration = Duration::from_secs(5);
 /// The pool counts time in these checks.
 const CHECK_POOL_EVERY: Duration = Duration::from_secs(1);
 
+const TAKEN: &str = "other processes now hold the metadata database";
+const EMPTY: &str = "the database in PostgreSQL was replaced by an empty one";
+
+/// PostgreSQL's code for `undefined_table`.
+const NO_TABLE: &str = "42P01";
+
 /// A process that wants to serve, and where the answer goes.
 pub(super) struct Ask {
     pub(super) sharing: Sharing,
@@ -51,8 +55,8 @@ pub(super) struct Ask {
 pub(super) struct Watch {
     pub(super) hosts: Arc<Hosts>,
     pub(super) seen: Arc<Seen>,
-    pub(super) clock: Option<Arc<DatabaseClock>>,
-    pub(super) drives: Arc<DriveNumbers>,
+    pub(super) surroundings: Surroundings,
+    pub(super) acknowledged: Arc<Acknowledged>,
     pub(super) asks: mpsc::Receiver<Ask>,
     pub(super) closed: CancellationToken,
     pub(super) claim: Option<Claim>,
@@ -82,7 +86,8 @@ impl Watch {
             if self.may_end() {
                 return;
             }
-            match self.hosts.find(|it| self.seen.away(&it.to_string())).await {
+            let report = |it: &NoLeader| self.seen.away(&it.to_string(), it.reason());
+            match self.hosts.find(report).await {
                 Ok(leader) => found = Some(leader),
                 Err(error) => {
                     self.report(&error);
@@ -97,9 +102,9 @@ impl Watch {
     fn report(&self, error: &NoLeader) {
         let why = error.to_string();
         match error {
-            NoLeader::OlderTimeline { .. } => self.seen.unusable(&why, Some(why.clone())),
-            _ if self.hosts.is_refusal(error) => self.seen.unusable(&why, None),
-            _ => self.seen.away(&why),
+            NoLeader::OlderTimeline { .. } | NoLeader::Replaced => self.seen.unusable(&why, &why),
+            _ if self.hosts.is_refusal(error) => self.seen.unusable(&why, error.reason()),
+            _ => self.seen.away(&why, error.reason()),
         }
     }
 
@@ -121,6 +126,9 @@ impl Watch {
             return End::Gone;
         };
         if is_new {
+            if !self.hosts.may_be_promoted(leads) {
+                self.acknowledged.forget();
+            }
             self.seen
                 .lead(&options, marker, self.hosts.standby_rule(&options));
             if let Some(claim) = &mut self.claim {
@@ -137,7 +145,7 @@ impl Watch {
         {
             return End::Gone;
         }
-        let mut barrier = self.barrier(&options, marker, leads, is_new);
+        let mut barrier = self.barrier(&options, marker, leads);
         // A task of its own: it must go on while this one waits for the leader.
         let rule = self.hosts.standby_rule(&options);
         let lease = read_lease::keep(
@@ -153,8 +161,7 @@ impl Watch {
         let mut pool_ticks = interval(CHECK_POOL_EVERY);
         loop {
             if self.claim.as_ref().is_some_and(Claim::is_lost) {
-                self.seen
-                    .unusable("other processes now hold the metadata database", None);
+                self.seen.unusable(TAKEN, TAKEN);
                 return End::Closed;
             }
             tokio::select! {
@@ -174,7 +181,7 @@ impl Watch {
                     return End::Closed;
                 }
                 () = &mut rival => {
-                    self.seen.away("another server is now the leader");
+                    self.seen.away("another server is now the leader", AWAY);
                     return End::Gone;
                 }
                 confirmed = &mut barrier.under_way => {
@@ -205,7 +212,7 @@ impl Watch {
                         return End::Gone;
                     }
                     if barrier.is_due(&self.seen) {
-                        barrier = self.barrier(&options, marker, leads, is_new);
+                        barrier = self.barrier(&options, marker, leads);
                     }
                 }
             }
@@ -229,7 +236,7 @@ impl Watch {
         let Ok(Ok(look)) = timeout(PATIENCE, Look::at(connection)).await else {
             return false;
         };
-        if let Some(clock) = &self.clock {
+        if let Some(clock) = &self.surroundings.database_clock {
             clock.note(asked, look.now_ms());
         }
         let mut trouble = self.hosts.trouble(&look, options);
@@ -249,21 +256,19 @@ impl Watch {
         true
     }
 
-    fn barrier(
-        &self,
-        options: &PgConnectOptions,
-        marker: i64,
-        leads: Leads,
-        is_new: bool,
-    ) -> Barrier {
-        let (options, drives) = (options.clone(), is_new.then(|| Arc::clone(&self.drives)));
-        let hosts = Arc::clone(&self.hosts);
+    fn barrier(&self, options: &PgConnectOptions, marker: i64, leads: Leads) -> Barrier {
+        let (options, hosts) = (options.clone(), Arc::clone(&self.hosts));
+        let (seen, acknowledged) = (Arc::clone(&self.seen), Arc::clone(&self.acknowledged));
+        let surroundings = self.surroundings.clone();
+        let is_new = !seen.is_confirmed();
         Barrier {
             // It waits for as long as no standby confirms: one connection, not one after the other.
             under_way: Box::pin(async move {
-                let confirmed = confirm(&options, marker, &hosts, drives.as_deref()).await;
+                let memory = is_new.then_some((&*acknowledged, &surroundings));
+                let confirmed = confirm(&options, marker, &hosts, memory).await;
                 match &confirmed {
                     Ok(()) => hosts.record_use(leads),
+                    Err(why) if why == EMPTY => seen.unusable(EMPTY, EMPTY),
                     Err(why) => tracing::warn!(
                         "can't confirm that the PostgreSQL leader's state is durable: {why}"
                     ),
@@ -357,13 +362,13 @@ impl Barrier {
 /// The numbers of drives.
 const NUMBERS: &str = "SELECT drive_number, drive_id FROM drives";
 
-/// Has a standby confirm all that the server shows; says why it could not. Then forgets which of `drives`
-/// another leader has lost.
+/// Has a standby confirm all that the server shows; says why it could not. A new leader is also compared with the
+/// `memory` of this process: the writes that it has acknowledged, and the numbers of the drives.
 async fn confirm(
     options: &PgConnectOptions,
     marker: i64,
     hosts: &Hosts,
-    drives: Option<&DriveNumbers>,
+    memory: Option<(&Acknowledged, &Surroundings)>,
 ) -> Result<(), String> {
     let connecting = timeout(PATIENCE, options.connect()).await;
     let mut connection = connecting
@@ -374,7 +379,15 @@ async fn confirm(
     if !is_marked {
         return Err("the address now leads to a different server".to_owned());
     }
-    imported::adopt(&mut connection).await.map_err(said)?;
+    let adopted = imported::adopt(&mut connection).await;
+    adopted.map_err(|error| match super::sql_state(&error).as_deref() {
+        Some(NO_TABLE) => EMPTY.to_owned(),
+        _ => said(error),
+    })?;
+    if let Some((acknowledged, surroundings)) = memory {
+        let checked = acknowledged.check(&mut connection, surroundings).await;
+        checked.map_err(|error| error.to_string())?;
+    }
     if !mutant::active(Mutant::SkipBarrier) {
         pin(&mut connection, hosts.needs_standby())
             .await
@@ -383,12 +396,10 @@ async fn confirm(
             let recording = sqlx::query(RECORD_TIMELINE).execute(&mut connection);
             recording.await.map_err(said)?;
         }
-        let committing = sqlx::query(BARRIER).execute(&mut connection);
-        let (committed, warning) = hearing(committing).await;
-        committed.map_err(said)?;
+        let warning = barrier::commit(&mut connection).await.map_err(said)?;
         warning.map_or(Ok(()), Err)?;
     }
-    if let Some(drives) = drives {
+    if let Some((_, Surroundings { drives, .. })) = memory {
         let rows: Vec<(i64, Vec<u8>)> = sqlx::query_as(NUMBERS)
             .fetch_all(&mut connection)
             .await

@@ -1,0 +1,230 @@
+//! Findings about what PostgreSQL accumulates when it is left alone: old transaction ids, retained log and rows.
+
+use holdfast_admin_api::findings::Severity::{Critical, Warning};
+use holdfast_admin_api::findings::{Code, Finding};
+use holdfast_admin_api::units::bytes;
+use holdfast_metadata::vitals::{Holder, ReplicationSlot, Vitals};
+use holdfast_metadata::{DatabaseProbe, ServerProbe};
+
+use super::database::server_subject;
+use super::facts::Facts;
+
+/// PostgreSQL assigns no transaction id at this age.
+const STOP_AGE: u64 = (1 << 31) - 3_000_001;
+/// Leaves three days at 1,000 transactions a second.
+const CRITICAL_AGE: u64 = 1_850_000_000;
+/// A vacuum of a large table takes hours after PostgreSQL has begun it.
+const VACUUM_ALLOWANCE: u64 = 300_000_000;
+/// A slot that is in use follows within seconds.
+const BLOCKER_AGE: u64 = 10_000_000;
+
+/// What one leader should hold: see `docs/sizing.md`.
+const MAX_OBJECTS: u64 = 500_000_000;
+
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    let Some(probe) = &facts.database else {
+        return Vec::new();
+    };
+    let Some((leader, vitals)) = probe.vitals() else {
+        return Vec::new();
+    };
+    let name = leader.name.as_str();
+    let mut findings =
+        Vec::from_iter(wraparound(name, vitals).or_else(|| blocked_vacuum(name, vitals)));
+    for slot in &vitals.slots {
+        findings.extend(missing_standby(probe, name, slot));
+        findings.extend(retained_log(leader, vitals, slot));
+    }
+    findings.extend(size(vitals));
+    let about_leader = |it: Finding| it.about(server_subject(name, None));
+    findings.into_iter().map(about_leader).collect()
+}
+
+/// Whether the age of transaction ids explains why writes fail.
+pub(super) fn stops_writes(facts: &Facts) -> bool {
+    let vitals = facts.database.as_ref().and_then(DatabaseProbe::vitals);
+    vitals.is_some_and(|(_, it)| it.oldest.age >= STOP_AGE)
+}
+
+fn wraparound(leader: &str, vitals: &Vitals) -> Option<Finding> {
+    let (database, age) = (&vitals.oldest.name, vitals.oldest.age);
+    if age < CRITICAL_AGE.min(vitals.freeze_age + VACUUM_ALLOWANCE) {
+        return None;
+    }
+    let mut cause = format!(
+        "PostgreSQL is running out of transaction ids: its database {database} has not been vacuumed for {} transactions",
+        millions(age)
+    );
+    // A vacuum gets past a younger one.
+    let blocker = vitals.vacuum_blocker.as_ref();
+    let next_step = match blocker.filter(|it| it.age > vitals.freeze_age.min(age / 2)) {
+        Some(blocker) => {
+            cause += &format!(", and {} holds the vacuum back", describe(&blocker.holder));
+            how_to_end(&blocker.holder, leader)
+        }
+        None if vitals.oldest.allows_connections => format!(
+            "{}, connect to the database {database}, and run `VACUUM`. It blocks no request, and may take hours.",
+            open_psql(leader)
+        ),
+        None => format!(
+            "Read PostgreSQL's log on {leader}: only its autovacuum can process {database}, and logs why it fails."
+        ),
+    };
+    let risk = match STOP_AGE.saturating_sub(age) {
+        0 => "PostgreSQL refuses all writes until a vacuum has finished.".to_owned(),
+        left => format!(
+            "PostgreSQL refuses all writes after {} more transactions.",
+            millions(left)
+        ),
+    };
+    let severity = if age < CRITICAL_AGE {
+        Warning
+    } else {
+        Critical
+    };
+    Some(Finding::new(
+        severity,
+        Code::DatabaseWraparound,
+        cause,
+        risk,
+        next_step,
+    ))
+}
+
+/// `old_transaction.rs` reports sessions and standbys.
+fn blocked_vacuum(leader: &str, vitals: &Vitals) -> Option<Finding> {
+    let blocker = vitals.vacuum_blocker.as_ref()?;
+    let has_no_session = matches!(
+        blocker.holder,
+        Holder::Slot { .. } | Holder::Prepared { .. }
+    );
+    (has_no_session && blocker.age > BLOCKER_AGE).then(|| {
+        Finding::new(
+            Warning,
+            Code::DatabaseVacuumBlocked,
+            format!(
+                "{} has held PostgreSQL's vacuum back for {} transactions",
+                describe(&blocker.holder),
+                millions(blocker.age)
+            ),
+            "Deleted rows stay, so the disk fills and requests become slower. After 2 billion transactions, all writes stop.",
+            how_to_end(&blocker.holder, leader),
+        )
+    })
+}
+
+/// Behind one host name only its slot shows a standby. Servers that are listed are probed themselves.
+fn missing_standby(probe: &DatabaseProbe, leader: &str, slot: &ReplicationSlot) -> Option<Finding> {
+    let name = &slot.name;
+    (probe.servers.len() == 1 && slot.is_physical && !slot.is_active).then(|| {
+        Finding::new(
+            Warning,
+            Code::DatabaseStandbyMissing,
+            format!("the database standby with the replication slot {name} is not connected to the leader"),
+            "The database has one server less to confirm commits or to take over, and the leader keeps its log for it.",
+            format!("Start that standby. If it no longer exists: {}", drop_slot(name, leader)),
+        )
+    })
+}
+
+/// With a monitor, Patroni manages the slots and limits their log, and the disk has a finding of its own.
+fn retained_log(leader: &ServerProbe, vitals: &Vitals, slot: &ReplicationSlot) -> Option<Finding> {
+    let is_managed = leader.monitor_report.is_some() && slot.is_physical;
+    let holder = Holder::Slot {
+        name: slot.name.clone(),
+        is_active: slot.is_active,
+    };
+    (slot.retained_bytes > vitals.usual_log_bytes && !is_managed).then(|| {
+        Finding::new(
+            Warning,
+            Code::DatabaseLogRetained,
+            format!(
+                "{} keeps {} of PostgreSQL's log on the leader",
+                describe(&holder),
+                bytes(slot.retained_bytes)
+            ),
+            "The log grows with every write, up to max_slot_wal_keep_size if that is set. Writes stop when the leader's disk is full.",
+            how_to_end(&holder, &leader.name),
+        )
+    })
+}
+
+fn size(vitals: &Vitals) -> Option<Finding> {
+    // A part takes about two thirds of the space of an object.
+    let load = vitals.objects + vitals.parts / 3 * 2;
+    (load >= MAX_OBJECTS / 5 * 4).then(|| {
+        Finding::new(
+            Warning,
+            Code::DatabaseLarge,
+            format!(
+                "the database has about {} object versions and {} parts, which is {} % of what one leader should hold",
+                millions(vitals.objects),
+                millions(vitals.parts),
+                load / (MAX_OBJECTS / 100)
+            ),
+            "Nothing is refused, but vacuums, backups and the rebuild of a standby take ever longer.",
+            "Put new data into a second cluster, unless lifecycle rules can expire enough old versions and uploads.",
+        )
+    })
+}
+
+pub(super) fn describe(holder: &Holder) -> String {
+    match holder {
+        Holder::Session {
+            pid,
+            user,
+            application,
+        } => {
+            format!("the session of user {user} (process {pid}, application {application:?})")
+        }
+        Holder::Standby { pid, application } => {
+            format!("a query on the standby {application:?} (process {pid})")
+        }
+        Holder::Slot { name, .. } => format!("the replication slot {name}"),
+        Holder::Prepared { gid, database } => {
+            format!("the prepared transaction {gid:?} in the database {database}")
+        }
+    }
+}
+
+pub(super) fn how_to_end(holder: &Holder, leader: &str) -> String {
+    let psql = open_psql(leader);
+    match holder {
+        Holder::Session { pid, .. } => format!(
+            "{psql}, and end that session with `SELECT pg_terminate_backend({pid})`. That undoes only its open transaction."
+        ),
+        Holder::Standby { application, .. } => format!(
+            "End the oldest query or transaction on the standby {application:?}. A restart of that standby does so too."
+        ),
+        Holder::Slot { is_active: true, .. } => {
+            "Check the standby or subscriber that uses the slot: it is connected, but does not advance.".to_owned()
+        }
+        Holder::Slot { name, .. } => format!(
+            "{} A standby or subscriber that still needs the slot must then be copied again, so start it instead if you have one.",
+            drop_slot(name, leader)
+        ),
+        Holder::Prepared { gid, database } => format!(
+            "{psql}, connect to the database {database}, and run `ROLLBACK PREPARED '{}'`. The transaction is not Holdfast's: if \
+             its application still needs it, let that finish it instead.",
+            gid.replace('\'', "''")
+        ),
+    }
+}
+
+fn drop_slot(name: &str, leader: &str) -> String {
+    format!(
+        "{}, and run `SELECT pg_drop_replication_slot('{name}')`.",
+        open_psql(leader)
+    )
+}
+
+fn open_psql(leader: &str) -> String {
+    format!("Open psql as the superuser on the leader, {leader} (sudo -u postgres psql)")
+}
+
+fn millions(number: u64) -> String {
+    match number / 1_000_000 {
+        0 => number.to_string(),
+        millions => format!("{millions} million"),
+    }
+}

@@ -1,0 +1,81 @@
+//! Notices that a new leader lacks writes that this process has acknowledged.
+//!
+//! The marks on the drives show only a rollback of several seconds. But a promoted standby lacks the *last* commits, and each
+//! write of an object leaves a row with the id of its attempt. So a process remembers its last attempts, and checks
+//! their rows before it uses a new leader.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sqlx::PgConnection;
+use tokio::time::Instant;
+
+use crate::commands::marks;
+use crate::engine::Surroundings;
+use crate::error::Result;
+use crate::model::OpId;
+use crate::sql::Connection;
+
+/// Concurrent writes are not acknowledged in the order of their commits, so the last one alone proves nothing.
+const REMEMBERED: usize = 1024;
+
+/// Far less than [`crate::command::OUTCOME_KEPT`], after which the rows are deleted.
+const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
+
+/// The rows of `$1` that are missing, or that were inserted to fence an attempt. A database without drives is a new one.
+const MISSING: &str = "SELECT COUNT(*) FROM unnest($1) AS op WHERE EXISTS (SELECT 1 FROM drives) \
+     AND NOT EXISTS (SELECT 1 FROM blobs WHERE blob_id = op AND state IN ('live', 'dead')) \
+     AND NOT EXISTS (SELECT 1 FROM outcomes WHERE op_id = op AND state = 'done')";
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Acknowledged(Mutex<VecDeque<(OpId, Instant)>>);
+
+impl Acknowledged {
+    pub(super) fn add(&self, op: OpId) {
+        let mut ops = self.0.lock();
+        if ops.len() == REMEMBERED {
+            ops.pop_front();
+        }
+        ops.push_back((op, Instant::now()));
+    }
+
+    /// For a leader that does not continue the former one's history: the marks judge such a database.
+    pub(super) fn forget(&self) {
+        self.0.lock().clear();
+    }
+
+    /// Puts the database into the reconcile state if it lacks any of the writes.
+    pub(super) async fn check(
+        &self,
+        connection: &mut PgConnection,
+        surroundings: &Surroundings,
+    ) -> Result<()> {
+        let ops = self.recent();
+        if ops.is_empty() {
+            return Ok(());
+        }
+        let missing = sqlx::query_scalar(MISSING).bind(ops);
+        let missing: i64 = missing.fetch_one(&mut *connection).await?;
+        if missing == 0 {
+            return Ok(());
+        }
+        tracing::error!(
+            "PostgreSQL's new leader lacks at least {missing} writes that this process has acknowledged: a standby that \
+             missed commits was promoted. Nothing is deleted: `holdfast admin status` shows the next step"
+        );
+        let mut tx = surroundings.tx(Connection::Postgres(connection));
+        tx.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED");
+        marks::note_lost_commits(&mut tx).await?;
+        tx.control("COMMIT").await?;
+        self.forget();
+        Ok(())
+    }
+
+    fn recent(&self) -> Vec<Vec<u8>> {
+        let ops = self.0.lock();
+        let recent = ops.iter().filter(|it| it.1.elapsed() < MAX_AGE);
+        recent.map(|it| it.0.0.as_bytes().to_vec()).collect()
+    }
+}

@@ -1,0 +1,25 @@
+//! Reads the leader's [`Vitals`] in one round trip.
+
+use std::sync::LazyLock;
+
+use sqlx::{PgConnection, Row as _};
+
+use crate::schema::{NEWEST, own_tables};
+use crate::vitals::{REQUEST_TABLES, Vitals};
+
+static QUERY: LazyLock<String> = LazyLock::new(|| {
+    let tables = Vec::from_iter(own_tables::as_of(NEWEST));
+    include_str!("vitals.sql")
+        .replace("{TABLES}", &format!("{{{}}}", tables.join(",")))
+        .replace(
+            "{REQUEST_TABLES}",
+            &format!("{{{}}}", REQUEST_TABLES.join(",")),
+        )
+});
+
+pub(super) async fn read(connection: &mut PgConnection) -> Result<Vitals, sqlx::Error> {
+    let query: &'static str = QUERY.as_str();
+    let row = sqlx::raw_sql(query).fetch_one(connection).await?;
+    let json: String = row.try_get(0)?;
+    serde_json::from_str(&json).map_err(|error| sqlx::Error::Decode(error.into()))
+}

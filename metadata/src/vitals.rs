@@ -1,0 +1,117 @@
+//! The state of PostgreSQL that worsens with age or neglect: transaction ids, replication slots, locks and tables.
+//!
+//! Every role may read all of it, so a status needs no privilege.
+
+use serde::Deserialize;
+
+/// The tables that every write of an object needs.
+pub const REQUEST_TABLES: [&str; 11] = [
+    "blobs",
+    "buckets",
+    "changed_blobs",
+    "changes",
+    "heads",
+    "journal_queue",
+    "meta",
+    "placements",
+    "slices",
+    "usage_deltas",
+    "versions",
+];
+
+/// What a probe finds on a leader.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub struct Vitals {
+    /// The database has none of Holdfast's tables.
+    pub is_empty: bool,
+    /// The server's database with the oldest rows. Any of them can stop all writes.
+    pub oldest: OldestDatabase,
+    /// `autovacuum_freeze_max_age`: the age at which PostgreSQL begins a vacuum by itself.
+    pub freeze_age: u64,
+    /// The oldest of what keeps a vacuum from removing and freezing rows.
+    pub vacuum_blocker: Option<VacuumBlocker>,
+    /// The lock that has the widest effect on Holdfast.
+    pub lock: Option<BlockingLock>,
+    /// The permanent replication slots.
+    pub slots: Vec<ReplicationSlot>,
+    /// `max_wal_size`: how much log the server keeps anyway.
+    pub usual_log_bytes: u64,
+    /// Object versions, by the planner's estimate.
+    pub objects: u64,
+    /// Parts of objects and of open uploads, likewise.
+    pub parts: u64,
+}
+
+/// See [`Vitals::oldest`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub struct OldestDatabase {
+    /// Its name.
+    pub name: String,
+    /// Transactions since its oldest row that is not frozen, or multixacts if those are more.
+    pub age: u64,
+    /// False for `template0`, which only PostgreSQL itself can vacuum.
+    pub allows_connections: bool,
+}
+
+/// Something in PostgreSQL that holds a lock or old rows, and that an operator can end.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the fields are those of PostgreSQL's views")]
+pub enum Holder {
+    /// A client's connection.
+    Session {
+        pid: u64,
+        user: String,
+        application: String,
+    },
+    /// A standby with `hot_standby_feedback` and without a slot.
+    Standby { pid: u64, application: String },
+    /// A replication slot.
+    Slot { name: String, is_active: bool },
+    /// A transaction after `PREPARE TRANSACTION`. Holdfast makes none.
+    Prepared { gid: String, database: String },
+}
+
+/// See [`Vitals::vacuum_blocker`].
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct VacuumBlocker {
+    /// What it is.
+    pub holder: Holder,
+    /// Transactions since the oldest one that it needs.
+    pub age: u64,
+}
+
+/// See [`Vitals::lock`].
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct BlockingLock {
+    /// It has the lock, or waits for it ahead of Holdfast.
+    pub holder: Holder,
+    /// The table that can't be written. `None` for a lock on rows.
+    pub table: Option<String>,
+}
+
+/// A slot makes the leader keep its log until a standby or a subscriber has received it.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct ReplicationSlot {
+    /// Its name.
+    pub name: String,
+    /// Whether it is for a standby, and not for logical replication.
+    pub is_physical: bool,
+    /// Whether its client is connected.
+    pub is_active: bool,
+    /// The log that it keeps.
+    pub retained_bytes: u64,
+}
+
+/// One of Holdfast's tables, by PostgreSQL's statistics.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableStatistics {
+    /// Its name.
+    pub name: String,
+    /// With its indexes.
+    pub bytes: u64,
+    /// Live rows.
+    pub rows: u64,
+    /// Rows that were deleted or replaced, and that no vacuum has removed yet.
+    pub dead_rows: u64,
+}
