@@ -5,9 +5,9 @@
 //!
 //! ```text
 //! plan.toml        machines, drives and layout; later runs add to it
-//! environment      root key, master key and database URL; only the hosts of the URL change
+//! environment      root key, master key and database URL; only the URL changes
 //! certs/           the authority of Holdfast's own processes
-//! database/        the certificates and passwords of PostgreSQL, Patroni and etcd; only added to
+//! database/        the certificates and passwords of PostgreSQL, Patroni and etcd
 //! https.pem        the certificate and key of --https
 //! history          a digest of each state of the files above
 //! unapplied        exists from a change of nodes, drives or layout until `cluster apply` has applied it
@@ -49,6 +49,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use holdfast_types::{FailureDomain, Region};
 
+use self::database::replacement::Replacement;
 use self::machine::MachineArg;
 use self::plan::Plan;
 use self::regions::LayoutArg;
@@ -128,6 +129,9 @@ fn plan_and_write(args: &InitArgs) -> anyhow::Result<(Plan, String)> {
     if args.dry_run {
         text.push_str("\nNothing was written (--dry-run).\n");
         return Ok((plan, text));
+    }
+    if saved.is_some() {
+        Replacement::read(&args.out)?.write_files(&args.out)?;
     }
     match &saved {
         None => Secrets::create(&args.out, &plan, url.as_deref())?,

@@ -3,6 +3,7 @@
 import io
 import json
 import pathlib
+import re
 import shlex
 import sys
 
@@ -57,8 +58,10 @@ def install(name, machine, archive, options):
         print(*(f"unmerged: {it}" for it in machine.get("unmerged", [])))
         return
     log(name, "install", *options)
-    if machine.get("fails"):
+    if machine.get("fails") or options == [machine.get("fails_with")]:
         sys.exit("error: it fails")
+    if options == ["--passwords"]:
+        return
     if options == ["--trust"]:
         installed[f"{PEERS}/authority.pem"] += files[f"{PEERS}/authority.pem"]
         return
@@ -91,6 +94,10 @@ def main(destination, command):
             machine["applied"] = digest
         case ["keys"]:
             print("", *(machine["files"].get(it, "") for it in [SETTINGS[0], f"{PEERS}/authority.pem", f"{PEERS}/revoked"]), sep="\0", end="")
+        case ["sql_on_leader"] if name != "m3":
+            sys.exit("error: it is not the leader")
+        case ["sql_on_leader"]:
+            log(name, re.search(r"\w+ ROLE", files.decode())[0])
         case ["admin", *rest]:
             admin(name, machine, rest)
         case ["package", version]:
@@ -99,7 +106,7 @@ def main(destination, command):
             machine["version"] = version
         case ["install", *options]:
             install(name, machine, files, options)
-            if options not in (["--check"], ["--trust"]) and (trusted := machine["files"].get(f"{PEERS}/authority.pem")):
+            if options not in (["--check"], ["--trust"], ["--passwords"]) and (trusted := machine["files"].get(f"{PEERS}/authority.pem")):
                 machine["issuer"] = trusted.partition("-----END")[0]
     pathlib.Path(f"{name}.json").write_text(json.dumps(machine))
     if "install" in words and "--check" not in words:

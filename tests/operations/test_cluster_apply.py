@@ -220,3 +220,32 @@ def test_a_recovered_folder_has_the_newest_plan_and_replaces_the_authority(machi
     regions.set("w3", is_down=False)
     regions.refuses("apply --out lost", "has changes that lost lacks")
     assert regions.run("apply")[:2] == ["w3 may-stop", "w3 install"]
+
+
+def test_the_secrets_of_the_database_are_replaced_in_stages_that_survive_an_interruption(three):
+    def secrets():
+        return {it.name: it.read_text() for it in (three.folder / "holdfast-cluster/database").glob("*.p*")}
+
+    old = secrets()
+    three.refuses("apply --replace-database-secrets --skip m3", "a skipped machine")
+    assert three.run("apply --replace-database-secrets --dry-run") == [] and secrets() == old
+    three.set("m2", fails_with="--passwords")
+    steps = three.run("apply --replace-database-secrets", 1)
+    assert [it for it in steps if "may-stop" not in it][3:] == [
+        "m3 CREATE ROLE", "m1 install", "m2 install", "m3 install", "m3 ALTER ROLE", "m1 install --passwords", "m2 install --passwords"]
+    assert steps.count("m1 may-stop") == 1 and "holdfast_interim:" in three.read("m1.json")
+    assert secrets()["authority.pem"].count("BEGIN") == 2
+
+    # The folder is lost halfway, and the machines have the state of the replacement.
+    three.set("m2", fails_with=None)
+    new = secrets()
+    shutil.rmtree(three.folder / "holdfast-cluster")
+    three.run("recover m1")
+    assert [it for it in three.run("apply") if "ROLE" in it] == ["m3 ALTER ROLE", "m3 DROP ROLE"]
+    assert all(text != old[name] and (text == new[name] or name == "authority.pem") for name, text in secrets().items())
+    assert secrets()["authority.pem"].count("BEGIN") == 1
+    for machine in ["m1", "m2", "m3"]:
+        installed = "".join(json.loads(three.read(f"{machine}.json"))["files"].values())
+        assert "holdfast_interim" not in installed and f"holdfast:{new['holdfast.password']}@" in installed
+        assert not any(it in installed for it in old.values())
+    assert three.run("apply") == ["m1 install", "m2 install", "m3 install"]

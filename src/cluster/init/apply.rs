@@ -4,6 +4,7 @@
 //! machine at a time. Each step is derived from the machines and the folder, so after any failure the same command
 //! continues. `install.sh` does the work on a machine.
 
+mod database_secrets;
 mod may_stop;
 mod target;
 
@@ -52,6 +53,9 @@ pub(crate) struct ApplyArgs {
     /// Create an empty database: after the loss of all its servers, or if the plan changed before the first installation.
     #[arg(long)]
     new_database: bool,
+    /// Replace the passwords and certificates of PostgreSQL, Patroni and etcd. Each machine restarts Holdfast twice.
+    #[arg(long, conflicts_with = "new_database")]
+    replace_database_secrets: bool,
     /// Examine the machines, show what would restart, and change none.
     #[arg(long)]
     dry_run: bool,
@@ -69,6 +73,7 @@ pub(crate) fn run(args: &ApplyArgs) -> anyhow::Result<()> {
     let (plan, ssh) = (rewrite(&args.out)?, Ssh::new(&args.ssh)?);
     let mut run = Run::examine(args, &plan, &ssh)?;
     run.check_removals()?;
+    run.check_replacement()?;
     let certs = CertsFolder::new(args.out.join(CERTS));
     if args.dry_run {
         run.print_changes(&certs);
@@ -90,6 +95,7 @@ pub(crate) fn run(args: &ApplyArgs) -> anyhow::Result<()> {
         run.apply_cluster_file()?;
     }
     if !run.awaits_restore() {
+        run.replace_database_secrets()?;
         run.confirm()?;
     }
     run.report()
@@ -176,6 +182,11 @@ impl<'a> Run<'a> {
         }
         if self.must_apply_cluster_file() {
             say!("The cluster file is applied.");
+        }
+        if self.args.replace_database_secrets {
+            say!(
+                "The database gets new passwords and certificates, with restarts of Holdfast and etcd on one machine at a time."
+            );
         }
         say!("\nNo machine was changed (--dry-run).");
     }

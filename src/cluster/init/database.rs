@@ -4,6 +4,8 @@
 //! processes. It signs once, and its key is discarded. Servers that are added later get a further authority, and
 //! `authority.pem` holds all of them.
 
+pub(super) mod replacement;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,12 +20,13 @@ use serde_json::json;
 use time::{Duration, OffsetDateTime};
 use uuid::Uuid;
 
+use self::replacement::{Replacement, Stage};
 use super::failover;
 use super::folder::Files;
 use super::machine::Machine;
 use super::plan::Plan;
 use super::secrets::read_existing;
-use crate::admin::certs::folder::{PRIVATE, make_folder, write_changed};
+use crate::admin::certs::folder::{PRIVATE, make_folder, read, write_changed};
 
 /// PostgreSQL's `max_connections`.
 pub(super) const MAX_CONNECTIONS: usize = 500;
@@ -45,11 +48,7 @@ pub(super) struct DatabaseSecrets(BTreeMap<String, String>);
 
 impl DatabaseSecrets {
     pub(super) fn create(folder: &Path, plan: &Plan) -> anyhow::Result<Self> {
-        let mut files = certificates(&plan.database_machines())?;
-        for name in PASSWORDS {
-            // Letters and digits only, so it needs no quoting in URLs, SQL or YAML.
-            files.insert(name.to_owned(), KeyPair::generate().secret_key);
-        }
+        let files = new_secrets(plan)?;
         make_folder(folder)?;
         for (name, text) in &files {
             write_changed(&folder.join(name), text, PRIVATE)?;
@@ -65,6 +64,9 @@ impl DatabaseSecrets {
             let text = read_existing(&folder.join(&name))?;
             files.insert(name, text);
         }
+        let replacement = read(&folder.join(replacement::FILE))?;
+        Replacement::parse(replacement.as_deref())?;
+        files.extend(replacement.map(|it| (replacement::FILE.to_owned(), it)));
         Ok(Self(files))
     }
 
@@ -84,13 +86,24 @@ impl DatabaseSecrets {
         if new.is_empty() {
             return Ok(());
         }
-        for (name, mut text) in certificates(&new)? {
+        let (certificates, mut replacement) = (certificates(&new)?, self.replacement());
+        if replacement.stage != Stage::Done {
+            replacement.add_certificates(&certificates);
+            replacement.save(folder)?;
+        }
+        for (name, mut text) in certificates {
             if name == AUTHORITY {
                 text = format!("{}\n{text}", self.0[AUTHORITY].trim_end());
             }
             write_changed(&folder.join(name), &text, PRIVATE)?;
         }
         Ok(())
+    }
+
+    /// [`Self::read`] has validated it.
+    fn replacement(&self) -> Replacement {
+        let text = self.0.get(replacement::FILE).map(String::as_str);
+        Replacement::parse(text).unwrap_or_default()
     }
 
     /// The plan that the programs of `packaging/database` read.
@@ -148,13 +161,17 @@ impl DatabaseSecrets {
                  - hostssl all postgres {network} scram-sha-256"
             )
         };
+        let revision = match self.replacement().generation {
+            0 => plan.server_changes.revision.to_string(),
+            generation => format!("{}-{generation}", plan.server_changes.revision),
+        };
         let member = |it: &Machine| format!("{}=https://{}:2380", it.name, it.host());
         [
             ("@NAME@", machine.name.clone()),
             ("@HOST@", machine.host()),
             ("@SITE@", machine.region.to_string()),
             ("@PRIORITY@", plan.priority(machine).to_string()),
-            ("@REVISION@", plan.server_changes.revision.to_string()),
+            ("@REVISION@", revision),
             ("@CLUSTER_ID@", plan.id.to_string()),
             ("@ETCD_MEMBERS@", for_each_server(plan, ",", member)),
             ("@ETCD_TIMING@\n", failover::etcd_timing(plan).to_owned()),
@@ -223,6 +240,15 @@ fn for_each_server(plan: &Plan, separator: &str, text: impl Fn(&Machine) -> Stri
 
 fn file_names(machine: &Machine) -> [String; 2] {
     ["cert", "key"].map(|kind| format!("{}.{kind}.pem", machine.name))
+}
+
+fn new_secrets(plan: &Plan) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut files = certificates(&plan.database_machines())?;
+    for name in PASSWORDS {
+        // Letters and digits only, so it needs no quoting in URLs, SQL or YAML.
+        files.insert(name.to_owned(), KeyPair::generate().secret_key);
+    }
+    Ok(files)
 }
 
 fn certificates(servers: &[&Machine]) -> anyhow::Result<BTreeMap<String, String>> {

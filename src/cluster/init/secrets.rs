@@ -1,4 +1,4 @@
-//! The keys and passwords of a cluster. They are created before the plan is first saved, and only read after that:
+//! The keys and passwords of a cluster. They are created before the plan is first saved, and never because they are missing:
 //! a new master key or authority would lock the cluster out of its own data.
 
 use std::fs;
@@ -182,4 +182,4 @@ pub(super) const CERTS: &str = "certs";
 pub(super) const DATABASE: &str = "database";
 const RECOVER: &str = "move the folder away and run `holdfast cluster recover MACHINE`";
 pub(super) const MASTER_KEYS: &str = "HOLDFAST_MASTER_KEYS";
-const URL: &str = "HOLDFAST_METADATA_URL";
+pub(super) const URL: &str = "HOLDFAST_METADATA_URL";

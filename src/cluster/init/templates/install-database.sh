@@ -88,16 +88,44 @@ print_etcd_obstacles() {
     done
 }
 
+# A reload keeps the leader in place. `systemctl reload` may fail if the unit was edited.
+reload_patroni() {
+    if [ -e "$ORIGINALS/restart-patroni-settings" ] && systemctl is-active --quiet holdfast-patroni; then
+        systemctl kill --kill-whom=main --signal=HUP holdfast-patroni
+    fi
+}
+
+# update_patroni_lines START...: gives the installed settings the folder's lines that begin so, even if the file was edited.
+update_patroni_lines() {
+    local start line copy file=etc/holdfast/database/patroni.yaml
+    local original=$ORIGINALS/${file//\//_}
+    for start; do
+        line=$(grep "^$start" "$file")
+        if ! grep -qs "^$start" "/$file" || ! grep -qs "^$start" "$original" || grep -qxF "$line" "$original"; then continue; fi
+        needs_restart patroni-settings
+        for copy in "/$file" "$original"; do
+            LINE=$line awk -v start="$start" '{ print index($0, start) == 1 ? ENVIRON["LINE"] : $0 }' "$copy" >updated
+            replace updated "$copy" "$(stat -c %U "$copy")" 0600
+        done
+    done
+}
+
+update_patroni_passwords() { update_patroni_lines '    superuser: {' '    replication: {'; }
+
+install_passwords() {
+    update_patroni_passwords
+    reload_patroni
+    systemctl try-restart holdfast-database-monitor
+    echo "$name has the new passwords."
+}
+
 start_member() {
     local was_healthy=false
     if systemctl is-active --quiet holdfast-etcd && etcd_is_healthy; then was_healthy=true; fi
     start holdfast-etcd
     [ "$was_healthy" = false ] || retry retry etcd_is_healthy ||
         fail "etcd does not work after its restart. Before you install another machine, check: journalctl -u holdfast-etcd"
-    # A reload keeps the leader in place. `systemctl reload` may fail if the unit was edited.
-    if [ -e "$ORIGINALS/restart-patroni-settings" ] && systemctl is-active --quiet holdfast-patroni; then
-        systemctl kill --kill-whom=main --signal=HUP holdfast-patroni
-    fi
+    reload_patroni
     rm -f "$ORIGINALS/restart-patroni-settings"
     start holdfast-patroni
 }
@@ -152,8 +180,9 @@ install_database() {
     [ ! -d "$DATABASE" ] || [ "$(stat -Lc %U "$DATABASE")" = postgres ] || chown -RH postgres: "$DATABASE"
     install -d -o postgres -g postgres -m 0700 /etc/holdfast/database "$DATABASE"
     put etc/holdfast/database-authority.pem root 0644 holdfast-etcd
-    ln -sf ../database-authority.pem "/etc/holdfast/database/authority-$database_revision.pem"
-    for file in cert.pem key.pem create.sql membership.json; do
+    ln -sf ../database-authority.pem "$(sed -n 's/^  cafile: //p' etc/holdfast/database/patroni.yaml)"
+    put etc/holdfast/database/cert.pem postgres 0600 holdfast-etcd
+    for file in key.pem create.sql membership.json; do
         put "etc/holdfast/database/$file" postgres 0600
     done
     put etc/holdfast/database/etcd.env postgres 0600 holdfast-etcd
@@ -166,6 +195,8 @@ install_database() {
     if grep -q use_proxies etc/holdfast/database/patroni.yaml && ! grep -qs use_proxies /etc/holdfast/database/patroni.yaml; then
         needs_restart holdfast-patroni
     fi
+    update_patroni_passwords
+    update_patroni_lines '  cafile: '
     put etc/holdfast/database/patroni.yaml postgres 0600 patroni-settings
     # A restart would move the leader.
     ! would_restart holdfast-patroni etc/systemd/system/holdfast-patroni.service || [ -e "$ORIGINALS/restart-holdfast-patroni" ] ||

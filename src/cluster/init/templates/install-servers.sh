@@ -119,7 +119,6 @@ update_line() {
 
 update_edited_server_lists() {
     [ "$database_revision" != 0 ] || return 0
-    update_line etc/holdfast/environment HOLDFAST_METADATA_URL=
     update_line etc/holdfast/holdfast.toml 'servers = ' '[metadata]'
 }
 

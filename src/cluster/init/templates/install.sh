@@ -2,11 +2,12 @@
 # Installs this folder on the machine that it was written for, and starts the services. Run it as root.
 # Running it again is safe: it keeps all data and every file that you edited on the machine.
 #
-# usage: install.sh [--finish | --new-database | --check | --trust]
+# usage: install.sh [--finish | --new-database | --check | --trust | --passwords]
 #   --finish        drop former database servers from the settings, once they have left
 #   --new-database  create an empty database instead of joining one
 #   --check         change nothing, and print what would restart
 #   --trust         only add this folder's authority to the trusted ones
+#   --passwords     only give Patroni this folder's passwords
 set -euo pipefail
 # Some files are adapted to the state of the cluster, in a private copy of the folder.
 copy=$(mktemp -d -p /run 2>/dev/null || mktemp -d)
@@ -43,9 +44,9 @@ fail() {
 }
 
 case "$*" in
-"" | --finish | --check | --trust) new_database=false ;;
+"" | --finish | --check | --trust | --passwords) new_database=false ;;
 --new-database) new_database=true ;;
-*) fail "usage: install.sh [--finish | --new-database | --check | --trust]" ;;
+*) fail "usage: install.sh [--finish | --new-database | --check | --trust | --passwords]" ;;
 esac
 
 is_installed() { [ -e "$IDENTITY" ]; }
@@ -181,7 +182,7 @@ would_restart() {
 print_check() {
     local server file
     ! would_restart holdfast-cluster etc/holdfast/{environment,holdfast.toml} || echo "restarts: holdfast-cluster"
-    if would_restart holdfast-etcd etc/holdfast/{database-authority.pem,database/etcd.env} etc/systemd/system/holdfast-etcd.service; then
+    if would_restart holdfast-etcd etc/holdfast/{database-authority.pem,database/{etcd.env,cert.pem}} etc/systemd/system/holdfast-etcd.service; then
         echo "restarts: holdfast-etcd"
         print_etcd_obstacles
     fi
@@ -276,7 +277,7 @@ install_holdfast() {
     [ ! -e etc/holdfast/database-authority.pem ] || put etc/holdfast/database-authority.pem root 0644
     [ ! -e etc/holdfast/https.pem ] || put etc/holdfast/https.pem holdfast 0600
     update_edited_server_lists
-    for variable in HOLDFAST_{ACCESS_KEY,SECRET_KEY,MASTER_KEYS}; do update_line etc/holdfast/environment "$variable="; done
+    for variable in HOLDFAST_{ACCESS_KEY,SECRET_KEY,MASTER_KEYS,METADATA_URL}; do update_line etc/holdfast/environment "$variable="; done
     put etc/holdfast/environment root 0600 holdfast-cluster
     put etc/holdfast/holdfast.toml root 0644 holdfast-cluster
     # `cluster apply` can't know whether a new file is applied by hand.
@@ -333,6 +334,10 @@ check_revision
         "computer's clock, move the folder away and run 'holdfast cluster recover $name'."
 if [ "$*" = --trust ]; then
     trust_issuer
+    exit
+fi
+if [ "$*" = --passwords ]; then
+    install_passwords
     exit
 fi
 check_master_keys

@@ -78,6 +78,19 @@ do_keys() {
     done
 }
 
+# Statements may contain passwords, so neither the log nor an error quotes them.
+as_superuser() {
+    cd /
+    timeout 60 runuser -u postgres -- env PGOPTIONS='-c log_statement=none -c log_min_error_statement=panic -c log_min_duration_statement=-1' \
+        /opt/holdfast-patroni/postgresql/bin/psql -XAtq -v ON_ERROR_STOP=1 -v VERBOSITY=terse -h /run/postgresql -d holdfast "$@"
+}
+
+# sql_on_leader <STATEMENTS
+do_sql_on_leader() {
+    [ "$(as_superuser -c 'SELECT pg_is_in_recovery()' </dev/null)" = f ] || fail "it is not the leader"
+    as_superuser --single-transaction -f -
+}
+
 apt_install() {
     DEBIAN_FRONTEND=noninteractive apt-get install -qy -o Dpkg::Options::=--force-confold -o DPkg::Lock::Timeout=300 "$1"
 }
@@ -121,7 +134,7 @@ do_install() {
     begin_work /run
     mkdir "$work/folder"
     tar -x --no-same-owner -m -C "$work/folder"
-    [[ $* = --check || $* = --trust ]] || expect_to_serve
+    [[ $* = --check || $* = --trust || $* = --passwords ]] || expect_to_serve
     to_the_end env HOLDFAST_BY_APPLY=yes bash "$work/folder/install.sh" "$@"
 }
 
