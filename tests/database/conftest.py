@@ -6,10 +6,11 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "packaging/database"))
 # Patroni's libraries are not installed here. fake_cluster.py supplies the few names that the programs use.
-for name in ["patroni", "patroni.config", "psycopg2", "psycopg2.extensions"]:
+for name in ["patroni", "patroni.config", "psutil", "psycopg2", "psycopg2.extensions"]:
     sys.modules[name] = ModuleType(name)
 vars(sys.modules["patroni.config"]).update(Config=None)
-vars(sys.modules["psycopg2.extensions"]).update(connection=object)
+vars(sys.modules["psycopg2.extensions"]).update(connection=object, make_dsn=None)
+vars(sys.modules["psutil"]).update(Process=object)
 vars(sys.modules["psycopg2"]).update(Error=ConnectionError, connect=None, extensions=sys.modules["psycopg2.extensions"])
 
 

@@ -300,12 +300,16 @@ class FakeCluster:
         host, port = address.split(":")
         port, response = int(port), SimpleNamespace()
 
-        def request(method, path, body):
+        def request(method, path, body, headers):
             body = json.loads(body or "{}")
             if port not in PORTS:
                 result = self.etcd(self.copy_of_etcd, path, body)
             elif not self.hosts[name := self.reach(host, port)].trusts_us:
                 raise ConnectionResetError
+            elif path == "/switchover":
+                assert headers == {"Authorization": "Basic " + base64.b64encode(b"patroni:secret").decode()}
+                with self.effect(f"switchover {body}"):
+                    raise TimeoutError
             elif port == 2379:
                 result = self.etcd(self.hosts[name].store, path, body)
             else:
@@ -356,6 +360,7 @@ class FakeCluster:
         ]
         return {
             "/config": config,
+            "/liveness": {},
             "/cluster": {"members": members, "pause": config.get("pause")},
             "/primary": {"server_version": self.version * 10000 + 4} if name == leader else None,
         }[path]

@@ -57,6 +57,17 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
             );
         }
     }
+    let cut_off = reporting("api", "down");
+    if !cut_off.is_empty() {
+        is_possible &= !reporting("api", "ok").is_empty();
+        causes.push(format!(
+            "Patroni can't reach the Kubernetes API from {}",
+            listed(&cut_off)
+        ));
+        steps.push(
+            "Start the Kubernetes API server, or restore the network to it. Keep all database pods running until then.",
+        );
+    }
     if !reporting("patroni", "paused").is_empty() {
         is_possible = false;
         causes.push("Patroni is paused".to_owned());
@@ -213,6 +224,9 @@ mod tests {
             (["monitor=down"; 3], at_risk),
             (["etcd=1/3", "", ""], impossible),
             (["etcd=2/4", "", ""], impossible),
+            (["api=ok patroni=ok"; 3], None),
+            (["api=ok", "api=ok", "api=down"], at_risk),
+            (["api=down"; 3], impossible),
             (["etcd=3/3 patroni=paused"; 3], impossible),
             (["", "patroni=down", "patroni=ok"], at_risk),
             (["", "patroni=down", "offline"], impossible),

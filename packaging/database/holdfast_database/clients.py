@@ -8,7 +8,7 @@ import socket
 import ssl
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, ParamSpec, TypeVar
 from urllib.parse import urlsplit
 
@@ -52,6 +52,8 @@ class Client:
     address: str
     tls: ssl.SSLContext | None
     timeout_seconds: int
+    # The header's value, for a server that does not use client certificates.
+    authorization: str | None = field(default=None, kw_only=True, repr=False)
 
     def request(self, method: str, path: str, body: Json | None = None) -> Any:
         connection: http.client.HTTPConnection
@@ -59,9 +61,10 @@ class Client:
             connection = http.client.HTTPSConnection(self.address, timeout=self.timeout_seconds, context=self.tls)
         else:
             connection = http.client.HTTPConnection(self.address, timeout=self.timeout_seconds)
+        headers = {"Authorization": self.authorization} if self.authorization else {}
         try:
             with closing(connection):
-                connection.request(method, path, None if body is None else json.dumps(body))
+                connection.request(method, path, None if body is None else json.dumps(body), headers)
                 response = connection.getresponse()
                 text = response.read().decode()
         except (ssl.SSLError, ConnectionResetError, BrokenPipeError) as error:

@@ -47,12 +47,20 @@ class DiskWatch:
             return
         if obstacle := self.obstacle(cluster):
             log.error("the disk is full, but this server keeps the lead: %s", obstacle)
-        elif not (etcd := self.working_etcd()).get("failover", stale=False):
+        else:
             log.warning("the disk is full: handing the lead to a standby")
-            # Without a candidate, the standbys compare their logs as after a crash. So this needs no change of the
-            # settings, which `move_leader` makes and a full disk can't store.
-            etcd.put("failover", {"leader": self.server.name})
+            self.request_election()
         self.due = time.monotonic() + RETRY_SECONDS
+
+    def request_election(self) -> None:
+        # Without a candidate, the standbys compare their logs as after a crash. So this needs no change of the
+        # settings, which `move_leader` makes and a full disk can't store.
+        request = {"leader": self.server.name}
+        if not self.server.etcd_hosts:
+            # Patroni responds only after the election, which may take longer than the client's timeout.
+            attempt(self.server.patroni.request, "POST", "/switchover", request)
+        elif not (etcd := self.working_etcd()).get("failover", stale=False):
+            etcd.put("failover", request)
 
     def obstacle(self, cluster: Cluster) -> str | None:
         if cluster.is_paused:
@@ -70,7 +78,7 @@ class DiskWatch:
 
     def working_etcd(self) -> Etcd:
         """The member on this machine shares the full disk."""
-        for etcd in map(self.server.etcd_at, self.server.config["etcd3"]["hosts"]):
+        for etcd in map(self.server.etcd_at, self.server.etcd_hosts):
             if attempt(etcd.entry, "leader"):
                 return etcd
         raise Unavailable("no member of etcd responds")

@@ -1,4 +1,4 @@
-"""Reports the state of etcd, Patroni and the disk to Holdfast, and rebuilds this server if it is a standby that fell too far behind.
+"""Reports the state of Patroni, its etcd or Kubernetes API, and the disk to Holdfast. Rebuilds a standby that fell too far behind.
 
 The report is the `application_name` of a connection to the local PostgreSQL server. So Holdfast needs no access to etcd, a
 standby can report too, and no report outlives its monitor. admin/src/findings/failover.rs reads it. It has at most 63 bytes.
@@ -23,13 +23,13 @@ log = logging.getLogger("holdfast-monitor")
 class Monitor:
     def __init__(self, server: Server) -> None:
         self.server, self.rebuilder = server, Rebuilder(server)
-        self.voters = {it: it for it in server.config["etcd3"]["hosts"]}
+        self.voters = {it: it for it in server.etcd_hosts}
         self.published = Report(server, server.address)
         self.observed, self.report = "", "starting"
 
     def etcd_problems(self) -> dict[str, str | None]:
         """The problem of each voting member, or None if it works."""
-        for address in filter(None, [*self.server.config["etcd3"]["hosts"], *self.voters.values()]):
+        for address in filter(None, [*self.server.etcd_hosts, *self.voters.values()]):
             if voters := attempt(self.server.etcd_at(address).voters):
                 self.voters = voters
                 break
@@ -44,12 +44,18 @@ class Monitor:
         problems = {name: None if it else "does not respond" for name, it in statuses.items()}
         return problems | {name: "; ".join(it["errors"]) for name, it in statuses.items() if has_majority and it and it.get("errors")}
 
-    def observe(self) -> None:
+    def election_state(self) -> str:
+        """Of the service in which Patroni elects the leader."""
+        if not self.server.etcd_hosts:
+            return "api=ok" if self.server.reaches_kubernetes() else "api=down"
         problems = list(self.etcd_problems().values())
+        return f"etcd={problems.count(None)}/{len(problems)}"
+
+    def observe(self) -> None:
         patroni = "paused" if self.server.applied_config().get("pause") else "ok"
         if attempt(self.server.patroni.get, "/liveness") is None:
             patroni = "down"
-        observed = f"etcd={problems.count(None)}/{len(problems)} patroni={patroni}"
+        observed = f"{self.election_state()} patroni={patroni}"
         # A state counts when it is seen twice, so an election or one slow response raises no alert.
         if observed == self.observed != self.report:
             log.info(observed)

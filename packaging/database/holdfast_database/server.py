@@ -1,4 +1,4 @@
-"""One database server, on a machine or in Compose. All settings come from Patroni's configuration."""
+"""One database server, on a machine, in Compose or in Kubernetes. All settings come from Patroni's configuration."""
 
 import ctypes
 import json
@@ -13,27 +13,41 @@ from urllib.parse import urlsplit
 import psycopg2
 from patroni.config import Config
 
-from .clients import Etcd, Json, Patroni, Unavailable
+from .clients import Client, Etcd, Json, Patroni, Unavailable, attempt, encode
 
 TIMEOUT_SECONDS = 5
 # The PostgreSQL setting that names the server which may commit without a standby.
 SINGLE_SITE = "holdfast.single_site"
 # The key in etcd that counts takeovers.
 TAKEOVERS = "/holdfast/takeovers"
+ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 
 
 class Server:
     def __init__(self, config_file: str, timeout_seconds: int = TIMEOUT_SECONDS) -> None:
         self.timeout_seconds = timeout_seconds
         self.config = Config(config_file, validator=None)
-        postgresql, etcd = self.config["postgresql"], self.config["etcd3"]
+        postgresql, etcd, api = self.config["postgresql"], self.config.get("etcd3") or {}, self.config["restapi"]
+        # Empty where Patroni keeps its state in the Kubernetes API.
+        self.etcd_hosts: list[str] = etcd.get("hosts", [])
         self.name, self.address = self.config["name"], postgresql["connect_address"]
         self.data, self.programs = Path(postgresql["data_dir"]), Path(postgresql["bin_dir"])
         self.tls = None
         if etcd.get("protocol") == "https":
             self.tls = ssl.create_default_context(cafile=etcd["cacert"])
             self.tls.load_cert_chain(etcd["cert"], etcd["key"])
-        self.patroni = Patroni(self.name, self.config["restapi"]["connect_address"], self.tls, self.timeout_seconds)
+        login = f"Basic {encode(api['auth'])}" if "auth" in api else None
+        self.patroni = Patroni(self.name, api["connect_address"], self.tls, self.timeout_seconds, authorization=login)
+
+    def reaches_kubernetes(self) -> bool:
+        """Patroni itself can't tell: while the API server hangs, a standby keeps reading its cache."""
+        host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
+        # The kubelet renews both files.
+        tls, token = ssl.create_default_context(cafile=ACCOUNT / "ca.crt"), (ACCOUNT / "token").read_text()
+        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        api = Client("the Kubernetes API", address, tls, self.timeout_seconds, authorization=f"Bearer {token}")
+        path = f"/api/v1/namespaces/{self.config['kubernetes']['namespace']}/configmaps/{self.config['scope']}-leader"
+        return attempt(api.request, "GET", path) is not None
 
     def etcd_at(self, address: str, name: str = "") -> Etcd:
         return Etcd(name or address.rpartition(":")[0], address, self.tls, self.timeout_seconds, self.config["scope"])
