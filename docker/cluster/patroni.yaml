@@ -1,3 +1,4 @@
+# The Helm chart uses this file too, with the Kubernetes API in place of etcd.
 scope: holdfast
 log:
   # Otherwise each server logs "no action" every five seconds.
@@ -24,10 +25,13 @@ bootstrap:
     check_timeline: true
     # Without a majority of etcd the leader goes on for as long as all other servers agree.
     failsafe_mode: true
+    # The log is kept for an offline standby for a week, up to max_slot_wal_keep_size.
+    member_slots_ttl: 604800
     postgresql:
       use_pg_rewind: true
       parameters:
         max_connections: 300
+        max_slot_wal_keep_size: 10GB
         # The first change of a page after a checkpoint logs the whole page, and random keys change many pages.
         wal_compression: "on"
         max_wal_size: 4GB
