@@ -28,7 +28,8 @@ def assert_stored(s3, *keys):
 
 
 def example():
-    return yaml.safe_load(manual("A cluster", "yaml"))
+    """With CloudNativePG, for which the tests can stand in. Patroni needs tests/kubernetes."""
+    return yaml.safe_load(manual("A cluster", "yaml") + manual("CloudNativePG", "yaml"))
 
 
 def test_one_pod_keeps_keys_and_objects_through_upgrade_rollback_and_uninstall(namespace):
@@ -83,8 +84,7 @@ def test_one_pod_keeps_keys_and_objects_through_upgrade_rollback_and_uninstall(n
 
 
 def test_cloudnativepg_cluster_serves_without_a_node_and_grows(namespace, postgres):
-    (namespace.folder / "values.yaml").write_text(manual("A cluster", "yaml"))
-    namespace.follow("A cluster")
+    namespace.helm("install", example())
     database = namespace.objects("clusters")["Cluster", "holdfast-db"]["spec"]
     assert database["instances"] == 3
     synchronous = {"method": "any", "number": 1, "dataDurability": "required", "failoverQuorum": True}
@@ -204,7 +204,7 @@ def test_the_images_user_is_the_number_that_the_chart_sets(namespace):
 
 
 def test_rendering_without_a_cluster_never_generates_keys(namespace):
-    for values in [{}, example() | {"keys": OWN_SECRETS["keys"]}]:
+    for values in [{}, example() | {"keys": OWN_SECRETS["keys"]}, {"mode": "cluster"} | OWN_SECRETS]:
         assert "each run would generate new keys" in namespace.helm("template", values, fails=True)
     first, second = (namespace.helm("template", example() | OWN_SECRETS) for _ in range(2))
     assert first == second
@@ -254,7 +254,8 @@ def test_wrong_values_are_refused_with_the_reason(namespace):
     for values, reason in [
         ({"gateway": {"replicas": 3}}, "'gateway' not allowed"),
         ({"nodes": {"size": "100GB"}}, "/nodes/size"),
-        ({"database": {}}, "a cluster needs PostgreSQL"),
+        ({"database": {"caSecret": "ca", "patroni": {"existingSecret": "mine"}}}, "needs database.existingSecret"),
+        ({"database": {"patroni": {"existingSecret": "mine"}}, "apply": {"regionCopies": ["a", "b"]}}, "is in one region"),
         ({"peers": {"type": "certificates"}}, "needs peers.existingSecret"),
         ({"nodes": {"zones": [two, two]}}, "two zones named a"),
         ({"nodes": {"zones": [two]}, "apply": {"protect": "zone"}}, "needs a nodeSelector for zone a"),

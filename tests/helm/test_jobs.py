@@ -51,14 +51,14 @@ def test_the_roll_ends_only_when_the_last_pod_is_ready(namespace, authority):
 
     job = start_roll_job(namespace, authority)
     process = job.processes["holdfast"]
-    wait_until("the Job reports", lambda: "storage pods" in job.log() or process.poll() is not None)
+    wait_until("the Job reports", lambda: "pods" in job.log() or process.poll() is not None)
     reason = "it is up to date but not ready, and its log or events say why"
-    assert job.log() == f"2 storage pods are left:\n  holdfast-node-b-0: {reason}\n  holdfast-node-c-0: {reason}\n"
+    assert job.log() == f"2 pods are left:\n  holdfast-node-b-0: {reason}\n  holdfast-node-c-0: {reason}\n"
     assert process.poll() is None
     for zone in "bc":
         set_ready(namespace, f"holdfast-node-{zone}-0", True)
     assert process.wait(180) == 0
-    assert job.log().endswith("all storage pods are up to date and ready\n")
+    assert job.log().endswith("all pods are up to date and ready\n")
 
 
 def sync_without_pruning(namespace, values):

@@ -12,6 +12,7 @@ import tarfile
 from pathlib import Path
 
 import pytest
+import yaml
 from namespace import ROOT, run, wait_until
 from pods import Site
 from release import chart
@@ -133,6 +134,9 @@ def test_a_release_is_published_and_installed_from_the_registry(namespace, regis
     namespace.run("helm", "pull", f"oci://{IMAGE}/charts/holdfast", "--version", version(), "--destination", "pulled")
     run("cmp", namespace.folder / "pulled" / Path(chart()).name, out / Path(chart()).name)
     (install,) = [line.split() for line in notes.splitlines() if "helm install" in line]
+    cluster = yaml.safe_load_all(namespace.run("helm", "template", *install[2:], "--set", "mode=cluster", "--dry-run=server"))
+    images = {container["image"] for it in cluster if it and "template" in it.get("spec", {}) for container in it["spec"]["template"]["spec"]["containers"]}
+    assert images == {f"{IMAGE}:{version()}", f"{IMAGE}-database:{version()}"}
     namespace.run(*install)
     # The pod runs the files of the image whose configuration, with the digests of its layers, was compared above.
     site = Site(namespace)

@@ -18,7 +18,7 @@ podOverride: {}
 extraObjects: []
 
 # The label of machines that names their zone, such as topology.kubernetes.io/zone. It places each of nodes.zones, and
-# spreads gateways, workers and CloudNativePG over them.
+# spreads gateways, workers and database servers over them.
 zoneKey: ""
 
 tls:
@@ -26,7 +26,7 @@ tls:
   existingSecret: ""
 
 image:
-  # A published chart names its release's image here. Otherwise build docker/Dockerfile, and push it to your registry.
+  # A published chart names its release's image here. Otherwise build it, and push it to your registry: see docs/kubernetes.md.
   repository: holdfast
   # The default is the chart's appVersion.
   tag: ""
@@ -53,8 +53,28 @@ peers:
   # A Secret with the files that `holdfast admin certs secret` or `holdfast admin certs intermediate` wrote.
   existingSecret: ""
 
-# A cluster needs either existingSecret or cloudnativepg. Without both, `serve` uses SQLite on its volume.
+# Without existingSecret and cloudnativepg, a cluster runs three PostgreSQL servers under Patroni, and `serve` uses SQLite on its volume.
 database:
+  patroni:
+    # The default is image.repository with the suffix -database.
+    imageRepository: ""
+    # The default is Holdfast's tag. A new default restarts no server, but a change of this value does.
+    imageTag: ""
+    # A Secret with the passwords holdfast, superuser, replication and patroni, of letters and digits.
+    # Without one, the first `helm install` generates them. Required with `helm template` and Argo CD.
+    existingSecret: ""
+    # Of each server's volume. The log for an offline standby may take a quarter of it.
+    size: 20Gi
+    storageClass: ""
+    # Lets only this release's pods connect to the servers.
+    networkPolicy: false
+    resources:
+      requests: {cpu: 250m, memory: 768Mi}
+    nodeSelector: {}
+    tolerations: []
+    podAnnotations: {}
+    # The main container is named postgresql.
+    podOverride: {}
   # A Secret whose `url` is postgres://USER:PASSWORD@HOST/DATABASE.
   existingSecret: ""
   # A Secret whose `ca.crt` is mounted as /etc/holdfast/database/ca.crt, for sslrootcert in the URL.
@@ -138,9 +158,9 @@ nodes:
   drives: 1
   size: 100Gi
   storageClass: ""
-  # Never schedule two storage nodes on one machine. Turn it off only for a trial.
+  # Never schedule two storage nodes, or two servers of database.patroni, on one machine. Turn it off only for a trial.
   onePerMachine: true
-  # By default a Job restarts changed nodes one at a time, and needs a Role that may evict their pods.
+  # By default a Job restarts changed nodes and database servers one at a time, and needs a Role that may evict their pods.
   restartByHand: false
   # Restart or remove nodes without asking the cluster or the disruption budget. Objects may become unreadable, so set it for one upgrade only.
   force: false

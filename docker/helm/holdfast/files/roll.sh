@@ -3,6 +3,7 @@
 # A pod is evicted, so the disruption budget applies, and only if the cluster says that its node may stop.
 #
 # NODES names the pods. With FORCE=true they are deleted, and neither the cluster nor the budget is asked.
+# SERVERS names the pods of the chart's database, which are evicted if their settings have changed.
 set -u
 account=/var/run/secrets/kubernetes.io/serviceaccount
 namespace=$(cat $account/namespace)
@@ -31,8 +32,9 @@ evict() { # POD QUERY
     eviction="{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\", \"metadata\": {\"name\": \"$1\"}}"
     said=$(call -H 'Content-Type: application/json' -d "$eviction" "$pods/$1/eviction?pretty=true$2") && return
     reason=$(field message "$said")
-    case $reason in
-    *"disruption budget"*) reason="another storage pod is not ready, and its log says why. If only a restart can fix that, set nodes.force" ;;
+    case $kind:$reason in
+    storage:*"disruption budget"*) reason="another storage pod is not ready, and its log says why. If only a restart can fix that, set nodes.force" ;;
+    *"disruption budget"*) reason="another database pod is not ready, and its log says why. If only a restart can fix that, delete that pod" ;;
     esac
     reason=${reason:-$said}
     return 1
@@ -56,16 +58,30 @@ delete() { # POD UID
     done
 }
 
+is_current() { # POD-JSON STATEFULSET-JSON
+    case $kind in
+    storage) [ "$(field controller-revision-hash "$1")" = "$(field updateRevision "$2")" ] ;;
+    # The revision also changes with Holdfast's version, which is the default tag of the database's image.
+    database) [ "$(field settings-checksum "$1")" = "$(field settings-checksum "$2")" ] ;;
+    esac
+}
+
 # Succeeds if the pod is up to date and ready. Otherwise sets `reason`, and restarts an outdated pod if that is possible.
 update() { # POD
+    case " $NODES " in *" $1 "*) kind=storage ;; *) kind=database ;; esac
     set=$(call "$server/apis/apps/v1/namespaces/$namespace/statefulsets/${1%-*}?pretty=true") || { reason=$set && return 1; }
     reason="its StatefulSet or pod is changing"
     [ "$(field generation "$set")" = "$(field observedGeneration "$set")" ] || return 1
     pod=$(call "$pods/$1?pretty=true") || return 1
     [ -z "$(field deletionTimestamp "$pod")" ] || return 1
-    if [ "$(field controller-revision-hash "$pod")" = "$(field updateRevision "$set")" ]; then
+    if is_current "$pod" "$set"; then
         is_ready "$pod" && return
         reason="it is up to date but not ready, and its log or events say why"
+    elif [ $kind = database ]; then
+        # Otherwise the lead could move once for each server.
+        reason="it is the leader, which restarts last"
+        [ "$(field role "$pod")" != primary ] || [ "$servers_were_left" = 1 ] || return 1
+        evict "$1" '' && echo "restarting $1"
     elif [ "$FORCE" = true ]; then
         delete "$1" "$(field uid "$pod")" && reason="it was restarted"
     else
@@ -79,20 +95,22 @@ if ! holdfast admin node may-stop --help >/dev/null 2>&1; then
     exit 0
 fi
 trap 'exit 1' TERM
-reported=0
+reported=0 servers_left=0
 while :; do
-    left=0 reasons=
-    for name in $NODES; do
+    servers_were_left=$servers_left
+    left=0 servers_left=0 reasons=
+    for name in $NODES $SERVERS; do
         update "$name" && continue
         left=$((left + 1))
+        [ $kind = storage ] || servers_left=$((servers_left + 1))
         [ $left -gt 3 ] || reasons="$reasons
   $name: $reason"
     done
     [ $left != 0 ] || break
     if [ $(($(date +%s) - reported)) -ge 30 ]; then
-        printf '%s\n' "$left storage pods are left:$reasons"
+        printf '%s\n' "$left pods are left:$reasons"
         reported=$(date +%s)
     fi
     sleep 3
 done
-echo "all storage pods are up to date and ready"
+echo "all pods are up to date and ready"

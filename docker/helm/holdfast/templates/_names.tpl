@@ -55,6 +55,28 @@ labels:
 {{- join " " $names -}}
 {{- end -}}
 
+{{/* The pods of the chart's own database, separated by spaces. Empty if the release has another database. */}}
+{{- define "holdfast.servers" -}}
+{{- if and (eq .Values.mode "cluster") (not .Values.database.existingSecret) (not .Values.database.cloudnativepg.enabled) -}}
+{{- $db := printf "%s-db" (include "holdfast.name" .) -}}
+{{ $db }}-0 {{ $db }}-1 {{ $db }}-2
+{{- end -}}
+{{- end -}}
+
+{{- define "holdfast.passwordsSecret" -}}
+{{- .Values.database.patroni.existingSecret | default (printf "%s-db-passwords" (include "holdfast.name" .)) -}}
+{{- end -}}
+
+{{/* The volume claim that shows that a store exists, even after `helm uninstall`. Empty if it is not bound. */}}
+{{- define "holdfast.storeClaim" -}}
+{{- $name := include "holdfast.name" . -}}
+{{- $claim := printf "data-%s-0" $name -}}
+{{- if eq .Values.mode "cluster" -}}
+  {{- $claim = printf "drive-1-%s-node-%s-0" $name (first .Values.nodes.zones).name -}}
+{{- end -}}
+{{- if dig "spec" "volumeName" "" (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim) }}{{ $claim }}{{ end -}}
+{{- end -}}
+
 {{/* Of S3 and the admin API. */}}
 {{- define "holdfast.scheme" -}}
 {{- if (.Values.tls).existingSecret }}https{{ else }}http{{ end -}}

@@ -1,7 +1,7 @@
-{{/* What all containers have in common. Takes a dict of root and values (the component's). */}}
+{{/* What all containers have in common. Takes a dict of root, and of values (the component's) or image. */}}
 {{- define "holdfast.container" -}}
 {{- $image := .root.Values.image -}}
-image: {{ printf "%s:%s" $image.repository (coalesce .values.imageTag $image.tag .root.Chart.AppVersion) | quote }}
+image: {{ .image | default (printf "%s:%s" $image.repository (coalesce (.values).imageTag $image.tag .root.Chart.AppVersion)) | quote }}
 imagePullPolicy: {{ $image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false
@@ -42,6 +42,11 @@ imagePullSecrets:
 {{- else if .Values.database.existingSecret }}
 - name: HOLDFAST_METADATA_URL
   valueFrom: {secretKeyRef: {name: {{ quote .Values.database.existingSecret }}, key: url}}
+{{- else if include "holdfast.servers" . }}
+- name: DATABASE_PASSWORD
+  valueFrom: {secretKeyRef: {name: {{ include "holdfast.passwordsSecret" . | quote }}, key: holdfast}}
+- name: HOLDFAST_METADATA_URL
+  value: postgres://holdfast:$(DATABASE_PASSWORD)@{{ include "holdfast.servers" . | replace " " "," }}/holdfast
 {{- end }}
 {{- end -}}
 

@@ -54,8 +54,8 @@
   {{- if lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
     {{- fail "this release runs with mode=serve, and mode=cluster would replace it with an empty store: install the cluster as another release" -}}
   {{- end -}}
-  {{- if not (or $database.existingSecret $database.cloudnativepg.enabled) -}}
-    {{- fail "a cluster needs PostgreSQL: set database.existingSecret or database.cloudnativepg.enabled" -}}
+  {{- if include "holdfast.servers" . -}}
+    {{- include "holdfast.checkServers" . -}}
   {{- end -}}
   {{- if and (eq .Values.peers.type "certificates") (not .Values.peers.existingSecret) -}}
     {{- fail "peers.type=certificates needs peers.existingSecret, with the authority of `holdfast admin certs intermediate`" -}}

@@ -2,6 +2,9 @@
 metadata:
   annotations:
     checksum/nodes: {{ include (print .Template.BasePath "/cluster.yaml") . | sha256sum | quote }}
+    {{- if include "holdfast.servers" . }}
+    checksum/servers: {{ include "holdfast.serverChecksum" . | quote }}
+    {{- end }}
 spec:
   serviceAccountName: {{ include "holdfast.name" . }}-roll
   automountServiceAccountToken: true
@@ -10,6 +13,7 @@ spec:
       command: [sh, /etc/holdfast/chart/roll.sh]
       env:
         - {name: NODES, value: {{ include "holdfast.nodes" . | quote }}}
+        - {name: SERVERS, value: {{ include "holdfast.servers" . | quote }}}
         - {name: FORCE, value: {{ .Values.nodes.force | default false | quote }}}
 {{- end -}}
 
@@ -35,6 +39,11 @@ rules:
       {{- range .Values.nodes.zones }}
       - {{ $name }}-node-{{ .name }}
       {{- end }}
+  {{- with include "holdfast.servers" . }}
+  - {apiGroups: [""], resources: [pods], verbs: [get], resourceNames: {{ splitList " " . | toJson }}}
+  - {apiGroups: [""], resources: [pods/eviction], verbs: [create], resourceNames: {{ splitList " " . | toJson }}}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ $name }}-db]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

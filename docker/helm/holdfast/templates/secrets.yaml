@@ -4,19 +4,15 @@ upgrade, rollback or uninstall can change or delete them.
 */ -}}
 {{- $generatesKeys := not .Values.keys.existingSecret -}}
 {{- $generatesPeers := and (eq .Values.mode "cluster") (eq .Values.peers.type "secret") (not .Values.peers.existingSecret) -}}
+{{- $generatesPasswords := and (include "holdfast.servers" .) (not (.Values.database.patroni).existingSecret) -}}
 {{- /* Connected to a cluster, even an empty list has its kind. */ -}}
-{{- if and (or $generatesKeys $generatesPeers) (not (lookup "v1" "Secret" .Release.Namespace "")) -}}
-  {{- fail "Helm is not connected to a cluster (helm template, Argo CD, --dry-run=client), so each run would generate new keys. Set keys.existingSecret, and for a cluster peers.existingSecret, or use --dry-run=server" -}}
+{{- if and (or $generatesKeys $generatesPeers $generatesPasswords) (not (lookup "v1" "Secret" .Release.Namespace "")) -}}
+  {{- fail "Helm is not connected to a cluster (helm template, Argo CD, --dry-run=client), so each run would generate new keys. Set keys.existingSecret, and for a cluster peers.existingSecret and database.patroni.existingSecret, or use --dry-run=server" -}}
 {{- end -}}
 {{- $keys := include "holdfast.keysSecret" . -}}
 {{- if and $generatesKeys (not (lookup "v1" "Secret" .Release.Namespace $keys)) }}
-{{- /* `helm uninstall` keeps the volumes, so an install can find a store too. */}}
-{{- $name := include "holdfast.name" . }}
-{{- $claim := printf "data-%s-0" $name }}
-{{- if eq .Values.mode "cluster" }}
-  {{- $claim = printf "drive-1-%s-node-%s-0" $name (first .Values.nodes.zones).name }}
-{{- end }}
-{{- if and (not .Release.IsUpgrade) (dig "spec" "volumeName" "" (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim)) }}
+{{- $claim := include "holdfast.storeClaim" . }}
+{{- if and (not .Release.IsUpgrade) $claim }}
   {{- fail (printf "the volume claim %s exists, but the Secret %s does not, and new master keys could not decrypt its store: restore the Secret from your backup, set keys.existingSecret, or delete the old claims" $claim $keys) }}
 {{- end }}
 {{- if .Release.IsUpgrade }}
@@ -46,4 +42,20 @@ metadata:
 stringData:
   secret: |
     cluster-secret {{ randBytes 32 | sha256sum }}
+{{- end }}
+{{- if and $generatesPasswords (not (lookup "v1" "Secret" .Release.Namespace (include "holdfast.passwordsSecret" .))) }}
+{{- with include "holdfast.serverClaim" . }}
+  {{- fail (printf "the volume claim %s exists, but the Secret %s does not, and new passwords would not open its database: restore the Secret from your backup, or set database.patroni.existingSecret" . (include "holdfast.passwordsSecret" $)) }}
+{{- end }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "holdfast.metadata" (list . "-db-passwords" "database") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade
+stringData:
+  {{- range list "holdfast" "superuser" "replication" "patroni" }}
+  {{ . }}: {{ randAlphaNum 32 | quote }}
+  {{- end }}
 {{- end }}

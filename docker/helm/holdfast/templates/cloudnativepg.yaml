@@ -22,8 +22,7 @@ postgresql:
   {{- $own := $volume.size | default (dig "pvcTemplate" "resources" "requests" "storage" "" $volume) -}}
   {{- $size = regexFind "^[0-9.]+[MGTP]" (toString $own) | default $size -}}
 {{- end -}}
-{{- $unit := get (dict "M" 1 "G" 1024 "T" 1048576 "P" 1073741824) (regexFind "[MGTP]" $size) -}}
-{{ divf (mulf (regexFind "^[0-9.]+" $size) $unit) 4 | int }}MB
+{{ include "holdfast.quarterInMiB" $size }}MB
 {{- end -}}
 
 {{- with .Values.database.cloudnativepg }}

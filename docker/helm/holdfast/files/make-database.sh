@@ -1,0 +1,1 @@
+../../../cluster/make-database.sh
