@@ -1,6 +1,8 @@
 """A real Kubernetes in five containers on an internal Docker network: a control plane, and four machines."""
 
 import base64
+import contextlib
+import itertools
 import json
 import os
 import re
@@ -12,9 +14,13 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 NAME = "holdfast-lab"
 CONTROL = "10.77.0.2"
+# Of S3, on the control plane.
+PORT = 30900
 # The zone of each machine.
 MACHINES = {"machine1": "zone-a", "machine2": "zone-b", "machine3": "zone-c", "machine4": "zone-a"}
-VOLUMES_PER_MACHINE = 6
+VOLUMES_PER_MACHINE = 24
+# Those of the class `small`, which start.sh mounts.
+SMALL_VOLUMES_PER_MACHINE = 2
 # The name that the manual gives the image.
 REPOSITORY = "registry.example/holdfast"
 MACHINE_IMAGE = """
@@ -22,6 +28,13 @@ FROM debian:bookworm-slim
 RUN mkdir /etc/postgresql-common && echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf \
     && apt-get update && apt-get install -y --no-install-recommends -o Dpkg::Options::=--force-confold containerd runc \
     containernetworking-plugins iptables iproute2 procps catatonit postgresql-15 && rm -rf /var/lib/apt/lists/*
+"""
+# Debian 12 has one version of PostgreSQL.
+NEW_MAJOR_IMAGE = """
+FROM {}
+USER root
+RUN printf '#!/bin/sh\\necho "postgres (PostgreSQL) 99.1"\\n' >/opt/patroni/bin/postgres && chmod +x /opt/patroni/bin/postgres
+USER 10001
 """
 PAUSE_IMAGE = f"""
 FROM scratch
@@ -55,6 +68,15 @@ def release_file(kind):
     return run(ROOT / "tests/support/release-file", kind).strip()
 
 
+def database_image(scratch):
+    """Loads the release's image, or builds it: `packaging/build all` leaves it out."""
+    for file in Path(release_file("chart")).with_name("SHA256SUMS").read_text().split():
+        if "-database-" in file:
+            return run("docker", "load", "-qi", Path(release_file("chart")).with_name(file)).split()[-1]
+    variables = os.environ | {"PIP_IMAGE": run(ROOT / "tests/support/pip-image").strip()}
+    return run("docker", "load", "-qi", run(ROOT / "packaging/build", "database", "--out", scratch, env=variables).split()[0]).split()[-1]
+
+
 def certificate(folder, subject, names, files, *signer):
     run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", subject, "-out", files[0], "-keyout", files[1], *signer,
         *(["-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:FALSE"] if names else []), cwd=folder)
@@ -66,10 +88,11 @@ class Kubernetes:
         self.tools = {name: (ROOT / "target" / name).resolve() for name in ["kubernetes", "kubelets"]}
 
     def start(self, older_binary):
-        """The machines get the release's image, and as 0.16.0 one with `older_binary`."""
+        """The machines get the release's images, also with the tag `next`, and as 0.16.0 one with `older_binary`."""
         self.remove()
         self.shared.mkdir()
         shutil.copy(ROOT / "tests/kubernetes/start.sh", self.shared)
+        shutil.copy(self.folder / "holdfast", self.shared)
         self.save_images(older_binary)
         self.write_credentials()
         run("docker", "network", "create", "--internal", "--subnet", "10.77.0.0/16", "--ip-range", "10.77.0.0/24", NAME)
@@ -90,14 +113,18 @@ class Kubernetes:
         run("docker", "build", "-qt", f"{NAME}-machine", "-", input=MACHINE_IMAGE)
         run("docker", "build", "-qt", f"{NAME}-pause:1", "-", input=PAUSE_IMAGE)
         image = run("docker", "load", "-qi", release_file("image")).split()[-1]
-        current, older = f"{REPOSITORY}:{image.rpartition(':')[2]}", f"{REPOSITORY}:0.16.0"
-        run("docker", "tag", image, current)
+        version, database = image.rpartition(":")[2], database_image(self.folder / "database")
+        tags = {f"{REPOSITORY}{suffix}:{tag}": source for suffix, source in [("", image), ("-database", database)] for tag in [version, "next"]}
+        for tag, source in tags.items():
+            run("docker", "tag", source, tag)
+        older, new_major = f"{REPOSITORY}:0.16.0", f"{REPOSITORY}-database:new-major"
         (context := self.folder / "older").mkdir()
         run("strip", "-o", context / "holdfast", older_binary)
         (context / "Dockerfile").write_text(f"FROM {image}\nCOPY holdfast /usr/local/libexec/holdfast\n")
         run("docker", "build", "-qt", older, context)
-        run("docker", "save", "-o", self.shared / "images.tar", f"{NAME}-pause:1", current, older)
-        run("docker", "rmi", current, older)
+        run("docker", "build", "-qt", new_major, "-", input=NEW_MAJOR_IMAGE.format(database))
+        run("docker", "save", "-o", self.shared / "images.tar", f"{NAME}-pause:1", *tags, older, new_major)
+        run("docker", "rmi", *tags, older, new_major)
 
     def write_credentials(self):
         """One certificate serves all components."""
@@ -125,25 +152,29 @@ class Kubernetes:
 
     def create_volumes(self):
         """Local volumes as a new file system has them. A released one is never bound again."""
-        objects = [{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner",
-                    "volumeBindingMode": "WaitForFirstConsumer",
-                    "metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}}]
-        for machine in MACHINES:
-            here = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [machine]}]}
-            for number in range(VOLUMES_PER_MACHINE):
-                (self.folder / machine / f"disk{number}/lost+found").mkdir(0o700, parents=True)
-                objects.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": f"{machine}-{number}"}, "spec": {
-                    "capacity": {"storage": "1Ti"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "local",
-                    "local": {"path": f"/var/lib/disk{number}"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [here]}}}})
+        objects = []
+        for name, count in [("local", VOLUMES_PER_MACHINE), ("small", SMALL_VOLUMES_PER_MACHINE)]:
+            annotations = {"storageclass.kubernetes.io/is-default-class": json.dumps(name == "local")}
+            objects.append({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner",
+                            "volumeBindingMode": "WaitForFirstConsumer", "metadata": {"name": name, "annotations": annotations}})
+            for machine, number in itertools.product(MACHINES, range(count)):
+                here = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [machine]}]}
+                (self.folder / machine / f"{name}{number}/lost+found").mkdir(0o700, parents=True)
+                objects.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": f"{machine}-{name}{number}"}, "spec": {
+                    "capacity": {"storage": "1Ti"}, "accessModes": ["ReadWriteOnce"], "storageClassName": name,
+                    "local": {"path": f"/var/lib/{name}{number}"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [here]}}}})
         self.create(*objects)
 
-    def enter(self, namespace):
-        """Makes a restricted namespace the current one, and gives it a database."""
-        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
-        self.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels}})
-        self.write_kubeconfig(namespace, namespace)
-        self.sql(f"CREATE DATABASE {namespace}")
-        self.secret("holdfast-database", url=f"postgres://postgres@{CONTROL}/{namespace}")
+    @contextlib.contextmanager
+    def namespace(self):
+        """Makes a new, restricted namespace the current one."""
+        name, labels = f"test{time.time_ns()}", {"pod-security.kubernetes.io/enforce": "restricted"}
+        self.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
+        self.write_kubeconfig(name, name)
+        try:
+            yield name
+        finally:
+            self.run("kubectl", "delete", "deployments,statefulsets,jobs,services,pods", "--all")
 
     def sql(self, statement):
         run("docker", "exec", f"{NAME}-control", "psql", "-h", "127.0.0.1", "-U", "postgres", "-c", statement)
@@ -151,6 +182,22 @@ class Kubernetes:
     def power_cut(self):
         for command in ["kill", "start"]:
             run("docker", command, *(f"{NAME}-{it}" for it in MACHINES))
+
+    def helm(self, command, values, *options, chart="docker/helm/holdfast", **more):
+        (self.folder / "values.yaml").write_text(json.dumps(values))
+        return self.run("helm", command, "holdfast", chart, "-f", "values.yaml", *options, **more)
+
+    def drain(self, machine):
+        self.run("kubectl", "drain", machine, "--delete-emptydir-data", "--timeout=10m")
+
+    def expose_gateways(self):
+        self.run("kubectl", "create", "service", "nodeport", "outside", "--tcp=9000", f"--node-port={PORT}")
+        self.run("kubectl", "set", "selector", "service", "outside", "app.kubernetes.io/component=gateway")
+
+    def await_writes(self):
+        self.run("kubectl", "wait", "--for=condition=Available", "--timeout=10m", "deployments", "--all")
+        wait_until("the gateways see the drives", lambda: all(
+            "writes yes" in self.shell(f"kubectl exec {it} -- holdfast admin ready", fails=None) for it in self.pods("gateway")))
 
     def run(self, *words, **options):
         return run(*words, cwd=self.folder, env=self.environment, **options)
@@ -174,7 +221,7 @@ class Kubernetes:
         return {it["metadata"]["name"]: it for it in self.get("pods", "-l", f"app.kubernetes.io/component={component}")["items"]}
 
     def await_jobs(self):
-        self.run("kubectl", "wait", "--for=condition=Complete", "--timeout=14m", "jobs", "-l", "app.kubernetes.io/component!=shrink")
+        self.run("kubectl", "wait", "--for=condition=Complete", "--timeout=14m", "jobs", "-l", "app.kubernetes.io/component notin (shrink,database-check)")
 
     def await_nodes(self, count=3):
         wait_until(f"{count} storage pods are ready", lambda: list(map(is_ready, self.pods("node").values())) == [True] * count)

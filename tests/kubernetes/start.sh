@@ -81,6 +81,11 @@ isolate() {
 
 machine() { # NUMBER ZONE
     isolate
+    # Volumes that a test can fill.
+    for folder in /var/lib/small{0,1}; do
+        mkdir -p "$folder"
+        mount -t tmpfs -o size=1600m,mode=0755 tmpfs "$folder"
+    done
     mkdir -p /etc/cni/net.d
     cat >/etc/cni/net.d/pods.conflist <<JSON
 {"cniVersion": "0.4.0", "name": "pods", "plugins": [{"type": "ptp", "ipam": {

@@ -1,27 +1,18 @@
 """The chart on real kubelets: machines are drained and replaced, and releases upgraded, under a load that never retries."""
 
 import concurrent.futures
-import contextlib
-import itertools
 import json
-import os
-import random
 import re
-import tempfile
-import threading
 import time
-from pathlib import Path
 
-import boto3
 import pytest
-from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError
+from botocore.exceptions import ClientError
 from kubelets import (
     CONTROL,
     MACHINES,
+    PORT,
     REPOSITORY,
     ROOT,
-    Kubernetes,
     certificate,
     is_ready,
     manual,
@@ -29,8 +20,8 @@ from kubelets import (
     run,
     wait_until,
 )
+from load import Load, client
 
-PORT = 30900
 VALUES = {
     "mode": "cluster", "image": {"repository": REPOSITORY}, "database": {"existingSecret": "holdfast-database"},
     "config": {"storage_node": {"reserve_bytes": 0}}, "apply": {"file": '[[bucket]]\nname = "films"\n'},
@@ -38,121 +29,35 @@ VALUES = {
 ADMIN = "kubectl exec deployment/holdfast-gateway -- holdfast admin"
 
 
-@pytest.fixture(scope="module")
-def lab():
-    # The machines' /var/lib needs a file system that overlayfs supports.
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
-        lab = Kubernetes(Path(folder))
-        (lab.folder / "docker/helm").mkdir(parents=True)
-        (lab.folder / "docker/helm/holdfast").symlink_to(release_file("chart"))
-        (lab.folder / "holdfast").symlink_to(Path(os.environ["HOLDFAST_BINARY"]).resolve())
-        try:
-            lab.start(ROOT / "target/released-8f9f6edb/bin/holdfast")
-            yield lab
-        finally:
-            lab.remove()
-
-
-@pytest.fixture
-def kubernetes(lab, request):
-    lab.enter(f"test{time.time_ns()}")
-    failures = request.session.testsfailed
-    yield lab
-    if request.session.testsfailed > failures:
-        print(lab.describe())
-    lab.run("kubectl", "delete", "deployments,statefulsets,jobs,services,pods", "--all")
-
-
-def client(key, scheme="http", verify=None):
-    config = Config(proxies={}, retries={"total_max_attempts": 1}, connect_timeout=15, s3={"addressing_style": "path"})
-    s3 = boto3.client("s3", "us-east-1", endpoint_url=f"{scheme}://{CONTROL}:{PORT}", config=config, verify=verify,
-                      aws_access_key_id=key[0], aws_secret_access_key=key[1])
-    # A kept connection may be closed just when it is used again, which only a retry hides.
-    s3.meta.events.register("before-send.s3", lambda request, **_: request.headers.update({"Connection": "close"}))
-    return s3
-
-
-class Load:
-    def __init__(self, s3):
-        self.s3, self.objects, self.numbers = s3, {}, itertools.count()
-
-    def put(self, _=None):
-        key, body = str(next(self.numbers)), os.urandom(random.choice([1000, 100_000]))
-        self.s3.put_object(Bucket="films", Key=key, Body=body)
-        self.objects[key] = body
-
-    def get(self, key):
-        assert self.s3.get_object(Bucket="films", Key=key)["Body"].read() == self.objects[key], key
-
-    def each(self, request, items):
-        with concurrent.futures.ThreadPoolExecutor(4) as pool:
-            list(pool.map(request, items))
-
-    def verify(self):
-        self.each(self.get, list(self.objects))
-
-    @contextlib.contextmanager
-    def running(self, what):
-        stop, failures, began = threading.Event(), [], time.monotonic()
-
-        def work():
-            for count in itertools.count(step=2):
-                if stop.wait(0.3):
-                    return count
-                try:
-                    self.put()
-                    self.get(random.choice(list(self.objects)))
-                except (BotoCoreError, ClientError) as error:
-                    failures.append(f"{time.strftime('%X')} {error}")
-
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            requests = pool.submit(work)
-            try:
-                yield
-            finally:
-                stop.set()
-        print(f"{what}: {len(failures)} of {requests.result()} requests failed in {time.monotonic() - began:.0f} s", flush=True)
-        assert requests.result() > 0 and failures == []
-
-
-def helm(kubernetes, command, values, *options, chart="docker/helm/holdfast", **more):
-    (kubernetes.folder / "values.yaml").write_text(json.dumps(values))
-    return kubernetes.run("helm", command, "holdfast", chart, "-f", "values.yaml", *options, **more)
-
-
-def drain(kubernetes, machine):
-    kubernetes.run("kubectl", "drain", machine, "--delete-emptydir-data", "--timeout=10m")
-
-
 def install_older_release(kubernetes):
+    kubernetes.sql("CREATE DATABASE holdfast")
+    kubernetes.secret("holdfast-database", url=f"postgres://postgres@{CONTROL}/holdfast")
     chart = kubernetes.folder / "older-chart"
     chart.mkdir()
     # tests/run works in a copy below target.
     checkout = run("git", "-C", ROOT, "rev-parse", "--show-toplevel").strip()
     run("bash", "-o", "pipefail", "-c", f"git -C '{checkout}' archive 8f9f6edb docker | tar -x", cwd=chart)
-    helm(kubernetes, "install", VALUES, chart=chart / "docker/helm/holdfast")
-    kubernetes.run("kubectl", "create", "service", "nodeport", "outside", "--tcp=9000", f"--node-port={PORT}")
-    kubernetes.run("kubectl", "set", "selector", "service", "outside", "app.kubernetes.io/component=gateway")
+    kubernetes.helm("install", VALUES, chart=chart / "docker/helm/holdfast")
+    kubernetes.expose_gateways()
     kubernetes.await_jobs()
-    kubernetes.run("kubectl", "wait", "--for=condition=Available", "--timeout=5m", "deployments", "--all")
-    wait_until("the gateways see the drives", lambda: all(
-        "writes yes" in kubernetes.shell(f"kubectl exec {it} -- holdfast admin ready", fails=None) for it in kubernetes.pods("gateway")))
+    kubernetes.await_writes()
 
 
 def upgrade(kubernetes):
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        upgraded = pool.submit(lambda: (helm(kubernetes, "upgrade", VALUES), kubernetes.await_jobs(), kubernetes.await_nodes()))
+        upgraded = pool.submit(lambda: (kubernetes.helm("upgrade", VALUES), kubernetes.await_jobs(), kubernetes.await_nodes()))
         while concurrent.futures.wait([upgraded], 2).not_done:
             assert sum(map(is_ready, kubernetes.pods("node").values())) >= 2
         upgraded.result()
     assert "0.16.0" not in kubernetes.shell(f"{ADMIN} node list")
+    assert kubernetes.pods("database") == {}
 
 
 def replace_machines(kubernetes):
     """As fast as the disruption budget allows."""
     for name in kubernetes.pods("node"):
         machine = wait_until("the pod has a machine", lambda name=name: kubernetes.get("pod", name)["spec"].get("nodeName"))
-        drain(kubernetes, machine)
+        kubernetes.drain(machine)
         kubernetes.run("kubectl", "delete", "pvc", f"drive-1-{name}", "--wait=false")
         kubernetes.run("kubectl", "delete", "pod", name, "--ignore-not-found")
         kubernetes.run("kubectl", "uncordon", machine)
@@ -161,15 +66,15 @@ def replace_machines(kubernetes):
 
 def shrink(kubernetes):
     zones = [{"name": it, "replicas": 1} for it in "abcd"]
-    said = helm(kubernetes, "upgrade", VALUES | {"nodes": {"zones": zones[:1]}}, fails=True)
+    said = kubernetes.helm("upgrade", VALUES | {"nodes": {"zones": zones[:1]}}, fails=True)
     assert "node drain holdfast-node-b-0" in said and "node drain holdfast-node-c-0" in said, said
     kubernetes.await_nodes()
-    helm(kubernetes, "upgrade", VALUES | {"nodes": {"zones": zones}})
+    kubernetes.helm("upgrade", VALUES | {"nodes": {"zones": zones}})
     kubernetes.await_jobs()
     kubernetes.await_nodes(4)
-    kubernetes.shell(re.search(r"kubectl -n .*? node drain [\w-]+", helm(kubernetes, "upgrade", VALUES, fails=True))[0])
+    kubernetes.shell(re.search(r"kubectl -n .*? node drain [\w-]+", kubernetes.helm("upgrade", VALUES, fails=True))[0])
     wait_until("the node is empty", lambda: "is empty" in kubernetes.shell(f"{ADMIN} node list"))
-    helm(kubernetes, "upgrade", VALUES)
+    kubernetes.helm("upgrade", VALUES)
     kubernetes.await_nodes()
     wait_until("the node is removed", lambda: "was removed" in kubernetes.shell(f"{ADMIN} node remove holdfast-node-d-0", fails=None))
 
@@ -177,23 +82,22 @@ def shrink(kubernetes):
 def fix_crashing_nodes(kubernetes):
     """The disruption budget lets no pod go while two are unready."""
     broken = {"podOverride": {"spec": {"containers": [{"name": "holdfast", "command": ["false"]}]}}}
-    helm(kubernetes, "upgrade", VALUES | {"nodes": broken | {"restartByHand": True}})
+    kubernetes.helm("upgrade", VALUES | {"nodes": broken | {"restartByHand": True}})
     kubernetes.run("kubectl", "delete", "pod", "holdfast-node-b-0", "holdfast-node-c-0")
-    said = helm(kubernetes, "upgrade", VALUES | {"nodes": {"zones": [{"name": "a", "replicas": 1}]}}, fails=True)
+    said = kubernetes.helm("upgrade", VALUES | {"nodes": {"zones": [{"name": "a", "replicas": 1}]}}, fails=True)
     assert "node drain holdfast-node-b-0" in said, said
-    helm(kubernetes, "upgrade", VALUES | {"nodes": {"force": True}})
+    kubernetes.helm("upgrade", VALUES | {"nodes": {"force": True}})
     kubernetes.await_jobs()
     kubernetes.await_nodes()
 
 
 def lose_database(kubernetes):
-    database = kubernetes.run("kubectl", "config", "view", "--minify", "-o", "jsonpath={..namespace}")
     # The journal lacks the last seconds.
     time.sleep(10)
-    kubernetes.sql(f"DROP DATABASE {database} WITH (FORCE)")
-    start, finish = manual("A lost database")
+    kubernetes.sql("DROP DATABASE holdfast WITH (FORCE)")
+    start, *_, finish = manual("A lost database")
     kubernetes.shell(start)
-    kubernetes.sql(f"CREATE DATABASE {database}")
+    kubernetes.sql("CREATE DATABASE holdfast")
     assert "clean: nothing is broken" in kubernetes.shell(finish)
 
 
@@ -205,7 +109,7 @@ def test_day_two_after_an_upgrade_from_8f9f6edb(kubernetes):
         upgrade(kubernetes)
     with load.running("drains"):
         for machine in MACHINES:
-            drain(kubernetes, machine)
+            kubernetes.drain(machine)
             kubernetes.run("kubectl", "uncordon", machine)
         kubernetes.await_nodes()
     with load.running("replaced machines"):
@@ -236,22 +140,23 @@ def test_a_dependency_under_a_quota_gives_an_application_its_bucket_over_tls(kub
     (folder / "parent/Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}))
     kubernetes.shell("{ echo holdfast:; sed 's/^/  /' application.yaml; } >parent/values.yaml")
     limited = {"resources": {"limits": {"memory": "2Gi"}}}
-    values = {key: VALUES[key] for key in ["mode", "image", "database", "config"]} | {
+    values = {key: VALUES[key] for key in ["mode", "image", "config"]} | {
         "enabled": True, "fullnameOverride": "store", "zoneKey": "topology.kubernetes.io/zone",
         "tls": {"existingSecret": "s3-tls"}, "peers": {"type": "certificates", "existingSecret": "my-authority"},
-        "gateways": limited | {"replicas": 3}, "workers": limited | {"replicas": 1},
+        "gateways": limited | {"replicas": 3}, "workers": limited | {"replicas": 1}, "database": {"patroni": limited | {"networkPolicy": True}},
         "nodes": limited | {"zones": [{"name": it, "label": f"zone-{it}", "replicas": 1} for it in "abc"]},
         "service": {"type": "NodePort", "override": {"spec": {"ports": [{"name": "s3", "nodePort": PORT}]}}},
         "podOverride": {"spec": {"serviceAccountName": "own", "containers": [{"name": "holdfast", "env": [{"name": "TZ", "value": "UTC"}]}]}},
         "extraObjects": [{"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "own"}}],
     }
-    helm(kubernetes, "install", {"holdfast": values}, "--wait", "--wait-for-jobs", "--timeout=10m", chart="parent")
+    kubernetes.helm("install", {"holdfast": values}, "--wait", "--wait-for-jobs", "--timeout=10m", chart="parent")
 
     s3 = client(kubernetes.root_key("billing"), "https", str(folder / "tls.crt"))
     s3.put_object(Bucket="invoices", Key="1", Body=b"1")
     assert s3.get_object(Bucket="invoices", Key="1")["VersionId"]
     with pytest.raises(ClientError, match="AccessDenied"):
         s3.create_bucket(Bucket="other")
+    assert sorted(MACHINES[it["spec"]["nodeName"]] for it in kubernetes.pods("database").values()) == ["zone-a", "zone-b", "zone-c"]
     for component in ["gateway", "node"]:
         pods = kubernetes.pods(component)
         assert sorted(MACHINES[it["spec"]["nodeName"]] for it in pods.values()) == ["zone-a", "zone-b", "zone-c"]
