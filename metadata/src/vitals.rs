@@ -19,7 +19,7 @@ pub const REQUEST_TABLES: [&str; 11] = [
     "versions",
 ];
 
-/// What a probe finds on a leader.
+/// The result of a leader's probe.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Vitals {
     /// The database has none of Holdfast's tables.
@@ -75,7 +75,7 @@ pub enum Holder {
 /// See [`Vitals::vacuum_blocker`].
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct VacuumBlocker {
-    /// What it is.
+    /// The session, standby, slot or prepared transaction.
     pub holder: Holder,
     /// Transactions since the oldest one that it needs.
     pub age: u64,

@@ -18,7 +18,7 @@ const VACUUM_ALLOWANCE: u64 = 300_000_000;
 /// A slot that is in use follows within seconds.
 const BLOCKER_AGE: u64 = 10_000_000;
 
-/// What one leader should hold: see `docs/sizing.md`.
+/// The recommended limit for one leader: see `docs/sizing.md`.
 const MAX_OBJECTS: u64 = 500_000_000;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {

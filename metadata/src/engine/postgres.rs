@@ -17,6 +17,7 @@ mod key_queues;
 mod leader;
 mod loans;
 mod local;
+mod no_leader;
 mod notices;
 mod pool;
 mod pooler;
@@ -49,9 +50,9 @@ use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use self::acknowledged::Acknowledged;
-use self::hosts::NoLeader;
 use self::key_queues::KeyQueues;
 use self::leader::Seen;
+use self::no_leader::NoLeader;
 use self::read_sets::ReadSets;
 use self::sets::Sets;
 use self::settings::Look;

@@ -28,7 +28,7 @@ const MISSING: &str = "SELECT COUNT(*) FROM unnest($1) AS op WHERE EXISTS (SELEC
      AND NOT EXISTS (SELECT 1 FROM blobs WHERE blob_id = op AND state IN ('live', 'dead')) \
      AND NOT EXISTS (SELECT 1 FROM outcomes WHERE op_id = op AND state = 'done')";
 
-/// See the module.
+/// The last acknowledged attempts, oldest first.
 #[derive(Default)]
 pub(super) struct Acknowledged(Mutex<VecDeque<(OpId, Instant)>>);
 

@@ -644,7 +644,7 @@ impl Seen {
         });
     }
 
-    /// Takes note that nobody leads. `why` is for the log, `shown` for clients.
+    /// Records that no server leads. `why` is for the log, `shown` for clients.
     pub(super) fn away(&self, why: &str, shown: &'static str) {
         self.view.send_modify(|view| {
             if let Some((Absence::Away(known), _)) = &mut view.absence {

@@ -21,8 +21,9 @@ use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use super::acknowledged::Acknowledged;
-use super::hosts::{Found, Hosts, Leads, NoLeader, PATIENCE};
+use super::hosts::{Found, Hosts, Leads, PATIENCE};
 use super::leader::{AWAY, SHARE, Seen, pin};
+use super::no_leader::NoLeader;
 use super::progress::RECORD_TIMELINE;
 use super::settings::Look;
 use super::{barrier, imported, read_lease, warnings};

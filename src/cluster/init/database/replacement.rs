@@ -38,7 +38,7 @@ pub(in crate::cluster::init) enum Stage {
     Distrust,
 }
 
-/// See the module.
+/// The content of [`FILE`].
 #[derive(Default, Serialize, Deserialize)]
 pub(in crate::cluster::init) struct Replacement {
     pub(in crate::cluster::init) stage: Stage,

@@ -1,0 +1,92 @@
+//! The reasons why no PostgreSQL leader can be used, for the log, for clients and for a start.
+
+use super::leader::AWAY;
+use super::{isolation, pooler};
+use crate::error::OpenError;
+use crate::postgres_url;
+use crate::servers::ConnectFailure;
+
+/// Why there is no leader to ask.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoLeader {
+    /// The only server, or the last of several, said this.
+    #[error(transparent)]
+    Failed(sqlx::Error),
+    /// Replace the certificate, or correct the address.
+    #[error("{0}")]
+    Certificate(String),
+    /// Correct the address.
+    #[error("{}", pooler::UNSUPPORTED)]
+    Pooler,
+    /// The server lacks what was committed on a later timeline.
+    #[error(
+        "PostgreSQL's leader is on timeline {found}, but this process has used timeline {used}, \
+         so the server lacks acknowledged writes. Bring back the previous leader. If you \
+         restored an older state on purpose, restart this process"
+    )]
+    OlderTimeline {
+        /// The server's.
+        found: i64,
+        /// The highest that this process has used.
+        used: i64,
+    },
+    /// Nobody answered in time.
+    #[error("PostgreSQL is not responding")]
+    Silent,
+    /// Most servers are silent.
+    #[error("{}", isolation::CUT_OFF)]
+    CutOff,
+    /// All that answered follow another.
+    #[error("PostgreSQL has no leader: all reachable servers are standbys")]
+    Standbys,
+    /// Stop one of them.
+    #[error("two PostgreSQL servers both claim to be the leader: stop one of them")]
+    Two,
+    /// Correct the address.
+    #[error("the URL names PostgreSQL servers that do not belong to the same replication cluster")]
+    Strangers,
+    /// All servers were created again.
+    #[error(
+        "PostgreSQL was replaced by another installation since this process started. If that has          Holdfast's data, restart this process"
+    )]
+    Replaced,
+}
+
+impl NoLeader {
+    /// The reason for clients, which names no host or role.
+    pub(super) fn reason(&self) -> &'static str {
+        match self {
+            Self::Failed(error) => ConnectFailure::of(error).map_or(AWAY, ConnectFailure::reason),
+            Self::Certificate(_) => ConnectFailure::Certificate.reason(),
+            Self::Pooler => pooler::UNSUPPORTED,
+            _ => AWAY,
+        }
+    }
+}
+
+impl From<sqlx::Error> for NoLeader {
+    fn from(error: sqlx::Error) -> Self {
+        if pooler::is_cause_of(&error) {
+            return Self::Pooler;
+        }
+        postgres_url::explain_certificate(&error).map_or(Self::Failed(error), Self::Certificate)
+    }
+}
+
+impl From<NoLeader> for OpenError {
+    fn from(error: NoLeader) -> Self {
+        match error {
+            // Other processes soon shrink their pools.
+            NoLeader::Failed(error)
+                if ConnectFailure::of(&error) == Some(ConnectFailure::TooManyConnections) =>
+            {
+                Self::LeaderOffline(error.to_string())
+            }
+            NoLeader::Failed(error) => Self::Database(error),
+            NoLeader::Silent | NoLeader::CutOff | NoLeader::Standbys => {
+                Self::LeaderOffline(error.to_string())
+            }
+            error => Self::NoLeader(error.to_string()),
+        }
+    }
+}
