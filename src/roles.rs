@@ -31,7 +31,7 @@ use self::gateway::Gateway;
 use self::reads::ReadsReporter;
 use self::storage_node::StorageNode;
 use self::worker::{Ground, Worker, this_process};
-use crate::start::{DataFolder, Prepared, Settings, journal};
+use crate::start::{DataFolder, Prepared, RunRecord, Settings, journal};
 
 /// What every role works with.
 #[derive(Clone)]
@@ -53,6 +53,8 @@ pub(crate) struct Cluster {
 
 /// All roles, started.
 pub(crate) struct Roles {
+    /// Ends before the folder is unlocked.
+    run: RunRecord,
     /// Nobody else may have the folder until the last role has stopped.
     data: DataFolder,
     metadata: Metadata,
@@ -73,6 +75,8 @@ impl Roles {
         settings: &Settings,
         https: Https,
     ) -> anyhow::Result<Self> {
+        let run = RunRecord::begin(prepared.data.root());
+        let requests = RequestHealth::new(this_process(), settings.alerts.delay());
         let cluster = Cluster {
             id: prepared.fixed.cluster,
             first_region: prepared.fixed.region.clone(),
@@ -81,7 +85,7 @@ impl Roles {
             metadata: prepared.metadata,
             clock: prepared.clock,
             reads: None,
-            requests: RequestHealth::new(this_process(), settings.alerts.delay()),
+            requests: requests.after_crashes(run.unclean_restarts),
             https,
         };
         let (data, drives) = (prepared.data, &settings.store);
@@ -135,6 +139,7 @@ impl Roles {
             AbortOnDropHandle::new(tokio::spawn(following))
         });
         Ok(Self {
+            run,
             journal_size,
             alerts: alerts.inspect(|it| it.watch_worker(&admin)),
             data,
@@ -188,7 +193,7 @@ impl Roles {
         drop(self.admin);
         self.gateway.stop().await;
         self.metadata.close().await;
-        drop(self.data);
+        drop((self.run, self.data));
         marked
     }
 }

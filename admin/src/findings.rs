@@ -3,9 +3,11 @@
 //! `facts` gathers a snapshot with bounded queries. `evaluate` is a pure function of that snapshot, with one file of
 //! rules for each topic. A failure is reported once, at its widest extent: an offline region includes its zones,
 //! nodes, drives, processes and database servers. The status, its exit code and `holdfast_finding` all use this list.
+//! `causes` groups it for people.
 
 mod access_policies;
 mod availability;
+pub(crate) mod causes;
 mod clocks;
 mod cut_off;
 mod database;
@@ -19,7 +21,9 @@ mod gather;
 pub(crate) mod history;
 mod https;
 pub(crate) mod links;
+mod machines;
 mod maintenance;
+mod may_stop;
 mod minio_volume;
 mod old_copies;
 mod old_transaction;
@@ -32,7 +36,9 @@ mod regions;
 mod repair_timer;
 mod replaced_drives;
 pub(crate) mod requests;
+mod restarts;
 mod restore_points;
+mod runbooks;
 pub(crate) mod safe_points;
 mod samples;
 mod services;
@@ -107,6 +113,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
         );
         findings.extend(maintenance::failing_workers(facts));
     }
+    findings.extend(restarts::findings(facts));
     findings.extend(maintenance::findings(facts));
     findings.extend(peers::findings(facts));
     findings.extend(https::findings(facts));

@@ -132,6 +132,7 @@ impl GatewayFront {
                 let has = |name| has_parameter(&head, name);
                 let observer = has("findings").then(|| self.observer());
                 let (readiness, _) = self.readiness_and_layout(self.metadata.can_commit()).await;
+                let readiness = self.facts.requests.observed(readiness);
                 ready_answer(readiness, openness, has("writes"), observer).await
             }
             (GetMetrics::PATH, Openness::Whole) => metrics_answer(metrics::gateway_page(

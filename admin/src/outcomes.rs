@@ -14,17 +14,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_admin_api::findings::{Code, Finding};
+use holdfast_admin_api::probes::Readiness;
 use holdfast_gateway::metrics::Metrics;
-use holdfast_gateway::outcomes::{Fault, Tally};
+use holdfast_gateway::outcomes::{Fault, METADATA_FULL, Tally};
 use holdfast_metadata::cluster::{RequestFailure, ServiceReport};
 use holdfast_types::{Clock as _, Region, SystemClock};
 use parking_lot::Mutex;
 
 use self::streak::Streak;
+use crate::peer::LIVES_MS;
 
 const LONGEST_WINDOW: Duration = Duration::from_secs(60);
 const ROUNDS_PER_WINDOW: u32 = 12;
 const SHORTEST_ROUND: Duration = Duration::from_millis(250);
+/// A process that has run this long no longer reports the crashes before its start.
+const STABLE_AFTER: Duration = Duration::from_secs(600);
 
 /// The region and the report of each process, by its name.
 pub(crate) type Reports = BTreeMap<String, (Region, ServiceReport)>;
@@ -36,6 +40,8 @@ pub struct RequestHealth {
     pub(crate) name: String,
     /// Failures are reported when they have lasted this long.
     window: Duration,
+    began: Instant,
+    unclean_restarts: u64,
     state: Arc<Mutex<State>>,
     pub(crate) has_left_balancer: Arc<AtomicBool>,
     /// Whether this machine's clock is so far from the majority's that it refuses signatures, or soon will.
@@ -50,6 +56,10 @@ struct State {
     writes: Results,
     /// `None` until the shared address has been probed.
     address: Option<Streak>,
+    /// `None` for a process that sends none.
+    last_heartbeat: Option<Instant>,
+    /// Set while writes fail at all gateways of the region.
+    region_writes: Option<RequestFailure>,
 }
 
 #[derive(Debug, Default)]
@@ -65,11 +75,65 @@ impl RequestHealth {
         Self {
             name: process,
             window: alert_delay.min(LONGEST_WINDOW),
+            began: Instant::now(),
+            unclean_restarts: 0,
             state: Arc::default(),
             has_left_balancer: Arc::default(),
             has_wrong_clock: Arc::default(),
             fetched: Arc::default(),
         }
+    }
+
+    /// The same for a process that was recently restarted this often without a clean stop.
+    #[must_use]
+    pub fn after_crashes(self, unclean_restarts: u64) -> Self {
+        Self {
+            unclean_restarts,
+            ..self
+        }
+    }
+
+    /// The database has committed a heartbeat of this process.
+    pub fn note_heartbeat(&self) {
+        self.state.lock().last_heartbeat = Some(Instant::now());
+    }
+
+    /// Takes the reports of all gateways of this region.
+    pub(crate) fn note_gateways(&self, reports: &[&ServiceReport]) {
+        let failures = Vec::from_iter(reports.iter().filter_map(|it| it.writes.as_ref()));
+        let shared = failures
+            .first()
+            .filter(|_| is_everywhere(&failures, reports.len()));
+        self.state.lock().region_writes = shared.map(|it| (*it).clone());
+    }
+
+    /// Withdraws the readiness for writes on the evidence that makes the status critical. Reads stay ready: an
+    /// orchestrator would take all gateways away for a failure of some requests.
+    pub(crate) fn observed(&self, mut readiness: Readiness) -> Readiness {
+        let state = self.state.lock();
+        let failed = |place: &str, it: &RequestFailure| {
+            format!(
+                "writes have failed {place} for {} s: {}",
+                it.seconds, it.error
+            )
+        };
+        let silence = state.last_heartbeat.map(|it| it.elapsed());
+        let silence = silence.filter(|it| *it > Duration::from_millis(LIVES_MS));
+        let reason = if let Some(own) = state.writes.failure(self.window) {
+            Some(failed("here", &own))
+        } else if let Some(shared) = &state.region_writes {
+            Some(failed("in this region", shared))
+        } else {
+            silence.map(|it| {
+                format!(
+                    "metadata: no heartbeat was committed for {} s",
+                    it.as_secs()
+                )
+            })
+        };
+        readiness.writes &= reason.is_none();
+        readiness.reasons.extend(reason);
+        readiness
     }
 
     /// Follows the requests that `metrics` counts. Never returns.
@@ -98,6 +162,10 @@ impl RequestHealth {
             address: address.and_then(|it| it.failure(self.window)).map(of_probe),
             reaches_address: address.is_some_and(|it| !it.is_open()),
             has_left_balancer: self.has_left_balancer.load(Ordering::Relaxed),
+            unclean_restarts: match self.began.elapsed() < STABLE_AFTER {
+                true => self.unclean_restarts,
+                false => 0,
+            },
         }
     }
 
@@ -171,6 +239,12 @@ impl Results {
             .failure(window)
             .or_else(|| self.probes.failure(window).map(of_probe))
     }
+}
+
+/// Whether these failures, one for each gateway, affect all gateways of a region. A full database does, although the
+/// probes of an idle gateway need no space.
+pub(crate) fn is_everywhere(failures: &[&RequestFailure], gateways: usize) -> bool {
+    failures.len() >= gateways || failures.iter().any(|it| it.error.contains(METADATA_FULL))
 }
 
 /// Whether `finding` already says why probes of this kind fail in `region`.

@@ -9,6 +9,7 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 use http_body_util::Full;
 
+use crate::findings::causes::grouped;
 use crate::findings::evaluate;
 use crate::findings::facts::Observer;
 use crate::open::Openness;
@@ -40,7 +41,8 @@ pub(crate) async fn ready_answer(
     if openness == Openness::Word {
         readiness.reasons.clear();
     } else if let Some(observer) = observer {
-        findings = Some(evaluate(&observer.gather().await));
+        let facts = observer.gather().await;
+        findings = Some(grouped(&facts, evaluate(&facts)));
     }
     let ready = readiness.reads && (readiness.writes || !asked_for_writes);
     let status = if ready {
@@ -80,7 +82,7 @@ async fn health(_: &Admin, _: &Call<api::GetHealth>) -> Reply<FullResponse> {
 async fn ready(admin: &Admin, call: &Call<api::GetReadiness>) -> Reply<FullResponse> {
     let for_writes = call.params.writes.is_some();
     Ok(ready_answer(
-        admin.readiness().await,
+        admin.facts.requests.observed(admin.readiness().await),
         call.openness(),
         for_writes,
         call.params.findings.is_some().then(|| admin.observer()),

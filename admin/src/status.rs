@@ -2,7 +2,7 @@
 
 pub(crate) mod cluster;
 mod recovery;
-mod successors;
+pub(crate) mod successors;
 
 use std::collections::BTreeMap;
 
@@ -21,6 +21,7 @@ use holdfast_types::DriveState;
 use crate::backups::restore_point_view;
 use crate::buckets::{is_served_in_place, usage_view, with_uncopied};
 use crate::clock::clock_view;
+use crate::findings::causes::grouped;
 use crate::findings::evaluate;
 use crate::findings::requests::observed;
 use crate::master_keys::secrets;
@@ -75,7 +76,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     // This also loads the latest set of drives, which the facts should see.
     let drives = admin.drive_views().await;
     let facts = admin.gather_facts().await;
-    let findings = evaluate(&facts);
+    let findings = grouped(&facts, evaluate(&facts));
     let lags = facts.background.iter().flat_map(|it| &it.lags.owed);
     let last_backup = facts.records.iter().flat_map(|it| &it.last_backup).next();
     let lost_versions = admin.metadata.count_lost_versions().await?;
@@ -83,7 +84,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     let old_copies = facts.old_copies();
     let mut in_place = admin.metadata.imports(None).await?;
     in_place.retain(is_served_in_place);
-    let readiness = observed(admin.readiness().await, &findings);
+    let readiness = observed(admin.readiness().await, &findings, &facts.region);
     let mut status = StatusView {
         drive_count: Some(DriveCount {
             total: drives.len() as u64,
@@ -119,6 +120,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
             .collect(),
         last_backup_ms: last_backup.map(|backup| backup.taken_ms),
         version: admin.facts.version.to_owned(),
+        oldest_release: Some(admin.metadata.oldest_release().await?.0),
         cluster: admin.facts.cluster.to_string(),
         region: admin.facts.region.as_str().to_owned(),
         layout: facts.writability.layout.to_string(),

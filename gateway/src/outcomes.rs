@@ -24,6 +24,9 @@ use parking_lot::Mutex;
 
 use crate::kms::KmsError;
 
+/// The message with which writes are refused while the database's disk is full.
+pub const METADATA_FULL: &str = "The metadata store is out of space. Please retry later.";
+
 /// Marks the `OPTIONS` request by which a gateway probes an S3 listener.
 pub const PROBE_HEADER: HeaderName = HeaderName::from_static("x-holdfast-probe");
 

@@ -92,6 +92,8 @@ pub struct ServiceReport {
     pub reaches_address: bool,
     /// Whether it fails its load balancer's check, so that clients use other gateways.
     pub has_left_balancer: bool,
+    /// Its starts after a crash in the hour up to this start. 0 once it has run for a while.
+    pub unclean_restarts: u64,
 }
 
 /// Requests of one kind that keep failing at a gateway.
@@ -162,6 +164,9 @@ pub struct StorageReport {
     /// Its data folder. Earlier releases do not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_folder: Option<FolderReport>,
+    /// The storage node in the same process. Earlier releases do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub own_node: Option<String>,
 }
 
 /// Tells a restarted process from a new one, whatever its address. The durations end at the heartbeat.

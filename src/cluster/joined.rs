@@ -36,7 +36,9 @@ use crate::roles::Cluster;
 use crate::roles::reads::ReadsReporter;
 use crate::roles::worker::this_process;
 use crate::start::first_start::Fixed;
-use crate::start::{DataFolder, MachineClock, Settings, first_start, lifecycle_day, root_key};
+use crate::start::{
+    DataFolder, MachineClock, RunRecord, Settings, first_start, lifecycle_day, root_key,
+};
 
 /// All that can be checked and loaded before the database is needed.
 #[derive(Clone)]
@@ -47,6 +49,8 @@ pub(super) struct Joining {
     config: MetadataConfig,
     planned: Fixed,
     pub(super) root: KeyPair,
+    /// Ends before the folder is unlocked.
+    run: Arc<RunRecord>,
     pub(super) data: Arc<DataFolder>,
     peers: PeerIdentity,
     pub(super) clock: Arc<dyn Clock>,
@@ -93,12 +97,14 @@ impl Joining {
         config.failover = settings.metadata_failover;
         config.postgres_connections = settings.metadata_connections;
         config.local_reads = roles.contains(&ProcessRole::Gateway);
+        let data = DataFolder::take(&settings.data)?;
         Ok(Self {
             roles,
             url,
             config,
             root,
-            data: Arc::new(DataFolder::take(&settings.data)?),
+            run: Arc::new(RunRecord::begin(data.root())),
+            data: Arc::new(data),
             planned: first_start::plan_cluster(&settings.asked)?,
             peers: settings.peers.asker(peer)?,
             clock: Arc::new(MachineClock::default()),
@@ -217,7 +223,10 @@ impl Joined {
             slow_database: None,
             service: Default::default(),
             https: None,
-            storage: StorageReport::default(),
+            storage: StorageReport {
+                own_node: (joining.own_drives.as_ref()).map(|_| settings.storage_node.node.clone()),
+                ..StorageReport::default()
+            },
             master_keys: None,
         };
         let rows: Vec<ClusterProcess> = roles.iter().map(row).collect();
@@ -232,7 +241,8 @@ impl Joined {
             // Before it serves or reports a certificate that was replaced while it was off.
             https.catch_up(&metadata).await;
         }
-        let requests = RequestHealth::new(this_process(), settings.alerts.delay());
+        let requests = RequestHealth::new(this_process(), settings.alerts.delay())
+            .after_crashes(joining.run.unclean_restarts);
         let mut presence = Presence {
             requests: requests.clone(),
             https: https.clone(),
@@ -416,6 +426,7 @@ impl Presence {
             }
             let in_use = self.metadata.announce(row.clone()).await?;
             self.master_keys.follow(in_use);
+            self.requests.note_heartbeat();
             if let (ProcessRole::Gateway, Some(reads)) = (row.role, &self.reads) {
                 let report = reads.report(&self.metadata).await;
                 self.metadata.report_reads(row.id, report).await?;

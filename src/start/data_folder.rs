@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! DATA/lock             held while a process serves
+//! DATA/running          left behind by a crash; lists the recent ones
 //! DATA/store            which store this is; left by the first start that was finished
 //! DATA/root-key.env     the root key, when it was made here; mode 0600
 //! DATA/master-keys      the master keys of encryption; mode 0600

@@ -6,6 +6,7 @@ import json
 import pathlib
 import re
 import shutil
+import socket
 import sqlite3
 import subprocess
 import threading
@@ -65,7 +66,7 @@ def put(s3: Any, **options: str) -> None:
 
 
 def name_of(machine: Machine) -> str:
-    return f"process {machine.process.pid} on "
+    return f" {machine.name} ("
 
 
 def test_serve_reports_its_own_failures_but_not_bad_requests(hook: Hook) -> None:
@@ -205,7 +206,7 @@ def test_a_database_that_takes_no_writes_is_reported_with_the_gateway(hook: Hook
 
 def test_probes_find_a_fault_without_clients_and_leave_no_trace(hook: Hook) -> None:
     with Machines(f'{hook.config}[audit]\ntarget = "./audit.log"') as cluster:
-        machine = cluster.add("m1")
+        cluster.add("m1")
 
         def has_deleted_all_it_wrote() -> bool:
             page = fetch(f"{cluster.admin_url}/metrics")[2].decode()
@@ -217,7 +218,8 @@ def test_probes_find_a_fault_without_clients_and_leave_no_trace(hook: Hook) -> N
         cluster.sql("ALTER TABLE versions RENAME TO mislaid")
         for code in ["reads-failing", "writes-failing"]:
             hook.expect(code, "began")
-            assert name_of(machine) in Advice(cluster, code, "does not exist").text
+            # The status can't read the processes either, so it knows only the host's name.
+            assert f"on {socket.gethostname()} (" in Advice(cluster, code, "does not exist").text
         cluster.sql("ALTER TABLE mislaid RENAME TO versions")
         hook.expect("writes-failing", "began", "ended")
 
@@ -283,7 +285,7 @@ def test_a_machine_with_a_wrong_clock_is_named_and_leaves_the_balancer() -> None
 
         # All gateways forward admin requests to the worker with the lowest id.
         first = cluster.sql("SELECT detail FROM processes WHERE detail::json->>'role' = 'worker' ORDER BY id LIMIT 1")
-        wrong = next(it for it in machines if name_of(it) in first)
+        wrong = next(it for it in machines if f"process {it.process.pid} on " in first)
         others = [it for it in machines if it is not wrong]
         cluster.shell(f"echo +1200 >later && mv later {wrong.name}.clock")
         wait("it has left", lambda: in_balancer() == others)

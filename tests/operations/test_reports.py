@@ -41,7 +41,7 @@ def regions():
         yield cluster, west, s3
 
 
-def test_an_object_in_a_dead_region_comes_first_in_every_report(regions, tmp_path):
+def test_an_object_in_a_dead_region_is_in_every_report(regions, tmp_path):
     cluster, west, s3 = regions
     film = tmp_path / "film"
     film.write_bytes(os.urandom(20 * MIB))
@@ -54,10 +54,10 @@ def test_an_object_in_a_dead_region_comes_first_in_every_report(regions, tmp_pat
     cluster.s3.put_object(Bucket="copied", Key="pending", Body=b"hi")
 
     first, second, *_ = await_unreadable(cluster, 1, 20 * MIB, ["west"])["findings"]
-    assert first["cause"] == f"{HEADLINE}: the data is only in region west, which is offline"
-    assert second["code"] == "region-offline"
+    assert first["code"] == second["grouped_under"] == "region-offline"
+    assert second["cause"] == f"{HEADLINE}: the data is only in region west, which is offline"
     assert "local/film" in Advice(cluster, "objects-unreadable").run_advised("region plan {} --list")
-    assert cluster.admin("status").splitlines()[2].startswith(f"critical: {HEADLINE}")
+    assert f"also: {HEADLINE}" in cluster.admin("status").split("\n\n")[1]
     for command in ["region status", "replication status"]:
         assert cluster.admin(command).startswith(HEADLINE)
     metrics = fetch(f"{cluster.admin_url}/metrics")[2].decode().splitlines()
@@ -112,7 +112,9 @@ def test_one_machine_counts_objects_too():
         for drive in ["01", "02", "03"]:
             (serve.folder / "data/drives" / drive).rename(serve.folder / drive)
         found = await_unreadable(serve, 2, 2 * MIB, ["us-east-1"])
-        assert found["findings"][0]["cause"].startswith("2 objects, 2.00 MiB, are unreadable")
+        [unreadable] = [it for it in found["findings"] if it["code"] == "objects-unreadable"]
+        assert unreadable["cause"].startswith("2 objects, 2.00 MiB, are unreadable")
+        assert unreadable["grouped_under"] == found["findings"][0]["code"] == "drive-offline"
 
 
 def test_writes_are_not_ready_while_no_standby_confirms_commits():

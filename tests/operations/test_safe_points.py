@@ -29,6 +29,16 @@ def test_an_upgraded_cluster_turns_them_on_with_one_command(cluster):
     advice.await_end()
 
 
+def test_an_upgrade_that_an_earlier_release_finished_is_reported(cluster):
+    cluster.sql("UPDATE meta SET value = '0.19.0' WHERE name = 'oldest_binary'")
+    advice = Advice(cluster, "upgrade-unfinished", "release 0.19.0 can still start")
+    assert "round trip" in advice.text and "pins" not in advice.text and "are off" not in cluster.admin("replication status")
+    assert "no release before 0.19.0 can start" in cluster.admin("status")
+    cluster.admin("finish-upgrade --yes")
+    advice.await_end()
+    assert json.loads(cluster.admin("status --json"))["oldest_release"] == "0.22.0"
+
+
 def test_a_bucket_opts_out_in_the_cluster_file(cluster):
     cluster.admin("bucket create scratch --policy both")
     cluster.await_current_point("scratch")

@@ -7,6 +7,30 @@ use serde_json::Value;
 use super::admin;
 use super::lab::eventually;
 
+/// Waits until the status begins with a finding that has this code, and `part` in its cause. It passes over the findings
+/// that follow from the test's machine or setup. Earlier releases order their findings differently, so a mixed run checks nothing.
+pub fn await_first_finding(endpoint: SocketAddr, code: &str, part: &str) {
+    if std::env::var_os("HOLDFAST_OTHER_BINARY").is_some() {
+        return;
+    }
+    let setup = [
+        "space-low",
+        "inodes-low",
+        "database-in-one-region",
+        "worker-paused",
+    ];
+    eventually(&format!("the first finding is {code} with {part}"), || {
+        let output = admin::run(endpoint, &["status", "--check", "--json"]);
+        let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let mut findings = status["findings"].as_array().into_iter().flatten();
+        let first = findings.find(|it| setup.iter().all(|other| it["code"] != *other));
+        match first.is_some_and(|it| it["code"] == code && it["cause"].to_string().contains(part)) {
+            true => Ok(()),
+            false => Err(status["findings"].to_string()),
+        }
+    });
+}
+
 /// Waits until `status --check` has exactly the findings with these codes, in this order, and returns the status.
 /// Low space is left out, because it depends on the machine that runs the test. So are mixed versions, in a run
 /// that mixes them on purpose.

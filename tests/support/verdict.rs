@@ -22,8 +22,9 @@ const POLL: Duration = Duration::from_secs(3);
 const PERIOD: Duration = Duration::from_secs(120);
 /// Clients that had no result for this long were idle or waiting, and prove nothing.
 const GAP: Duration = Duration::from_secs(30);
-/// These follow from the test's machine or setup.
-const UNRELATED: [&str; 4] = [
+/// These follow from the test's machine or setup, or outlast its kills by ten minutes.
+const UNRELATED: [&str; 5] = [
+    "process-restarting",
     "space-low",
     "inodes-low",
     "mixed-versions",

@@ -76,6 +76,7 @@ pub enum Code {
     NoWorker,
     ProcessOffline,
     ProcessCutOff,
+    ProcessRestarting,
     MixedVersions,
     CertificateExpiring,
     NoCertificateRenewal,
@@ -150,6 +151,15 @@ pub struct Finding {
     pub risk: String,
     /// What to do. No step loses data.
     pub next_step: String,
+    /// The code of its likely cause, which is the closest finding before it without this field. Follow that one's next step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grouped_under: Option<Code>,
+    /// For the first finding of a group: its page in the manual, such as `docs/runbooks/dead-drive.md`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runbook: Option<String>,
+    /// For requests that fail at only some gateways of a region, such as `at one of four gateways`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extent: Option<String>,
 }
 
 /// The parts of the store that a finding concerns. Fields that don't apply are omitted.
@@ -220,6 +230,9 @@ impl Finding {
             cause: cause.into(),
             risk: risk.into(),
             next_step: next_step.into(),
+            grouped_under: None,
+            runbook: None,
+            extent: None,
         }
     }
 

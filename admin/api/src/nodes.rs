@@ -27,7 +27,7 @@ endpoints! {
     /// Cancels the drain of a node.
     UndrainNode(name): POST "/admin/v1/nodes/{name}/undrain",
         () => DoneView, slow();
-    /// Says whether `nodes`, separated by commas, may stop together: objects stay readable, and writes continue.
+    /// Says whether `nodes`, separated by commas, may stop together with their machines: objects stay readable, and writes continue.
     CheckNodeStop(; nodes): GET "/admin/v1/node-stop",
         () => NodeStopView, slow();
 }
@@ -40,6 +40,12 @@ pub struct NodeStopView {
     pub may_stop: bool,
     /// The effects that forbid it, and then their causes.
     pub reasons: Vec<String>,
+    /// Those of `reasons` that don't apply if the machines' database servers keep running.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub database_reasons: Vec<String>,
+    /// Effects that waiting can't prevent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// `GET /admin/v1/nodes`.

@@ -33,7 +33,7 @@ pub struct StatusView {
     /// The state of the store in one word; `null` from an older server.
     #[serde(default)]
     pub verdict: Option<Verdict>,
-    /// The problems, the most urgent first.
+    /// The problems in groups, the most urgent group first. Each begins with its likely cause.
     #[serde(default)]
     pub findings: Vec<Finding>,
     /// The objects that no region can serve; `null` while they are being counted.
@@ -41,6 +41,9 @@ pub struct StatusView {
     pub unreadable: Option<UnreadableView>,
     /// The server's version.
     pub version: String,
+    /// The oldest release that can start with this store; `null` from an older server.
+    #[serde(default)]
+    pub oldest_release: Option<String>,
     /// The cluster's id.
     pub cluster: String,
     /// This region.

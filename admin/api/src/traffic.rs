@@ -24,7 +24,7 @@ pub struct TrafficView {
     pub periods: Vec<TrafficPeriod>,
     /// An id for each process that is counted. It changes with a restart, which loses the process's history.
     pub sources: BTreeSet<Uuid>,
-    /// The number of running gateways that did not respond, and are not counted.
+    /// The number of gateways that did not respond, and are not counted. One that stopped cleanly is not missing.
     pub missing_gateways: u64,
     /// The upper bounds of the latency histogram, in microseconds.
     #[serde(default)]

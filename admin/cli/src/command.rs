@@ -39,7 +39,7 @@ pub enum StoreCommand {
     Ready(ReadyArgs),
     /// Check a running store for damage, and queue bad fragments for repair.
     Verify(AdminVerifyArgs),
-    /// Turn on the features that older releases would mishandle: safe points and pins. This ends the downgrade.
+    /// Turn on the features that older releases would mishandle: safe points, pins and faster writes from other regions. This ends the downgrade.
     FinishUpgrade(FinishUpgradeArgs),
 }
 

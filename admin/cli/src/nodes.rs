@@ -29,7 +29,7 @@ pub enum NodeCommand {
     },
     /// Remove a node that `node list` shows as empty.
     Remove(NodeArgs),
-    /// Exit 0 if these nodes may stop together: every object stays readable, and writes continue.
+    /// Exit 0 if these nodes may stop together, with any database servers on their machines: every object stays readable, and writes continue.
     MayStop {
         /// The nodes' names, as shown by `node list`.
         #[arg(value_name = "NAME", required = true)]
@@ -103,12 +103,15 @@ impl Admin {
             let view: NodeStopView = answer.json()?;
             let reasons = view.reasons.join("; ");
             if view.may_stop {
+                for warning in &view.warnings {
+                    eprintln!("warning: {warning}");
+                }
                 return self.print(&answer, |_| format!("{names} may stop\n"));
             }
             if !waits {
                 self.print(&answer, |_| String::new())?;
                 anyhow::bail!(
-                    "{names} may not stop now: {reasons}. `holdfast admin status` shows the repair, and --wait waits for it"
+                    "{names} may not stop now: {reasons}. `holdfast admin status` has the next step, and --wait waits until it may"
                 );
             }
             if Instant::now() >= next_report {

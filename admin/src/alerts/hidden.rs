@@ -84,6 +84,7 @@ const fn is_from_heartbeats(code: Code) -> bool {
             | Code::HttpsMissing
             | Code::IdentityProviderFailing
             | Code::MixedVersions
+            | Code::ProcessRestarting
     )
 }
 

@@ -45,8 +45,8 @@ fn finding(facts: &Facts, skew: &Skew<'_>) -> Finding {
         severity,
         Code::ClockSkewed,
         format!(
-            "the clock of {} ({}) is {} {direction} {reference}",
-            process.name,
+            "the clock on {} ({}) is {} {direction} {reference}",
+            facts.machine_of(&process.name),
             process.admin_address,
             duration((skew.by_ms + 30_000) / 60_000 * 60)
         ),

@@ -14,7 +14,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         let mut rows = rows.iter();
         let row = rows.find(|it| it.name == process.name && it.admin_address == process.address)?;
         let nodes = unreachable_nodes(facts, row);
-        (process.online && !nodes.is_empty()).then(|| finding(process, nodes))
+        (process.online && !nodes.is_empty()).then(|| finding(facts, process, nodes))
     };
     let processes = facts.process_statuses();
     processes.iter().filter_map(of_process).collect()
@@ -35,7 +35,7 @@ fn unreachable_nodes(facts: &Facts, process: &ClusterProcess) -> Vec<String> {
     nodes.filter(is_running).cloned().collect()
 }
 
-fn finding(process: &ProcessStatus, nodes: Vec<String>) -> Finding {
+fn finding(facts: &Facts, process: &ProcessStatus, nodes: Vec<String>) -> Finding {
     let risks = process.roles.iter().map(|role| match role.as_str() {
         "gateway" => {
             "Its requests fail if the other nodes are not enough. A load balancer that checks \
@@ -43,18 +43,21 @@ fn finding(process: &ProcessStatus, nodes: Vec<String>) -> Finding {
         }
         _ => "Its background work can't use those drives.",
     });
-    let (roles, names) = (process.roles.join(" and "), listed(&nodes));
+    let (machine, names) = (facts.machine_of(&process.name), listed(&nodes));
     let noun = if nodes.len() == 1 { "node" } else { "nodes" };
     let finding = Finding::new(
         Warning,
         Code::ProcessCutOff,
         format!(
-            "the {roles} at {} ({}) can't reach {noun} {names}, which other processes reach",
-            process.address, process.name
+            "{} ({}) can't reach {noun} {names}, which other processes reach",
+            facts.describe_process(&process.name),
+            process.address
         ),
         risks.collect::<Vec<_>>().join(" "),
-        "Check the network between them in both directions, and the process's peer credentials. \
-         `holdfast admin ready` on its machine shows the errors.",
+        format!(
+            "Check the network between {machine} and {names} in both directions, and the process's peer credentials. \
+             `holdfast admin ready` on {machine} shows the errors."
+        ),
     );
     finding.about(Subject {
         process: Some(process.name.clone()),

@@ -13,7 +13,7 @@ use super::{database_access, database_age, failover};
 use crate::drives::below_quorum::ways_out;
 
 /// Four segments of PostgreSQL's log: far more than a standby that keeps up is behind.
-const LAG_LIMIT_BYTES: u64 = 64 << 20;
+pub(super) const LAG_LIMIT_BYTES: u64 = 64 << 20;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let servers = facts.database_statuses();

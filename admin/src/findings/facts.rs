@@ -54,6 +54,8 @@ pub(crate) struct Facts {
     /// Of all regions.
     pub(crate) drives: Vec<Drive>,
     pub(crate) nodes: Vec<NodeStatus>,
+    /// The host in each node's address, by the node's name.
+    pub(crate) node_hosts: BTreeMap<String, String>,
     /// Offline nodes that other processes reached at their last heartbeat.
     pub(crate) reached_by_others: BTreeSet<String>,
     pub(crate) drive_conflicts: Vec<String>,
@@ -219,6 +221,7 @@ impl Observer<'_> {
         let is_reached = |drive: &&Drive| store.is_some_and(|it| !it.may_be_lost(drive.id));
         let reached_by_others = drives.iter().filter(is_reached).map(|it| it.node.clone());
         let conflicts = store.into_iter().flat_map(RemoteStore::conflicts);
+        let members = store.into_iter().flat_map(RemoteStore::members);
         let clock = metadata.clock_status();
         Facts {
             now_ms: clock.shown_ms,
@@ -226,6 +229,7 @@ impl Observer<'_> {
             first_region: self.process.first_region.clone(),
             is_cluster: store.is_some(),
             nodes: store.map_or_else(Vec::new, |store| node_statuses(store, &drives)),
+            node_hosts: members.map(|it| (it.name, it.address.host)).collect(),
             reached_by_others: reached_by_others.collect(),
             drive_conflicts: conflicts.map(|it| it.to_string()).collect(),
             certificates: store.map(PeerFacts::read).unwrap_or_default(),

@@ -166,13 +166,13 @@ pub(super) fn rebuild_advice(facts: &Facts, name: &str) -> Option<String> {
     Some(format!("{name} fell too far behind. {step}"))
 }
 
-fn reported<'a>(server: &'a ServerProbe, key: &str) -> Option<&'a str> {
+pub(super) fn reported<'a>(server: &'a ServerProbe, key: &str) -> Option<&'a str> {
     let mut words = server.monitor_report.as_ref()?.split(' ');
     words.find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
 }
 
 /// How many members work, and how many there are.
-fn etcd_members(server: &ServerProbe) -> Option<(usize, usize)> {
+pub(super) fn etcd_members(server: &ServerProbe) -> Option<(usize, usize)> {
     let (working, members) = reported(server, "etcd")?.split_once('/')?;
     Some((working.parse().ok()?, members.parse().ok()?))
 }

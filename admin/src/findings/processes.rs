@@ -49,29 +49,43 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let is_reported =
         |it: &ProcessStatus| offline_regions.iter().any(|own| own.as_str() == it.region);
     let dead = processes.iter().filter(|it| !it.online && !is_reported(it));
-    findings.extend(dead.map(offline));
+    findings.extend(dead.map(|it| offline(facts, it)));
     findings.extend(mixed_versions(facts, &processes));
     findings
 }
 
-fn offline(process: &ProcessStatus) -> Finding {
-    let roles = process.roles.join(" and ");
+fn offline(facts: &Facts, process: &ProcessStatus) -> Finding {
     let risks = process.roles.iter().map(|role| match role.as_str() {
         "gateway" => "Clients must use another gateway.",
         _ => "Other workers of its region, if any, take over its background work.",
     });
+    let machine = facts.machine_of(&process.name);
+    let (state, next_step) = match facts.direct_reports.contains_key(&process.name) {
+        true => (
+            "runs, but has recorded no heartbeat in the database",
+            format!(
+                "Check the network from {machine} to the database, and the process's log there."
+            ),
+        ),
+        false => (
+            "has sent no heartbeat",
+            format!(
+                "Start it again on {machine}, or restore its network to the database. If it is gone for good, this \
+                 finding ends when a new process replaces it, or a day after its last heartbeat."
+            ),
+        ),
+    };
     let finding = Finding::new(
         Warning,
         Code::ProcessOffline,
         format!(
-            "the {roles} at {} ({}) has sent no heartbeat for {}",
+            "{} ({}) {state} for {}",
+            facts.describe_process(&process.name),
             process.address,
-            process.name,
             duration(process.last_seen_seconds)
         ),
         risks.collect::<Vec<_>>().join(" "),
-        "Start it again, or restore its network. If it is gone for good, this finding ends when a new process \
-         replaces it, or a day after its last heartbeat.",
+        next_step,
     );
     finding.about(Subject {
         process: Some(process.name.clone()),

@@ -1,28 +1,51 @@
 //! Findings about requests that keep failing, whatever the cause. There is one for each region and kind of request.
 
+use std::collections::BTreeSet;
+
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_admin_api::probes::Readiness;
 use holdfast_admin_api::units::duration;
-use holdfast_metadata::cluster::{RequestFailure, ServiceReport};
+use holdfast_metadata::cluster::{ProcessRole, RequestFailure, ServiceReport};
 use holdfast_types::Region;
 
 use super::facts::Facts;
 use super::text::listed;
-use crate::outcomes::{Reports, explains};
+use crate::outcomes::{Reports, explains, is_everywhere};
 
 /// A process's name and report.
 type Reporter<'a> = (&'a str, &'a ServiceReport);
 
+/// The part at which a failure's error points.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Suspect {
+    Database,
+    Drives,
+    Unknown,
+}
+
+impl Suspect {
+    /// The errors are the fixed texts of the probes and of the gateway's responses.
+    pub(super) fn of(failure: &RequestFailure) -> Self {
+        if failure.error.contains("metadata") {
+            Self::Database
+        } else if failure.error.contains("drives") {
+            Self::Drives
+        } else {
+            Self::Unknown
+        }
+    }
+}
+
 pub(super) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
-    let reports = reports(facts);
+    let reports = facts.service_reports();
     for region in facts.regions() {
         let there = reports.iter().filter(|(_, it)| it.0 == *region);
         let there: Vec<Reporter<'_>> = there.map(|(name, it)| (name.as_str(), &it.1)).collect();
         let found = [
-            requests(Code::ReadsFailing, &there, region, findings),
-            requests(Code::WritesFailing, &there, region, findings),
-            address(&there, region).filter(|_| !facts.is_offline(region)),
+            requests(facts, Code::ReadsFailing, &there, region, findings),
+            requests(facts, Code::WritesFailing, &there, region, findings),
+            address(facts, &there, region).filter(|_| !facts.is_offline(region)),
         ];
         findings.extend(
             found
@@ -33,13 +56,19 @@ pub(super) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
     }
 }
 
-/// The status must not say that requests work while they fail. `/readyz` is not changed: an orchestrator would take all
-/// gateways away for a failure of some requests.
-pub(crate) fn observed(mut readiness: Readiness, findings: &[Finding]) -> Readiness {
+/// The status must not say that requests work while they fail in `region`, nor that they fail while other gateways serve them.
+pub(crate) fn observed(
+    mut readiness: Readiness,
+    findings: &[Finding],
+    region: &Region,
+) -> Readiness {
     for finding in findings {
         if finding.severity == Critical && finding.code.is_outcome() {
-            readiness.reads &= finding.code == Code::WritesFailing;
-            readiness.writes &= finding.code == Code::ReadsFailing;
+            let is_here = finding.subject.region.as_deref() == Some(region.as_str());
+            if is_here && finding.extent.is_none() {
+                readiness.reads &= finding.code == Code::WritesFailing;
+                readiness.writes &= finding.code == Code::ReadsFailing;
+            }
             readiness.reasons.push(finding.cause.clone());
         } else if finding.code == Code::MetadataReadOnly && readiness.writes {
             readiness.writes = false;
@@ -49,17 +78,40 @@ pub(crate) fn observed(mut readiness: Readiness, findings: &[Finding]) -> Readin
     readiness
 }
 
-fn reports(facts: &Facts) -> Reports {
-    let heartbeats = facts.online_processes().into_iter().map(|it| {
-        let region = it.region.as_ref().unwrap_or(&facts.first_region);
-        (it.name.clone(), (region.clone(), it.service.clone()))
-    });
-    let mut reports: Reports = heartbeats.collect();
-    reports.extend(facts.direct_reports.clone());
+impl Facts {
+    /// The latest report of each running process.
+    pub(super) fn service_reports(&self) -> Reports {
+        let heartbeats = self.online_processes().into_iter().map(|it| {
+            let region = it.region.as_ref().unwrap_or(&self.first_region);
+            (it.name.clone(), (region.clone(), it.service.clone()))
+        });
+        let mut reports: Reports = heartbeats.collect();
+        reports.extend(self.direct_reports.clone());
+        reports
+    }
+}
+
+/// By the name of the process. Empty unless the finding is about failing reads or writes.
+pub(super) fn failures_behind(facts: &Facts, finding: &Finding) -> Vec<(String, RequestFailure)> {
+    if !matches!(finding.code, Code::ReadsFailing | Code::WritesFailing) {
+        return Vec::new();
+    }
+    let reports = facts.service_reports().into_iter();
     reports
+        .filter(|(_, it)| finding.subject.region.as_deref() == Some(it.0.as_str()))
+        .filter_map(|(name, it)| Some((name, failure(finding.code, &it.1)?.clone())))
+        .collect()
+}
+
+const fn failure(code: Code, report: &ServiceReport) -> Option<&RequestFailure> {
+    match code {
+        Code::ReadsFailing => report.reads.as_ref(),
+        _ => report.writes.as_ref(),
+    }
 }
 
 fn requests(
+    facts: &Facts,
     code: Code,
     reporters: &[Reporter<'_>],
     region: &Region,
@@ -68,38 +120,90 @@ fn requests(
     let is_explained = known
         .iter()
         .any(|it| explains(it, code, Some(region.as_str())));
-    let is_read = code == Code::ReadsFailing;
-    let (mut failures, mut affects_clients) = (Vec::new(), false);
+    let (mut failures, mut is_news, mut affects_clients) = (Vec::new(), false, false);
     for &(name, report) in reporters {
-        let failure = if is_read {
-            &report.reads
-        } else {
-            &report.writes
+        let Some(failure) = failure(code, report) else {
+            continue;
         };
-        if let Some(failure) = failure.as_ref().filter(|it| !(it.is_probe && is_explained)) {
+        failures.push((name, failure));
+        if !(failure.is_probe && is_explained) {
+            is_news = true;
             affects_clients |= !(failure.is_probe && report.has_left_balancer);
-            failures.push((name, failure));
         }
     }
-    let (severity, risk) = match affects_clients {
-        true => (Critical, "Clients get errors or wait."),
-        false => (
+    let commonest = commonest(&failures).filter(|_| is_news)?;
+    let gateways = count_gateways(facts, reporters);
+    let all = Vec::from_iter(failures.iter().map(|it| it.1));
+    let extent = (!is_everywhere(&all, gateways)).then(|| share(failures.len(), gateways));
+    let (severity, risk) = match (affects_clients, &extent) {
+        (true, None) => (Critical, "Clients get errors or wait."),
+        (true, Some(_)) => (Critical, "Clients get errors or wait there."),
+        (false, _) => (
             Warning,
             "The load balancer sends clients to other gateways.",
         ),
     };
-    let kind = if is_read { "reads" } else { "writes" };
-    Some(Finding::new(
-        severity,
-        code,
-        format!("{kind} have failed {}", describe(&failures)?),
-        risk,
-        "Resolve the other findings first. If none explains the error, read the log of that process, and check its \
-         machine, the database and the network between them.",
-    ))
+    let kind = match code {
+        Code::ReadsFailing => "reads",
+        _ => "writes",
+    };
+    let cause = format!(
+        "{kind} have failed {}",
+        describe(facts, &failures, gateways)?
+    );
+    let places = Vec::from_iter(failures.iter().map(|it| facts.place_of(it.0)));
+    let step = next_step(
+        facts,
+        Suspect::of(commonest),
+        &listed(&places),
+        extent.is_some(),
+    );
+    Some(Finding {
+        extent,
+        ..Finding::new(severity, code, cause, risk, step)
+    })
 }
 
-fn address(reporters: &[Reporter<'_>], region: &Region) -> Option<Finding> {
+fn next_step(facts: &Facts, suspect: Suspect, places: &str, others_work: bool) -> String {
+    match (suspect, others_work) {
+        (Suspect::Database, true) => format!("Check the network from {places} to the database, and the gateway's log there."),
+        (Suspect::Database, false) if facts.database.is_some() => {
+            "Check the database's leader: its log, the free space on its disk, and sessions that hold locks.".to_owned()
+        }
+        (Suspect::Database, false) => "Check the disk of the data folder, and free space there if it is full.".to_owned(),
+        (Suspect::Drives, true) => format!("Check the network from {places} to the storage nodes, and the gateway's log there."),
+        (Suspect::Drives, false) => "Check the drives and their free space, and the kernel's log on their machines.".to_owned(),
+        (Suspect::Unknown, _) => format!("Read Holdfast's log on {places}: it has the cause of each failed request."),
+    }
+}
+
+/// The reporters that are gateways. 0 without the database.
+fn count_gateways(facts: &Facts, reporters: &[Reporter<'_>]) -> usize {
+    let rows = facts.records.iter().flat_map(|it| &it.processes);
+    let gateways = rows.filter(|it| it.process.role == ProcessRole::Gateway);
+    let gateways = BTreeSet::from_iter(gateways.map(|it| it.process.name.as_str()));
+    reporters
+        .iter()
+        .filter(|it| gateways.contains(it.0))
+        .count()
+}
+
+/// Such as `at one of four gateways`.
+fn share(failing: usize, gateways: usize) -> String {
+    const WORDS: [&str; 10] = [
+        "none", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine",
+    ];
+    let word = |number: usize| {
+        let word = WORDS.get(number).filter(|_| gateways < WORDS.len());
+        word.map_or_else(|| number.to_string(), ToString::to_string)
+    };
+    match failing < gateways {
+        true => format!("at {} of {} gateways", word(failing), word(gateways)),
+        false => "at all gateways".to_owned(),
+    }
+}
+
+fn address(facts: &Facts, reporters: &[Reporter<'_>], region: &Region) -> Option<Finding> {
     let failures = reporters
         .iter()
         .filter_map(|(name, it)| Some((*name, it.address.as_ref()?)));
@@ -115,7 +219,7 @@ fn address(reporters: &[Reporter<'_>], region: &Region) -> Option<Finding> {
         Code::AddressUnreachable,
         format!(
             "requests to the shared address of region {region} have failed {}",
-            describe(&failures)?
+            describe(facts, &failures, count_gateways(facts, reporters))?
         ),
         risk,
         "Check the services holdfast-keepalived and holdfast-haproxy on the region's machines, or your own load \
@@ -123,19 +227,31 @@ fn address(reporters: &[Reporter<'_>], region: &Region) -> Option<Finding> {
     ))
 }
 
-/// `None` without failures.
-fn describe(failures: &[(&str, &RequestFailure)]) -> Option<String> {
+fn commonest<'r>(failures: &[(&str, &'r RequestFailure)]) -> Option<&'r RequestFailure> {
     let all = || failures.iter().map(|it| it.1);
-    let commonest = all().max_by_key(|it| {
+    all().max_by_key(|it| {
         let gateways = all().filter(|other| other.error == it.error).count();
         (!it.is_probe, gateways, !it.cause.is_empty())
-    })?;
+    })
+}
+
+/// `None` without failures.
+fn describe(
+    facts: &Facts,
+    failures: &[(&str, &RequestFailure)],
+    gateways: usize,
+) -> Option<String> {
+    let (all, commonest) = (|| failures.iter().map(|it| it.1), commonest(failures)?);
     let places = failures.iter().map(|(name, it)| {
         let of = if it.is_probe { "probes" } else { "requests" };
-        format!("{name} ({} % of {of})", it.percent)
+        format!("{} ({} % of {of})", facts.place_of(name), it.percent)
     });
+    let extent = match gateways {
+        0 | 1 => "on".to_owned(),
+        _ => format!("{}:", share(failures.len(), gateways)),
+    };
     let mut text = format!(
-        "for {} at {}. The commonest error: {}",
+        "for {} {extent} {}. The commonest error: {}",
         duration(all().map(|it| it.seconds).max()?),
         listed(&places.collect::<Vec<_>>()),
         commonest.error

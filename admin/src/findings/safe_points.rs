@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_admin_api::findings::Severity::{Info, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_admin_api::units::duration;
-use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_metadata::{Metadata, MetadataError, OldestRelease};
 use holdfast_types::Region;
 
 use super::facts::Facts;
@@ -17,8 +17,8 @@ const LATE_MS: u64 = 3_600_000;
 /// The ages of the points, and those that need attention.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PointFacts {
-    /// The cluster has several regions, and has not turned safe points on.
-    pub(crate) are_off: bool,
+    /// The cluster has several regions, and has not finished its upgrade.
+    pub(crate) unfinished: Option<OldestRelease>,
     /// Bucket, region and age in milliseconds, of each point that exists.
     pub(crate) ages: Vec<(String, Region, u64)>,
     /// The same of the late ones.
@@ -40,7 +40,8 @@ pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError
             facts.partly_forgotten.push(region);
         }
     }
-    facts.are_off = !metadata.is_upgrade_finished().await?;
+    facts.unfinished =
+        Some(metadata.oldest_release().await?).filter(|it| !it.is_upgrade_finished());
     let now_ms = metadata.clock_status().shown_ms;
     for point in metadata.safe_points().await? {
         let age_ms = point.as_of_ms.map(|it| now_ms.saturating_sub(it));
@@ -59,7 +60,7 @@ pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError
 }
 
 pub(super) fn findings(points: &PointFacts, facts: &Facts) -> Vec<Finding> {
-    let mut findings = Vec::from_iter(points.are_off.then(off));
+    let mut findings = Vec::from_iter(points.unfinished.iter().map(unfinished));
     findings.extend(dropped(points));
     findings.extend(points.partly_forgotten.iter().map(partly_forgotten));
     // An offline region's own finding covers the points that wait for it, there or elsewhere.
@@ -74,12 +75,25 @@ pub(super) fn findings(points: &PointFacts, facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-fn off() -> Finding {
+fn unfinished(oldest: &OldestRelease) -> Finding {
+    let (features, risk) = match oldest.has_safe_points() {
+        true => (
+            "faster writes from other regions",
+            "Each write from a region without the database's leader takes one more round trip.",
+        ),
+        false => (
+            "safe points, pins and faster writes from other regions",
+            "If a region is lost, an object that was deleted before its successor was copied is gone too.",
+        ),
+    };
     Finding::new(
         Info,
         Code::UpgradeUnfinished,
-        "safe points and pins are off until the upgrade is finished".to_owned(),
-        "If a region is lost, an object that was deleted before its successor was copied is gone too.",
+        format!(
+            "{features} are off until the upgrade is finished: release {} can still start",
+            oldest.0
+        ),
+        risk,
         "Once every process runs this release and you won't downgrade, run `holdfast admin finish-upgrade`, which asks for confirmation.",
     )
 }

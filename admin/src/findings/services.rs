@@ -18,10 +18,10 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     });
     let audit = audit
         .into_iter()
-        .map(|(process, it)| (process, audit_log(process, it)));
+        .map(|(process, it)| (process, audit_log(&described(facts, process), it)));
     let kms = kms
         .into_iter()
-        .map(|(process, it)| (process, key_service(process, it)));
+        .map(|(process, it)| (process, key_service(&described(facts, process), it)));
     let about_process = |(process, finding): (Option<&str>, Finding)| {
         finding.about(Subject {
             process: process.map(str::to_owned),
@@ -62,7 +62,7 @@ fn providers(facts: &Facts) -> Vec<Finding> {
         for it in reported {
             let entry = by_provider.entry((it.account, &it.name));
             let (_, processes) = entry.or_insert_with(|| (&it.cause, Vec::new()));
-            processes.push(process.unwrap_or("this process"));
+            processes.push(described(facts, process));
         }
     }
     let findings = by_provider.into_iter().map(|((account, name), (cause, processes))| {
@@ -87,7 +87,7 @@ fn slow_database(facts: &Facts) -> Option<Finding> {
         it.slow_database.as_ref()
     });
     let worst = reports.values().max_by_key(|it| it.commit_ms)?;
-    let processes = Vec::from_iter(reports.keys().map(|it| it.unwrap_or("this process")));
+    let processes = Vec::from_iter(reports.keys().map(|it| described(facts, *it)));
     let finding = Finding::new(
         Warning,
         Code::DatabaseSlow,
@@ -129,8 +129,14 @@ fn failures<'f, F>(
     failures
 }
 
-fn key_service(process: Option<&str>, cause: &str) -> Finding {
-    let process = process.unwrap_or("this process");
+fn described(facts: &Facts, process: Option<&str>) -> String {
+    process.map_or_else(
+        || "this process".to_owned(),
+        |it| facts.describe_process(it),
+    )
+}
+
+fn key_service(process: &str, cause: &str) -> Finding {
     // The failure of a request begins with its key. Any other cause is from the periodic check of Vault.
     if !cause.starts_with("key ") {
         return Finding::new(
@@ -150,7 +156,7 @@ fn key_service(process: Option<&str>, cause: &str) -> Finding {
     )
 }
 
-fn audit_log(process: Option<&str>, failure: &AuditFailure) -> Finding {
+fn audit_log(process: &str, failure: &AuditFailure) -> Finding {
     let (severity, risk) = match failure.is_strict {
         true => (Critical, "It refuses all requests with 503."),
         false => (
@@ -161,11 +167,7 @@ fn audit_log(process: Option<&str>, failure: &AuditFailure) -> Finding {
     Finding::new(
         severity,
         Code::AuditLogFailing,
-        format!(
-            "{} can't write its audit log: {}",
-            process.unwrap_or("this process"),
-            failure.cause
-        ),
+        format!("{process} can't write its audit log: {}", failure.cause),
         risk,
         "Repair the file, webhook or bucket that audit.target names. The process retries by itself.",
     )

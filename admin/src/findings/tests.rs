@@ -1,7 +1,9 @@
 //! The rules, case by case: each case changes the facts of a healthy store and names the findings that follow.
 
 mod cases;
+mod causes;
 mod database;
+mod may_stop;
 mod requests;
 
 use std::collections::BTreeSet;
@@ -74,6 +76,28 @@ fn cluster() -> Facts {
     facts
 }
 
+/// Four machines m1 to m4 with all roles, whose host names differ from that. The first three have the database servers.
+fn machines() -> Facts {
+    let mut facts = cluster();
+    (facts.drives, facts.nodes) = Default::default();
+    facts.rows().processes.clear();
+    let names = ["m1", "m2", "m3", "m4"].map(str::to_owned);
+    for (at, name) in names.iter().enumerate() {
+        let host = format!("host{}", at + 1);
+        facts.add_node("east", "a", name);
+        facts.add_process(ProcessRole::Gateway, "east", &host, 0);
+        facts.add_process(ProcessRole::Worker, "east", &host, 0);
+        if let Some(server) = facts.servers().get_mut(at) {
+            server.address = format!("{host}:5432");
+        }
+        facts.node_hosts.insert(name.clone(), host);
+    }
+    for row in &mut facts.rows().processes {
+        row.process.reaches = names.to_vec();
+    }
+    facts
+}
+
 /// One process with one drive, just started.
 fn serve() -> Facts {
     let drives = vec![drive(0, "east", "local", "local")];
@@ -85,6 +109,7 @@ fn serve() -> Facts {
         writability: Writability::of_layout("1+0".parse().unwrap(), &drives),
         drives,
         nodes: Vec::new(),
+        node_hosts: Default::default(),
         reached_by_others: BTreeSet::new(),
         drive_conflicts: Vec::new(),
         certificates: super::peers::PeerFacts::default(),

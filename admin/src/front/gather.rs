@@ -1,5 +1,6 @@
 //! Requests whose response combines those of many processes: traffic, traces and the search for an audit event.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
@@ -21,6 +22,7 @@ use crate::origin::name_client;
 use crate::peer::LIVES_MS;
 use crate::response::json;
 use crate::route::Reply;
+use crate::status::successors::without_replaced;
 
 /// A chart or a trace does not wait for a process that hangs.
 pub(super) const LIVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,7 +74,8 @@ impl GatewayFront {
             own.ok_or_else(|| AdminError::internal("this gateway's response can't be read"))?;
         let mut head = head.clone();
         name_client(&self.metadata, &self.facts.root_access_key, &mut head).await?;
-        let addresses = self.other_listeners(roles).await?;
+        let (addresses, unasked) = self.other_listeners(roles).await?;
+        (0..unasked).for_each(|_| add(&mut all, None));
         let views = addresses.iter().map(|address| async {
             let view = async {
                 view_of(
@@ -90,22 +93,28 @@ impl GatewayFront {
         Ok(json(StatusCode::OK, &all).map(Body::new))
     }
 
-    /// The admin listeners of the other live processes. One with two roles has two rows and one listener.
-    async fn other_listeners(&self, roles: &[ProcessRole]) -> Reply<Vec<String>> {
+    /// The admin listeners of the other processes, and the number of processes that are missing without being asked.
+    /// One with two roles has two rows and one listener.
+    async fn other_listeners(&self, roles: &[ProcessRole]) -> Reply<(Vec<String>, usize)> {
         let own = [self.id, self.worker.as_ref().map(|it| it.id)];
-        let mut others = self.metadata.processes().await?;
+        let rows = self.metadata.processes().await?;
+        let mut others = without_replaced(&rows);
+        // A gateway without heartbeats is the one whose errors a chart is opened for. A trace does not wait for it.
         others.retain(|it| {
             roles.contains(&it.process.role)
-                && it.seen_ms_ago <= LIVES_MS
+                && (it.seen_ms_ago <= LIVES_MS || roles == GATEWAYS)
                 && !own.contains(&Some(it.process.id))
         });
-        let mut listeners: Vec<_> = others
+        // A restored database lists the addresses of another cluster.
+        let running_ms = self.facts.began.elapsed().as_millis() as u64;
+        let (recent, old): (Vec<_>, Vec<_>) = others
             .into_iter()
-            .map(|it| (it.process.name, it.process.admin_address))
-            .collect();
-        listeners.sort();
-        listeners.dedup();
-        Ok(listeners.into_iter().map(|(_, address)| address).collect())
+            .partition(|it| it.seen_ms_ago <= running_ms.max(LIVES_MS));
+        let listeners = recent
+            .iter()
+            .map(|it| (&it.process.name, &it.process.admin_address));
+        let listeners = BTreeSet::from_iter(listeners).into_iter();
+        Ok((listeners.map(|it| it.1.clone()).collect(), old.len()))
     }
 }
 

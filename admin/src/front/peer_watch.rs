@@ -1,5 +1,6 @@
 //! Watches the heartbeats of the other processes: compares this machine's clock with theirs, and requests the reports
-//! of gateways whose heartbeats have stopped. Those are the gateways that can't write to the database.
+//! of gateways whose heartbeats have stopped. Those are the gateways that can't write to the database. It also notes whether
+//! writes fail in the whole region, for this process's readiness.
 
 use std::sync::atomic::Ordering;
 
@@ -22,6 +23,7 @@ use crate::catalog::AdminFacts;
 use crate::outcomes::clocks::skews;
 use crate::peer::LIVES_MS;
 use crate::sampled::QUERY_LIMIT;
+use crate::status::successors::without_replaced;
 
 /// The query of `/healthz` that returns a [`PeerReport`]. It needs no signature, which would need the database.
 pub(super) const REPORT_QUERY: &str = "report=peer";
@@ -45,9 +47,9 @@ pub async fn watch_peers(facts: AdminFacts, metadata: Metadata) {
         let rows = timeout(QUERY_LIMIT, metadata.processes()).await;
         let rows = rows.ok().and_then(Result::ok);
         let is_current = rows.is_some();
-        if let Some(rows) = rows {
-            check_own_clock(&facts, &rows, metadata.now_ms());
-            gateways = other_gateways(&facts, rows);
+        if let Some(rows) = &rows {
+            check_own_clock(&facts, rows, metadata.now_ms());
+            gateways = other_gateways(&facts, rows.clone());
         }
         let mut requests = Vec::new();
         for row in &gateways {
@@ -57,7 +59,20 @@ pub async fn watch_peers(facts: AdminFacts, metadata: Metadata) {
         }
         let reports = join_all(requests).await;
         *health.fetched.lock() = reports.into_iter().flatten().flatten().collect();
+        check_region(&facts, &rows.unwrap_or_default());
     }
+}
+
+fn check_region(facts: &AdminFacts, rows: &[SeenProcess]) {
+    let direct = facts.requests.direct_reports(&facts.region);
+    let reports = without_replaced(rows).into_iter().filter_map(|row| {
+        let process = &row.process;
+        let region = process.region.as_ref().unwrap_or(&facts.first_region);
+        let heartbeat = (row.seen_ms_ago <= LIVES_MS).then_some(&process.service);
+        let report = direct.get(&process.name).map(|it| &it.1).or(heartbeat);
+        report.filter(|_| process.role == ProcessRole::Gateway && *region == facts.region)
+    });
+    facts.requests.note_gateways(&Vec::from_iter(reports));
 }
 
 fn check_own_clock(facts: &AdminFacts, rows: &[SeenProcess], database_ms: u64) {

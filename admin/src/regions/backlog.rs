@@ -63,9 +63,9 @@ pub(super) async fn replication(
     }
     let on_demand = admin.metadata.demand_usage().await?.into_iter();
     let (metadata, mut filter) = (&admin.metadata, call.caller()?.key_filter(&admin.metadata));
-    let (mut pins, is_finished, regions) = tokio::try_join!(
+    let (mut pins, oldest, regions) = tokio::try_join!(
         metadata.pins(None),
-        metadata.is_upgrade_finished(),
+        metadata.oldest_release(),
         metadata.regions()
     )?;
     for pin in &mut pins {
@@ -76,7 +76,7 @@ pub(super) async fn replication(
         safe_points::loss_views(metadata)
     )?;
     let mut view = ReplicationView {
-        is_upgrade_unfinished: !is_finished && !regions.is_empty(),
+        is_upgrade_unfinished: !oldest.has_safe_points() && !regions.is_empty(),
         safe_points,
         loss_points,
         pins,

@@ -13,7 +13,7 @@ use super::cluster::HEARTBEAT_LIMIT_MS;
 const STARTED_TOGETHER_MS: u64 = 10_000;
 
 /// The rows that have no successor.
-pub(super) fn without_replaced(rows: &[SeenProcess]) -> Vec<&SeenProcess> {
+pub(crate) fn without_replaced(rows: &[SeenProcess]) -> Vec<&SeenProcess> {
     let mut left = Vec::from_iter(rows);
     left.retain(|old| {
         !rows

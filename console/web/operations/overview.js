@@ -39,9 +39,15 @@ export function briefStatus(query) {
 
 function health({ verdict, readiness, findings, region, version, regions, unreadable }) {
   const [tone, title] = VERDICTS[verdict] ?? ["info", "Unknown"];
-  const able = (works, what) => badge(`${what} ${works ? "work" : "fail"}`, works ? "good" : "critical");
-  const reads = readiness.reads && unreadable?.objects > 0 ? able(false, "Some reads") : able(readiness.reads, "Reads");
-  const summary = findings.length ? count(findings.length, "finding") : "No findings";
+  const able = (works, what, code) => {
+    const partial = findings.find((it) => it.code === code && it.extent && it.subject.region === region);
+    if (!works) return badge(`${what} fail`, "critical");
+    return partial ? badge(`${what} fail ${partial.extent}`, "warning") : badge(`${what} work`, "good");
+  };
+  const reads = readiness.reads && unreadable?.objects > 0
+    ? able(false, "Some reads")
+    : able(readiness.reads, "Reads", "reads-failing");
+  const summary = findings.length ? count(groups(findings).length, "finding") : "No findings";
   return h(
     `section.health.${tone}`,
     { "aria-label": "Health" },
@@ -51,23 +57,38 @@ function health({ verdict, readiness, findings, region, version, regions, unread
       h("h2", title),
       h("p.muted", `${summary} · ${regions.length > 1 ? "seen from " : ""}${region} · Holdfast ${version}`),
     ),
-    h("div.actions", reads, able(readiness.writes, "Writes")),
+    h("div.actions", reads, able(readiness.writes, "Writes", "writes-failing")),
   );
 }
 
-export function findingNotice({ severity, cause, risk, next_step }, link) {
-  const advice = facts(["Risk", risk && prose(risk)], ["Next step", next_step && prose(next_step)]);
-  return notice(severity, prose(cause), advice, link);
+/** Each likely cause, followed by the findings that are grouped under it. */
+export function groups(findings) {
+  const all = [];
+  for (const it of findings) {
+    if (it.grouped_under && all.length) all.at(-1).push(it);
+    else all.push([it]);
+  }
+  return all;
+}
+
+export function groupNotice([first, ...others], link) {
+  const consequence = ({ cause, risk }) => h("li", prose(cause), risk && h("div.muted", prose(risk)));
+  const advice = facts(
+    ["Risk", first.risk && prose(first.risk)],
+    ["Next step", first.next_step && h("strong", prose(first.next_step))],
+    ["Runbook", first.runbook && h("code", first.runbook)],
+    ["Also", others.length > 0 && h("ul.consequences", others.map(consequence))],
+  );
+  const severity = others.some((it) => it.severity === "critical") ? "critical" : first.severity;
+  return notice(severity, prose(first.cause), advice, link);
 }
 
 function findings(list) {
-  const finding = (it) =>
-    findingNotice(
-      it,
-      (it.subject.folders?.length || it.subject.nodes?.length) && may("GetTopology") &&
-        h("a", { href: href("topology") }, "Show in the topology"),
-    );
-  return h("section.stack", { "aria-label": "Findings", hidden: !list.length }, list.map(finding));
+  const link = ({ folders, nodes }) =>
+    (folders?.length || nodes?.length) && may("GetTopology") &&
+    h("a", { href: href("topology") }, "Show in the topology");
+  const notices = groups(list).map((it) => groupNotice(it, link(it[0].subject)));
+  return h("section.stack", { "aria-label": "Findings", hidden: !list.length }, notices);
 }
 
 function tile(title, value, ...details) {
@@ -183,7 +204,10 @@ function charts({ traffic, lag, minutes }) {
   const perSecond = (value) => `${number(value)}/s`;
   return [
     traffic.missing_gateways > 0 &&
-    notice("warning", `${count(traffic.missing_gateways, "gateway")} did not respond, so these charts are incomplete`),
+    notice(
+      "warning",
+      `${count(traffic.missing_gateways, "gateway")} did not respond, so these charts lack requests and errors`,
+    ),
     h(
       "div.charts",
       chart({ title: "Requests", series: [rate("All", "requests", "good")], format: perSecond, ...time }),

@@ -7,7 +7,7 @@ import { href } from "../lib/router.js";
 import { badge, bar, button, facts, header, live, notice, pager, progress, prose } from "../lib/ui.js";
 import { addDrive, addNode, driveActions, nodeActions } from "./drives.js";
 import { lossOf } from "./loss.js";
-import { briefStatus, fillTone, findingNotice } from "./overview.js";
+import { briefStatus, fillTone, groupNotice, groups } from "./overview.js";
 import { services } from "./services.js";
 
 /** The most nodes on a page. If they have more drives than this, only the selected node shows its drives. */
@@ -99,14 +99,13 @@ export function topologyPage(params) {
 /** Green only if no region has a problem. */
 function banner(status, repair, topology) {
   const isElsewhere = ({ region }) => region && region !== status.region;
-  const problems = status.findings.filter(({ code, subject }) =>
-    OUTAGES.includes(code) || (REDUCTIONS.includes(code) && isElsewhere(subject))
-  );
+  const isShown = ({ code, subject }) => OUTAGES.includes(code) || (REDUCTIONS.includes(code) && isElsewhere(subject));
+  const problems = groups(status.findings).filter((group) => group.some(isShown));
   const isIntactHere = status.at_risk?.at_risk === 0;
   return h(
     "section.stack",
     { "aria-label": "Redundancy" },
-    problems.slice(0, MAX_PROBLEMS).map((it) => findingNotice(it)),
+    problems.slice(0, MAX_PROBLEMS).map((it) => groupNotice(it)),
     problems.length > MAX_PROBLEMS && h("a", { href: href("overview") }, "Show all findings"),
     !(isIntactHere && problems.length > 0) && redundancy(status, repair, topology),
   );

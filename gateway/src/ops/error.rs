@@ -149,10 +149,7 @@ impl<'a> Target<'a> {
                 S3Error::message(ErrorCode::InvalidBucketState, message)
                     .with("BucketName", self.bucket.to_string())
             }
-            MetadataError::NoRoom(_) => {
-                unavailable("The metadata store is out of space. Please retry later.")
-                    .because(error)
-            }
+            MetadataError::NoRoom(_) => unavailable(crate::outcomes::METADATA_FULL).because(error),
             MetadataError::NotFound(_)
             | MetadataError::Exists(_)
             | MetadataError::IamConflict

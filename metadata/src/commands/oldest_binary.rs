@@ -21,14 +21,34 @@ pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<String> {
     Ok(row.map(|row| row.text(0)).transpose()?.unwrap_or_default())
 }
 
-/// Whether the features are on that no ordinary request may turn on: safe points and pins.
-pub(crate) async fn is_upgrade_finished(tx: &mut Tx<'_>) -> Result<bool> {
-    Ok(at_least(&current(tx).await?, OLDEST_WITH_SAFE_POINTS))
+/// The oldest release that may open the metadata. It decides which features are on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OldestRelease(pub String);
+
+impl OldestRelease {
+    /// Whether all features are on that no ordinary request may turn on: safe points, pins and buffered far writes.
+    #[must_use]
+    pub fn is_upgrade_finished(&self) -> bool {
+        at_least(&self.0, FINISHED)
+    }
+
+    /// Whether safe points and pins are on. An upgrade that was finished with 0.19 to 0.21 has turned on only these.
+    #[must_use]
+    pub fn has_safe_points(&self) -> bool {
+        at_least(&self.0, OLDEST_WITH_SAFE_POINTS)
+    }
 }
 
-/// Turns those features on, and lets far gateways buffer writes.
+/// The release that [`finish_upgrade`] requires.
+const FINISHED: &str = OLDEST_WITH_BUFFERED_WRITES;
+
+pub(crate) async fn oldest_release(tx: &mut Tx<'_>) -> Result<OldestRelease> {
+    current(tx).await.map(OldestRelease)
+}
+
+/// Turns on safe points and pins, and lets far gateways buffer writes.
 pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<()> {
-    require(tx, OLDEST_WITH_BUFFERED_WRITES).await
+    require(tx, FINISHED).await
 }
 
 /// Keeps binaries older than `release` from starting. `OlderProcess` while one still runs.

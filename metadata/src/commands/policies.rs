@@ -112,7 +112,7 @@ async fn stored(tx: &mut Tx<'_>, policy: &Policy) -> Result<String> {
         .on_demand
         .iter()
         .any(|it| it.reads == DemandRule::NEVER)
-        && !oldest_binary::is_upgrade_finished(tx).await?
+        && !oldest_binary::oldest_release(tx).await?.has_safe_points()
     {
         return Err(MetadataError::upgrade_unfinished("pins"));
     }

@@ -104,7 +104,7 @@ impl Apply for CreatePin {
             ..
         } = &self.key;
         let bucket = buckets::lock_for_publish(tx, &self.key.bucket).await?;
-        if !oldest_binary::is_upgrade_finished(tx).await? {
+        if !oldest_binary::oldest_release(tx).await?.has_safe_points() {
             return Err(MetadataError::upgrade_unfinished("pins"));
         }
         let refuse = |reason: String| {

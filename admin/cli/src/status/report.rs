@@ -29,19 +29,34 @@ pub(super) fn status(view: &StatusView) -> String {
     parts.join("\n")
 }
 
-/// The verdict in one line, then each finding.
+/// The verdict in one line, then each cause with its next step and the rest of its group.
 pub(super) fn findings(verdict: Verdict, findings: &[Finding]) -> String {
-    let problems = findings.iter().filter(|it| it.severity != Severity::Info);
+    let groups = || findings.chunk_by(|_, next| next.grouped_under.is_some());
+    let problems = groups().filter(|it| it[0].severity != Severity::Info);
     let problems = count(problems.count() as u64, "problem");
-    let mut text = match verdict {
+    let head = match verdict {
         Verdict::Healthy => "HEALTHY: no problems found\n".to_owned(),
         Verdict::Warning => format!("WARNING: {problems}\n"),
         Verdict::Critical => format!("CRITICAL: {problems}\n"),
     };
-    for finding in findings {
+    head + &String::from_iter(groups().map(group))
+}
+
+/// `findings` is not empty.
+fn group(findings: &[Finding]) -> String {
+    let (cause, others) = (&findings[0], &findings[1..]);
+    let severity = others
+        .iter()
+        .fold(cause.severity, |worst, it| worst.max(it.severity));
+    let mut text = format!(
+        "\n{severity}: {}\n  risk: {}\n  next: {}\n",
+        cause.cause, cause.risk, cause.next_step
+    );
+    text.extend(cause.runbook.iter().map(|it| format!("  read: {it}\n")));
+    for other in others {
         text.push_str(&format!(
-            "\n{}: {}\n  risk: {}\n  next: {}\n",
-            finding.severity, finding.cause, finding.risk, finding.next_step
+            "  also: {}\n        {}\n",
+            other.cause, other.risk
         ));
     }
     text
@@ -83,16 +98,28 @@ fn is_metadata_stalled(view: &StatusView) -> bool {
     codes.any(|code| matches!(code, Code::NoDatabaseStandby | Code::MetadataReadOnly))
 }
 
-fn summary(view: &StatusView) -> String {
+fn serves(view: &StatusView) -> String {
     let writes = view.readiness.writes && !is_metadata_stalled(view);
-    let serves = match (view.readiness.reads, writes) {
-        (true, true) => "reads and writes",
+    let partial = view.findings.iter().filter_map(|it| {
+        let kind = match it.code {
+            Code::ReadsFailing => "reads",
+            _ => "writes",
+        };
+        let is_here = it.subject.region.as_ref() == Some(&view.region);
+        let extent = it.extent.as_ref().filter(|_| is_here)?;
+        Some(format!("; {kind} fail {extent}"))
+    });
+    match (view.readiness.reads, writes) {
+        (true, true) => format!("reads and writes{}", String::from_iter(partial)),
         _ if view.findings.iter().any(|it| it.code.is_outcome()) => {
-            "requests fail: see the findings"
+            "requests fail: see the findings".to_owned()
         }
-        (true, false) => "reads only",
-        (false, _) => "nothing",
-    };
+        (true, false) => "reads only".to_owned(),
+        (false, _) => "nothing".to_owned(),
+    }
+}
+
+fn summary(view: &StatusView) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     let mut row = |name: &str, value: String| {
@@ -103,6 +130,9 @@ fn summary(view: &StatusView) -> String {
         "holdfast",
         format!("{}, up {}", view.version, duration(view.uptime_seconds)),
     );
+    if let Some(oldest) = &view.oldest_release {
+        row("downgrade", format!("no release before {oldest} can start"));
+    }
     row(
         "cluster",
         format!(
@@ -110,7 +140,7 @@ fn summary(view: &StatusView) -> String {
             view.cluster, view.region, view.layout
         ),
     );
-    row("serves", serves.to_owned());
+    row("serves", serves(view));
     if let Some(promise) = &view.promise {
         row("protection", promise.sentences.join("\n"));
     }
@@ -462,6 +492,25 @@ mod tests {
         view["processes"] = json!([{"name": "p", "roles": ["worker"], "region": "east", "version": "0.1.0",
             "address": "http://m1:9001", "online": false, "last_seen_seconds": 25}]);
         assert_shown(view, &["serves reads only", "worker unknown east"]);
+    }
+
+    #[test]
+    fn a_group_is_one_problem_with_one_next_step() {
+        let mut view = old_status();
+        view["readiness"]["writes"] = json!(true);
+        view["verdict"] = json!("critical");
+        view["findings"] = json!([
+            {"code": "process-cut-off", "severity": "warning", "subject": {}, "cause": "m2 is cut off", "risk": "Some.",
+                "next_step": "Check it.", "runbook": "docs/link.md"},
+            {"code": "reads-failing", "severity": "critical", "subject": {"region": "east"}, "cause": "reads fail",
+                "risk": "Errors.", "next_step": "Hidden.", "grouped_under": "process-cut-off", "extent": "at one of four gateways"}]);
+        let text = assert_shown(
+            view,
+            &["serves reads and writes; reads fail at one of four gateways"],
+        );
+        let head = "CRITICAL: 1 problem\n\ncritical: m2 is cut off\n  risk: Some.\n  next: Check it.\n  read: docs/link.md\n  \
+                    also: reads fail\n        Errors.\n\n";
+        assert!(text.starts_with(head), "{text}");
     }
 
     #[test]

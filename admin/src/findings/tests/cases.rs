@@ -1,8 +1,9 @@
 //! The tables of cases. They are not formatted, to keep each case on a few lines.
 
+use holdfast_metadata::OldestRelease;
 use holdfast_metadata::clock_guard::ClockDoubt;
 use holdfast_metadata::cluster::ProcessRole::{Gateway, Worker};
-use holdfast_metadata::cluster::{AuditFailure, SlowDatabase};
+use holdfast_metadata::cluster::{AuditFailure, ServiceReport, SlowDatabase};
 use holdfast_metadata::journal::{JournalState, JournalStatus, Position};
 use holdfast_metadata::queues::OldestTransaction;
 use holdfast_metadata::repair::OldCopies;
@@ -28,7 +29,7 @@ fn storage_failures_are_reported_once_at_their_widest_extent() {
         ("node that others reach", |it| { it.stop(&["n3"]); it.reached_by_others.insert("n3".to_owned()); },
          &["warning node-offline"], &["repair waits", "!Repair starts"]),
         ("cut-off gateway", |it| it.rows().processes[0].process.storage.cut_off_from.push("n3".to_owned()),
-         &["warning process-cut-off"], &["gateway at http://g1:9001", "reach node n3,"]),
+         &["warning process-cut-off"], &["gateway on g1 (http://g1:9001)", "reach node n3,"]),
         ("cut off, then dead", |it| { it.rows().processes[0].process.storage.cut_off_from.push("n3".to_owned()); it.stop(&["n3"]); },
          &["warning node-offline"], &[]),
         ("odd name", |it| { it.add_node("east", "a", "it's"); it.stop(&["it's"]); },
@@ -155,7 +156,7 @@ fn regions_and_replication() {
 fn processes_and_database_servers() {
     check(cluster, &[
         ("dead worker", |it| it.rows().processes[2].seen_ms_ago = 90_000,
-         &["warning process-offline"], &["the worker at http://w2:9001", "1 min"]),
+         &["warning process-offline"], &["the worker on w2 (http://w2:9001)", "1 min"]),
         ("restarted worker", |it| it.add_process(Worker, "east", "w2", 90), &[], &[]),
         ("died at a common start", |it| { it.add_gateway("g2", "a", [90, 90, 90]); it.add_gateway("g3", "b", [0, 89, 89]); },
          &["warning process-offline"], &["on g2"]),
@@ -177,7 +178,7 @@ fn processes_and_database_servers() {
         ("outdated sample", |it| it.work().sample_ages_seconds = [("links".to_owned(), 60), ("old_copies".to_owned(), 240)].into(),
          &["warning status-incomplete"], &["old copies (4 min", "!links"]),
         ("one process, two roles", |it| { it.add_process(Worker, "east", "m1", 91); it.add_process(Gateway, "east", "m1", 90); },
-         &["warning process-offline"], &["gateway and worker at"]),
+         &["warning process-offline"], &["gateway and worker on m1"]),
         ("loopback listeners of two hosts", |it| {
             it.add_process(Gateway, "east", "g2", 90);
             for at in [0, 3] {
@@ -220,6 +221,9 @@ fn processes_and_database_servers() {
 #[test]
 #[rustfmt::skip]
 fn one_machine() {
+    fn crashed(unclean_restarts: u64) -> crate::outcomes::Reports {
+        [("process 1 on m1".to_owned(), (region("east"), ServiceReport { unclean_restarts, ..Default::default() }))].into()
+    }
     check(serve, &[
         ("missing drive", |it| it.drives[0].state = DriveState::Missing, &["warning drive-offline"], &["!node"]),
         ("damaged fragments", |it| it.count(1, 3), &["warning redundancy-reduced"], &["repair status --watch"]),
@@ -248,7 +252,10 @@ fn one_machine() {
         }, &["warning history-full"], &["history set films --max-size"]),
         ("late cuts", |it| it.work().history.due_cuts = vec![("films".to_owned(), 120_000), ("notes".to_owned(), 900)],
          &["warning history-late"], &["2 min late for bucket films", "!notes"]),
-        ("unfinished upgrade", |it| it.work().history.points.are_off = true, &["info upgrade-unfinished"], &["admin finish-upgrade"]),
+        ("unfinished upgrade", |it| it.work().history.points.unfinished = Some(OldestRelease("0.9.0".to_owned())),
+         &["info upgrade-unfinished"], &["safe points, pins and", "admin finish-upgrade"]),
+        ("two crashes", |it| it.direct_reports = crashed(2), &[], &[]),
+        ("three crashes", |it| it.direct_reports = crashed(3), &["warning process-restarting"], &["the server on m1 has restarted 3 times"]),
         ("dropped point", |it| it.work().history.points.dropped = vec!["films".to_owned()],
          &["warning safe-point-dropped"], &["of bucket films"]),
         ("secrets", |it| it.work().secret_warnings.push("x".to_owned()), &["warning secrets"], &[]),

@@ -10,13 +10,12 @@ use tokio::time::{Instant, sleep};
 use super::leader::Lapse;
 use super::notices::hearing;
 use super::{Attempt, Leader, Need, Pooled, Shared, Silence, late, sets, sql_state};
-use crate::commands::oldest_binary;
+use crate::commands::oldest_binary::{self, OldestRelease};
 use crate::commands::quota::Reservations;
 use crate::engine::DEADLINE;
 use crate::engine::job::Job;
 use crate::engine::requester::Requester;
 use crate::error::MetadataError;
-use crate::schema::{OLDEST_WITH_BUFFERED_WRITES, at_least};
 use crate::sql::{Connection, Tx};
 
 /// A COMMIT that took longer may have waited for a standby that was then struck from the settings: the
@@ -70,20 +69,21 @@ impl Shared {
 
     /// Allows buffering as soon as no process can run that would overlook a COMMIT behind buffered writes.
     pub(super) async fn await_finished_upgrade(self: Arc<Self>) {
-        while !(self.is_far() && self.is_upgrade_finished().await == Some(true)) {
+        let is_finished = |it: OldestRelease| it.is_upgrade_finished();
+        while !(self.is_far() && self.oldest_release().await.is_some_and(is_finished)) {
             sleep(CHECK_UPGRADE_EVERY).await;
         }
         self.allows_buffering.store(true, Ordering::Relaxed);
     }
 
-    async fn is_upgrade_finished(&self) -> Option<bool> {
+    async fn oldest_release(&self) -> Option<OldestRelease> {
         let (leader, mut connection) = self.connection(&Requester::Process).await.ok()?;
         let silent = connection.silent();
         let query = sqlx::query_scalar(oldest_binary::CURRENT).fetch_one(&mut *connection);
         let oldest = leader.during_loan(&silent, Instant::now() + DEADLINE, query);
         let oldest: String = oldest.await.ok()?.ok()?;
         connection.give_back();
-        Some(at_least(&oldest, OLDEST_WITH_BUFFERED_WRITES))
+        Some(OldestRelease(oldest))
     }
 
     pub(super) async fn transact(

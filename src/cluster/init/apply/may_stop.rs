@@ -80,10 +80,14 @@ impl Run<'_> {
                 .admin::<NodeStopView>(&["node", "may-stop", name])
                 .ok()
         });
-        match view {
-            Some(view) if view.may_stop => return Answer::MayStop,
-            Some(view) => return Answer::MustWait(view.reasons.join("; ")),
-            None => {}
+        if let Some(mut view) = view {
+            // An installation does not stop the whole machine. A restart of etcd has its own check.
+            view.reasons
+                .retain(|it| !view.database_reasons.contains(it));
+            return match view.reasons.is_empty() {
+                true => Answer::MayStop,
+                false => Answer::MustWait(view.reasons.join("; ")),
+            };
         }
         let mut cause = String::new();
         for member in members() {

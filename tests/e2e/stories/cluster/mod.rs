@@ -10,6 +10,7 @@ mod database;
 mod described;
 mod drives;
 mod exported;
+mod first_finding;
 mod history;
 mod impatient;
 mod load;

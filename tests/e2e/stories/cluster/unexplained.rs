@@ -28,7 +28,8 @@ fn writes_that_fail_for_an_unknown_reason_make_the_verdict_critical() {
     let text = server.admin_does(&["status"]);
     println!("after {:.0?}: {text}", began.elapsed());
     let cause = server.admin_json(&["status"])["findings"][0]["cause"].to_string();
-    let gateway = format!("process {} on", server.cluster().pid("g2"));
+    let gateway = format!(":{} (", server.cluster().process("g2").admin.port());
+    assert!(cause.contains("at one of two gateways"), "{cause}");
     for part in ["writes have failed", "InternalError", "mistake", &gateway] {
         assert!(cause.contains(part), "{cause}");
     }
@@ -36,7 +37,7 @@ fn writes_that_fail_for_an_unknown_reason_make_the_verdict_critical() {
     sql("ALTER TABLE versions DROP CONSTRAINT mistake");
     server.wait_until("writes are said to work", DEADLINE, |server| {
         client.expect(200, &put);
-        server.admin_json(&["status"])["readiness"]["writes"] == true
+        server.admin_json(&["status"])["verdict"] != "critical"
     });
     verdict.end();
     server.end_whole(DEADLINE);

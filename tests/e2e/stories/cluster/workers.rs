@@ -63,7 +63,7 @@ fn assert_reported(server: &mut Server, dead: &str, other: &str) {
     let cause = status["findings"][0]["cause"].to_string();
     let address = server.cluster().process(dead).admin;
     assert!(
-        cause.contains(&format!("worker at http://{address}")),
+        cause.contains("the worker ") && cause.contains(&format!("http://{address}")),
         "{cause}"
     );
 

@@ -21,6 +21,7 @@ use crate::stories::cluster::wan::bodies::Body;
 use crate::stories::cluster::{DEADLINE, seeds};
 use crate::support::client::{Call, Client};
 use crate::support::cluster::{Process, WEST};
+use crate::support::findings::await_first_finding;
 use crate::support::lab::{eventually, try_admin, wait_until};
 use crate::support::random::Random;
 use crate::support::server::Server;
@@ -161,7 +162,7 @@ impl<'a> Run<'a> {
             Action::RestoreDatabase => self.restore_database(),
             Action::DestroyDatabase => self.destroy_database(nodes[0]),
             Action::Drain => self.drain(region, &nodes[..2]),
-            Action::StopNodes => self.stop_nodes(&nodes[..2]),
+            Action::StopNodes => self.stop_nodes(region, &nodes[..2]),
         }
     }
 
@@ -250,6 +251,7 @@ impl<'a> Run<'a> {
             let status = try_admin(admin, &["status"]).unwrap_or_default();
             status["reconcile_pending_since_ms"].is_u64()
         });
+        await_first_finding(admin, "reconcile-pending", "");
         pause(&mut self.server, "repair");
         self.write();
         self.audit();
@@ -280,7 +282,7 @@ impl<'a> Run<'a> {
     }
 
     /// The region takes writes without the first node, and none without both.
-    fn stop_nodes(&mut self, nodes: &[&'static str]) {
+    fn stop_nodes(&mut self, region: usize, nodes: &[&'static str]) {
         pause(&mut self.server, "repair");
         for node in nodes {
             self.write();
@@ -288,6 +290,8 @@ impl<'a> Run<'a> {
             self.offline.push(node);
             self.audit();
         }
+        let admin = self.regions()[region].admin;
+        await_first_finding(admin, "zone-offline", nodes.iter().min().unwrap());
     }
 
     /// Starts all nodes, and waits until both regions have full redundancy.

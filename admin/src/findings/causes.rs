@@ -1,0 +1,339 @@
+//! Groups the findings by their likely cause: a region, a machine, a drive or the database.
+//!
+//! Findings are taken in the order of [`Kind`]. Each joins the first group that explains it, or begins a new one. No
+//! finding is dropped, so a wrong guess costs only the place in the list. Alerts and metrics use the ungrouped findings.
+
+use std::cmp::Reverse;
+
+use holdfast_admin_api::findings::{Code, Finding, Severity};
+use holdfast_metadata::cluster::RequestFailure;
+use holdfast_types::Drive;
+
+use super::database_disks;
+use super::facts::Facts;
+use super::requests::{self, Suspect};
+use super::runbooks::runbook;
+
+/// Causes come before their effects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    /// The database has less than the drives.
+    LostMetadata,
+    /// A named reason why the database fails now, such as a lock or a full disk.
+    DatabaseFault,
+    DatabaseOutage,
+    Region,
+    Crashes,
+    /// Nodes that no process on another machine reaches.
+    Outage,
+    Link,
+    /// Nodes that run, although the responding process does not reach them.
+    Unreached,
+    OfflineDrive,
+    UnwritableDrive,
+    DamagedDrive,
+    Process,
+    SlowStorage,
+    DatabaseServer,
+    /// A named reason why the database will fail.
+    DatabaseRisk,
+    DatabaseSymptom,
+    Failover,
+    NoProcess,
+    Unwritable,
+    Redundancy,
+    Requests,
+    Background,
+    DatabaseSetup,
+    /// Stands alone.
+    Other,
+}
+
+struct Entry {
+    finding: Finding,
+    kind: Kind,
+    /// The machines of its process, its database server or else its nodes.
+    machines: Vec<String>,
+    /// For [`Kind::Requests`], by the name of the process.
+    failures: Vec<(String, RequestFailure)>,
+}
+
+/// The same findings, each cause followed by its group. The most urgent group is first.
+pub(crate) fn grouped(facts: &Facts, findings: Vec<Finding>) -> Vec<Finding> {
+    let mut entries = Vec::from_iter(findings.into_iter().map(|it| Entry::new(facts, it)));
+    // Of the two ends of a broken link, the one that has lost more nodes is the likelier cause.
+    entries.sort_by_key(|it| {
+        let finding = &it.finding;
+        let nodes = finding.subject.nodes.len();
+        (it.kind, Reverse(finding.severity), Reverse(nodes))
+    });
+    let mut groups: Vec<Vec<Entry>> = Vec::new();
+    for entry in entries {
+        match groups.iter_mut().find(|it| belongs_to(&entry, it)) {
+            Some(group) => group.push(entry),
+            None => groups.push(vec![entry]),
+        }
+    }
+    groups.sort_by_key(|group| Reverse(group.iter().map(|it| it.finding.severity).max()));
+    groups.into_iter().flat_map(listed).collect()
+}
+
+/// A symptom may follow from any member. Other findings must follow from the cause, or unrelated faults would be chained.
+fn belongs_to(entry: &Entry, group: &[Entry]) -> bool {
+    let is_symptom = (Kind::DatabaseSymptom..=Kind::Background).contains(&entry.kind);
+    let members = if is_symptom { group } else { &group[..1] };
+    members.iter().any(|it| it.explains(entry))
+}
+
+fn listed(group: Vec<Entry>) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(group.into_iter().map(|it| it.finding));
+    if let Some((cause, others)) = findings.split_first_mut() {
+        others.sort_by_key(|it| Reverse(it.severity));
+        cause.runbook = Some(runbook(cause.code).to_owned());
+        for other in others {
+            other.grouped_under = Some(cause.code);
+            adopt_advice(cause, other);
+        }
+    }
+    findings
+}
+
+/// Readers follow only the next step of the cause, so it must be right for the whole group.
+fn adopt_advice(cause: &mut Finding, effect: &Finding) {
+    match (effect.code, effect.severity) {
+        // A store without a journal refuses the usual commands.
+        (Code::JournalDegraded, Severity::Critical) => {
+            cause.next_step.clone_from(&effect.next_step);
+        }
+        (Code::ObjectsUnreadable, _) => {
+            cause.risk += " Do not remove or wipe an offline drive: unreadable objects need it.";
+        }
+        _ => {}
+    }
+}
+
+impl Entry {
+    fn new(facts: &Facts, finding: Finding) -> Self {
+        let subject = &finding.subject;
+        let machines = match (&subject.process, &subject.server) {
+            (Some(process), _) => vec![facts.machine_of(process)],
+            (None, Some(name)) => {
+                let mut servers = facts.database.iter().flat_map(|it| &it.servers);
+                let server = servers.find(|it| it.name == *name || it.address == *name);
+                let node = server.and_then(|it| facts.node_of_server(it));
+                vec![node.unwrap_or(name).to_owned()]
+            }
+            (None, None) => subject.nodes.clone(),
+        };
+        let failures = requests::failures_behind(facts, &finding);
+        let failing = failures.iter().map(|it| facts.machine_of(&it.0));
+        Self {
+            kind: kind(facts, &finding),
+            machines: machines.into_iter().chain(failing).collect(),
+            failures,
+            finding,
+        }
+    }
+
+    fn explains(&self, effect: &Self) -> bool {
+        let (own, other) = (&self.finding.subject, &effect.finding.subject);
+        let is_in_region =
+            own.region.is_none() || other.region.is_none() || own.region == other.region;
+        let is_on_machine = is_subset(&effect.machines, &self.machines);
+        match (self.kind, effect.kind) {
+            (Kind::Other, _) | (_, Kind::Other) => false,
+            (_, Kind::Requests) => is_in_region && self.explains_requests(effect),
+            (Kind::LostMetadata, kind) => {
+                matches!(kind, Kind::Unwritable | Kind::Redundancy | Kind::Background)
+            }
+            (
+                Kind::DatabaseFault | Kind::DatabaseOutage | Kind::DatabaseSymptom,
+                Kind::Background,
+            ) => true,
+            // An unrelated warning must not take the place of an urgent next step.
+            (cause, kind) if cause.is_of_database() => {
+                kind.is_of_database()
+                    && (kind == Kind::DatabaseSymptom
+                        || cause == Kind::DatabaseFault
+                        || effect.finding.severity <= self.finding.severity)
+            }
+            (Kind::Region, kind) => {
+                let is_global = matches!(kind, Kind::Failover | Kind::Redundancy);
+                other.region == own.region && kind != Kind::DatabaseSetup
+                    || other.region.is_none() && is_global
+            }
+            (Kind::Crashes, Kind::Outage | Kind::Unreached) => is_on_machine,
+            (Kind::Crashes | Kind::Outage, Kind::Link) => {
+                is_on_machine || is_subset(&other.nodes, &self.machines)
+            }
+            (Kind::Link, Kind::Link) => {
+                is_subset(&other.nodes, &self.machines) || is_subset(&other.nodes, &own.nodes)
+            }
+            (Kind::Link, Kind::Unreached | Kind::SlowStorage | Kind::DatabaseServer) => {
+                is_on_machine || is_subset(&effect.machines, &own.nodes)
+            }
+            (Kind::Crashes | Kind::Link, Kind::Process) => {
+                is_on_machine && effect.finding.code == Code::ProcessOffline
+            }
+            (
+                Kind::Outage | Kind::Unreached,
+                Kind::Process | Kind::DatabaseServer | Kind::DatabaseSymptom,
+            )
+            | (Kind::SlowStorage, Kind::DatabaseSymptom) => is_on_machine,
+            (Kind::Process, Kind::Process | Kind::DatabaseServer) => {
+                let codes = [self.finding.code, effect.finding.code];
+                let is_dead =
+                    |it: &Code| matches!(it, Code::ProcessOffline | Code::DatabaseServerOffline);
+                is_on_machine && codes.iter().all(is_dead)
+            }
+            (Kind::Process, Kind::NoProcess) => {
+                is_in_region && self.finding.code == Code::ProcessOffline
+            }
+            (cause, kind)
+                if cause.is_of_drive() && (kind.is_of_drive() || kind == Kind::SlowStorage) =>
+            {
+                is_on_machine && is_subset(&other.folders, &own.folders)
+            }
+            (
+                Kind::Outage | Kind::Unreached | Kind::OfflineDrive,
+                Kind::Unwritable | Kind::Redundancy | Kind::Background,
+            )
+            | (Kind::UnwritableDrive | Kind::Unwritable, Kind::Unwritable)
+            | (Kind::DamagedDrive, Kind::Redundancy)
+            | (Kind::NoProcess, Kind::Background) => is_in_region,
+            _ => false,
+        }
+    }
+
+    fn explains_requests(&self, effect: &Self) -> bool {
+        let (code, is_critical) = (
+            self.finding.code,
+            self.finding.severity == Severity::Critical,
+        );
+        if effect.finding.code == Code::AddressUnreachable {
+            return code == Code::NoGateway || self.kind == Kind::Region;
+        }
+        let is_write = effect.finding.code == Code::WritesFailing;
+        let suspects = |part| effect.failures.iter().any(|it| Suspect::of(&it.1) == part);
+        match self.kind {
+            Kind::LostMetadata | Kind::DatabaseFault | Kind::DatabaseOutage | Kind::Region => true,
+            Kind::DatabaseRisk | Kind::DatabaseSymptom => {
+                is_critical || suspects(Suspect::Database)
+            }
+            Kind::Link | Kind::Crashes | Kind::Process => {
+                let process = self.finding.subject.process.as_ref();
+                let is_own = effect.failures.iter().any(|it| Some(&it.0) == process);
+                // Otherwise the fault of one gateway would explain a failure at all of them.
+                is_own && is_subset(&effect.machines, &self.machines)
+                    || code == Code::KeyServiceFailing && is_own
+            }
+            Kind::Outage | Kind::Unreached => {
+                is_subset(&effect.machines, &self.machines) || suspects(Suspect::Drives)
+            }
+            Kind::OfflineDrive | Kind::SlowStorage => suspects(Suspect::Drives),
+            Kind::Unwritable => is_critical && is_write,
+            Kind::Redundancy => is_critical && !is_write,
+            Kind::Requests => effect.machines == self.machines,
+            _ => false,
+        }
+    }
+}
+
+impl Kind {
+    const fn is_of_database(self) -> bool {
+        matches!(
+            self,
+            Self::DatabaseFault
+                | Self::DatabaseOutage
+                | Self::DatabaseServer
+                | Self::DatabaseRisk
+                | Self::DatabaseSymptom
+                | Self::Failover
+                | Self::DatabaseSetup
+        )
+    }
+
+    const fn is_of_drive(self) -> bool {
+        matches!(
+            self,
+            Self::OfflineDrive | Self::UnwritableDrive | Self::DamagedDrive
+        )
+    }
+}
+
+fn kind(facts: &Facts, finding: &Finding) -> Kind {
+    let subject = &finding.subject;
+    let is_named =
+        |it: &&Drive| subject.nodes.contains(&it.node) && subject.folders.contains(&it.path);
+    let mut drives = facts.drives.iter().filter(is_named);
+    let has_full_database = facts
+        .database
+        .iter()
+        .any(|it| database_disks::count_full(it) > 0);
+    match finding.code {
+        _ if finding.severity == Severity::Info => Kind::Other,
+        Code::DatabaseEmpty | Code::ReconcilePending => Kind::LostMetadata,
+        Code::DatabaseSpaceLow if has_full_database => Kind::DatabaseFault,
+        Code::NoDatabaseLeader | Code::NoDatabaseStandby | Code::SeveralDatabaseLeaders => {
+            Kind::DatabaseOutage
+        }
+        Code::RegionOffline => Kind::Region,
+        Code::ProcessRestarting => Kind::Crashes,
+        Code::ZoneOffline | Code::NodeOffline if is_reached(facts, &subject.nodes) => {
+            Kind::Unreached
+        }
+        Code::ZoneOffline | Code::NodeOffline => Kind::Outage,
+        Code::ProcessCutOff => Kind::Link,
+        Code::DriveOffline | Code::DriveConflict => Kind::OfflineDrive,
+        Code::DriveReadOnly => Kind::UnwritableDrive,
+        Code::SpaceLow if drives.any(|it| !it.state.is_well()) => Kind::UnwritableDrive,
+        Code::DriveDamaged | Code::DriveRolledBack => Kind::DamagedDrive,
+        Code::ProcessOffline
+        | Code::ClockSkewed
+        | Code::AuditLogFailing
+        | Code::KeyServiceFailing => Kind::Process,
+        Code::NodeSlow | Code::DriveSlow => Kind::SlowStorage,
+        Code::DatabaseServerOffline | Code::DatabaseStandbyBehind | Code::SingleSite => {
+            Kind::DatabaseServer
+        }
+        Code::MetadataUnavailable | Code::MetadataReadOnly | Code::DatabaseSlow => {
+            Kind::DatabaseSymptom
+        }
+        Code::NoFailover | Code::FailoverAtRisk => Kind::Failover,
+        Code::NoGateway | Code::NoWorker => Kind::NoProcess,
+        Code::WritesUnavailable | Code::PolicyUnwritable | Code::JournalDegraded => {
+            Kind::Unwritable
+        }
+        Code::ObjectsUnreadable
+        | Code::RedundancyReduced
+        | Code::RedundancyUnknown
+        | Code::ObjectsMisplaced
+        | Code::RestorePointIncomplete => Kind::Redundancy,
+        Code::ReadsFailing | Code::WritesFailing | Code::AddressUnreachable => Kind::Requests,
+        Code::WorkerFailing
+        | Code::StatusIncomplete
+        | Code::NoRecoveryPoint
+        | Code::RecoveryPointOld
+        | Code::ReplicationBehind
+        | Code::SafePointBehind
+        | Code::SnapshotCopyBehind
+        | Code::HistoryLate => Kind::Background,
+        Code::DatabaseSettings | Code::DatabaseInOneRegion => Kind::DatabaseSetup,
+        code if !code.to_string().starts_with("database-") => Kind::Other,
+        _ if finding.severity == Severity::Critical => Kind::DatabaseFault,
+        _ => Kind::DatabaseRisk,
+    }
+}
+
+/// A process on a node's own machine reaches it without the network.
+fn is_reached(facts: &Facts, nodes: &[String]) -> bool {
+    facts.online_processes().into_iter().any(|process| {
+        let machine = facts.machine_of_row(process);
+        !nodes.iter().any(|it| it == machine) && is_subset(nodes, &process.reaches)
+    })
+}
+
+/// False for an empty `part`.
+fn is_subset(part: &[String], all: &[String]) -> bool {
+    !part.is_empty() && part.iter().all(|it| all.contains(it))
+}

@@ -1,0 +1,38 @@
+//! The page of the manual that continues a finding's next step.
+
+use holdfast_admin_api::findings::Code;
+
+pub(super) fn runbook(code: Code) -> &'static str {
+    match code {
+        Code::DriveOffline | Code::DriveReadOnly | Code::DriveDamaged | Code::JournalDegraded => {
+            "docs/runbooks/dead-drive.md"
+        }
+        Code::NodeOffline
+        | Code::ZoneOffline
+        | Code::ProcessOffline
+        | Code::DatabaseServerOffline => "docs/runbooks/dead-machine.md",
+        Code::NoDatabaseLeader | Code::DatabaseEmpty | Code::ReconcilePending => {
+            "docs/runbooks/lost-database.md"
+        }
+        Code::RegionOffline | Code::SingleSite | Code::VersionsLost => "docs/runbooks/lost-site.md",
+        Code::MixedVersions => "docs/runbooks/upgrade.md",
+        Code::UpgradeUnfinished => "docs/upgrading.md#finish-the-upgrade",
+        Code::ProcessRestarting => "docs/troubleshooting.md#a-process-keeps-restarting",
+        Code::ProcessCutOff => "docs/troubleshooting.md#a-machine-is-cut-off",
+        Code::ReadsFailing | Code::WritesFailing => "docs/troubleshooting.md#a-request-fails",
+        Code::ClockUntrusted => "docs/troubleshooting.md#the-clock-is-not-trusted",
+        Code::RedundancyReduced => "docs/troubleshooting.md#repair-does-not-progress",
+        Code::SpaceLow | Code::DriveDraining | Code::DriveSlow => {
+            "docs/drives.md#add-empty-replace-remove"
+        }
+        Code::DriveConflict => "docs/cluster.md#cloned-nodes-and-moved-disks",
+        Code::DatabaseSpaceLow => "docs/failover.md#a-full-disk",
+        Code::DatabaseStandbyBehind => "docs/failover.md#a-standby-that-fell-behind",
+        Code::NoDatabaseStandby | Code::NoFailover | Code::FailoverAtRisk => "docs/failover.md",
+        Code::ReplicationBehind => "docs/regions.md#watch-the-replication",
+        Code::DrillFailed => "docs/backup-and-restore.md#if-a-drill-fails",
+        Code::CertificateExpiring | Code::NoCertificateRenewal => "docs/peers.md#renewal",
+        Code::HttpsCertificateExpiring => "docs/edge.md#replace-the-certificate",
+        _ => "docs/monitoring.md#findings",
+    }
+}
