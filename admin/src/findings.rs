@@ -47,6 +47,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod text;
+pub(crate) mod write_stop;
 
 use std::cmp::Reverse;
 

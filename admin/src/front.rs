@@ -51,7 +51,7 @@ use crate::open::{Openness, has_parameter};
 use crate::origin::{FORWARDED, Origin, name_client};
 use crate::outcomes::clocks::{REFUSING_MS, clock_ms};
 use crate::peer::{LIVES_MS, Unanswered, ask_over};
-use crate::probes::{health_answer, metrics_answer, ready_answer, routine};
+use crate::probes::{health_answer, metrics_answer, observed, ready_answer, routine};
 use crate::readiness::{readiness, with_audit, with_hold};
 use crate::response::{json, with_common_headers};
 use crate::router::needs_worker;
@@ -132,7 +132,8 @@ impl GatewayFront {
                 let has = |name| has_parameter(&head, name);
                 let observer = has("findings").then(|| self.observer());
                 let (readiness, _) = self.readiness_and_layout(self.metadata.can_commit()).await;
-                let readiness = self.facts.requests.observed(readiness);
+                let sources = (&self.facts.requests, &self.metadata);
+                let readiness = observed(readiness, sources, has("writes")).await;
                 ready_answer(readiness, openness, has("writes"), observer).await
             }
             (GetMetrics::PATH, Openness::Whole) => metrics_answer(metrics::gateway_page(

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 
 use self::streak::Streak;
 use crate::peer::LIVES_MS;
+use crate::sampled::Sampled;
 
 const LONGEST_WINDOW: Duration = Duration::from_secs(60);
 const ROUNDS_PER_WINDOW: u32 = 12;
@@ -48,6 +49,8 @@ pub struct RequestHealth {
     pub(crate) has_wrong_clock: Arc<AtomicBool>,
     /// From gateways that respond, but whose heartbeats don't arrive.
     pub(crate) fetched: Arc<Mutex<Reports>>,
+    /// Why PostgreSQL's leader takes no writes.
+    pub(crate) write_stop: Arc<Sampled<Option<&'static str>>>,
 }
 
 #[derive(Debug, Default)]
@@ -81,6 +84,7 @@ impl RequestHealth {
             has_left_balancer: Arc::default(),
             has_wrong_clock: Arc::default(),
             fetched: Arc::default(),
+            write_stop: Arc::default(),
         }
     }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use holdfast_admin_api::api;
 use holdfast_admin_api::probes::{HealthView, Readiness, ReadyView};
+use holdfast_metadata::Metadata;
 use holdfast_net::server::Routine;
 use holdfast_types::FragmentStore as _;
 use http::header::{CONTENT_TYPE, HeaderValue};
@@ -12,7 +13,9 @@ use http_body_util::Full;
 use crate::findings::causes::grouped;
 use crate::findings::evaluate;
 use crate::findings::facts::Observer;
+use crate::findings::write_stop::{sampled_write_stop, with_write_stop};
 use crate::open::Openness;
+use crate::outcomes::RequestHealth;
 use crate::readiness::{readiness, with_audit, with_hold};
 use crate::response::{FullResponse, json};
 use crate::route::{Call, IntoResponseOf, Reply, handlers};
@@ -27,6 +30,19 @@ pub(crate) fn health_answer(view: &HealthView) -> FullResponse {
         false => StatusCode::SERVICE_UNAVAILABLE,
     };
     routine(json(status, view))
+}
+
+/// Adds the observations that make the status critical. The database is probed only for a question about writes.
+pub(crate) async fn observed(
+    readiness: Readiness,
+    (health, metadata): (&RequestHealth, &Metadata),
+    asked_for_writes: bool,
+) -> Readiness {
+    let stop = match asked_for_writes && readiness.writes {
+        true => sampled_write_stop(&health.write_stop, metadata).await,
+        false => None,
+    };
+    health.observed(with_write_stop(readiness, stop))
 }
 
 /// The answer to `GET /readyz`; `asked_for_writes`: being able to read is not enough.
@@ -81,8 +97,9 @@ async fn health(_: &Admin, _: &Call<api::GetHealth>) -> Reply<FullResponse> {
 /// With `?writes` it also asks for writes.
 async fn ready(admin: &Admin, call: &Call<api::GetReadiness>) -> Reply<FullResponse> {
     let for_writes = call.params.writes.is_some();
+    let sources = (&admin.facts.requests, &admin.metadata);
     Ok(ready_answer(
-        admin.facts.requests.observed(admin.readiness().await),
+        observed(admin.readiness().await, sources, for_writes).await,
         call.openness(),
         for_writes,
         call.params.findings.is_some().then(|| admin.observer()),

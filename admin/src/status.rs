@@ -24,6 +24,7 @@ use crate::clock::clock_view;
 use crate::findings::causes::grouped;
 use crate::findings::evaluate;
 use crate::findings::requests::observed;
+use crate::findings::write_stop::{with_write_stop, write_stop};
 use crate::master_keys::secrets;
 use crate::route::{Call, Reply, handlers};
 use crate::snapshots::history::kept_view;
@@ -84,7 +85,9 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     let old_copies = facts.old_copies();
     let mut in_place = admin.metadata.imports(None).await?;
     in_place.retain(is_served_in_place);
-    let readiness = observed(admin.readiness().await, &findings, &facts.region);
+    let stop = facts.database.as_ref().and_then(write_stop);
+    let readiness = with_write_stop(admin.readiness().await, stop);
+    let readiness = observed(readiness, &findings, &facts.region);
     let mut status = StatusView {
         drive_count: Some(DriveCount {
             total: drives.len() as u64,

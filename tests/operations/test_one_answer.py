@@ -8,6 +8,7 @@ from lab.advice import findings
 from lab.host import fetch
 from lab.machines import Machines
 from lab.postgres import ThreeServers
+from test_outcomes import REFUSE, put, repeating
 
 
 def first_finding(store):
@@ -40,7 +41,7 @@ def test_serve_counts_its_crashes_and_groups_the_effects_of_missing_drives():
         assert "also: writes can't be placed" in text and "next: Bring offline" not in text, text
 
 
-def test_a_locked_table_and_a_machine_with_a_needed_database_server():
+def test_a_needed_database_server_a_locked_table_and_a_full_database():
     with Machines(database=ThreeServers) as cluster, ThreadPoolExecutor() as pool:
         servers = (f'[[metadata.servers]]\nname = "m{number}"\nregion = "us-east-1"\nhost = "127.0.0.1:{port}"\n'
                    for number, port in enumerate(cluster.database.ports, 1))
@@ -70,9 +71,17 @@ def test_a_locked_table_and_a_machine_with_a_needed_database_server():
         pool.submit(cluster.sql, "BEGIN; LOCK TABLE versions IN SHARE MODE; SELECT pg_sleep(600)")
         try:
             await_writes(False)
-            assert "writes have failed" in cluster.admin("ready --writes 2>&1; test $? = 1")
-            assert "database" in first_finding(cluster)["next_step"] or first_finding(cluster)["code"].startswith("database-")
+            wait("the reason", lambda: "has locked a table" in cluster.admin("ready --writes 2>&1; test $? = 1"))
+            wait("failing probes", lambda: findings(cluster, "writes-failing", "'grouped_under': 'database-locked'"))
+            assert "pg_terminate_backend" in first_finding(cluster)["next_step"]
             assert [fetch(f"{it.admin_url}/{path}")[0] for it in machines for path in ["readyz", "healthz?balancer"]] == [200] * 6
         finally:
             cluster.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
         await_writes(True)
+
+        # Only the gateway with clients notices a full disk.
+        cluster.s3.create_bucket(Bucket="films")
+        cluster.sql(f"{REFUSE} CREATE TRIGGER refuse BEFORE INSERT ON versions EXECUTE FUNCTION refuse()")
+        with repeating(cluster, put):
+            await_writes(False)
+            assert "out of space" in first_finding(cluster)["cause"]

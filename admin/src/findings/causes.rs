@@ -9,10 +9,10 @@ use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_metadata::cluster::RequestFailure;
 use holdfast_types::Drive;
 
-use super::database_disks;
 use super::facts::Facts;
 use super::requests::{self, Suspect};
 use super::runbooks::runbook;
+use super::{database_age, database_disks};
 
 /// Causes come before their effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -143,6 +143,7 @@ impl Entry {
         match (self.kind, effect.kind) {
             (Kind::Other, _) | (_, Kind::Other) => false,
             (_, Kind::Requests) => is_in_region && self.explains_requests(effect),
+            (Kind::LostMetadata, Kind::DatabaseSymptom) => self.finding.code == Code::DatabaseEmpty,
             (Kind::LostMetadata, kind) => {
                 matches!(kind, Kind::Unwritable | Kind::Redundancy | Kind::Background)
             }
@@ -217,8 +218,9 @@ impl Entry {
         let suspects = |part| effect.failures.iter().any(|it| Suspect::of(&it.1) == part);
         match self.kind {
             Kind::LostMetadata | Kind::DatabaseFault | Kind::DatabaseOutage | Kind::Region => true,
+            Kind::DatabaseSymptom if is_critical => true,
             Kind::DatabaseRisk | Kind::DatabaseSymptom => {
-                is_critical || suspects(Suspect::Database)
+                code == Code::DatabaseLocked || suspects(Suspect::Database)
             }
             Kind::Link | Kind::Crashes | Kind::Process => {
                 let process = self.finding.subject.process.as_ref();
@@ -293,9 +295,10 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         | Code::AuditLogFailing
         | Code::KeyServiceFailing => Kind::Process,
         Code::NodeSlow | Code::DriveSlow => Kind::SlowStorage,
-        Code::DatabaseServerOffline | Code::DatabaseStandbyBehind | Code::SingleSite => {
-            Kind::DatabaseServer
-        }
+        Code::DatabaseServerOffline
+        | Code::DatabaseStandbyBehind
+        | Code::DatabaseStandbyMissing
+        | Code::SingleSite => Kind::DatabaseServer,
         Code::MetadataUnavailable | Code::MetadataReadOnly | Code::DatabaseSlow => {
             Kind::DatabaseSymptom
         }
@@ -318,7 +321,11 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         | Code::SafePointBehind
         | Code::SnapshotCopyBehind
         | Code::HistoryLate => Kind::Background,
-        Code::DatabaseSettings | Code::DatabaseInOneRegion => Kind::DatabaseSetup,
+        Code::DatabaseSettings | Code::DatabaseInOneRegion | Code::DatabaseLarge => {
+            Kind::DatabaseSetup
+        }
+        // It is critical days before writes stop, and must not be blamed for another outage meanwhile.
+        Code::DatabaseWraparound if !database_age::stops_writes(facts) => Kind::DatabaseRisk,
         code if !code.to_string().starts_with("database-") => Kind::Other,
         _ if finding.severity == Severity::Critical => Kind::DatabaseFault,
         _ => Kind::DatabaseRisk,

@@ -120,11 +120,15 @@ fn emptied(facts: &Facts) -> Option<Finding> {
     })
 }
 
+pub(super) fn blocks_requests(table: &str) -> bool {
+    REQUEST_TABLES.contains(&table)
+}
+
 fn lock(facts: &Facts) -> Option<Finding> {
     let (leader, vitals) = facts.database.as_ref()?.vitals()?;
     let lock = vitals.lock.as_ref()?;
     let (severity, risk) = match lock.table.as_deref() {
-        Some(table) if REQUEST_TABLES.contains(&table) => (
+        Some(table) if blocks_requests(table) => (
             Critical,
             "Writes and deletes wait or fail. Reads may fail too.",
         ),

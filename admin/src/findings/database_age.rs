@@ -10,7 +10,7 @@ use super::database::server_subject;
 use super::facts::Facts;
 
 /// PostgreSQL assigns no transaction id at this age.
-const STOP_AGE: u64 = (1 << 31) - 3_000_001;
+pub(super) const STOP_AGE: u64 = (1 << 31) - 3_000_001;
 /// Leaves three days at 1,000 transactions a second.
 const CRITICAL_AGE: u64 = 1_850_000_000;
 /// A vacuum of a large table takes hours after PostgreSQL has begun it.

@@ -14,7 +14,7 @@ use super::failover::{etcd_members, reported};
 use super::text::listed;
 use crate::status::cluster::database_status;
 
-/// What a stop would do to the database.
+/// The effects of a stop on the database.
 #[derive(Debug, Default)]
 pub(crate) struct DatabaseStop {
     pub(crate) obstacles: Vec<String>,

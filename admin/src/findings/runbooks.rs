@@ -29,6 +29,14 @@ pub(super) fn runbook(code: Code) -> &'static str {
         Code::DatabaseSpaceLow => "docs/failover.md#a-full-disk",
         Code::DatabaseStandbyBehind => "docs/failover.md#a-standby-that-fell-behind",
         Code::NoDatabaseStandby | Code::NoFailover | Code::FailoverAtRisk => "docs/failover.md",
+        Code::DatabaseWraparound | Code::DatabaseVacuumBlocked | Code::DatabaseTransactionOld => {
+            "docs/database.md#vacuum"
+        }
+        Code::DatabaseConnectionFailed
+        | Code::DatabaseLocked
+        | Code::DatabaseStandbyMissing
+        | Code::DatabaseLogRetained
+        | Code::DatabaseLarge => "docs/database.md",
         Code::ReplicationBehind => "docs/regions.md#watch-the-replication",
         Code::DrillFailed => "docs/backup-and-restore.md#if-a-drill-fails",
         Code::CertificateExpiring | Code::NoCertificateRenewal => "docs/peers.md#renewal",

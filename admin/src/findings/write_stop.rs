@@ -1,0 +1,51 @@
+//! States of PostgreSQL's leader that stop writes. The status and `/readyz?writes` report them before requests have kept failing.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use holdfast_admin_api::probes::Readiness;
+use holdfast_metadata::{DatabaseProbe, Metadata};
+
+use super::database_access::blocks_requests;
+use super::database_age::STOP_AGE;
+use crate::sampled::Sampled;
+
+/// A server that hangs makes each probe take this long, and the pause between two is a multiple of it.
+const PROBE_LIMIT: Duration = Duration::from_secs(1);
+/// Half of the second that Kubernetes gives a health check.
+const WAIT: Duration = Duration::from_millis(500);
+/// Longer than that pause.
+const MAX_AGE: Duration = Duration::from_secs(30);
+
+pub(crate) fn write_stop(probe: &DatabaseProbe) -> Option<&'static str> {
+    let (_, vitals) = probe.vitals()?;
+    let locked = vitals.lock.as_ref().and_then(|it| it.table.as_deref());
+    if locked.is_some_and(blocks_requests) {
+        Some("a session has locked a table in PostgreSQL")
+    } else {
+        (vitals.oldest.age >= STOP_AGE).then_some("PostgreSQL has run out of transaction ids")
+    }
+}
+
+/// Any client may ask for readiness, so `sample` bounds the connections that this opens.
+pub(crate) async fn sampled_write_stop(
+    sample: &Sampled<Option<&'static str>>,
+    metadata: &Metadata,
+) -> Option<&'static str> {
+    let metadata = metadata.clone();
+    let query = async move {
+        let probe = metadata.probe_database(PROBE_LIMIT).await;
+        Ok::<_, Infallible>(probe.as_ref().and_then(write_stop))
+    };
+    let stop = sample.get(WAIT, query).await;
+    stop.filter(|_| sample.age() < Some(MAX_AGE))
+}
+
+pub(crate) fn with_write_stop(mut readiness: Readiness, stop: Option<&str>) -> Readiness {
+    if let Some(stop) = stop {
+        readiness.writes = false;
+        let reason = format!("metadata: writes wait or fail, because {stop}");
+        readiness.reasons.push(reason);
+    }
+    readiness
+}
