@@ -16,6 +16,9 @@ const LOCAL_RUN_DATA_BYTES: u64 = 8 << 20;
 /// The same over a network, where a longer one could be taken for late.
 const REMOTE_RUN_DATA_BYTES: u64 = 4 << 20;
 
+/// Bytes of the longest run of one fragment, which is copied or read back. Each run costs a hard disk a seek.
+const FRAGMENT_RUN_BYTES: u64 = 4 << 20;
+
 /// What is read of each stripe.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Reads {
@@ -79,9 +82,10 @@ impl<'a> Runs<'a> {
     pub(crate) fn next_long(&mut self) -> Option<Range<u64>> {
         self.spare = None;
         let (shared, layout) = (&self.blobs.shared, self.location.placement.layout);
-        let data_bytes = match shared.store.is_remote() {
-            true => REMOTE_RUN_DATA_BYTES,
-            false => LOCAL_RUN_DATA_BYTES,
+        let data_bytes = match self.reads {
+            Reads::OneFragment => FRAGMENT_RUN_BYTES * u64::from(layout.k()),
+            Reads::AnyFragments if shared.store.is_remote() => REMOTE_RUN_DATA_BYTES,
+            Reads::AnyFragments => LOCAL_RUN_DATA_BYTES,
         };
         let mut stripes = stripes_of(data_bytes, layout).min(self.left.end - self.left.start);
         while stripes > run_stripes(layout) {

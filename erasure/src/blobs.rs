@@ -11,11 +11,12 @@ use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
+use crate::activity::Activity;
 use crate::budget::{Budget, Sharer};
 use crate::coder::Coder;
 use crate::counters::{Counters, Counting};
 use crate::failure::DebtObserver;
-use crate::get::{Client, DownloadLimits, SpoolReader};
+use crate::get::{Client, DownloadLimits, Prefetcher, SpoolReader};
 use crate::health::Health;
 use crate::placement::KeptIndex;
 use crate::put::Others;
@@ -78,6 +79,8 @@ pub(crate) struct Shared {
     pub(crate) writes: Budget,
     pub(crate) reads: Budget,
     pub(crate) downloads: DownloadLimits,
+    pub(crate) prefetcher: Prefetcher,
+    pub(crate) activity: Activity,
     pub(crate) slow_stripes: Semaphore,
     pub(crate) health: Health,
     pub(crate) routes: Routes,
@@ -128,6 +131,8 @@ impl Blobs {
             writes: Budget::new(limit_bytes),
             reads: Budget::new(limit_bytes),
             downloads: DownloadLimits::new(limit_bytes),
+            prefetcher: Prefetcher::new(config.memory_budget_bytes),
+            activity: Activity::default(),
             slow_stripes: Semaphore::new(SLOW_STRIPES_AT_ONCE),
             health: Health::default(),
             routes: Routes::default(),

@@ -41,6 +41,8 @@ counters! {
     reads_late,
     /// Those that failed.
     reads_failed,
+    /// Calls to drives that load blocks into their cache.
+    prefetches,
     /// Blocks that were rebuilt from others.
     blocks_rebuilt,
     /// Blocks that did not match their checksums.

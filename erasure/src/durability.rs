@@ -144,16 +144,25 @@ pub struct RepairInputs {
     pub helpers: f64,
     /// What each of them moves, reads and writes together.
     pub helper_bytes_per_second: f64,
+    /// What the workers can read over the network.
+    pub network_bytes_per_second: f64,
 }
 
 impl RepairInputs {
-    /// `detect + bytes · (k + 1) / (helpers · rate)`: `k` fragments are read and one is written for
-    /// each that was lost.
+    /// The time to detect the loss, and the longest of three: the helpers read `k` fragments and write one for each
+    /// that was lost; the workers receive those `k`; and without a spare drive, one new drive takes all writes.
     #[must_use]
-    pub fn hours(&self, k: u8) -> f64 {
-        let moved = self.drive_bytes * (f64::from(k) + 1.0);
-        let rate = self.helpers.max(1.0) * self.helper_bytes_per_second;
-        self.detect_hours + moved / rate / 3600.0
+    pub fn hours(&self, k: u8, m: u8) -> f64 {
+        let (k, m) = (f64::from(k), f64::from(m));
+        let rate = self.helper_bytes_per_second;
+        let helpers = (k + 1.0) / (self.helpers.max(1.0) * rate);
+        let network = k / self.network_bytes_per_second;
+        let new_drive = if self.helpers < k + m {
+            1.0 / rate
+        } else {
+            0.0
+        };
+        self.detect_hours + self.drive_bytes * helpers.max(network).max(new_drive) / 3600.0
     }
 }
 

@@ -7,11 +7,13 @@
 //!
 //! The store's own reads reserve the memory of their read-ahead once. That of a client's download follows the client's
 //! speed: see `get/download.rs`. From far drives both read further ahead, with spare memory: see `route.rs`. Blocks
-//! of another region are shared between this region's readers: see `get/spooled.rs`.
+//! of another region are shared between this region's readers: see `get/spooled.rs`. Drives that seek read longer
+//! windows into their page cache: see `get/prefetch.rs`.
 
 mod client;
 mod download;
 mod open;
+mod prefetch;
 mod read_ahead;
 mod run_task;
 mod speed;
@@ -34,6 +36,7 @@ use crate::run::Begun;
 
 pub(crate) use self::client::Client;
 pub(crate) use self::download::DownloadLimits;
+pub(crate) use self::prefetch::Prefetcher;
 pub(crate) use self::read_ahead::{memory_needed, memory_of_run, run_stripes, stripes_of};
 pub(crate) use self::spooled::{SpoolReader, Spooling};
 

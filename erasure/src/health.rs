@@ -37,6 +37,8 @@ pub(crate) const HEDGE_INITIAL: Duration = Duration::from_millis(250);
 pub(crate) const HEDGE_FAR_MAX: Duration = Duration::from_secs(15);
 /// A read for a copy between regions is never late before this.
 pub(crate) const HEDGE_REGION_COPY: Duration = Duration::from_secs(5);
+/// A prefetch is always late after this. The queue of a busy hard disk takes seconds.
+const PREFETCH_LATE_MAX: Duration = Duration::from_secs(5);
 /// Reads that the median is taken over.
 const SAMPLES: usize = 64;
 /// Fewer are too little to know.
@@ -53,6 +55,8 @@ pub(crate) enum Use {
 pub(crate) struct Health {
     drives: Mutex<HashMap<(DriveId, Use), Standing>>,
     reads: Mutex<Recent>,
+    /// Only those that waited for a disk.
+    prefetches: Mutex<Recent>,
     far_reads: Mutex<HashMap<Region, Recent>>,
 }
 
@@ -120,6 +124,17 @@ impl Health {
             Some(median) => (median * LATE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX),
             None => HEDGE_INITIAL,
         }
+    }
+
+    /// A prefetch that waited for its disk took this long.
+    pub(crate) fn prefetch_took(&self, elapsed: Duration) {
+        self.prefetches.lock().expect(NO_PANIC).push(elapsed);
+    }
+
+    /// After how long a read no longer waits for a prefetch.
+    pub(crate) fn prefetch_late_after(&self) -> Duration {
+        let median = self.prefetches.lock().expect(NO_PANIC).median();
+        (median.unwrap_or_default() * LATE_FACTOR).clamp(HEDGE_INITIAL, PREFETCH_LATE_MAX)
     }
 
     /// [`Health::read_took`] for a far region.

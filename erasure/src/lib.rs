@@ -7,6 +7,7 @@
 //!
 //! Fragment `i` is block `i` of every stripe; the arithmetic is in [`holdfast_types::layout`].
 
+mod activity;
 mod background;
 mod balance;
 mod blobs;

@@ -60,6 +60,11 @@ impl Readers {
         }
     }
 
+    /// How many reads have begun so far.
+    pub(crate) fn begun(&self) -> u64 {
+        self.lock().next
+    }
+
     /// Whether a read has begun in the last `window`.
     pub(crate) fn began_within(&self, window: Duration) -> bool {
         self.lock().last.is_some_and(|last| last.elapsed() < window)

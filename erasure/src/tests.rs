@@ -17,6 +17,7 @@ mod check;
 mod comings;
 mod far;
 mod get;
+mod hard_disks;
 mod layouts;
 mod memory;
 mod near;

@@ -243,6 +243,9 @@ pub struct ReadsReport {
     pub others_since_ms: u64,
     /// The grace period that it gives the garbage of its own requests.
     pub grace_ms: u64,
+    /// Whether its clients read and write next to nothing. Releases before 0.23.0 omit it.
+    #[serde(default)]
+    pub is_idle: bool,
 }
 
 /// A gateway's last report of its reads.

@@ -39,6 +39,9 @@ pub const MOVING: &str = "moving";
 /// Bytes in flight in one task. Over a network more are needed to keep the links busy.
 const LOCAL_WINDOW_BYTES: usize = 32 << 20;
 const REMOTE_WINDOW_BYTES: usize = 128 << 20;
+/// At full pace the window grows with the drives, so that all have work and the files on one drive share their syncs.
+const WINDOW_BYTES_PER_DRIVE: usize = 24 << 20;
+const MAX_WINDOW_BYTES: usize = 512 << 20;
 /// What one blob counts in the window. A larger one is read in runs of at most this size.
 const MOST_BLOB_BYTES: u64 = 8 << 20;
 /// A small blob counts this much, which bounds the number of requests in flight.
@@ -190,6 +193,17 @@ impl Mover {
         }
     }
 
+    fn window_bytes(&self, style: Style, drives: usize) -> usize {
+        let least = match self.store.is_remote() {
+            true => REMOTE_WINDOW_BYTES,
+            false => LOCAL_WINDOW_BYTES,
+        };
+        match style.pace_percent {
+            100 => (drives * WINDOW_BYTES_PER_DRIVE).clamp(least, MAX_WINDOW_BYTES),
+            _ => least,
+        }
+    }
+
     /// Runs a task; the outcomes are in the order of its jobs.
     pub(crate) async fn run(&self, task: &Task, role: Role) -> Result<Vec<Outcome>, MetadataError> {
         let blobs = self.blobs.under(self.metadata.term()?);
@@ -200,10 +214,7 @@ impl Mover {
             store: &self.store,
             states: drives.iter().map(|it| (it.id, it.state)).collect(),
             role,
-            window: Semaphore::new(match self.store.is_remote() {
-                true => REMOTE_WINDOW_BYTES,
-                false => LOCAL_WINDOW_BYTES,
-            }),
+            window: Semaphore::new(self.window_bytes(task.style, drives.len())),
         };
         let ids: Vec<BlobId> = task.jobs.iter().map(|job| job.blob).collect();
         let placed = self.metadata.placed_blobs(&ids).await?.into_iter();

@@ -6,6 +6,7 @@
 //! at any point the same debts are found, and what was written is settled, found intact, or a recorded stray.
 
 mod count;
+mod pace;
 mod pressure;
 mod replacements;
 mod status;
@@ -24,6 +25,7 @@ use holdfast_metadata::repair::OwedBlob;
 use holdfast_types::{Clock, Drive, DriveId, DriveState, FragmentIndex, FragmentStore};
 
 use self::count::Count;
+use self::pace::Clients;
 use self::pressure::SpacePressure;
 use self::strays::{StrayPass, StrayStep};
 use crate::crew::{Crew, PAGES_PER_STEP};
@@ -32,7 +34,7 @@ use crate::moves::{
     Chunks, Job, Kind, MOVING, Mover, Outcome, Selection, chunk_bytes, is_large_cluster,
 };
 use crate::sweep::{Cutoff, Haste};
-use crate::worker::{Advance, Progress, WorkError, Worker};
+use crate::worker::{Advance, DEFAULT_PACE_PERCENT, Progress, WorkError, Worker};
 
 pub use self::status::{Owed, RepairHandle, RepairStatus};
 
@@ -54,6 +56,7 @@ pub struct Repairer {
     pause: Duration,
     marks: Option<Marks>,
     pressure: Option<SpacePressure>,
+    clients: Clients,
 }
 
 /// A round that is under way.
@@ -131,6 +134,7 @@ impl Repairer {
             pause: PAUSE,
             marks: None,
             pressure: None,
+            clients: Clients::default(),
         };
         (repairer, handle)
     }
@@ -248,16 +252,22 @@ impl Repairer {
                 self.queue(placed, &drives);
             }
         }
-        // While one more lost drive would lose an object, the repair comes before clients.
-        let is_urgent = self.handle.status().by_spares.contains_key(&0);
+        if !self.crew.is_idle() {
+            self.clients.check(&self.crew.mover).await?;
+        }
         let pace = u32::from(self.crew.style.pace_percent);
-        self.crew.style.rest_factor = match is_urgent {
+        self.crew.style.rest_factor = match self.is_urgent() {
             true => 0,
             false => REST_FACTOR_AT_HALF_PACE * (100 - pace) / pace,
         };
         let outcomes = self.crew.step().await?;
         self.note(round, &outcomes, began);
         Ok(())
+    }
+
+    /// While one more lost drive would lose an object, the repair comes before clients.
+    fn is_urgent(&self) -> bool {
+        self.handle.status().by_spares.contains_key(&0)
     }
 
     fn queue(&mut self, placed: OwedBlob, drives: &[Drive]) {
@@ -383,6 +393,15 @@ impl Worker for Repairer {
 
     fn lease(&self) -> &'static str {
         MOVING
+    }
+
+    /// Only a round that makes progress runs without rests, so that one with blocked fragments does not spin.
+    fn usual_pace(&self) -> u8 {
+        let is_repairing = self.round.as_ref().is_some_and(|it| it.settled > 0);
+        match is_repairing && (self.clients.are_idle() || self.is_urgent()) {
+            true => 100,
+            false => DEFAULT_PACE_PERCENT,
+        }
     }
 
     fn set_pace(&mut self, percent: u8) {

@@ -156,7 +156,7 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<Tenure>, seat: &Sea
     } = *seat;
     let (mut failures, mut is_paused) = (0, false);
     let mut forecast = Forecast::default();
-    let (name, usual_pace) = (worker.name(), worker.usual_pace());
+    let name = worker.name();
     while !stop.is_cancelled() {
         if let Some(tenure) = &mut tenure {
             tenure.notice(&mut *worker, seat);
@@ -197,11 +197,11 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<Tenure>, seat: &Sea
                 }
             }
         }
-        worker.set_pace(orders.pace_percent(usual_pace));
+        worker.set_pace(orders.pace_percent(worker.usual_pace()));
         let began = Instant::now();
         let step = AssertUnwindSafe(worker.work()).catch_unwind().await;
         let step = step.unwrap_or_else(|panic| Err(WorkError::Panicked(said(&*panic))));
-        let doing = worker.doing();
+        let (doing, usual_pace) = (worker.doing(), worker.usual_pace());
         let advance = worker.advance();
         let eta = advance.and_then(|advance| forecast.after(advance));
         match step {
@@ -215,6 +215,7 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<Tenure>, seat: &Sea
                     status.doing = doing;
                     status.advance = advance;
                     status.eta = eta;
+                    status.pace_percent = usual_pace;
                     status.last_error = None;
                 });
                 match progress {

@@ -335,4 +335,4 @@ const PAUSE_WHEN_KEPT: Duration = Duration::from_secs(30);
 const CHECK_SPACE_EVERY: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -12,6 +12,9 @@ use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::Backoff;
 
+/// See [`Worker::usual_pace`].
+pub(crate) const DEFAULT_PACE_PERCENT: u8 = 50;
+
 /// Whether there is more to do at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
@@ -109,10 +112,10 @@ pub trait Worker: Send + 'static {
         None
     }
 
-    /// The share of the time that it works while it has work, in percent, unless an operator says
-    /// otherwise.
+    /// The share of the time that it works while it has work, in percent, unless an operator has set another. It may
+    /// change after each step.
     fn usual_pace(&self) -> u8 {
-        50
+        DEFAULT_PACE_PERCENT
     }
 
     /// Told before each step which share of the time it shall work, in percent. Only one that paces

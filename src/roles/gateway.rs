@@ -73,7 +73,7 @@ impl Gateway {
             Arc::new(reporter),
         );
         if let Some(reads) = &cluster.reads {
-            reads.watch(blobs.readers());
+            reads.watch(&blobs);
         }
         let operations = ops::Gateway::new(GatewayParts {
             metadata: metadata.clone(),

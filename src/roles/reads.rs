@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use holdfast_erasure::Readers;
+use holdfast_erasure::Blobs;
 use holdfast_metadata::cluster::ReadsReport;
 use holdfast_metadata::{Metadata, ReadMode};
 use uuid::Uuid;
@@ -12,21 +12,21 @@ use uuid::Uuid;
 #[derive(Clone)]
 pub(crate) struct ReadsReporter {
     /// Empty until the process has a data path: it announces itself before that.
-    readers: Arc<OnceLock<Readers>>,
+    blobs: Arc<OnceLock<Blobs>>,
     grace_ms: u64,
 }
 
 impl ReadsReporter {
     pub(crate) fn new(grace_seconds: u64) -> Self {
         Self {
-            readers: Arc::default(),
+            blobs: Arc::default(),
             grace_ms: grace_seconds.saturating_mul(1000),
         }
     }
 
-    /// Reports these reads from now on.
-    pub(crate) fn watch(&self, readers: &Readers) {
-        self.readers.get_or_init(|| readers.clone());
+    /// Reports the reads of this data path from now on.
+    pub(crate) fn watch(&self, blobs: &Blobs) {
+        self.blobs.get_or_init(|| blobs.clone());
     }
 
     pub(crate) async fn report(&self, metadata: &Metadata) -> ReadsReport {
@@ -34,13 +34,14 @@ impl ReadsReporter {
         let standby = metadata.local_view(ReadMode::Local, None).await;
         let lag_ms = standby.map_or(0, |view| view.staleness.map_or(u64::MAX, millis));
         let now_ms = metadata.now_ms();
-        let open = self.readers.get().map(|it| it.open(LISTED_AFTER));
+        let open = self.blobs.get().map(|it| it.readers().open(LISTED_AFTER));
         let open = open.unwrap_or_default();
         let age_ms = millis(open.oldest_unlisted).saturating_add(lag_ms.min(self.grace_ms));
         ReadsReport {
             versions: open.versions.into_iter().map(Uuid::from_u128).collect(),
             others_since_ms: now_ms.saturating_sub(age_ms),
             grace_ms: self.grace_ms,
+            is_idle: self.blobs.get().is_some_and(Blobs::is_idle),
         }
     }
 }

@@ -13,6 +13,7 @@ mod look;
 mod real;
 #[cfg(feature = "testing")]
 mod sim;
+mod spindle;
 
 use std::any::Any;
 use std::fmt;
@@ -27,7 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use look::LookDisk;
 pub use real::RealDisk;
 #[cfg(feature = "testing")]
-pub use sim::{Fault, Hang, Hanging, SimDisk, SimOp, Survival};
+pub use sim::{Fault, Hang, Hanging, SimDisk, SimOp, Survival, Transfers};
 
 /// Pages are the unit in which a disk writes: nothing smaller is ever assumed to be untouched.
 pub const PAGE: usize = 4096;
@@ -115,6 +116,11 @@ pub trait Volume: Send + Sync + 'static {
     /// `NotFound`; else what the operating system says.
     fn stamp(&self, path: &str) -> io::Result<Stamp>;
 
+    /// Whether its writes should be arranged to save seeks. Never blocks.
+    fn is_hard_disk(&self) -> bool {
+        false
+    }
+
     /// Takes the one lock on a file, until the returned guard is dropped or the process ends.
     ///
     /// # Errors
@@ -172,6 +178,12 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Asks for contiguous space for bytes that will be written. Only a hint.
     fn preallocate(&self, _range: Range<u64>) {}
+
+    /// Starts to read a range into the page cache, as one request to the device. Only a hint.
+    fn prefetch(&self, _range: Range<u64>) {}
+
+    /// Starts to write a range from the page cache to the device. Only a hint: it makes nothing durable.
+    fn write_back(&self, _range: Range<u64>) {}
 
     /// Makes the file's bytes and length durable.
     ///

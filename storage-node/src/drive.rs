@@ -17,6 +17,7 @@ mod large;
 mod log;
 mod open;
 mod outstanding;
+mod prefetch;
 mod recover;
 mod scan;
 mod short_reads;
@@ -95,6 +96,8 @@ pub(crate) struct Core {
     /// Removals in one folder go one after the other.
     removals: [Mutex<()>; 16],
     file_checks: file_check::FileChecks,
+    /// Large fragments that are being written.
+    large_writers: AtomicU64,
 }
 
 impl Core {
@@ -234,6 +237,16 @@ impl Core {
             .free_bytes
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken);
         Ok(())
+    }
+
+    /// Whether `len` bytes that are not needed would fit above the reserve, by the last estimate.
+    pub(crate) fn has_spare_room(&self, len: u64) -> bool {
+        self.free_bytes.load(Ordering::Relaxed) >= self.config.reserve_bytes.saturating_add(2 * len)
+    }
+
+    /// See [`crate::disk::Volume::is_hard_disk`].
+    pub(crate) fn is_hard_disk(&self) -> bool {
+        self.tree.volume.is_hard_disk()
     }
 
     /// `wanted`, unless direct I/O is switched off.

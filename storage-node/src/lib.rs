@@ -29,6 +29,7 @@ mod scrub;
 mod shelf;
 mod staged;
 mod store;
+mod zero_fill;
 
 pub use checksum::BlockChecksum;
 pub use counters::DriveStats;

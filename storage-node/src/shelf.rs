@@ -24,6 +24,7 @@ use crate::failure::{Context, Failure, Op};
 use crate::identity::{self, DriveIdentity, IdentityError};
 use crate::patience;
 use crate::staged::{PublishError, Staged};
+use crate::zero_fill::ZeroFill;
 pub use files::ShelfFiles;
 use limited::{LimitedRead, ask};
 
@@ -83,7 +84,7 @@ struct NewFile {
 
 enum State {
     Staged(Staged),
-    Published(Arc<dyn DiskFile>),
+    Published(Arc<dyn DiskFile>, ZeroFill),
     /// A write or a sync failed: nobody knows what is in it.
     Broken,
 }
@@ -305,16 +306,20 @@ impl OpenFile {
 impl ShelfFile for NewFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let (core, path, len) = (Arc::clone(&self.core), self.path.clone(), self.len);
+        let is_journal = self.folder == ShelfFolder::Metadata;
         self.step(&core, |state| match state {
             State::Staged(staged) => staged.write(bytes, len),
-            // Nobody reads it soon, and a direct write with its sync takes a third less CPU time.
-            State::Published(file) => file
-                .write_pieces(
-                    &[Bytes::copy_from_slice(bytes)],
-                    len,
-                    core.allowed(Cache::Bypass),
-                )
-                .during(Op::Write, &path),
+            State::Published(file, zeros) => {
+                // It is not read soon, and a direct write with its sync takes a third less CPU time.
+                let cache = core.allowed(Cache::Bypass);
+                let written = file.write_pieces(&[Bytes::copy_from_slice(bytes)], len, cache);
+                written.during(Op::Write, &path)?;
+                if is_journal {
+                    let appended = len..len + bytes.len() as u64;
+                    (zeros.extend(&core, &**file, appended, u64::MAX)).during(Op::Write, &path)?;
+                }
+                Ok(())
+            }
             State::Broken => Err(broken(&path)),
         })?;
         self.len += bytes.len() as u64;
@@ -325,7 +330,7 @@ impl ShelfFile for NewFile {
         let (core, path) = (Arc::clone(&self.core), self.path.clone());
         self.step(&core, |state| match state {
             State::Staged(staged) => staged.sync(),
-            State::Published(file) => core.tree().sync_file(&**file, &path),
+            State::Published(file, _) => core.tree().sync_file(&**file, &path),
             State::Broken => Err(broken(&path)),
         })
     }
@@ -339,7 +344,7 @@ impl ShelfFile for NewFile {
         };
         match staged.publish(self.folder.name(), name) {
             Ok(file) => {
-                self.state = State::Published(file);
+                self.state = State::Published(file, ZeroFill::default());
                 self.path = target;
                 Ok(())
             }
@@ -354,10 +359,10 @@ impl NewFile {
     fn step(
         &mut self,
         core: &Core,
-        step: impl FnOnce(&State) -> Result<(), Failure>,
+        step: impl FnOnce(&mut State) -> Result<(), Failure>,
     ) -> io::Result<()> {
         let _here = core.enter_io()?;
-        step(&self.state).map_err(|failure| {
+        step(&mut self.state).map_err(|failure| {
             self.state = State::Broken;
             core.fail_io(failure)
         })
@@ -371,7 +376,7 @@ impl Drop for NewFile {
         let state = std::mem::replace(&mut self.state, State::Broken);
         let may_hang = match state {
             State::Staged(_) => self.core.is_waited_for(),
-            State::Published(_) => true,
+            State::Published(..) => true,
             State::Broken => false,
         };
         if may_hang && let Ok(runtime) = tokio::runtime::Handle::try_current() {

@@ -182,6 +182,11 @@ impl Staged {
         self.file.preallocate(range);
     }
 
+    /// See [`DiskFile::write_back`].
+    pub(crate) fn write_back(&self, range: Range<u64>) {
+        self.file.write_back(range);
+    }
+
     /// Makes durable what was written so far.
     pub(crate) fn sync(&self) -> Result<(), Failure> {
         self.tree.sync_file(&*self.file, &self.path)

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use holdfast_types::{
     Clock, ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
-    FragmentStore, FragmentWriter, ReadBlocks, Region, Shelf, StoreError,
+    FragmentStore, FragmentWriter, Prefetched, ReadBlocks, Region, Shelf, StoreError,
 };
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
@@ -513,6 +513,16 @@ impl FragmentStore for LocalStore {
         self.drive(drive)?
             .read(header, first, count, Cache::Use)
             .await
+    }
+
+    async fn prefetch(
+        &self,
+        drive: DriveId,
+        header: &FragmentHeader,
+        first: u64,
+        count: u64,
+    ) -> Result<Prefetched, StoreError> {
+        self.drive(drive)?.prefetch(header, first, count).await
     }
 
     async fn read_once(

@@ -49,7 +49,7 @@ class Lab:
     store: stores.Store
     disks: list[Disk]
     scale: float
-    most_viewers: int
+    viewers: list[int]
     films: set[str] = field(default_factory=set)
 
     def start(self, line: str) -> subprocess.Popen[bytes]:
@@ -94,7 +94,7 @@ class Lab:
         return [s3.generate_presigned_url("get_object", {"Bucket": BUCKET, "Key": it}) for it in keys]
 
     def clips(self, count: int) -> list[tuple[str, int]]:
-        urls = self.urls(self.store_films(-(-self.most_viewers // CLIPS_A_FILM)))
+        urls = self.urls(self.store_films(-(-max(self.viewers) // CLIPS_A_FILM)))
         return [(urls[it % len(urls)], it // len(urls) * viewers.CLIP_BYTES) for it in range(count)]
 
     def operations(self, line: str, count: int, concurrency: int) -> str:
@@ -109,8 +109,8 @@ class Lab:
 
 
 def most_viewers(lab: Lab) -> str:
-    result = "under 100"
-    for count in range(100, lab.most_viewers + 1, 100):
+    result = f"under {lab.viewers[0]}"
+    for count in lab.viewers:
         clips = lab.clips(count)
         with lab.cold() as measured:
             stalled = viewers.stalled(clips, lab.scale)
@@ -212,7 +212,7 @@ def main() -> None:
     parser.add_argument("--stores", default="serve,cluster", help="which shapes of Holdfast (default: serve,cluster)")
     parser.add_argument("--only", metavar="TEXT", action="append", help="only rows with this text; may be repeated")
     parser.add_argument("--scale", type=float, default=4, help="how much slower everything runs (default: 4)")
-    parser.add_argument("--viewers", type=int, default=500, help="the most viewers to try (default: 500)")
+    parser.add_argument("--viewers", type=int, nargs="+", default=[100, 200, 300, 400, 500], help="the numbers of viewers to try, rising")
     options = parser.parse_args()
     binary = os.path.abspath(options.binary)
     starts = {name: ({"serve": stores.serve, "cluster": stores.cluster}[name], binary) for name in options.stores.split(",") if name}

@@ -41,8 +41,10 @@ const ROT_PER_YEAR: f64 = 0.001;
 const SCRUB_DAYS: f64 = 14.0;
 /// Until a drive that went away is taken for lost: the default of `drive_gone_seconds`.
 const DETECT_HOURS: f64 = 600.0 / 3600.0;
-/// What one drive reads or writes beside its other work.
-const HELPER_BYTES_PER_SECOND: f64 = 50e6;
+/// What a hard disk rebuilds at the default pace beside clients: half of what `tests/perf/hard_disks.py` measures.
+const HELPER_BYTES_PER_SECOND: f64 = 30e6;
+/// One worker with 10 Gbit/s, at that pace.
+const NETWORK_BYTES_PER_SECOND: f64 = 625e6;
 const ZONE_LOSS_YEARS: f64 = 1000.0;
 const ZONE_REBUILD_DAYS: f64 = 14.0;
 const DAYS_PER_YEAR: f64 = 365.25;
@@ -175,6 +177,7 @@ impl Assumed {
                 drive_bytes,
                 helpers: online.count().saturating_sub(1).max(1) as f64,
                 helper_bytes_per_second: HELPER_BYTES_PER_SECOND,
+                network_bytes_per_second: NETWORK_BYTES_PER_SECOND,
             }),
         };
         let mut zones: Vec<&str> = drives.iter().map(|drive| drive.zone.as_str()).collect();
@@ -196,7 +199,7 @@ impl Assumed {
     fn repair_hours(&self, layout: Layout) -> f64 {
         match &self.repair {
             Repair::Given { hours } | Repair::Measured { hours, .. } => *hours,
-            Repair::Estimated(inputs) => inputs.hours(layout.k()),
+            Repair::Estimated(inputs) => inputs.hours(layout.k(), layout.m()),
         }
     }
 
@@ -225,8 +228,8 @@ impl Assumed {
                 bytes_per_second / 1e6
             ),
             Repair::Estimated(inputs) => format!(
-                "a full drive of {:.1} GB, read and written by {} others at {} MB/s each, and ten \
-                 minutes to notice",
+                "a full drive of {:.1} GB, rebuilt from {} others at {} MB/s for each drive, as hard \
+                 disks are beside clients, and ten minutes to notice",
                 inputs.drive_bytes / 1e9,
                 inputs.helpers,
                 inputs.helper_bytes_per_second / 1e6

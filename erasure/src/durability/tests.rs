@@ -108,15 +108,22 @@ fn two_regions_square_the_risk() {
 }
 
 #[test]
-fn repair_gets_faster_with_helpers() {
-    for (helpers, expected) in [(8.0, 97.0), (23.0, 34.0), (59.0, 13.0), (119.0, 6.5)] {
+fn repair_gets_faster_with_helpers_between_the_limits_of_one_drive_and_of_the_network() {
+    for (helpers, expected) in [
+        (8.0, 111.0),
+        (9.0, 86.0),
+        (23.0, 34.0),
+        (59.0, 13.0),
+        (119.0, 11.1),
+    ] {
         let repair = RepairInputs {
             detect_hours: 0.0,
             drive_bytes: 20e12,
             helpers,
             helper_bytes_per_second: 50e6,
+            network_bytes_per_second: 3e9,
         };
-        let hours = repair.hours(6);
+        let hours = repair.hours(6, 3);
         assert!((hours / expected - 1.0).abs() < 0.02, "{helpers}: {hours}");
     }
 }

@@ -21,6 +21,8 @@ pub(crate) struct Client {
     /// The gets that follow the current one.
     announced: Mutex<VecDeque<Open>>,
     pub(super) read_ahead_bytes: AtomicU64,
+    /// The bytes for each fragment that its windows have covered.
+    pub(super) prefetched_bytes: Arc<AtomicU64>,
 }
 
 impl Blobs {

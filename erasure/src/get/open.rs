@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::client::Client;
 use super::download::{Download, Spare};
+use super::prefetch::Windows;
 use super::read_ahead::{
     Ahead, INITIAL_OWN_FAR_BYTES, ReadAhead, far_blocks, memory_of_range, stripes_with,
 };
@@ -34,6 +35,7 @@ pub(super) struct Open {
     begun: Begun,
     /// Consecutive, from the start of `rest`.
     runs: VecDeque<RunTask>,
+    windows: Option<Windows>,
     memory: Memory,
 }
 
@@ -64,7 +66,7 @@ impl Open {
             }
             _ => reserve(blobs, &reading, &range, begun).await?,
         };
-        Ok(Self::new(reading, range, begun, memory))
+        Ok(Self::new(reading, client, range, begun, memory))
     }
 
     /// A get that follows others of a download. It holds no memory yet.
@@ -77,14 +79,22 @@ impl Open {
         let reading = checked_reading(blobs, location, &range)?;
         Ok(Self::new(
             reading,
+            Some(client),
             range,
             Begun::Yes,
             download(blobs, client),
         ))
     }
 
-    fn new(reading: Arc<Reading>, range: Range<u64>, begun: Begun, memory: Memory) -> Self {
+    fn new(
+        reading: Arc<Reading>,
+        client: Option<&Client>,
+        range: Range<u64>,
+        begun: Begun,
+        memory: Memory,
+    ) -> Self {
         Self {
+            windows: Windows::of(&reading, &range, client.map(|it| &it.prefetched_bytes)),
             far_blocks: far_blocks(&reading),
             reading,
             start: range.start,
@@ -184,7 +194,9 @@ impl Open {
             true => self.begun,
             false => Begun::Yes,
         };
-        let run = RunTask::start(Arc::clone(&self.reading), range, begun, memory);
+        let windows = self.windows.as_mut();
+        let loads = windows.map_or_else(Vec::new, |it| it.before_run(&range, self.rest.start));
+        let run = RunTask::start(Arc::clone(&self.reading), range, begun, memory, loads);
         self.runs.push_back(run);
     }
 

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::download::{Spare, Watch};
+use super::prefetch::Loaded;
 use super::read_ahead::{memory_of_range, stripes_with};
 use super::speed::Pace;
 use super::spooled::SpooledRun;
@@ -44,11 +45,13 @@ pub(super) struct RunTask {
 }
 
 impl RunTask {
+    /// Starts to read `range` once the drives have loaded `windows`.
     pub(super) fn start(
         reading: Arc<Reading>,
         range: Range<u64>,
         begun: Begun,
         memory: RunMemory,
+        windows: Vec<Loaded>,
     ) -> Self {
         let (layout, len) = (reading.location.placement.layout, reading.location.len);
         let parts: Vec<_> = layout.blocks(range.clone(), len).collect();
@@ -71,6 +74,9 @@ impl RunTask {
         let run = is_queued_now.then(|| start_run(&reading, &range, &parts, begun));
         let work = tokio::spawn(async move {
             let read = async {
+                for loaded in windows {
+                    let _aborted = loaded.await;
+                }
                 let _shares = await_memory(&reading, &range, begun, waiter).await?;
                 if let Some(spooled) = spooled {
                     let send = |part: &Block, block| {

@@ -362,3 +362,19 @@ async fn a_reader_that_leaves_leaves_nothing() {
     }
     assert!(lab.store.drives().len() == 6);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_process_is_idle_beside_probes_but_not_beside_one_video_stream() {
+    let lab = Lab::new(6);
+    let film = lab.put("4+2", &bytes(5 << 20, 1)).await;
+    let after_five_seconds = async || {
+        tokio::time::advance(std::time::Duration::from_secs(5)).await;
+        lab.blobs.is_idle()
+    };
+    assert!(!after_five_seconds().await, "the upload");
+    let probe = lab.put("4+2", &bytes(4096, 2)).await;
+    lab.get(&probe).await.unwrap();
+    assert!(after_five_seconds().await);
+    lab.get(&film).await.unwrap();
+    assert!(!after_five_seconds().await);
+}

@@ -11,7 +11,7 @@
 //!
 //! Records follow, each on a page boundary. What does not verify is skipped page by page: at the
 //! end of a segment that is a record that was torn, elsewhere it is damage, and the same record is
-//! on other drives.
+//! on other drives. On a hard disk, zeros may follow the last record.
 
 use std::io;
 use std::sync::Arc;
@@ -164,9 +164,14 @@ impl Segment {
     pub(super) fn scan(&self) -> io::Result<(Vec<Place>, u64)> {
         let (mut places, mut damaged, mut doubtful) = (Vec::new(), 0, 0);
         let len = self.file.len_bytes()?;
-        let mut offset = self.first;
+        let (mut offset, mut written_to) = (self.first, 0);
         while offset < len {
             match self.record_at(offset)? {
+                // The writer may have overwritten those zeros since they were read. Now it is past them.
+                Some(_) if doubtful > 0 && offset > written_to => {
+                    written_to = offset;
+                    offset -= std::mem::take(&mut doubtful) * PAGE as u64;
+                }
                 Some((head, _)) => {
                     damaged += std::mem::take(&mut doubtful);
                     places.push(Place { head, offset });

@@ -382,6 +382,19 @@ impl Process {
 
     /// Puts an object whose row says which key it is of.
     pub(crate) async fn put(&self, ledger: &mut Ledger, key: &str) {
+        self.put_with(ledger, key, Attributes::default()).await;
+    }
+
+    /// Like `put`, with a row of 300 kB.
+    pub(crate) async fn put_long(&self, ledger: &mut Ledger, key: &str) {
+        let attributes = Attributes {
+            user: [("filler".to_owned(), "x".repeat(300_000))].into(),
+            ..Attributes::default()
+        };
+        self.put_with(ledger, key, attributes).await;
+    }
+
+    async fn put_with(&self, ledger: &mut Ledger, key: &str, attributes: Attributes) {
         let blob = NewBlob {
             id: BlobId::generate(),
             len: key.len() as u64,
@@ -403,7 +416,7 @@ impl Process {
             blob: Some(blob),
             taken_len: None,
             etag: format!("etag of {key}"),
-            attributes: Attributes::default(),
+            attributes,
             condition: WriteCondition::default(),
             lock: LockState::default(),
             origin: Origin::default(),

@@ -186,6 +186,33 @@ fn groups_that_are_appended_survive_a_cut_at_every_operation() {
 }
 
 #[test]
+fn groups_that_overwrite_zeros_on_hard_disks_survive_a_cut_at_every_operation() {
+    runtime().block_on(async {
+        let base = Base::new().await;
+        for disk in &base.lab.disks {
+            disk.start_cold_hard_disk();
+        }
+        let story = Story {
+            name: "hard disks",
+            failed: &[],
+            from_the_start: false,
+            act: |lab, process, told| {
+                async move {
+                    process.put_long(told, "long enough for zeros").await;
+                    let grown = || lab.disks[HOLDERS[0]].transfers().growing_syncs;
+                    let before = grown();
+                    process.put(told, "over zeros").await;
+                    process.delete(told, "before 1").await;
+                    assert!(lab.is_cut() || grown() == before);
+                }
+                .boxed()
+            },
+        };
+        cut_everywhere(base, story).await;
+    });
+}
+
+#[test]
 fn a_start_with_its_new_term_survives_a_cut_at_every_operation() {
     runtime().block_on(async {
         let story = Story {

@@ -124,6 +124,15 @@ pub struct ReadBlocks {
     pub blocks: Vec<Option<Bytes>>,
 }
 
+/// How long a [`FragmentStore::prefetch`] took on the drive's machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Prefetched {
+    /// The blocks were cached, or came as quickly as from flash.
+    AtOnce,
+    /// It waited for the disk.
+    AfterWaiting,
+}
+
 /// Whether a delete found something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deleted {
@@ -178,6 +187,21 @@ pub trait FragmentStore: Send + Sync + 'static {
         first: u64,
         count: u64,
     ) -> Result<ReadBlocks, StoreError>;
+
+    /// Loads `count` blocks from `first` on into the page cache of the drive's machine, with as few seeks as
+    /// possible, and returns when they are there. Nothing is verified or sent.
+    ///
+    /// # Errors
+    /// As [`FragmentStore::read`], but an error of the disk is left for the read to find.
+    async fn prefetch(
+        &self,
+        _drive: DriveId,
+        _header: &FragmentHeader,
+        _first: u64,
+        _count: u64,
+    ) -> Result<Prefetched, StoreError> {
+        Ok(Prefetched::AtOnce)
+    }
 
     /// [`FragmentStore::read`] for background work: the blocks need not be cached.
     ///

@@ -23,7 +23,8 @@ pub use buffer::Buffer;
 pub use clock::{Clock, JumpingClock, ManualClock, SystemClock};
 pub use commit_delay::CommitDelay;
 pub use fragment_store::{
-    Deleted, FragmentHeader, FragmentStore, FragmentWriter, ReadBlocks, RoundTrip, StoreError,
+    Deleted, FragmentHeader, FragmentStore, FragmentWriter, Prefetched, ReadBlocks, RoundTrip,
+    StoreError,
 };
 pub use id::{
     BlobId, ClusterId, DriveId, FragmentId, FragmentIndex, Generation, InvalidId, Region,

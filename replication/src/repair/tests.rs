@@ -108,6 +108,51 @@ async fn what_can_be_repaired_does_not_wait_for_what_cannot() {
     assert_eq!(debts(&world).await, 3 * beyond_help.len() as u64);
 }
 
+/// The paces that a repair of many blobs chooses between its steps.
+async fn paces(world: &World, lost: &[u8]) -> BTreeSet<u8> {
+    for number in 0..12 {
+        let blob = world.put(&format!("film {number}")).await;
+        for index in lost {
+            let drive = report(world, blob, *index, DebtKind::Missing).await;
+            world.store.lose(drive, &fragment(world, blob, *index));
+        }
+    }
+    // The puts above are the load of the first sample.
+    tokio::time::pause();
+    for _ in 0..2 {
+        tokio::time::advance(Duration::from_secs(5)).await;
+        let _sampled = world.blobs.is_idle();
+    }
+    tokio::time::resume();
+    let (mut repair, mut paces) = (repairer(world).0, BTreeSet::new());
+    while repair.work().await.unwrap() == Progress::Busy {
+        paces.insert(repair.usual_pace());
+    }
+    assert_eq!((debts(world).await, repair.usual_pace()), (0, 50));
+    paces
+}
+
+#[tokio::test]
+async fn the_default_pace_is_full_while_all_gateways_are_idle_or_no_redundancy_is_left() {
+    for (is_idle, lost, is_full) in [
+        (Some(true), &[1][..], true),
+        (Some(false), &[1], false),
+        (None, &[1], false),
+        (Some(false), &[1, 2], true),
+    ] {
+        let world = World::new().await;
+        let reads = is_idle.map(|is_idle| holdfast_metadata::cluster::ReadsReport {
+            versions: Vec::new(),
+            others_since_ms: 0,
+            grace_ms: 0,
+            is_idle,
+        });
+        crate::sweep::tests::announce(&world, reads).await;
+        let paces = paces(&world, lost).await;
+        assert_eq!(paces.contains(&100), is_full, "{is_idle:?} {lost:?}");
+    }
+}
+
 /// Otherwise a throttled repair, or one behind a long queue of the index, starts over before it gets any further.
 #[test]
 fn rests_and_pages_without_debts_postpone_the_next_start_of_a_round() {

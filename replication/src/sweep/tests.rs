@@ -125,7 +125,7 @@ fn hasty_sweeper(world: &World) -> Sweeper {
 }
 
 /// Announces the only gateway.
-async fn announce(world: &World, reads: Option<ReadsReport>) {
+pub(crate) async fn announce(world: &World, reads: Option<ReadsReport>) {
     let gateway = ClusterProcess {
         id: Uuid::from_u128(1),
         role: ProcessRole::Gateway,
@@ -152,6 +152,7 @@ async fn announce(world: &World, reads: Option<ReadsReport>) {
 
 fn reading(world: &World, versions: &[Uuid]) -> ReadsReport {
     ReadsReport {
+        is_idle: false,
         versions: versions.to_vec(),
         others_since_ms: world.metadata.now_ms(),
         grace_ms: HOUR_MS,

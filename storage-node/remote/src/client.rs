@@ -30,7 +30,8 @@ use holdfast_net::peers::PeerIdentity;
 use holdfast_types::spool::Spool;
 use holdfast_types::{
     ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
-    FragmentStore, FragmentWriter, ReadBlocks, Region, RoundTrip, StoreError, ZoneTraffic,
+    FragmentStore, FragmentWriter, Prefetched, ReadBlocks, Region, RoundTrip, StoreError,
+    ZoneTraffic,
 };
 use http::{HeaderMap, Method};
 use parking_lot::RwLock;
@@ -45,7 +46,7 @@ use self::spool::RemoteSpool;
 use self::zones::{Zone, Zones};
 use crate::message::{
     Assessment, BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, PROTOCOL,
-    SLOW_WRITE, TakeFolders, describe, described, fragment_path, fragments_path, io_error,
+    SLOW_WRITE, TakeFolders, WAITED, describe, described, fragment_path, fragments_path, io_error,
 };
 use crate::server::{BadFragment, NodeApi};
 use crate::wanted::WantedFragment;
@@ -447,6 +448,30 @@ impl FragmentStore for RemoteStore {
             zone.count_read(block.len());
         }
         Ok(ReadBlocks { blocks })
+    }
+
+    /// A node before 0.23 ignores `prefetch`, and reads no blocks.
+    async fn prefetch(
+        &self,
+        drive: DriveId,
+        header: &FragmentHeader,
+        first: u64,
+        count: u64,
+    ) -> Result<Prefetched, StoreError> {
+        let link = self.link(drive)?;
+        let own = self.own_store(&link, Method::GET, drive, &header.id);
+        if let Some(store) = own.await? {
+            return store.prefetch(drive, header, first, count).await;
+        }
+        let path = fragment_path(drive, &header.id);
+        let path = format!("{path}?first={first}&count=0&prefetch={count}");
+        let describe = |headers: &mut HeaderMap| describe(header, headers);
+        let asked = link.ask(Method::GET, &path, describe, Sent::nothing());
+        let answer = answered(asked.await, drive, &header.id)?;
+        Ok(match answer.headers().contains_key(WAITED) {
+            true => Prefetched::AfterWaiting,
+            false => Prefetched::AtOnce,
+        })
     }
 
     /// A node before 0.12 ignores `verify`. It sends the same header, and the blocks too.

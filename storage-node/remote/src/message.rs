@@ -28,6 +28,8 @@ pub(crate) const BLOB_LEN: &str = "holdfast-blob-length";
 pub(crate) const BAD_BLOCKS: &str = "holdfast-bad-blocks";
 /// In a read: the sender can verify stored checksums. In its response: the body has those, and then the unverified blocks.
 pub(crate) const STORED: &str = "holdfast-stored";
+/// In the response to a prefetch: the node waited for its disk.
+pub(crate) const WAITED: &str = "holdfast-waited";
 /// The generation of the lease under which something is written or deleted.
 pub(crate) const GENERATION: &str = "holdfast-generation";
 /// Marks a write that may pause for [`SLOW_WRITE_PAUSE`]: a copy that is throttled, or waits for another region.

@@ -6,25 +6,30 @@
 use std::any::Any;
 use std::fs::File;
 use std::io::{self, IoSliceMut};
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use holdfast_types::Buffer;
 use rustix::fs::{
     Advice, AtFlags, Dir, FallocateFlags, FlockOperation, Mode, OFlags, RenameFlags, fadvise,
-    fallocate, flock, fstatvfs, linkat, mkdirat, openat, renameat_with, unlinkat,
+    fallocate, flock, fstat, fstatvfs, linkat, mkdirat, openat, renameat_with, unlinkat,
 };
 use rustix::io::{Errno, preadv, retry_on_intr};
 use rustix::pipe::{SpliceFlags, splice};
 
+use super::spindle::Spindle;
 use super::{Cache, Disk, DiskFile, NamePages, Stamp, Volume, VolumeSpace, direct};
 
 /// A few blocks of a folder, each of which may cost a seek.
 const NAMES_PER_PAGE: usize = 256;
+/// Linux cuts longer advice to the device's read-ahead or largest request. The block layer merges the pieces again.
+const ADVICE_BYTES: u64 = 128 << 10;
 
 /// A folder of this machine.
 #[derive(Debug, Clone)]
@@ -46,6 +51,7 @@ impl Disk for RealDisk {
         let root = rustix::fs::open(&self.path, flags, Mode::empty())?;
         Ok(Arc::new(RealVolume {
             path: self.path.clone(),
+            spindle: Arc::new(Spindle::of_device(fstat(&root)?.st_dev)),
             root,
         }))
     }
@@ -58,6 +64,7 @@ impl Disk for RealDisk {
 struct RealVolume {
     path: PathBuf,
     root: OwnedFd,
+    spindle: Arc<Spindle>,
 }
 
 impl RealVolume {
@@ -79,12 +86,18 @@ impl RealVolume {
 impl Volume for RealVolume {
     fn create_new(&self, path: &str) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.open_with(path, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
-        Ok(Arc::new(RealFile(file.into())))
+        Ok(Arc::new(RealFile {
+            file: file.into(),
+            spindle: Some(Arc::clone(&self.spindle)),
+        }))
     }
 
     fn open(&self, path: &str) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.open_with(path, OFlags::RDONLY | OFlags::NOFOLLOW)?;
-        Ok(Arc::new(RealFile(file.into())))
+        Ok(Arc::new(RealFile {
+            file: file.into(),
+            spindle: None,
+        }))
     }
 
     fn rename_no_replace(&self, from: &str, to: &str) -> io::Result<()> {
@@ -161,6 +174,10 @@ impl Volume for RealVolume {
         })
     }
 
+    fn is_hard_disk(&self) -> bool {
+        self.spindle.is_hard_disk()
+    }
+
     fn lock(&self, path: &str) -> io::Result<Box<dyn Any + Send + Sync>> {
         let open = |access| self.open_with(path, access);
         Ok(Box::new(RealLock::take(open, |file, how| {
@@ -206,17 +223,21 @@ impl Drop for RealLock {
     }
 }
 
-struct RealFile(File);
+struct RealFile {
+    file: File,
+    /// Gets the durations of its syncs; `None` if it is open only for reading.
+    spindle: Option<Arc<Spindle>>,
+}
 
 impl DiskFile for RealFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        self.file.write_all_at(bytes, offset)
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < buffer.len() {
-            match self.0.read_at(&mut buffer[done..], offset + done as u64) {
+            match self.file.read_at(&mut buffer[done..], offset + done as u64) {
                 Ok(0) => break,
                 Ok(count) => done += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -229,7 +250,7 @@ impl DiskFile for RealFile {
     fn write_pieces(&self, pieces: &[Bytes], offset: u64, cache: Cache) -> io::Result<()> {
         let written = match cache {
             Cache::Use => 0,
-            Cache::Bypass => direct::write(&self.0, pieces, offset)?,
+            Cache::Bypass => direct::write(&self.file, pieces, offset)?,
         };
         let mut start = 0;
         for piece in pieces {
@@ -244,9 +265,9 @@ impl DiskFile for RealFile {
         let mut done = match cache {
             Cache::Use => {
                 let mut slices: Vec<_> = pieces.iter_mut().map(|it| IoSliceMut::new(it)).collect();
-                retry_on_intr(|| preadv(&self.0, &mut slices, offset))?
+                retry_on_intr(|| preadv(&self.file, &mut slices, offset))?
             }
-            Cache::Bypass => direct::read(&self.0, pieces, offset)?,
+            Cache::Bypass => direct::read(&self.file, pieces, offset)?,
         };
         let mut start = 0;
         for piece in pieces {
@@ -263,7 +284,7 @@ impl DiskFile for RealFile {
         while len > 0 {
             // The flag applies to the pipe only: the call waits for the disk.
             match splice(
-                &self.0,
+                &self.file,
                 Some(&mut offset),
                 pipe,
                 None,
@@ -280,28 +301,46 @@ impl DiskFile for RealFile {
     fn preallocate(&self, range: Range<u64>) {
         // If there is no room, the write says so.
         let _ = fallocate(
-            &self.0,
+            &self.file,
             FallocateFlags::empty(),
             range.start,
             range.end - range.start,
         );
     }
 
+    fn prefetch(&self, range: Range<u64>) {
+        for start in range.clone().step_by(ADVICE_BYTES as usize) {
+            let len = NonZeroU64::new(ADVICE_BYTES.min(range.end - start));
+            let _only_a_hint = fadvise(&self.file, start, len, Advice::WillNeed);
+        }
+    }
+
+    /// This advice starts the write-back of dirty pages, and does not wait for it. The next sync reports its errors.
+    fn write_back(&self, range: Range<u64>) {
+        let len = NonZeroU64::new(range.end - range.start);
+        let _only_a_hint = fadvise(&self.file, range.start, len, Advice::DontNeed);
+    }
+
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        let began = Instant::now();
+        self.file.sync_data()?;
+        if let Some(spindle) = &self.spindle {
+            spindle.record_sync(began.elapsed());
+        }
+        Ok(())
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file.set_len(len)
     }
 
     fn len_bytes(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn forget_cache(&self) {
         // A hint: where the file system has no such thing, nothing is lost.
-        let _ = fadvise(&self.0, 0, None, Advice::DontNeed);
+        let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
     }
 }
 

@@ -11,20 +11,29 @@
 //! [`SimDisk`] is the place, a [`SimMedium`] is what lies in it. Operations that change something
 //! are counted, so that a test can cut the power after each of them.
 
+mod arm;
 mod gate;
 mod medium;
 
 use std::any::Any;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use bytes::Bytes;
 use rustix::io::Errno;
 
-use super::{Disk, DiskFile, Stamp, Volume, VolumeSpace};
+use super::{Cache, Disk, DiskFile, Stamp, Volume, VolumeSpace};
+use arm::Arm;
 use gate::Gate;
 use medium::{Fuse, Medium};
 
+pub use arm::Transfers;
 pub use gate::{Hang, Hanging};
+
+/// A seek of a hard disk, and the transfer after it.
+const PREFETCH_TIME: Duration = Duration::from_millis(15);
 
 /// A kind of operation that can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -253,6 +262,18 @@ impl SimDisk {
         self.medium().gate.waiting()
     }
 
+    /// Makes it a hard disk with an empty cache, and starts to count its [`SimDisk::transfers`] from zero.
+    pub fn start_cold_hard_disk(&self) {
+        self.with(|medium| medium.arm = Some(Arm::default()));
+    }
+
+    /// What a hard disk has done since [`SimDisk::start_cold_hard_disk`].
+    #[must_use]
+    pub fn transfers(&self) -> Transfers {
+        let transfers = self.with(|medium| medium.arm.as_ref().map(|arm| arm.transfers));
+        transfers.unwrap_or_default()
+    }
+
     /// Makes the disk larger or smaller.
     pub fn set_capacity(&self, capacity_bytes: u64) {
         self.with(|medium| medium.capacity_bytes = capacity_bytes);
@@ -373,7 +394,7 @@ impl Volume for SimVolume {
         self.change(|medium| medium.change(SimOp::Unlink, |medium| medium.unlink(path)))
     }
 
-    fn punch_hole(&self, path: &str, range: std::ops::Range<u64>) {
+    fn punch_hole(&self, path: &str, range: Range<u64>) {
         let zeros = vec![0; (range.end - range.start) as usize];
         let _only_a_hint = self.change(|medium| {
             let inode = medium.find_file(path)?;
@@ -431,6 +452,10 @@ impl Volume for SimVolume {
         })
     }
 
+    fn is_hard_disk(&self) -> bool {
+        hold(&self.medium.medium).arm.is_some()
+    }
+
     fn lock(&self, path: &str) -> io::Result<Box<dyn Any + Send + Sync>> {
         self.look(|medium| {
             let inode = medium.find_file(path)?;
@@ -478,22 +503,55 @@ impl SimFile {
         self.medium.gate.change();
         self.medium.work(self.boot, work)
     }
-}
 
-impl DiskFile for SimFile {
-    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+    fn with_arm<T>(&self, work: impl FnOnce(&mut Arm) -> T) -> Option<T> {
+        hold(&self.medium.medium).arm.as_mut().map(work)
+    }
+
+    fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.change(|medium| {
             medium.change(SimOp::Write, |medium| {
                 medium.write(self.inode, bytes, offset)
             })
         })
     }
+}
+
+impl DiskFile for SimFile {
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.with_arm(|arm| arm.write_cached(self.inode));
+        self.write(bytes, offset)
+    }
+
+    fn write_pieces(&self, pieces: &[Bytes], mut offset: u64, cache: Cache) -> io::Result<()> {
+        self.with_arm(|arm| match cache {
+            Cache::Use => arm.write_cached(self.inode),
+            Cache::Bypass => arm.transfers.writes += 1,
+        });
+        for piece in pieces {
+            self.write(piece, offset)?;
+            offset += piece.len() as u64;
+        }
+        Ok(())
+    }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.look(|medium| {
+        let len = self.look(|medium| {
             medium.fail(SimOp::Read)?;
             medium.read(self.inode, buffer, offset)
-        })
+        })?;
+        self.with_arm(|arm| arm.read(self.inode, offset..offset + len as u64));
+        Ok(len)
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        if self.with_arm(|arm| arm.read(self.inode, range)) == Some(true) {
+            std::thread::sleep(PREFETCH_TIME);
+        }
+    }
+
+    fn write_back(&self, _range: Range<u64>) {
+        self.with_arm(|arm| arm.write_back(self.inode));
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -9,8 +9,8 @@ use crate::checksum::BlockChecksum;
 use crate::disk::{Cache, DiskFile};
 use crate::failure::{Context, Failure, Op};
 
-/// Blocks that follow each other are read together, up to this many bytes.
-const READ_AT_ONCE_BYTES: u64 = 2 << 20;
+/// Consecutive blocks are read in one call, up to this many bytes. On a busy hard disk each call costs a seek.
+const READ_AT_ONCE_BYTES: u64 = 4 << 20;
 
 /// Refuses blocks that the fragment does not have, and more than may be in memory at once.
 pub(crate) fn check_range(

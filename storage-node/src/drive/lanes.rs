@@ -11,8 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::health::Health;
 use super::short_reads::ShortReads;
 
-/// Reads, and as many writes, that one drive works on at once. The threads that wait for disks are
-/// shared by all drives (512 of them): one that hangs must not take them all.
+/// Operations that each lane of a drive runs at once. All drives share 512 blocking threads, and a drive that hangs
+/// must not take them all.
 const OPERATIONS_AT_ONCE: usize = 16;
 /// What may wait in memory for a drive that may be about to hang. What is beyond it goes elsewhere, or
 /// is owed.
@@ -25,6 +25,8 @@ const HESITATION: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(crate) struct Lanes {
     pub(super) reads: Arc<Semaphore>,
+    /// Separate, so that reads of cached blocks do not wait behind these seeks.
+    pub(super) prefetches: Arc<Semaphore>,
     pub(super) writes: Arc<Semaphore>,
     held_bytes: Arc<AtomicU64>,
 }
@@ -40,6 +42,7 @@ impl Default for Lanes {
         let lane = || Arc::new(Semaphore::new(OPERATIONS_AT_ONCE));
         Self {
             reads: lane(),
+            prefetches: lane(),
             writes: lane(),
             held_bytes: Arc::default(),
         }

@@ -136,9 +136,15 @@ fn open_blocks(
     header: &FragmentHeader,
     first: u64,
     count: u64,
+    cache: Cache,
 ) -> Result<OpenBlocks, StoreError> {
     let path = path(&header.id);
     let file = open(core, &header.id, &path)?;
+    let expected = Geometry::of(header);
+    // The first blocks follow a short table, so one seek serves them and the head.
+    if first == 0 && cache == Cache::Use && expected.block_at(0) == 2 * HEAD_LEN as u64 {
+        file.prefetch(0..expected.end_of_blocks(count));
+    }
     let (found, geometry, head) = read_head(core, &header.id, &*file, &path)?;
     if !checksum::is_same(&found, header) {
         return Err(core.another(&header.id, "file", &found));
@@ -179,7 +185,7 @@ pub(super) fn read(
     count: u64,
     cache: Cache,
 ) -> Result<Vec<Option<Bytes>>, StoreError> {
-    let open = open_blocks(core, header, first, count)?;
+    let open = open_blocks(core, header, first, count, cache)?;
     let source = Source {
         file: &*open.file,
         path: &open.path,
@@ -204,7 +210,7 @@ pub(super) fn splice(
     if find(core, &header.id)? != Some(Slot::File) {
         return Ok(None);
     }
-    let open = open_blocks(core, header, first, count)?;
+    let open = open_blocks(core, header, first, count, Cache::Use)?;
     let (start, mut done) = (open.geometry.block_at(first), 0);
     for (pipe, len) in pipes {
         if open.file.splice(pipe, start + done, *len).is_err() {

@@ -32,6 +32,7 @@ use crate::failure::{Context, Failure, Op};
 use crate::format::segment::{self, FileNote, Place, Position, SegmentHead, Tombstone, Version};
 use crate::format::summary;
 use crate::staged::Staged;
+use crate::zero_fill::ZeroFill;
 
 /// How many writers can wait before the next one waits for a place in the queue.
 const QUEUE: usize = 256;
@@ -139,6 +140,7 @@ pub(super) struct Active {
     pub(super) tail: u64,
     /// The heads of its records; `None` if it gets no summary.
     heads: Option<Vec<u8>>,
+    zeros: ZeroFill,
 }
 
 /// The thread's own state.
@@ -398,7 +400,13 @@ impl Appender {
             .as_mut()
             .expect("a batch is made only for an active segment");
         let cache = self.core.allowed(Cache::Bypass);
-        if let Err(error) = self.buffer.write(&*active.file, active.tail, cache) {
+        let written = (self.buffer.write(&*active.file, active.tail, cache)).and_then(|()| {
+            let appended = active.tail..active.tail + self.buffer.len() as u64;
+            // A full segment has no zeros left, so its summary ends the file.
+            let limit = self.core.config.segment_bytes;
+            (active.zeros).extend(&self.core, &*active.file, appended, limit)
+        });
+        if let Err(error) = written {
             let failure = Failure {
                 op: Op::Write,
                 path: active.path.clone(),
@@ -433,7 +441,10 @@ impl Appender {
     /// After a write that failed half-way (no room): nothing of it may be found by a later scan,
     /// or a fragment that was refused, and then removed for good measure, could come back.
     fn take_back(&mut self) {
-        let Some(active) = &self.active else { return };
+        let Some(active) = &mut self.active else {
+            return;
+        };
+        active.zeros = ZeroFill::default();
         let cut = active
             .file
             .truncate(active.tail)
@@ -548,6 +559,7 @@ impl Appender {
             path,
             tail: head.len() as u64,
             heads: (self.version == Version::V2).then(Vec::new),
+            zeros: ZeroFill::default(),
         })
     }
 }

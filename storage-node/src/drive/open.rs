@@ -128,6 +128,7 @@ pub(super) fn open(
         lock: Mutex::new(Some(lock)),
         removals: Default::default(),
         file_checks: Default::default(),
+        large_writers: AtomicU64::new(0),
     });
     let log = Log::start(Arc::clone(&core), recovered)
         .map_err(|error| Absent::faulty(format!("{place}: can't start its log thread: {error}")))?;

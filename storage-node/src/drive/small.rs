@@ -15,7 +15,7 @@ use super::lanes::Held;
 use super::log::{Job, PutJob};
 use super::{Core, SEGMENTS};
 use crate::checksum::{self, BlockChecksum};
-use crate::disk::{Cache, DiskFile};
+use crate::disk::{Cache, DiskFile, PAGE};
 use crate::failure::{Context, Op};
 use crate::format::segment::{self, Body, MAX_RECORD_HEAD, Record, put_head_len};
 
@@ -143,13 +143,13 @@ fn open(core: &Core, id: &FragmentId, mut packed: Packed) -> Result<Opened, Stor
     Err(core.not_found(id))
 }
 
-fn read_record(
+/// Reads and checks the head of a record, which has at most `head_len` bytes.
+fn read_head(
     core: &Core,
     id: &FragmentId,
-    packed: Packed,
+    opened: &Opened,
     head_len: usize,
-) -> Result<(Opened, Record), StoreError> {
-    let opened = open(core, id, packed)?;
+) -> Result<Record, StoreError> {
     let len = head_len.min(opened.packed.len as usize);
     let mut head = vec![0; len];
     let count = opened
@@ -157,9 +157,18 @@ fn read_record(
         .read_at(&mut head, opened.packed.at.offset)
         .during(Op::Read, &opened.path)
         .map_err(|failure| core.fail(failure))?;
-    let record = segment::decode_record(&head[..count], opened.packed.at, None)
-        .ok_or_else(|| core.corrupt(id, "its record in the segment is damaged"))?;
-    Ok((opened, record))
+    segment::decode_record(&head[..count], opened.packed.at, None)
+        .ok_or_else(|| core.corrupt(id, "its record in the segment is damaged"))
+}
+
+/// Requests a record's head and its blocks before `end` together, so that they take one seek.
+fn prefetch(opened: &Opened, header: &FragmentHeader, end: u64) {
+    let (start, page) = (opened.packed.at.offset, PAGE as u64);
+    let unwanted = (header.len()).saturating_sub(end * u64::from(header.layout.block_len()));
+    let end = start + u64::from(opened.packed.len).saturating_sub(unwanted);
+    if end > (start + 1).next_multiple_of(page) {
+        opened.file.prefetch(start..end);
+    }
 }
 
 pub(super) fn read(
@@ -170,7 +179,15 @@ pub(super) fn read(
     count: u64,
     cache: Cache,
 ) -> Result<Vec<Option<Bytes>>, StoreError> {
-    let (opened, record) = read_record(core, &header.id, packed, put_head_len(header.blocks()))?;
+    let opened = open(core, &header.id, packed)?;
+    let cache = match segment::is_long(header.len()) {
+        true => cache,
+        false => Cache::Use,
+    };
+    if cache == Cache::Use {
+        prefetch(&opened, header, first + count);
+    }
+    let record = read_head(core, &header.id, &opened, put_head_len(header.blocks()))?;
     let Body::Put {
         header: found,
         table,
@@ -191,11 +208,7 @@ pub(super) fn read(
         path: &opened.path,
         data_at: record.payload_at(),
         header: found,
-        cache: if segment::is_long(found.len()) {
-            cache
-        } else {
-            Cache::Use
-        },
+        cache,
     };
     let blocks = source.read_unverified(core, first, table.len());
     let mut blocks = blocks.map_err(|failure| failure.into_store_error(core.id))?;
@@ -216,7 +229,7 @@ pub(super) fn stat(
     id: &FragmentId,
     packed: Packed,
 ) -> Result<FragmentHeader, StoreError> {
-    let (_, record) = read_record(core, id, packed, MAX_RECORD_HEAD)?;
+    let record = read_head(core, id, &open(core, id, packed)?, MAX_RECORD_HEAD)?;
     match record.body {
         Body::Put { header, .. } if header.id == *id || mutant::active(Mutant::SkipIdentity) => {
             Ok(header)

@@ -131,6 +131,10 @@ impl Volume for WatchedVolume {
         self.volume.get()?.stamp(path)
     }
 
+    fn is_hard_disk(&self) -> bool {
+        self.volume.get().is_ok_and(|volume| volume.is_hard_disk())
+    }
+
     fn lock(&self, path: &str) -> io::Result<Box<dyn Any + Send + Sync>> {
         let _call = self.calls.begin("locking its identity file");
         self.volume.get()?.lock(path)
@@ -176,6 +180,20 @@ impl DiskFile for WatchedFile {
         let _call = self.calls.begin("allocating space");
         if let Ok(file) = self.file.get() {
             file.preallocate(range);
+        }
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        let _call = self.calls.begin("reading ahead");
+        if let Ok(file) = self.file.get() {
+            file.prefetch(range);
+        }
+    }
+
+    fn write_back(&self, range: Range<u64>) {
+        let _call = self.calls.begin("writing");
+        if let Ok(file) = self.file.get() {
+            file.write_back(range);
         }
     }
 

@@ -60,6 +60,11 @@ impl Geometry {
         self.data_at + number * self.block_len
     }
 
+    /// Where the first `count` blocks end.
+    pub(crate) fn end_of_blocks(self, count: u64) -> u64 {
+        self.block_at(count).min(self.file_len())
+    }
+
     /// Bytes of the whole file.
     pub(crate) const fn file_len(self) -> u64 {
         self.data_at + self.fragment_len

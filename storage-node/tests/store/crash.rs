@@ -464,3 +464,40 @@ fn a_file_that_is_written_in_one_call_and_one_of_several_batches() {
     };
     run(async { cut_everywhere("batches", &Lab::new(), &Ledger::default(), act).await });
 }
+
+fn on_a_hard_disk() -> Lab {
+    let mut lab = Lab::packing_long();
+    lab.config.segment_bytes = 700 << 10;
+    lab.disk.start_cold_hard_disk();
+    lab
+}
+
+#[test]
+fn records_that_overwrite_zeros_on_a_hard_disk() {
+    let act: Act = |lab, store, ledger| {
+        async move {
+            for sample in [large(0), small(1), large(2), small(3), large(4), small(5)] {
+                ledger.put_all(lab, store, &[sample]).await;
+                if !lab.disk.is_cut() && ledger.0.len() == 3 {
+                    let path = format!("segments/{}", lab.disk.names("segments")[0]);
+                    assert_eq!(lab.disk.peek(&path).unwrap().len(), 700 << 10);
+                }
+            }
+            ledger.delete_all(lab, store, &[small(3)]).await;
+            ledger.put_all(lab, store, &[large(6)]).await;
+            ledger.put_all(lab, store, &[small(7)]).await;
+            assert!(lab.disk.is_cut() || lab.disk.names("segments").len() == 2);
+        }
+        .boxed()
+    };
+    run(async { cut_everywhere("zeros", &on_a_hard_disk(), &Ledger::default(), act).await });
+}
+
+#[test]
+fn files_that_share_a_hard_disk() {
+    let act: Act = |lab, store, ledger| {
+        let samples = [400_000, 1_050_000].map(|len| Sample::new("1+0/524288", len, len));
+        async move { ledger.put_all(lab, store, &samples).await }.boxed()
+    };
+    run(async { cut_everywhere("shared", &on_a_hard_disk(), &Ledger::default(), act).await });
+}

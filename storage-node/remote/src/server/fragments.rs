@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use holdfast_net::server::{Pipe, Splicer};
 use holdfast_storage_node::LocalStore;
-use holdfast_types::{Deleted, DriveId, FragmentHeader, FragmentId, FragmentStore};
+use holdfast_types::{Deleted, DriveId, FragmentHeader, FragmentId, FragmentStore, Prefetched};
 use http::header::HeaderValue;
 use http::request::Parts;
 use http::{Method, Response};
@@ -13,7 +13,9 @@ use http_body::Body;
 
 use super::answer::Answer;
 use crate::frame::{COMMIT, Frames, checksum};
-use crate::message::{BAD_BLOCKS, DELETED, Failure, MAX_LISTED, STORED, describe, described};
+use crate::message::{
+    BAD_BLOCKS, DELETED, Failure, MAX_LISTED, STORED, WAITED, describe, described,
+};
 use crate::wanted::WantedFragment;
 
 /// Answers a request for the fragments of a drive, or for one of them.
@@ -44,6 +46,15 @@ where
             let header = store.stat(drive, &id).await?;
             let mut response = Response::new(Answer::default());
             describe(&header, response.headers_mut());
+            Ok(response)
+        }
+        Method::GET if parameter(head, "prefetch").is_some() => {
+            let header = described(id, &head.headers)?;
+            let (first, count) = (number(head, "first")?, number(head, "prefetch")?);
+            let mut response = Response::new(Answer::default());
+            if store.prefetch(drive, &header, first, count).await? == Prefetched::AfterWaiting {
+                response.headers_mut().insert(WAITED, 1.into());
+            }
             Ok(response)
         }
         Method::GET => {

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::io::Errno;
 
+use super::arm::Arm;
 use super::{Fault, SimOp, Survival};
 use crate::disk::PAGE;
 
@@ -28,6 +29,8 @@ pub(super) struct Medium {
     pub(super) fuse: Option<Arc<Fuse>>,
     pub(super) faults: Vec<Fault>,
     pub(super) locked: HashSet<u64>,
+    /// Only a hard disk has one.
+    pub(super) arm: Option<Arm>,
     nodes: HashMap<u64, Node>,
     next_inode: u64,
 }
@@ -94,6 +97,7 @@ impl Medium {
             fuse: None,
             faults: Vec::new(),
             locked: HashSet::new(),
+            arm: None,
             nodes: HashMap::from([(ROOT, Node::Folder(FolderNode::default()))]),
             next_inode: ROOT + 1,
         }
@@ -105,6 +109,7 @@ impl Medium {
             fuse: self.fuse.clone(),
             faults: self.faults.clone(),
             locked: HashSet::new(),
+            arm: self.arm.clone(),
             nodes: self.nodes.clone(),
             ..*self
         }
@@ -333,7 +338,11 @@ impl Medium {
             let bytes = page * PAGE..((page + 1) * PAGE).min(file.cached.len());
             file.durable[bytes.clone()].copy_from_slice(&file.cached[bytes]);
         }
-        file.len_dirty = false;
+        let has_grown = std::mem::take(&mut file.len_dirty);
+        if let Some(arm) = &mut self.arm {
+            arm.write_back(inode);
+            arm.transfers.growing_syncs += u64::from(has_grown);
+        }
         Ok(())
     }
 

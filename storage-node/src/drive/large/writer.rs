@@ -1,6 +1,10 @@
-//! Writes a large fragment: while one batch of blocks goes to the disk the caller makes the next.
+//! Writes a large fragment. While one batch of blocks goes to the disk, the caller collects the next.
+//!
+//! Batches bypass the page cache, which saves CPU time. But on a hard disk with several writers, each direct write would
+//! cost a seek. There the page cache collects the batches, and writes several at once.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -29,6 +33,10 @@ const SHORT_BLOCKS: u64 = 2;
 /// Direct writes get no delayed allocation, so concurrent files would interleave on the disk batch by batch.
 const PREALLOCATED_BYTES: u64 = 8 << 20;
 
+/// On a hard disk, the write-back of so many cached bytes is started at once. Otherwise the disk would idle until the
+/// commit.
+const WRITE_BACK_BYTES: u64 = 4 << 20;
+
 /// See the module.
 pub(in crate::drive) struct LargeWriter {
     core: Arc<Core>,
@@ -55,6 +63,8 @@ struct Draft {
     header: FragmentHeader,
     written_blocks: u64,
     allocated_to: u64,
+    /// Where the bytes begin that wait in the page cache of a hard disk. Once there are any, all writes are cached.
+    cached_from: Option<u64>,
     _reservation: Reservation,
 }
 
@@ -74,17 +84,38 @@ impl Draft {
         Ok(self.staged.insert(staged))
     }
 
+    /// How a write at `start` is done that would be `wanted` on flash.
+    fn choose_cache(&mut self, core: &Core, start: u64, wanted: Cache) -> Cache {
+        let is_shared = core.large_writers.load(Ordering::Relaxed) > 1;
+        if self.cached_from.is_none() && is_shared && core.is_hard_disk() {
+            self.cached_from = Some(start);
+        }
+        match self.cached_from {
+            Some(_) => Cache::Use,
+            None => core.allowed(wanted),
+        }
+    }
+
     fn write(&mut self, core: &Core, batch: &Batch) -> Result<(), StoreError> {
-        let (geometry, cache) = (Geometry::of(&self.header), core.allowed(batch.cache()));
+        let geometry = Geometry::of(&self.header);
         let start = geometry.block_at(self.written_blocks);
         self.written_blocks += batch.blocks().len() as u64;
-        if cache == Cache::Bypass && geometry.block_at(self.written_blocks) > self.allocated_to {
-            let range = self.allocated_to..geometry.file_len().min(start + PREALLOCATED_BYTES);
+        let end = geometry.block_at(self.written_blocks);
+        let cache = self.choose_cache(core, start, batch.cache());
+        let due = (self.cached_from).filter(|from| end - from >= WRITE_BACK_BYTES);
+        if (cache == Cache::Bypass || due.is_some()) && end > self.allocated_to {
+            let from = due.unwrap_or(start);
+            let range = self.allocated_to..geometry.file_len().min(from + PREALLOCATED_BYTES);
             self.allocated_to = range.end;
             self.file(core)?.preallocate(range);
         }
         let written = self.file(core)?.write_pieces(batch.blocks(), start, cache);
-        written.map_err(|failure| core.fail(failure))
+        written.map_err(|failure| core.fail(failure))?;
+        if let Some(from) = due {
+            self.file(core)?.write_back(from..end);
+            self.cached_from = Some(end);
+        }
+        Ok(())
     }
 
     /// Writes the last blocks and the head, in one call if they are the whole file. The caller has entered `core`.
@@ -93,8 +124,9 @@ impl Draft {
             .staged
             .take()
             .map_or_else(|| self.create_file(core), Ok)?;
+        let cache = self.choose_cache(core, 0, Cache::Bypass);
         let write = |pieces: &[Bytes], at| {
-            let written = staged.write_pieces(pieces, at, core.allowed(Cache::Bypass));
+            let written = staged.write_pieces(pieces, at, cache);
             written.map_err(|failure| core.fail(failure))
         };
         let mut front = vec![head];
@@ -121,6 +153,7 @@ impl LargeWriter {
             header: header.clone(),
             written_blocks: 0,
             allocated_to: 0,
+            cached_from: None,
             _reservation: reservation,
         });
         if header.blocks() > SHORT_BLOCKS {
@@ -131,6 +164,7 @@ impl LargeWriter {
             };
             draft = on_thread(&core.health, &lanes.writes, begin).await?;
         }
+        core.large_writers.fetch_add(1, Ordering::Relaxed);
         Ok(Self {
             core,
             lanes,
@@ -222,7 +256,8 @@ impl FragmentWriter for LargeWriter {
 
 impl Drop for LargeWriter {
     fn drop(&mut self) {
-        // Removing a long file takes long, or for ever: not on a thread that serves others.
+        self.core.large_writers.fetch_sub(1, Ordering::Relaxed);
+        // Removing a long file is slow and may hang, so it runs on a blocking thread.
         match std::mem::replace(&mut self.stage, Stage::Failed) {
             Stage::Ready(draft) => lanes::drop_on_thread(&self.lanes.writes, draft),
             // If it has ended, what it gave is dropped with it.

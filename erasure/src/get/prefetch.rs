@@ -1,0 +1,280 @@
+//! Has the drives load a read's next blocks into their page cache, in windows of 1 to 4 MiB for each fragment.
+//!
+//! A seek of a hard disk costs as much as reading 1.4 MB. Without windows, a slow client would cause one for each block.
+//! A run waits until its window is loaded, and holds none of the drives' threads meanwhile. So reads of cached blocks never
+//! queue behind seeks.
+//!
+//! A window is only a hint: errors are left to the runs, and a drive that is late is not waited for. Windows end with
+//! the requested range. They are omitted while the drives answer at once, as flash and a warm cache do.
+
+use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+
+use futures::FutureExt as _;
+use futures::future::{Shared, join_all};
+use holdfast_types::{DriveId, Prefetched};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::read_ahead::stripes_with;
+use crate::health::Use;
+use crate::location::Located as _;
+use crate::quorum::FragmentSet;
+use crate::reading::Reading;
+use crate::run::{READ_DEADLINE, sources};
+
+/// The first windows of a download, for each fragment. They are short, because many clients only look at a file's start.
+const FIRST_BYTES: u64 = 1 << 20;
+/// Later windows are as long as all earlier ones together, up to this. A hard disk then seeks a quarter of its time.
+const MAX_BYTES: u64 = 4 << 20;
+/// The length when memory is short.
+const MIN_BYTES: u64 = 256 << 10;
+
+/// Windows that one drive loads at once. A deeper queue would save few seeks, and delay other requests.
+const WINDOWS_PER_DRIVE: usize = 16;
+
+/// A window that waited for its disk adds this to the drive's score, and one that did not takes 1 off. So a drive gets
+/// windows as long as one in 64 is of use.
+const WAIT_SCORE: u32 = 64;
+const MAX_SCORE: u32 = 4 * WAIT_SCORE;
+const INITIAL_SCORE: u32 = 16;
+/// Of the windows for drives without a score, one in so many is still requested.
+const SAMPLE_EVERY: u32 = 16;
+
+/// What all reads of a process share.
+pub(crate) struct Prefetcher {
+    /// The page cache that one window of each read may take together.
+    limit_bytes: u64,
+    reads: AtomicU64,
+    drives: Mutex<HashMap<DriveId, Arc<DriveQueue>>>,
+    omitted: AtomicU32,
+}
+
+struct DriveQueue {
+    score: AtomicU32,
+    loading: Semaphore,
+    /// Acquired before `loading` by windows that no run waits for yet, so that the others overtake them.
+    early: Semaphore,
+}
+
+/// The windows of one get.
+pub(super) struct Windows {
+    reading: Arc<Reading>,
+    /// The stripes that no window has yet.
+    rest: Range<u64>,
+    /// Stripes before `rest` at which the next window is requested.
+    lead: u64,
+    /// The bytes for each fragment of all earlier windows, shared by the gets of a download.
+    earlier_bytes: Arc<AtomicU64>,
+    requested: VecDeque<Window>,
+}
+
+struct Window {
+    stripes: Range<u64>,
+    loaded: Loaded,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// Resolves when a window is loaded or late.
+pub(super) type Loaded = Shared<oneshot::Receiver<()>>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Urgency {
+    Awaited,
+    Early,
+}
+
+impl Prefetcher {
+    pub(crate) fn new(limit_bytes: u64) -> Self {
+        Self {
+            limit_bytes,
+            reads: AtomicU64::new(0),
+            drives: Mutex::default(),
+            omitted: AtomicU32::new(0),
+        }
+    }
+
+    fn queue(&self, drive: DriveId) -> Arc<DriveQueue> {
+        let new = || DriveQueue {
+            score: AtomicU32::new(INITIAL_SCORE),
+            loading: Semaphore::new(WINDOWS_PER_DRIVE),
+            early: Semaphore::new(WINDOWS_PER_DRIVE),
+        };
+        let mut drives = self.drives.lock();
+        Arc::clone(drives.entry(drive).or_insert_with(|| Arc::new(new())))
+    }
+}
+
+impl Windows {
+    /// `None` for a range that one or two calls to each drive cover anyway, and for far drives, whose runs are long.
+    pub(super) fn of(
+        reading: &Arc<Reading>,
+        range: &Range<u64>,
+        earlier_bytes: Option<&Arc<AtomicU64>>,
+    ) -> Option<Self> {
+        let layout = reading.location.placement.layout;
+        if reading.far.is_some() || range.end - range.start < 2 * layout.stripe_data_len() {
+            return None;
+        }
+        let reads = &reading.shared.prefetcher.reads;
+        reads.fetch_add(1, Ordering::Relaxed);
+        Some(Self {
+            reading: Arc::clone(reading),
+            rest: stripes_with(range, layout),
+            lead: 0,
+            earlier_bytes: earlier_bytes.cloned().unwrap_or_default(),
+            requested: VecDeque::new(),
+        })
+    }
+
+    /// Requests the windows of a run that starts, and the next one if it is near. Returns what the run must wait for.
+    /// `position` is the first byte that the reader has not taken.
+    pub(super) fn before_run(&mut self, run: &Range<u64>, position: u64) -> Vec<Loaded> {
+        let layout = self.reading.location.placement.layout;
+        let (stripes, taken) = (
+            stripes_with(run, layout),
+            position / layout.stripe_data_len(),
+        );
+        self.requested.retain(|it| it.stripes.end > taken);
+        while !self.rest.is_empty() && self.rest.start < stripes.end + self.lead {
+            let urgency = match self.rest.start < stripes.end {
+                true => Urgency::Awaited,
+                false => Urgency::Early,
+            };
+            let window = self.take_stripes();
+            self.requested.extend(self.request(window, urgency));
+        }
+        let needed = self.requested.iter().filter(|it| {
+            let overlaps = it.stripes.start < stripes.end && stripes.start < it.stripes.end;
+            overlaps && it.loaded.peek().is_none()
+        });
+        needed.map(|it| it.loaded.clone()).collect()
+    }
+
+    fn take_stripes(&mut self) -> Range<u64> {
+        let (prefetcher, layout) = (
+            &self.reading.shared.prefetcher,
+            self.reading.location.placement.layout,
+        );
+        let block_len = u64::from(layout.block_len());
+        let fragments = prefetcher.reads.load(Ordering::Relaxed) * u64::from(layout.k());
+        let earlier_bytes = self.earlier_bytes.load(Ordering::Relaxed);
+        let bytes = earlier_bytes
+            .clamp(FIRST_BYTES, MAX_BYTES)
+            .min(prefetcher.limit_bytes / fragments)
+            .max(MIN_BYTES);
+        let usual = bytes.div_ceil(block_len);
+        // A short remainder is not worth a seek of its own. A part of 8 MiB at 4+2 takes one window.
+        let longest = match self.lead {
+            0 => 2 * usual,
+            _ => usual + usual / 2,
+        };
+        let left = self.rest.end - self.rest.start;
+        let count = if left <= longest { left } else { usual };
+        self.earlier_bytes
+            .fetch_add(count * block_len, Ordering::Relaxed);
+        self.lead = count.div_ceil(2);
+        let start = self.rest.start;
+        self.rest.start += count;
+        start..self.rest.start
+    }
+
+    fn request(&self, stripes: Range<u64>, urgency: Urgency) -> Option<Window> {
+        let (reading, prefetcher) = (&self.reading, &self.reading.shared.prefetcher);
+        let drives = fragments_to_read(reading).iter().filter_map(|fragment| {
+            let drive = reading.drive(fragment)?;
+            Some((fragment, drive, prefetcher.queue(drive)))
+        });
+        let drives: Vec<_> = drives.collect();
+        let has_score = |queue: &DriveQueue| queue.score.load(Ordering::Relaxed) > 0;
+        let is_sample = || {
+            let omitted = prefetcher.omitted.fetch_add(1, Ordering::Relaxed);
+            omitted.is_multiple_of(SAMPLE_EVERY)
+        };
+        if !drives.iter().any(|it| has_score(&it.2)) && !is_sample() {
+            return None;
+        }
+        let loads = drives.into_iter().map(|(fragment, drive, queue)| {
+            let (reading, stripes) = (Arc::clone(reading), stripes.clone());
+            async move { load(&reading, fragment, drive, &queue, stripes, urgency).await }
+        });
+        let mut loads = join_all(loads);
+        let (done, loaded) = oneshot::channel();
+        let late_after = reading.shared.health.prefetch_late_after();
+        let task = tokio::spawn(async move {
+            let is_late = timeout(late_after, &mut loads).await.is_err();
+            let _no_run_waits = done.send(());
+            if is_late {
+                let _still_a_hint = timeout(READ_DEADLINE, loads).await;
+            }
+        });
+        Some(Window {
+            stripes,
+            loaded: loaded.shared(),
+            _task: AbortOnDropHandle::new(task),
+        })
+    }
+}
+
+impl Drop for Windows {
+    fn drop(&mut self) {
+        let reads = &self.reading.shared.prefetcher.reads;
+        reads.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The `k` fragments that runs will read if no drive fails meanwhile.
+fn fragments_to_read(reading: &Reading) -> FragmentSet {
+    let placement = &reading.location.placement;
+    let k = usize::from(placement.layout.k());
+    let is_healthy = |fragment: &usize| {
+        let drive = reading.drive(*fragment);
+        drive.is_some_and(|it| !reading.shared.health.suspect(it, Use::Read))
+    };
+    let healthy: FragmentSet = (0..placement.drives.len()).filter(is_healthy).collect();
+    let direct = sources((0..k).collect(), healthy, reading.near, k);
+    let others = healthy.difference(direct);
+    let (near, rest) = (
+        others.intersection(reading.near),
+        others.difference(reading.near),
+    );
+    let all = direct.iter().chain(near.iter()).chain(rest.iter());
+    all.take(k).collect()
+}
+
+async fn load(
+    reading: &Reading,
+    fragment: usize,
+    drive: DriveId,
+    queue: &DriveQueue,
+    stripes: Range<u64>,
+    urgency: Urgency,
+) {
+    let began = Instant::now();
+    let _early = match urgency {
+        Urgency::Early => Some(queue.early.acquire().await),
+        Urgency::Awaited => None,
+    };
+    let _loading = queue.loading.acquire().await;
+    let (shared, header) = (&reading.shared, reading.location.header(fragment));
+    let count = stripes.end - stripes.start;
+    shared.counting.prefetches.add(1);
+    let prefetch = shared.store.prefetch(drive, &header, stripes.start, count);
+    let Ok(prefetched) = prefetch.await else {
+        return;
+    };
+    if prefetched == Prefetched::AfterWaiting {
+        shared.health.prefetch_took(began.elapsed());
+    }
+    let next = |score: u32| match prefetched {
+        Prefetched::AfterWaiting => Some((score + WAIT_SCORE).min(MAX_SCORE)),
+        Prefetched::AtOnce => score.checked_sub(1),
+    };
+    let _at_zero = queue
+        .score
+        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+}

@@ -1,0 +1,209 @@
+//! The transfers that reach hard disks with a cold cache. On a busy disk each costs a seek.
+
+use std::time::Duration;
+
+use holdfast_storage_node::disk::{Disk, Hang, SimDisk, Transfers};
+use holdfast_storage_node::{DriveConfig, DriveIdentity, LocalStore, StoreConfig, format_disk};
+use holdfast_types::{ClusterId, DriveId, FragmentIndex, FragmentStore as _};
+
+use super::*;
+use crate::Rebuilt;
+
+const KIB: usize = 1 << 10;
+const MIB: usize = 1 << 20;
+
+struct Disks {
+    disks: Vec<(DriveId, SimDisk)>,
+    store: Arc<LocalStore>,
+    blobs: Blobs,
+}
+
+impl Disks {
+    async fn new() -> Self {
+        let cluster = ClusterId::generate();
+        let disks = [(); 6].map(|()| (DriveId::generate(), SimDisk::new(1 << 30)));
+        let drives = disks.iter().map(|(id, disk)| {
+            format_disk(
+                disk,
+                DriveIdentity {
+                    cluster,
+                    drive: *id,
+                },
+            )
+            .unwrap();
+            let config = DriveConfig {
+                id: *id,
+                path: id.to_string().into(),
+                region: region(),
+                zone: "zone".to_owned(),
+                node: "node".to_owned(),
+            };
+            (config, Arc::new(disk.clone()) as Arc<dyn Disk>)
+        });
+        let config = StoreConfig {
+            reserve_bytes: 0,
+            ..StoreConfig::default()
+        };
+        let store = LocalStore::open_on(cluster, drives.collect(), config);
+        let store = Arc::new(store.await.unwrap());
+        let (codec, reports) = (Arc::new(Vectorized::new()), Arc::new(Reports::default()));
+        Self {
+            disks: disks.into(),
+            blobs: Blobs::new(store.clone(), codec, &Config::default(), reports),
+            store,
+        }
+    }
+
+    async fn put(&self, data: &Bytes) -> BlobLocation {
+        let put = self.blobs.put(spec("4+2", data.len()), body(data, MIB));
+        location(&put.await.unwrap())
+    }
+
+    fn disk_of(&self, location: &BlobLocation, fragment: usize) -> &(DriveId, SimDisk) {
+        let drive = location.placement.drives[fragment];
+        self.disks.iter().find(|it| Some(it.0) == drive).unwrap()
+    }
+
+    fn cool(&self) {
+        self.disks.iter().for_each(|it| it.1.start_cold_hard_disk());
+    }
+
+    /// Of the data fragments' disks. On a busy machine, a late read adds reads of parity.
+    fn data_transfers(&self, location: &BlobLocation) -> [Transfers; 4] {
+        [0, 1, 2, 3].map(|fragment| self.disk_of(location, fragment).1.transfers())
+    }
+
+    /// Downloads a range as a client that is too slow for a read-ahead in memory.
+    async fn play(&self, location: &BlobLocation, range: std::ops::Range<usize>) -> Bytes {
+        let range = range.start as u64..range.end as u64;
+        let mut stream = self.blobs.for_download().get(location.clone(), range);
+        let mut data = stream.next().await.unwrap().unwrap().to_vec();
+        while let Some(block) = stream.next().await {
+            data.extend_from_slice(&block.unwrap());
+            if (data.len() / (128 * KIB)) % 40 == 2 {
+                tokio::time::sleep(Duration::from_millis(600)).await;
+            }
+        }
+        data.into()
+    }
+}
+
+#[tokio::test]
+async fn a_slow_download_reads_windows_that_grow_and_end_with_its_range() {
+    let (disks, data) = (Disks::new().await, bytes(24 * MIB, 1));
+    let location = disks.put(&data).await;
+    disks.cool();
+    assert!(disks.play(&location, 0..16 * MIB).await == data[..16 * MIB]);
+    assert!(disks.blobs.counters().reads > 60, "it was read in pieces");
+    for transfers in disks.data_transfers(&location) {
+        // 1, 1 and 2 MiB, the first with the head.
+        assert_eq!(transfers.reads, 3);
+        assert_eq!(transfers.read_bytes as usize, 4 * MIB + 8 * KIB);
+    }
+}
+
+#[tokio::test]
+async fn a_small_object_and_a_part_take_one_read_on_each_disk() {
+    let disks = Disks::new().await;
+    for len in [100 * KIB, 700 * KIB, MIB, 8 * MIB] {
+        let data = bytes(len, 2);
+        let location = disks.put(&data).await;
+        disks.cool();
+        let download = disks.blobs.for_download();
+        assert!(
+            read(download.get(location.clone(), 0..len as u64))
+                .await
+                .unwrap()
+                == data
+        );
+        let reads = disks.data_transfers(&location).map(|it| it.reads);
+        assert_eq!(reads, [1; 4], "{len} bytes");
+    }
+}
+
+#[tokio::test]
+async fn a_short_range_reads_only_its_block_and_the_head() {
+    let (disks, data) = (Disks::new().await, bytes(4 * MIB, 3));
+    let location = disks.put(&data).await;
+    disks.cool();
+    let range = 2 * MIB..2 * MIB + 64 * KIB;
+    assert!(disks.play(&location, range.clone()).await == data[range]);
+    let first = disks.data_transfers(&location)[0];
+    assert_eq!((first.reads, first.read_bytes as usize), (2, 136 * KIB));
+}
+
+#[tokio::test]
+async fn a_download_does_not_wait_for_the_window_of_a_hanging_disk() {
+    let (disks, data) = (Disks::new().await, bytes(4 * MIB, 4));
+    let location = disks.put(&data).await;
+    let _hanging = disks.disk_of(&location, 1).1.hang(Hang::Everything);
+    let download = disks.blobs.for_download().get(location, 0..4 << 20);
+    assert!(read(download).await.unwrap() == data);
+}
+
+#[tokio::test]
+async fn windows_are_omitted_while_the_drives_answer_at_once() {
+    let (lab, data) = (Lab::new(6), bytes(MIB, 5));
+    let receipt = lab.put("4+2", &data).await;
+    let mut prefetches = Vec::new();
+    for gets in [16, 160] {
+        let before = lab.blobs.counters().prefetches;
+        for _ in 0..gets {
+            lab.get(&receipt).await.unwrap();
+        }
+        prefetches.push(lab.blobs.counters().prefetches - before);
+    }
+    assert_eq!(prefetches, [4 * 16, 4 * 10]);
+}
+
+#[tokio::test]
+async fn fragments_that_share_a_disk_are_written_in_long_pieces() {
+    let disks = Disks::new().await;
+    let other = disks.put(&bytes(4 * MIB, 6)).await;
+    let mut header = crate::location::Located::header(&other, 0);
+    header.id.blob = BlobId::generate();
+    let (drive, disk) = disks.disk_of(&other, 0);
+    let _other_writer = disks.store.create(*drive, header).await.unwrap();
+    // A part in one piece. A longer fragment in pieces of 4 MiB, and its rest with the head.
+    for (len, writes) in [(8 * MIB, 1), (20 * MIB, 2)] {
+        disks.cool();
+        disks.put(&bytes(len, 7)).await;
+        assert_eq!(disk.transfers().writes, writes, "{len} bytes");
+    }
+}
+
+#[tokio::test]
+async fn most_syncs_of_small_objects_do_not_grow_a_file() {
+    let (disks, data) = (Disks::new().await, bytes(100 * KIB, 8));
+    for _ in 0..20 {
+        disks.put(&data).await;
+    }
+    disks.cool();
+    for _ in 0..60 {
+        disks.put(&data).await;
+    }
+    assert_eq!(disks.disks[0].1.transfers().growing_syncs, 3);
+}
+
+#[tokio::test]
+async fn a_rebuilt_part_is_read_in_one_piece_from_each_disk_and_read_back_in_one() {
+    let (disks, data) = (Disks::new().await, bytes(8 * MIB, 9));
+    let location = disks.put(&data).await;
+    let (index, (drive, disk)) = (FragmentIndex(5), disks.disk_of(&location, 5));
+    let lost = location.fragment_id(index);
+    disks.store.delete(*drive, &lost).await.unwrap();
+    disks.cool();
+    let rebuilt = disks
+        .blobs
+        .rebuild(location.clone(), &[(index, *drive)])
+        .await;
+    assert_eq!(rebuilt.unwrap(), [Rebuilt::Written]);
+    let check = disks.blobs.check_fragment(&location, index, *drive).await;
+    assert_eq!(check, crate::FragmentCheck::Good);
+    // The head, and then the blocks past the cache.
+    assert_eq!(disks.data_transfers(&location).map(|it| it.reads), [2; 4]);
+    assert_eq!(
+        (disk.transfers().reads, disk.transfers().growing_syncs),
+        (2, 1)
+    );
+}

@@ -1,0 +1,40 @@
+//! The default pace of the repair: it rests for clients, unless there are none or an object has no redundancy left.
+
+use std::time::{Duration, Instant};
+
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::cluster::GatewayReads;
+
+use crate::moves::Mover;
+
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// A gateway that has not reported for so long is offline, and loads no drive.
+const OFFLINE_AFTER_MS: u64 = 60_000;
+
+/// Whether the store's clients were idle at the last check.
+#[derive(Debug, Default)]
+pub(super) struct Clients {
+    checked: Option<Instant>,
+    are_idle: bool,
+}
+
+impl Clients {
+    pub(super) const fn are_idle(&self) -> bool {
+        self.are_idle
+    }
+
+    /// Checks this process and the reports of all gateways, unless that was just done.
+    pub(super) async fn check(&mut self, mover: &Mover) -> Result<(), MetadataError> {
+        if self.checked.is_some_and(|at| at.elapsed() < CHECK_EVERY) {
+            return Ok(());
+        }
+        self.checked = Some(Instant::now());
+        let is_idle = |gateway: &GatewayReads| {
+            gateway.seen_ms_ago > OFFLINE_AFTER_MS
+                || gateway.report.as_ref().is_some_and(|it| it.is_idle)
+        };
+        self.are_idle =
+            mover.blobs.is_idle() && mover.metadata.gateway_reads().await?.iter().all(is_idle);
+        Ok(())
+    }
+}
