@@ -52,6 +52,16 @@ class Store:
     url: str
     certificate: str | None
     pids: dict[str, set[int]]
+    folder: pathlib.Path
+
+    def empty_cache(self) -> None:
+        """Drops its long files from the page cache."""
+        os.sync()
+        for path in self.folder.rglob("*"):
+            with contextlib.suppress(OSError):
+                if path.is_file() and path.stat().st_size > 10 * MIB:
+                    with path.open("rb") as file:
+                        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def curl(self, path: str, *options: str) -> bytes:
         command = ["curl", "--no-progress-meter", "--noproxy", "*", "--http1.1",
@@ -95,6 +105,10 @@ class Load:
     def get(self, store: Store, _turn: int) -> int:
         return sum(len(store.many(self.keys(0), self.streams, self.file.stat().st_size)) for _ in range(2))
 
+    def cold_get(self, store: Store, _turn: int) -> int:
+        store.empty_cache()
+        return len(store.many(self.keys(0), self.streams, self.file.stat().st_size))
+
     def head(self, store: Store, _turn: int) -> int:
         return sum(len(store.many(self.keys(0), self.streams, 0, "--head")) for _ in range(3))
 
@@ -122,7 +136,7 @@ def holdfast(binary: str, folder: pathlib.Path, nodes: int, tls: bool) -> Iterat
     cluster = Machines if nodes == 3 else Cluster
     with cluster(binary, tls=tls, peers=peers, parent=folder) if nodes > 1 else Server(binary, folder, tls) as store:
         pids = store.pids() if nodes > 1 else {"serve": {store.process.pid}}
-        yield Store(store.s3_url, store.environment.get("HOLDFAST_TLS_CERT"), pids)
+        yield Store(store.s3_url, store.environment.get("HOLDFAST_TLS_CERT"), pids, folder)
 
 
 @contextlib.contextmanager
@@ -150,7 +164,7 @@ def minio(program: str, folder: pathlib.Path, nodes: int, tls: bool) -> Iterator
         wait("MinIO is ready", is_ready)
         # It reports that before it has finished its start.
         time.sleep(5)
-        yield Store(urls[0], certificate, {"MinIO": {it.pid for it in processes}})
+        yield Store(urls[0], certificate, {"MinIO": {it.pid for it in processes}}, folder)
     finally:
         for process in processes:
             process.kill()
@@ -166,7 +180,7 @@ def compare(stores: dict[str, Store], folder: pathlib.Path, options: argparse.Na
     small, middle, large, parts = load(4 * KIB, 1000, 16), load(MIB, 160, 8), load(64 * MIB, 8, 4), load(16 * MIB, 2, 4)
     rows = [("PUT 4 KiB", small.put), ("GET 4 KiB", small.get), ("HEAD 4 KiB", small.head),
             ("PUT 1 MiB", middle.put), ("GET 1 MiB", middle.get), ("PUT 64 MiB", large.put), ("GET 64 MiB", large.get),
-            ("multipart 256 MiB", parts.multipart)]
+            ("GET 64 MiB, cold", large.cold_get), ("multipart 256 MiB", parts.multipart)]
     for store in stores.values():
         store.curl("", "--fail", "--request", "PUT")
     own, *baselines = stores

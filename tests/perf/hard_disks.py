@@ -4,6 +4,7 @@
 hard_disk/README.md describes the disks and what they need. Everything runs --scale times slower than real disks, so that the
 processor is not the limit, and the rates are scaled back. Large objects have 48 MiB, and parts 8 MiB. No byte is read twice.
 A viewer plays 12 MiB at 8 Mbit/s with a buffer of two seconds. The rebuild's rate is how fast the new disk fills.
+With --disks above 6, the last row loses a disk and rebuilds onto the others.
 
 Needs root, 15 GB, and PostgreSQL for the cluster.
 
@@ -187,6 +188,31 @@ def rebuild(lab: Lab, is_full_pace: bool) -> str:
     return f"{rebuilt / seconds / 1e6:,.0f} ({seeks * MIB / rebuilt:.1f})"
 
 
+def rebuild_onto_the_others(lab: Lab) -> str:
+    """Gives a disk up, in a store that has more disks than the layout needs."""
+    (lost, *others), admin = lab.disks, lab.store.admin
+    if not admin or len(others) < 6:
+        return ""
+    lab.store_films(10 * len(lab.disks))
+    admin("repair pause")
+    lost_bytes, folder = lost.used_bytes(), stores.drive(lost)
+    folder.rename(folder.with_name("gone"))
+    wait("the drive is offline", lambda: "offline" in admin("drive list"))
+    admin(f"drive remove {folder} --lost --yes")
+
+    def used_bytes() -> int:
+        return sum(it.used_bytes() for it in others)
+
+    before = used_bytes()
+    with lab.cold():
+        admin("repair resume")
+        wait("the rebuild begins", lambda: used_bytes() > before + lost_bytes * 0.2, 600)
+        began, used, seeks = time.monotonic(), used_bytes(), lab.seeks()
+        wait("the rebuild continues", lambda: used_bytes() > before + lost_bytes * 0.85, 600)
+        seconds, rebuilt, seeks = (time.monotonic() - began) / lab.scale, used_bytes() - used, lab.seeks() - seeks
+    return f"{rebuilt / seconds / 1e6:,.0f} ({seeks * MIB / rebuilt:.1f})"
+
+
 ROWS: dict[str, Callable[[Lab], str]] = {
     "viewers at 8 Mbit/s without a stall": most_viewers,
     "100 viewers beside four uploads: stalled": viewers_beside_uploads,
@@ -202,6 +228,7 @@ ROWS: dict[str, Callable[[Lab], str]] = {
     "PUT 100 KiB, a second": lambda lab: lab.operations("put --size 100KiB --prefix tiny --prepare", 800, 32),
     "rebuild onto one new disk, MB/s": lambda lab: rebuild(lab, is_full_pace=False),
     "that rebuild at full pace, MB/s": lambda lab: rebuild(lab, is_full_pace=True) if lab.store.admin else "",
+    "rebuild onto the other disks, MB/s": rebuild_onto_the_others,
 }
 
 
@@ -211,6 +238,7 @@ def main() -> None:
     parser.add_argument("--minio", metavar="PATH", help="also measure this MinIO server")
     parser.add_argument("--stores", default="serve,cluster", help="which shapes of Holdfast (default: serve,cluster)")
     parser.add_argument("--only", metavar="TEXT", action="append", help="only rows with this text; may be repeated")
+    parser.add_argument("--disks", type=int, default=6, help="how many disks each store has (default: 6)")
     parser.add_argument("--scale", type=float, default=4, help="how much slower everything runs (default: 4)")
     parser.add_argument("--viewers", type=int, nargs="+", default=[100, 200, 300, 400, 500], help="the numbers of viewers to try, rising")
     options = parser.parse_args()
@@ -225,8 +253,10 @@ def main() -> None:
         folder.chmod(0o755)
         for title, (start, program) in starts.items():
             with contextlib.ExitStack() as running:
-                disks = [running.enter_context(Disk(folder, f"disk{it}", scale=0)) for it in range(6)]
+                disks = [running.enter_context(Disk(folder, f"disk{it}", scale=0)) for it in range(options.disks)]
                 store = running.enter_context(start(program, folder, disks, options.scale))
+                if store.admin and options.disks > 6:
+                    store.admin("policy update default --erasure 4+2")
                 lab = Lab(binary, store, disks, options.scale, options.viewers)
                 for row, cells in table.items():
                     cells.append(ROWS[row](lab))
