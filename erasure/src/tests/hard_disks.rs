@@ -182,7 +182,7 @@ async fn most_syncs_of_small_objects_do_not_grow_a_file() {
     for _ in 0..60 {
         disks.put(&data).await;
     }
-    assert_eq!(disks.disks[0].1.transfers().growing_syncs, 3);
+    assert_eq!(disks.disks[0].1.transfers().growing_syncs, 2);
 }
 
 #[tokio::test]

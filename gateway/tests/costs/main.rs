@@ -2,7 +2,7 @@
 //!
 //! Signed requests go through the whole gateway, without a socket, to SQLite with its journal and six real folders.
 //! After a change that is worth its cost, or one that saves, copy the table that `--nocapture` prints into `recorded.txt`.
-//! But keep the tasks of long GETs there: on a busy machine reads look slow, and then share no thread.
+//! But keep the counts of long GETs there: on a busy machine reads look slow, and then share no thread and are prefetched.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

@@ -112,6 +112,9 @@ pub(super) async fn begin_file_change(
     (change, noted)
 }
 
+/// Such a record is read whole with its head. That also takes one seek, and costs less CPU time than a prefetch.
+const SHORT_RECORD_BYTES: usize = 2 * PAGE;
+
 /// An opened segment and the record in it.
 struct Opened {
     file: Arc<dyn DiskFile>,
@@ -163,12 +166,10 @@ fn read_head(
 
 /// Requests a record's head and its blocks before `end` together, so that they take one seek.
 fn prefetch(opened: &Opened, header: &FragmentHeader, end: u64) {
-    let (start, page) = (opened.packed.at.offset, PAGE as u64);
+    let start = opened.packed.at.offset;
     let unwanted = (header.len()).saturating_sub(end * u64::from(header.layout.block_len()));
     let end = start + u64::from(opened.packed.len).saturating_sub(unwanted);
-    if end > (start + 1).next_multiple_of(page) {
-        opened.file.prefetch(start..end);
-    }
+    opened.file.prefetch(start..end);
 }
 
 pub(super) fn read(
@@ -184,10 +185,13 @@ pub(super) fn read(
         true => cache,
         false => Cache::Use,
     };
-    if cache == Cache::Use {
+    let mut head_len = put_head_len(header.blocks());
+    if opened.packed.len as usize <= SHORT_RECORD_BYTES {
+        head_len = SHORT_RECORD_BYTES;
+    } else if cache == Cache::Use {
         prefetch(&opened, header, first + count);
     }
-    let record = read_head(core, &header.id, &opened, put_head_len(header.blocks()))?;
+    let record = read_head(core, &header.id, &opened, head_len)?;
     let Body::Put {
         header: found,
         table,
