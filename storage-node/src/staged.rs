@@ -83,16 +83,42 @@ impl Tree {
         if folder.is_empty() || durable.contains(folder) {
             return Ok(());
         }
-        match self.volume.make_folder(folder) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                return Err(error).during(Op::MakeFolder, folder);
-            }
-            _ => {}
-        }
+        self.make_folder(folder)?;
         let parent = folder.rsplit_once('/').map_or("", |(parent, _)| parent);
         self.sync_folder(parent)?;
         durable.insert(folder.to_owned());
         Ok(())
+    }
+
+    /// [`Tree::ensure_folder`] for all `names` in `parent`, with one sync. Does nothing if `needed` is durable already.
+    pub(crate) fn ensure_folders(
+        &self,
+        needed: &str,
+        parent: &str,
+        names: impl Iterator<Item = String>,
+    ) -> Result<(), Failure> {
+        let mut durable = self.durable_folders.lock();
+        if durable.contains(needed) {
+            return Ok(());
+        }
+        let (existing, mut folders) = (self.list(parent)?, Vec::new());
+        for name in names {
+            let folder = format!("{parent}/{name}");
+            if !existing.contains(&name) {
+                self.make_folder(&folder)?;
+            }
+            folders.push(folder);
+        }
+        self.sync_folder(parent)?;
+        durable.extend(folders);
+        Ok(())
+    }
+
+    fn make_folder(&self, folder: &str) -> Result<(), Failure> {
+        match self.volume.make_folder(folder) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            made => made.during(Op::MakeFolder, folder),
+        }
     }
 
     pub(crate) fn sync_folder(&self, folder: &str) -> Result<(), Failure> {

@@ -161,7 +161,7 @@ def rebuild(lab: Lab, is_full_pace: bool) -> str:
     """Empties a disk, and lets the store fill it again."""
     disk, admin = lab.disks[is_full_pace], lab.store.admin
     folder = stores.drive(disk)
-    lab.store_films(32)
+    lab.store_films(64)
     before = disk.used_bytes()
     if admin:
         admin("repair pause")
@@ -178,9 +178,10 @@ def rebuild(lab: Lab, is_full_pace: bool) -> str:
     with lab.cold():
         if admin:
             admin("repair resume")
-        wait("the rebuild begins", lambda: disk.used_bytes() > empty + 32 * MIB, 600)
+        # A store needs some seconds to notice that it is idle.
+        wait("the rebuild begins", lambda: disk.used_bytes() > empty + 200 * MIB, 600)
         began, used, seeks = time.monotonic(), disk.used_bytes(), disk.counters()["seeks"]
-        wait("the rebuild continues", lambda: disk.used_bytes() > used + 256 * MIB, 600)
+        wait("the rebuild continues", lambda: disk.used_bytes() > used + 320 * MIB, 600)
         seconds, rebuilt = (time.monotonic() - began) / lab.scale, disk.used_bytes() - used
         seeks = disk.counters()["seeks"] - seeks
     if admin and not is_full_pace:

@@ -318,6 +318,7 @@ impl DiskFile for RealFile {
     /// This advice starts the write-back of dirty pages, and does not wait for it. The next sync reports its errors.
     fn write_back(&self, range: Range<u64>) {
         let len = NonZeroU64::new(range.end - range.start);
+        let _turn = self.spindle.as_deref().map(Spindle::write_back_turn);
         let _only_a_hint = fadvise(&self.file, range.start, len, Advice::DontNeed);
     }
 

@@ -7,6 +7,7 @@ use std::fs;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{major, minor};
 
 /// Half a rotation takes 4.2 ms at 7,200 rpm.
@@ -19,6 +20,7 @@ pub(super) struct Spindle {
     is_rotational: bool,
     /// Each slow sync adds one, and each quick sync takes one off.
     score: AtomicU8,
+    write_back: Mutex<()>,
 }
 
 impl Spindle {
@@ -36,7 +38,13 @@ impl Spindle {
         Self {
             is_rotational,
             score: AtomicU8::new(HARD_DISK_SCORE - 2),
+            write_back: Mutex::new(()),
         }
+    }
+
+    /// Held while a write-back is submitted. Concurrent ones would reach the disk interleaved, with a seek for each piece.
+    pub(super) fn write_back_turn(&self) -> MutexGuard<'_, ()> {
+        self.write_back.lock()
     }
 
     pub(super) fn record_sync(&self, took: Duration) {

@@ -16,7 +16,7 @@ use super::index::{FileChange, Slot};
 use super::{Core, FRAGMENTS};
 use crate::checksum;
 use crate::disk::{Cache, DiskFile};
-use crate::failure::{Context, Op};
+use crate::failure::{Context, Failure, Op};
 use crate::format::fragment_file::{self, ENTRY_LEN, Geometry, HEAD_LEN};
 use crate::format::u64_at;
 
@@ -24,6 +24,15 @@ use crate::format::u64_at;
 /// ones are the time, and would put all new files into one folder).
 pub(super) fn folder(id: &FragmentId) -> String {
     format!("{FRAGMENTS}/{:02x}", id.blob.as_bytes()[15])
+}
+
+/// Creates the folder of a new file. A hard disk gets all 256 at once, because a sync for each would slow its first uploads.
+fn ensure_folder(core: &Core, folder: &str) -> Result<(), Failure> {
+    let names = (0..=u8::MAX).map(|byte| format!("{byte:02x}"));
+    match core.is_hard_disk() {
+        true => core.tree.ensure_folders(folder, FRAGMENTS, names),
+        false => core.tree.ensure_folder(folder),
+    }
 }
 
 pub(super) fn path(id: &FragmentId) -> String {

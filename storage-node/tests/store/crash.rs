@@ -499,5 +499,39 @@ fn files_that_share_a_hard_disk() {
         let samples = [400_000, 1_050_000].map(|len| Sample::new("1+0/524288", len, len));
         async move { ledger.put_all(lab, store, &samples).await }.boxed()
     };
-    run(async { cut_everywhere("shared", &on_a_hard_disk(), &Ledger::default(), act).await });
+    run(async {
+        let (lab, mut before) = (on_a_hard_disk(), Ledger::default());
+        // The first file creates 256 folders, which would be as many cuts.
+        before.put_all(&lab, &lab.open().await, &[file(0)]).await;
+        cut_everywhere("shared", &lab, &before, act).await;
+    });
+}
+
+fn file(number: u64) -> Sample {
+    Sample::new("1+0/524288", 400_000 + number, number)
+}
+
+#[test]
+fn a_hard_disk_gets_all_folders_with_its_first_file() {
+    run(async {
+        for cut in [100, MOST_CUTS] {
+            let (lab, mut ledger) = (on_a_hard_disk(), Ledger::default());
+            let store = lab.open().await;
+            lab.disk.cut_after(cut);
+            ledger.put_all(&lab, &store, &[file(0)]).await;
+            drop(store);
+            // The next process finds folders that may not be durable.
+            lab.disk.kill();
+            let store = lab.open().await;
+            ledger.put_all(&lab, &store, &[file(1)]).await;
+            let folder_syncs = || store.stats()[0].1.folder_syncs;
+            let before = folder_syncs();
+            ledger.put_all(&lab, &store, &[2, 3, 4].map(file)).await;
+            assert_eq!(folder_syncs() - before, 3);
+            drop(store);
+            lab.disk.power_cycle(Survival::Nothing);
+            assert_eq!(lab.disk.names("fragments").len(), 256);
+            ledger.check(&lab, &lab.open().await, "folders").await;
+        }
+    });
 }

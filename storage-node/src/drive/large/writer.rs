@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::batch::{Batch, WRITE_BEHIND};
-use super::folder;
+use super::{ensure_folder, folder};
 use crate::checksum::BlockChecksum;
 use crate::disk::Cache;
 use crate::drive::Core;
@@ -135,6 +135,14 @@ impl Draft {
             first => write(last.blocks(), Geometry::of(&self.header).block_at(first))?,
         }
         write(&front, 0)?;
+        if self.cached_from.is_some() {
+            // An exact allocation follows the previous file. Delayed allocation would leave a gap, which costs a seek.
+            let len = Geometry::of(&self.header).file_len();
+            if self.allocated_to < len {
+                staged.preallocate(self.allocated_to..len);
+            }
+            staged.write_back(0..len);
+        }
         Ok(staged)
     }
 }
@@ -279,6 +287,8 @@ fn publish(
 ) -> Result<(), StoreError> {
     let _gate = core.enter()?;
     core.health.check_writable()?;
+    let folder = folder(&draft.header.id);
+    ensure_folder(core, &folder).map_err(|failure| core.fail(failure))?;
     let staged = draft.finish(core, head, last)?;
     if mutant::active(Mutant::AckBeforeFsync)
         && let Some(acknowledge) = acknowledge.take()
@@ -286,7 +296,7 @@ fn publish(
         let _ = acknowledge.send(Ok(()));
     }
     let header = &draft.header;
-    match staged.publish(&folder(&header.id), &header.id.to_string()) {
+    match staged.publish(&folder, &header.id.to_string()) {
         Ok(_) => {
             change.finish(true);
             core.counters.commits.one();
