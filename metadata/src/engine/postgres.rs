@@ -562,7 +562,9 @@ impl Shared {
                 Attempt::Again(_) if may_try => sleep(jitter(attempts)).await,
                 Attempt::Moved(_) if may_try => self.seen.look_again(deadline).await,
                 Attempt::Blocked(_) if Instant::now() < deadline => attempts -= 1,
-                Attempt::Blocked(error) => return Some(Err(error)),
+                Attempt::Blocked(error) | Attempt::Moved(error @ MetadataError::Unavailable(_)) => {
+                    return Some(Err(error));
+                }
                 Attempt::Again(error) | Attempt::Moved(error) => {
                     return Some(Err(MetadataError::Unavailable(error.to_string())));
                 }

@@ -267,7 +267,11 @@ impl Keeper {
     /// A drive that failed is a holder no more. Whether it counted.
     fn fail(&mut self, drive: DriveId, error: &io::Error) -> bool {
         tracing::error!(%drive, %error, "a drive no longer holds the metadata journal");
-        self.last_complaint = format!("drive {drive}: {error}");
+        let (name, error) = (format!("drive {drive}"), error.to_string());
+        self.last_complaint = match error.starts_with(&name) {
+            true => error,
+            false => format!("{name}: {error}"),
+        };
         self.failed
             .record_failure(drive, FAILED_DRIVE, Instant::now());
         self.noticed.remove(&drive);

@@ -47,7 +47,8 @@ pub(crate) enum NoLeader {
     Strangers,
     /// All servers were created again.
     #[error(
-        "PostgreSQL was replaced by another installation since this process started. If that has          Holdfast's data, restart this process"
+        "PostgreSQL was replaced by another installation since this process started. If that has \
+         Holdfast's data, restart this process"
     )]
     Replaced,
 }
