@@ -43,7 +43,11 @@ impl Facts {
             stopping,
             remaining,
         };
-        if !servers.stopping.is_empty() {
+        if servers.stopping.is_empty() {
+            return stop;
+        }
+        stop.obstacles = servers.unknown_states();
+        if stop.obstacles.is_empty() {
             servers.check_commits(&mut stop);
             servers.check_etcd(&mut stop);
         }
@@ -52,6 +56,21 @@ impl Facts {
 }
 
 impl Servers<'_> {
+    /// A server that looks offline may be in use: open connections outlast a refusal of new ones.
+    fn unknown_states(&self) -> Vec<String> {
+        let has_leader = self.probe.servers.iter().any(is_leader);
+        let unknown = self.stopping.iter().filter_map(|it| {
+            let reason = match it.failure {
+                Some(failure) if it.is_in_url => failure.reason(),
+                _ if !has_leader => "no leader responds",
+                _ => return None,
+            };
+            let name = &it.name;
+            Some(format!("database server {name} can't be checked: {reason}"))
+        });
+        unknown.collect()
+    }
+
     fn check_commits(&self, stop: &mut DatabaseStop) {
         if !self.stopping.iter().any(|it| self.is_connected(it)) {
             return;
@@ -141,6 +160,7 @@ impl Servers<'_> {
     fn fault(&self, server: &ServerProbe) -> Option<String> {
         let status = database_status(server, self.probe);
         let fault = match status.role {
+            DatabaseRole::Offline if status.connection_failed => "can't be checked",
             DatabaseRole::Offline => "is offline",
             DatabaseRole::Disconnected => "is not connected to the leader",
             _ if status.lag_bytes > Some(LAG_LIMIT_BYTES) => "is still catching up",

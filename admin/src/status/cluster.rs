@@ -110,6 +110,7 @@ pub(crate) fn database_status(server: &ServerProbe, probe: &DatabaseProbe) -> Da
         lag_bytes: None,
         standbys: Vec::new(),
         reason: String::new(),
+        connection_failed: false,
     };
     match &server.state {
         ServerState::Leader { standbys, .. } => {
@@ -132,6 +133,7 @@ pub(crate) fn database_status(server: &ServerProbe, probe: &DatabaseProbe) -> Da
             if server.is_in_url || !connected.any(|it| it.eq_ignore_ascii_case(&server.name)) {
                 status.role = DatabaseRole::Offline;
                 status.reason.clone_from(reason);
+                status.connection_failed = server.failure.is_some();
             }
         }
     }

@@ -56,7 +56,10 @@ function database({ database_servers: servers, journal }) {
     table([
       ["Server", server, "main"],
       ["Region", (it) => it.region ?? "Unknown", "wide"],
-      ["State", (it) => badge(it.role, DATABASE_TONES[it.role] ?? "critical")],
+      [
+        "State",
+        (it) => badge(it.connection_failed ? "connection failed" : it.role, DATABASE_TONES[it.role] ?? "critical"),
+      ],
     ], servers),
   );
 }

@@ -79,6 +79,9 @@ pub struct DatabaseStatus {
     pub standbys: Vec<String>,
     /// Why it is offline; empty if it is online.
     pub reason: String,
+    /// Its role is `offline` only because a new connection failed, as with a wrong password. It may be running and in use.
+    #[serde(default)]
+    pub connection_failed: bool,
 }
 
 /// The role of a PostgreSQL server.

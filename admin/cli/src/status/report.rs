@@ -328,6 +328,7 @@ fn servers(servers: &[DatabaseStatus]) -> String {
             DatabaseRole::Leader => {
                 format!("leader, {}", count(server.standbys.len() as u64, "standby"))
             }
+            _ if server.connection_failed => "connection failed".to_owned(),
             role => role.to_string(),
         };
         table.add_row([

@@ -28,7 +28,7 @@ impl Facts {
         });
     }
 
-    fn refuse(&mut self, server: usize, failure: ConnectFailure) {
+    pub(super) fn refuse(&mut self, server: usize, failure: ConnectFailure) {
         self.servers()[server].state = refused();
         self.servers()[server].failure = Some(failure);
     }

@@ -1,5 +1,7 @@
 //! The cases about stopping a machine with a database server. m1 has the leader, and m4 has no server.
 
+use holdfast_metadata::ConnectFailure;
+
 use super::{Facts, machines, refused, standby};
 
 /// A name, a change of the facts, the nodes that stop, and a part of the obstacles and of the warnings. Empty means none.
@@ -33,6 +35,8 @@ fn a_stop_is_refused_only_if_waiting_can_help() {
         ("m2 itself", lose_m2, &["m2"], ["", ""]),
         ("no server there", lose_m2, &["m4"], ["", ""]),
         ("only etcd is down", |it| monitor(it, ["etcd=2/3 patroni=ok"; 3]), &["m3"], ["etcd has 2 of its 3", ""]),
+        ("changed password", |it| (0..3).for_each(|server| it.refuse(server, ConnectFailure::Password)), &["m3"], ["db3 can't be checked", ""]),
+        ("silent leader", |it| it.servers()[0].state = refused(), &["m2"], ["no leader responds", ""]),
         ("catching up", |it| it.servers()[1].state = standby(1 << 29, true), &["m3"], ["db2 is still catching up", ""]),
         ("paused", |it| monitor(it, ["etcd=3/3 patroni=paused"; 3]), &["m1"], ["Patroni is paused", ""]),
         ("no Patroni", |it| monitor(it, ["patroni=ok", "patroni=down", "patroni=down"]), &["m1"], ["does not respond", ""]),
