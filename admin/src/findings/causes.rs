@@ -89,9 +89,10 @@ fn listed(group: Vec<Entry>) -> Vec<Finding> {
     let mut findings = Vec::from_iter(group.into_iter().map(|it| it.finding));
     if let Some((cause, others)) = findings.split_first_mut() {
         others.sort_by_key(|it| Reverse(it.severity));
-        cause.runbook = Some(runbook(cause.code).to_owned());
+        let page = runbook(cause.code);
+        cause.runbook.get_or_insert_with(|| page.to_owned());
         for other in others {
-            other.grouped_under = Some(cause.code);
+            (other.grouped_under, other.runbook) = (Some(cause.code), None);
             adopt_advice(cause, other);
         }
     }
@@ -187,6 +188,9 @@ impl Entry {
                     |it: &Code| matches!(it, Code::ProcessOffline | Code::DatabaseServerOffline);
                 is_on_machine && codes.iter().all(is_dead)
             }
+            (Kind::Requests, Kind::Background) => {
+                self.suspects(Suspect::Database) && effect.finding.cause.contains("the metadata")
+            }
             (Kind::Process, Kind::NoProcess) => {
                 is_in_region && self.finding.code == Code::ProcessOffline
             }
@@ -206,6 +210,10 @@ impl Entry {
         }
     }
 
+    fn suspects(&self, part: Suspect) -> bool {
+        self.failures.iter().any(|it| Suspect::of(&it.1) == part)
+    }
+
     fn explains_requests(&self, effect: &Self) -> bool {
         let (code, is_critical) = (
             self.finding.code,
@@ -215,7 +223,7 @@ impl Entry {
             return code == Code::NoGateway || self.kind == Kind::Region;
         }
         let is_write = effect.finding.code == Code::WritesFailing;
-        let suspects = |part| effect.failures.iter().any(|it| Suspect::of(&it.1) == part);
+        let suspects = |part| effect.suspects(part);
         match self.kind {
             Kind::LostMetadata | Kind::DatabaseFault | Kind::DatabaseOutage | Kind::Region => true,
             Kind::DatabaseSymptom if is_critical => true,
@@ -279,6 +287,8 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         Code::NoDatabaseLeader | Code::NoDatabaseStandby | Code::SeveralDatabaseLeaders => {
             Kind::DatabaseOutage
         }
+        // The leader responds, and the error names its setting. No other server's fault explains that.
+        Code::MetadataReadOnly if facts.write_error.is_some() => Kind::DatabaseOutage,
         Code::RegionOffline => Kind::Region,
         Code::ProcessRestarting => Kind::Crashes,
         Code::ZoneOffline | Code::NodeOffline if is_reached(facts, &subject.nodes) => {

@@ -20,6 +20,20 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     processes.iter().filter_map(of_process).collect()
 }
 
+/// Whether an offline node is known to run: a process has reached it since another lost it, or its own process misses it.
+pub(super) fn is_running_unreached(facts: &Facts, node: &str) -> bool {
+    /// Less than the time after which a process reports that it is cut off.
+    const RECENT_MS: u64 = 10_000;
+    let rows = facts.records.iter().flat_map(|it| &it.processes);
+    let rows = rows.filter(|it| it.seen_ms_ago <= RECENT_MS);
+    let recent = || rows.clone().map(|it| &it.process);
+    let is_among = |nodes: &[String]| nodes.iter().any(|it| it == node);
+    recent().any(|it| match is_among(&it.reaches) {
+        true => recent().any(|other| is_among(&other.storage.cut_off_from)),
+        false => it.storage.own_node.as_deref() == Some(node),
+    })
+}
+
 /// Leaves out what the finding of an offline node or region covers.
 fn unreachable_nodes(facts: &Facts, process: &ClusterProcess) -> Vec<String> {
     if facts.is_offline(process.region.as_ref().unwrap_or(&facts.first_region)) {

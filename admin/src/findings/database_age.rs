@@ -200,12 +200,13 @@ pub(super) fn how_to_end(holder: &Holder, leader: &str) -> String {
             "Check the standby or subscriber that uses the slot: it is connected, but does not advance.".to_owned()
         }
         Holder::Slot { name, .. } => format!(
-            "{} A standby or subscriber that still needs the slot must then be copied again, so start it instead if you have one.",
+            "Start the standby or subscriber that uses the slot: without the slot, it must be copied again. If it no longer \
+             exists: {}",
             drop_slot(name, leader)
         ),
         Holder::Prepared { gid, database } => format!(
-            "{psql}, connect to the database {database}, and run `ROLLBACK PREPARED '{}'`. The transaction is not Holdfast's: if \
-             its application still needs it, let that finish it instead.",
+            "Let the application that prepared it finish it: it is not Holdfast's. If its changes are no longer needed: {psql}, \
+             connect to the database {database}, and run `ROLLBACK PREPARED '{}'`.",
             gid.replace('\'', "''")
         ),
     }

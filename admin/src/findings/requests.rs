@@ -152,20 +152,22 @@ fn requests(
         describe(facts, &failures, gateways)?
     );
     let places = Vec::from_iter(failures.iter().map(|it| facts.place_of(it.0)));
-    let step = next_step(
-        facts,
-        Suspect::of(commonest),
-        &listed(&places),
-        extent.is_some(),
-    );
+    let step = next_step(facts, commonest, &listed(&places), extent.is_some());
     Some(Finding {
         extent,
         ..Finding::new(severity, code, cause, risk, step)
     })
 }
 
-fn next_step(facts: &Facts, suspect: Suspect, places: &str, others_work: bool) -> String {
-    match (suspect, others_work) {
+fn next_step(facts: &Facts, failure: &RequestFailure, places: &str, others_work: bool) -> String {
+    /// sqlx puts this before a server's error. The network to that server works.
+    const RESPONSE: &str = "error returned from database";
+    match (Suspect::of(failure), others_work) {
+        _ if facts.database.is_some() && failure.cause.contains(RESPONSE) => {
+            "Correct the error above on the database's leader: it may name a setting, a right, a lock or a full disk. \
+             PostgreSQL's log there has more detail."
+                .to_owned()
+        }
         (Suspect::Database, true) => format!("Check the network from {places} to the database, and the gateway's log there."),
         (Suspect::Database, false) if facts.database.is_some() => {
             "Check the database's leader: its log, the free space on its disk, and sessions that hold locks.".to_owned()

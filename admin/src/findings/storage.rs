@@ -8,8 +8,10 @@ use holdfast_admin_api::status::cluster::NodeStatus;
 use holdfast_admin_api::units::{bytes, duration};
 use holdfast_types::{Drive, DriveState, Region};
 
+use super::cut_off::is_running_unreached;
 use super::facts::Facts;
 use super::redundancy::readability;
+use super::runbooks::runbook;
 use super::text::{listed, quoted};
 
 /// Space is low when less than this fraction of a drive is free: one tenth.
@@ -103,7 +105,12 @@ fn outage(
         false => repair_start(facts, &drives.collect::<Vec<_>>(), is_zone),
     };
     let drain = format!("`holdfast admin node drain {}`", quoted(&first.name));
+    let is_cut_off = names.iter().all(|it| is_running_unreached(facts, it));
     let next_step = match names.len() {
+        _ if is_cut_off => format!(
+            "Holdfast still runs on {all}, so don't drain or replace it. Check the network to {all}, the firewall and the \
+             peer credentials there, and that it listens on the address that `holdfast admin node list` shows."
+        ),
         1 => format!(
             "Start {all}, or restore the network to it. If it is gone for good, add a replacement with \
              `holdfast admin node add NAME --address HOST:PORT`, then run {drain} to rebuild its data now."
@@ -115,7 +122,9 @@ fn outage(
         ),
     };
     let risk = format!("{}{repair}", readability(facts, region));
-    Finding::new(Warning, code, cause, risk, next_step).about(Subject {
+    let mut finding = Finding::new(Warning, code, cause, risk, next_step);
+    finding.runbook = is_cut_off.then(|| runbook(Code::ProcessCutOff).to_owned());
+    finding.about(Subject {
         zone: Some(zone.to_owned()),
         nodes: names,
         ..Subject::region(region)

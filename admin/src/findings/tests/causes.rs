@@ -99,7 +99,8 @@ fn a_broken_machine_or_link_is_one_group() {
             it.cut("host2", &["m1", "m3", "m4"]);
             for host in ["host1", "host3", "host4"] { it.cut(host, &["m2"]); }
             it.fail("host2", "the drives can't be read");
-        }, "node-offline > reads-failing > writes-failing > process-cut-off > process-cut-off > process-cut-off > process-cut-off", "node m2"),
+        }, "node-offline > reads-failing > writes-failing > process-cut-off > process-cut-off > process-cut-off > process-cut-off", "Check the network to m2"),
+        ("killed a moment ago", |it| { it.stop(&["m2"]); it.reached_by_others.insert("m2".to_owned()); }, "node-offline", "Start m2"),
         ("bad link, seen from inside", |it| {
             it.stop(&["m1", "m3", "m4"]);
             it.reached_by_others.extend(["m1", "m3", "m4"].map(str::to_owned));
@@ -121,6 +122,16 @@ fn a_broken_machine_or_link_is_one_group() {
         }, "clock-skewed", "the clock on m4"),
         ("one gateway", |it| it.fail("host2", "InternalError"),
          "reads-failing > writes-failing", "at one of four gateways: m2 (100 % of requests)"),
+        ("read-only database", |it| {
+            let cause = "error returned from database: cannot execute UPDATE in a read-only transaction";
+            it.on("host2", |it| it.service.writes = Some(RequestFailure { cause: cause.to_owned(), ..failure("the metadata can't be written") }));
+            it.add_worker("sweep", "failing", Some("the metadata is not available"));
+        }, "writes-failing > worker-failing", "on the database's leader"),
+        ("node on another port", |it| {
+            it.stop(&["m2"]);
+            it.on("", |it| it.reaches.retain(|node| node != "m2"));
+            it.on("host2", |it| it.storage.own_node = Some("m2".to_owned()));
+        }, "node-offline", "Check the network to m2"),
         ("unrelated faults", |it| { it.silence("host2"); it.fail_writes("InternalError"); it.database_warnings.push("x".to_owned()); },
          "writes-failing; process-offline; database-settings", "at all gateways"),
     ]);
@@ -178,6 +189,8 @@ fn the_database_is_blamed_before_its_effects() {
         }, "database-space-low > metadata-read-only > writes-failing", "disk on db1 is full"),
         ("frozen standby", |it| { it.servers()[2].state = refused(); it.silence(""); },
          "database-server-offline > metadata-read-only", "db3"),
+        ("unsafe setting beside a dead standby", |it| { it.servers()[2].state = refused(); it.write_error = Some("fsync is off".to_owned()); },
+         "metadata-read-only > database-server-offline", "fsync is off"),
         ("old session", |it| {
             it.rows().oldest_transaction = Some(OldestTransaction {
                 pid: 42, user: "ann".into(), application: "psql".into(), age_ms: Some(7_200_000), later_transactions: 9 });
