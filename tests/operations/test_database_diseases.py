@@ -192,7 +192,8 @@ def test_a_forgotten_lock_is_named_with_the_statement_that_ends_it(served):
 
     # This lock blocks reads too, but not the search for it.
     with session(database, "LOCK TABLE versions") as pid:
-        assert f"pg_terminate_backend({pid})" in json.loads(fetch(f"{store.admin_url}/readyz?findings")[2])["findings"][0]["next_step"]
+        text = store.admin("status 2>&1; test $? = 1")
+        assert f"pg_terminate_backend({pid})" in text and "it did not arrive in time" in text, text
 
     with session(database, "SELECT FROM heads FOR UPDATE"), ThreadPoolExecutor() as pool:
         blocked = pool.submit(put, store)
@@ -210,10 +211,13 @@ def test_a_changed_password_is_not_an_offline_server(served):
     refused = Advice(store, "database-connection-failed", "password")
     assert "Restart no gateway or worker" in refused.text
     assert not {"no-database-leader", "database-server-offline"} & set(codes(store))
+    assert "connection failed" in store.admin("status").partition("\n DATABASE ")[2]
     sql(database, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'plain'")
     wait("the reason", lambda: "refuses Holdfast's password" in fetch(f"{store.admin_url}/readyz")[2].decode())
     assert codes(store)[0] == "database-connection-failed"
-    sql(database, "ALTER ROLE plain PASSWORD 'first'")
+    sql(database, "ALTER ROLE plain PASSWORD 'first' VALID UNTIL '2020-01-01'")
+    assert codes(store)[0] == "database-connection-failed"
+    sql(database, refused.command("ALTER ROLE NAME VALID UNTIL 'infinity'").replace("NAME", "plain"))
     store.wait_until_ready()
     refused.await_end()
 

@@ -137,27 +137,31 @@ impl Admin {
     }
 }
 
-/// Ends if the status is slow and the server can't reach its database, with the server's findings if it shares them.
+/// Ends if the status is slow and the server can't use its database, with the server's findings if it shares them.
 async fn database_outage(unsigned: &Client) -> Option<Vec<Finding>> {
-    let is_outage = |finding: &Finding| {
-        matches!(
-            finding.code,
-            Code::NoDatabaseLeader
-                | Code::NoDatabaseStandby
-                | Code::MetadataUnavailable
-                | Code::ReadsFailing
-        )
+    let is_outage = |finding: &Finding| match finding.code {
+        Code::NoDatabaseLeader
+        | Code::NoDatabaseStandby
+        | Code::MetadataUnavailable
+        | Code::DatabaseEmpty
+        | Code::ReadsFailing => true,
+        Code::DatabaseLocked | Code::DatabaseConnectionFailed => {
+            finding.severity == Severity::Critical
+        }
+        _ => false,
     };
     sleep(SLOW_AFTER).await;
-    match open_findings(unsigned).await {
-        Some(findings) if findings.iter().any(is_outage) => Some(findings),
-        Some(_) => std::future::pending().await,
+    let Some(mut findings) = open_findings(unsigned).await else {
         // Another machine gets no findings, so only time tells a slow status from one that never comes.
-        None => {
-            sleep(4 * SLOW_AFTER).await;
-            None
-        }
+        sleep(4 * SLOW_AFTER).await;
+        return None;
+    };
+    // A lock is reported only when it is some seconds old.
+    while !findings.iter().any(is_outage) {
+        sleep(SLOW_AFTER).await;
+        findings = open_findings(unsigned).await.unwrap_or_default();
     }
+    Some(findings)
 }
 
 async fn open_findings(unsigned: &Client) -> Option<Vec<Finding>> {

@@ -66,7 +66,8 @@ fn connection_failure(
     let next_step = match failure {
         ConnectFailure::Password => {
             "Give the role the password that Holdfast's metadata URL has: open psql on the leader as the superuser \
-             (sudo -u postgres psql), and type \\password and the role's name."
+             (sudo -u postgres psql), and type \\password and the role's name. An expired password also needs \
+             `ALTER ROLE NAME VALID UNTIL 'infinity'`."
                 .to_owned()
         }
         ConnectFailure::Forbidden => format!(
