@@ -225,3 +225,33 @@ tests:
         exp_alerts:
           - exp_labels: {severity: look}
             exp_annotations: {summary: "An HTTPS certificate expires soon, or has expired. Run holdfast admin https show"}
+  # PostgreSQL ages. Two workers report the same tables, and a small queue has more dead rows than live ones.
+  - interval: 5m
+    input_series:
+      - {series: 'holdfast_database_transaction_id_age{instance="m1:9001"}', values: 2e8+0x11 11e8+0x80}
+      - {series: 'holdfast_database_table_bytes{table="versions", instance="m1:9001"}', values: 6e11+0x90}
+      - {series: 'holdfast_database_table_bytes{table="versions", instance="m2:9001"}', values: 6e11+0x90}
+      - {series: 'holdfast_database_table_bytes{table="blobs", instance="m1:9001"}', values: 0+0x40 5e11+0x50}
+      - {series: 'holdfast_database_table_rows{table="versions"}', values: 1e7+0x90}
+      - {series: 'holdfast_database_table_dead_rows{table="versions"}', values: 3e6+0x90}
+      - {series: 'holdfast_database_table_rows{table="changes"}', values: 10+0x90}
+      - {series: 'holdfast_database_table_dead_rows{table="changes"}', values: 5e4+0x90}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: DatabaseWraparound}
+      - {eval_time: 3h, alertname: DatabaseLarge}
+      - {eval_time: 3h, alertname: DatabaseDeadRows}
+      - eval_time: 2h
+        alertname: DatabaseWraparound
+        exp_alerts:
+          - exp_labels: {severity: page}
+            exp_annotations: {summary: "PostgreSQL has used half of its transaction ids, and stops writes when they run out. Run holdfast admin status"}
+      - eval_time: 7h
+        alertname: DatabaseLarge
+        exp_alerts:
+          - exp_labels: {severity: look}
+            exp_annotations: {summary: "The database has over 1 TB, which is more than one leader should hold"}
+      - eval_time: 7h
+        alertname: DatabaseDeadRows
+        exp_alerts:
+          - exp_labels: {severity: look, table: versions}
+            exp_annotations: {summary: "PostgreSQL's vacuum does not keep up with the table versions"}
