@@ -166,6 +166,7 @@ impl RequestHealth {
             address: address.and_then(|it| it.failure(self.window)).map(of_probe),
             reaches_address: address.is_some_and(|it| !it.is_open()),
             has_left_balancer: self.has_left_balancer.load(Ordering::Relaxed),
+            lacks_master_key: false,
             unclean_restarts: match self.began.elapsed() < STABLE_AFTER {
                 true => self.unclean_restarts,
                 false => 0,

@@ -94,6 +94,8 @@ pub struct ServiceReport {
     pub has_left_balancer: bool,
     /// Its starts after a crash in the hour up to this start. 0 once it has run for a while.
     pub unclean_restarts: u64,
+    /// Whether it lacks a master key that is in use. Only heartbeats report this.
+    pub lacks_master_key: bool,
 }
 
 /// Requests of one kind that keep failing at a gateway.

@@ -4,6 +4,8 @@
 
 use serde::Deserialize;
 
+use crate::engine::postgres::standby_rule;
+
 /// The tables that every write of an object needs.
 pub const REQUEST_TABLES: [&str; 11] = [
     "blobs",
@@ -22,8 +24,14 @@ pub const REQUEST_TABLES: [&str; 11] = [
 /// The result of a leader's probe.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Vitals {
-    /// The database has none of Holdfast's tables.
+    /// Holdfast's role finds none of its tables.
     pub is_empty: bool,
+    /// Where the tables are in that case, if they still exist.
+    pub hidden_tables: Option<HiddenTables>,
+    /// `synchronous_standby_names`.
+    pub standby_names: String,
+    /// The last attempt to archive a file of the log failed.
+    pub is_archiving_failing: bool,
     /// The server's database with the oldest rows. Any of them can stop all writes.
     pub oldest: OldestDatabase,
     /// `autovacuum_freeze_max_age`: the age at which PostgreSQL begins a vacuum by itself.
@@ -40,6 +48,27 @@ pub struct Vitals {
     pub objects: u64,
     /// Parts of objects and of open uploads, likewise.
     pub parts: u64,
+}
+
+impl Vitals {
+    /// False for an asynchronous standby while commits wait for others.
+    #[must_use]
+    pub fn may_confirm_commits(&self, standby: &str) -> bool {
+        let (_, names) = standby_rule::parse(&self.standby_names);
+        let is_match = |it: &String| it == "*" || it.eq_ignore_ascii_case(standby);
+        names.is_empty() || names.iter().any(is_match)
+    }
+}
+
+/// See [`Vitals::hidden_tables`]. The names are quoted for SQL.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct HiddenTables {
+    /// The schema that has them.
+    pub schema: String,
+    /// Holdfast's role.
+    pub role: String,
+    /// Whether the role may use the schema. Then its `search_path` lacks it.
+    pub is_usable: bool,
 }
 
 /// See [`Vitals::oldest`].

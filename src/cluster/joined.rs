@@ -417,6 +417,7 @@ impl Presence {
             row.reaches.clone_from(&reaches);
             row.https = self.https.report();
             row.service = self.requests.report();
+            row.service.lacks_master_key = !self.master_keys.missing().is_empty();
             row.slow_database = self.metadata.slow_database();
             row.master_keys = Some(self.master_keys.names());
             if let Some((audit, kms, issuers, blobs)) = self.reported.get() {

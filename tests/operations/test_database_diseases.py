@@ -71,7 +71,7 @@ def serving(standbys, *settings):
 @pytest.fixture(scope="module")
 def served():
     """Each test heals what it has broken."""
-    with serving(0, "max_prepared_transactions = 1", "autovacuum = off") as lab:
+    with serving(0, "max_prepared_transactions = 1", "autovacuum = off", "archive_mode = on", "archive_command = 'true'") as lab:
         yield lab
 
 
@@ -169,6 +169,9 @@ def test_a_dead_standby_behind_one_host_name_and_its_log_are_reported():
             control(database, standby, "reload")
         wait("the slots", lambda: sql(database, "SELECT count(*) FROM pg_replication_slots WHERE active") == "2")
         assert not findings(store, "database-standby-missing")
+        sql(database, "ALTER SYSTEM SET synchronous_standby_names = 'misspelt'", "SELECT pg_reload_conf()")
+        assert "'misspelt', but the connected standbys are named walreceiver" in Advice(store, "no-database-standby").text
+        sql(database, "ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
         control(database, 2, "-m", "immediate", "stop")
         missing = Advice(store, "database-standby-missing", "standby2")
         assert not findings(store, "database-log-retained")
@@ -220,6 +223,31 @@ def test_a_changed_password_is_not_an_offline_server(served):
     sql(database, refused.command("ALTER ROLE NAME VALID UNTIL 'infinity'").replace("NAME", "plain"))
     store.wait_until_ready()
     refused.await_end()
+
+
+def test_tables_that_the_role_cannot_see_are_not_a_lost_database(served):
+    store, database = served
+    sql(database, "REVOKE ALL ON SCHEMA public FROM PUBLIC, pg_database_owner")
+    hidden = Advice(store, "database-connection-failed", "may not use the schema public")
+    assert codes(store)[0] == "database-connection-failed" and "database-empty" not in codes(store)
+    sql(database, hidden.command("GRANT USAGE, CREATE ON SCHEMA {} TO {}"))
+    hidden.await_end()
+    put(store)
+
+    sql(database, "ALTER ROLE plain SET search_path = other")
+    hidden = Advice(store, "database-connection-failed", "search_path without the schema public")
+    sql(database, hidden.command("ALTER ROLE {} SET search_path = {}"), "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'plain'")
+    hidden.await_end()
+    wait("writes", lambda: fetch(f"{store.admin_url}/readyz?writes")[0] == 200)
+
+
+def test_a_failing_archive_is_reported(served):
+    store, database = served
+    switch = ["SELECT pg_reload_conf()", "SELECT pg_logical_emit_message(true, '', '')", "SELECT pg_switch_wal()"]
+    sql(database, "ALTER SYSTEM SET archive_command = 'false'", *switch)
+    failing = Advice(store, "database-log-retained", "archive_command")
+    sql(database, "ALTER SYSTEM SET archive_command = 'true'", *switch)
+    failing.await_end()
 
 
 def test_a_process_without_file_descriptors_blames_itself(served):

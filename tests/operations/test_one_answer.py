@@ -4,7 +4,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 from lab import BareServe, free_port, wait
-from lab.advice import findings
+from lab.advice import Advice, findings
 from lab.host import fetch
 from lab.machines import Machines
 from lab.postgres import ThreeServers
@@ -49,6 +49,14 @@ def test_a_needed_database_server_a_locked_table_and_a_full_database():
         machines = [cluster.add(name) for name in ["m1", "m2", "m3"]]
         assert "m3 may stop" in cluster.admin("node may-stop m3 --wait")
         assert "warning: the database's leader stops too" in cluster.admin("node may-stop m1 --wait 2>&1")
+
+        standby = ["psql", *cluster.database.leader(), "-p", cluster.database.ports[2], "-Xc"]
+        cluster.database.run(*standby, "SELECT pg_wal_replay_pause()")
+        for _ in range(6):
+            cluster.sql("SELECT pg_logical_emit_message(true, '', ''); SELECT pg_switch_wal()")
+        behind = Advice(cluster, "database-standby-behind", "m3")
+        cluster.database.run(*standby, behind.command("SELECT pg_wal_replay_resume()"))
+        behind.await_end()
 
         cluster.stop_database(1)
         refusal = cluster.admin("node may-stop m1 2>&1; test $? = 1")

@@ -12,7 +12,7 @@ use holdfast_types::Drive;
 use super::facts::Facts;
 use super::requests::{self, Suspect};
 use super::runbooks::runbook;
-use super::{database_age, database_disks};
+use super::{database, database_age, database_disks};
 
 /// Causes come before their effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -287,8 +287,8 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         Code::NoDatabaseLeader | Code::NoDatabaseStandby | Code::SeveralDatabaseLeaders => {
             Kind::DatabaseOutage
         }
-        // The leader responds, and the error names its setting. No other server's fault explains that.
-        Code::MetadataReadOnly if facts.write_error.is_some() => Kind::DatabaseOutage,
+        // No other server's fault explains an unsafe setting. It does explain a commit that timed out.
+        Code::MetadataReadOnly if database::has_unsafe_setting(facts) => Kind::DatabaseOutage,
         Code::RegionOffline => Kind::Region,
         Code::ProcessRestarting => Kind::Crashes,
         Code::ZoneOffline | Code::NodeOffline if is_reached(facts, &subject.nodes) => {
@@ -303,6 +303,7 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         Code::ProcessOffline
         | Code::ClockSkewed
         | Code::AuditLogFailing
+        | Code::MasterKeyMissing
         | Code::KeyServiceFailing => Kind::Process,
         Code::NodeSlow | Code::DriveSlow => Kind::SlowStorage,
         Code::DatabaseServerOffline

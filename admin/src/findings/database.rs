@@ -4,8 +4,8 @@ use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject, Verdict};
 use holdfast_admin_api::status::cluster::{DatabaseRole, DatabaseStatus};
 use holdfast_admin_api::units::{bytes, count};
-use holdfast_metadata::ServerState;
 use holdfast_metadata::journal::JournalState;
+use holdfast_metadata::{ServerProbe, ServerState};
 
 use super::facts::Facts;
 use super::text::listed;
@@ -79,32 +79,57 @@ fn no_standby(facts: &Facts, servers: &[DatabaseStatus]) -> Option<Finding> {
             standbys,
             standbys_needed,
             ..
-        } => Some((standbys.len(), *standbys_needed, &it.name)),
+        } => Some((standbys, *standbys_needed, it)),
         _ => None,
     });
     // A former leader that still runs has no standbys.
-    let (connected, needed, leader) = counts.max()?;
+    let (standbys, needed, leader) = counts.max_by_key(|it| (it.0.len(), it.1))?;
     let needed = needed.max(usize::from(probe.needs_standby));
-    (connected < needed).then(|| {
+    let synchronous = standbys.iter().filter(|it| may_confirm_commits(leader, it));
+    let synchronous = synchronous.count();
+    (synchronous < needed).then(|| {
         let cause = format!(
-            "PostgreSQL's leader needs {} and has {connected}: {}",
+            "PostgreSQL's leader needs {} and has {synchronous}: {}",
             count(needed as u64, "synchronous standby"),
             described(servers)
         );
+        let next_step = match leader.vitals.as_ref().filter(|_| standbys.len() >= needed) {
+            Some(vitals) => format!(
+                "On {}, synchronous_standby_names is '{}', but the connected standbys are named {}. Start a standby that \
+                 the setting lists, or correct a wrong name in it.",
+                leader.name,
+                vitals.standby_names,
+                listed(standbys)
+            ),
+            None => "Start a standby, and check its log and the network to the leader.".to_owned(),
+        };
         Finding::new(
             Critical,
             Code::NoDatabaseStandby,
             cause,
             "Writes wait or fail, because no commit can be confirmed. Reads may fail too.",
-            "Start a standby, and check its log and the network to the leader. Do not switch \
-             synchronous replication off: a failover could then lose acknowledged writes.",
+            format!("{next_step} Do not switch synchronous replication off: a failover could then lose acknowledged writes."),
         )
-        .about(server_subject(leader, None))
+        .about(server_subject(&leader.name, None))
     })
+}
+
+/// True if the leader has not reported its setting.
+pub(super) fn may_confirm_commits(leader: &ServerProbe, standby: &str) -> bool {
+    let vitals = leader.vitals.as_ref();
+    vitals.is_none_or(|it| it.may_confirm_commits(standby))
+}
+
+/// The errors about settings are those of `settings.rs` and `standby_rule.rs` in the metadata's engine.
+pub(super) fn has_unsafe_setting(facts: &Facts) -> bool {
+    let error = facts.write_error.as_ref();
+    error.is_some_and(|it| it.starts_with("PostgreSQL's "))
 }
 
 /// What the metadata says about itself, when the probe has no explanation.
 fn refusal(facts: &Facts) -> Option<Finding> {
+    const STALLED: &str = "Check that the synchronous standbys respond: a frozen one stays connected, and holds up every \
+         commit until it is stopped. Then check the leader's disk.";
     let next_step = match facts.database {
         Some(_) => "Correct the cause named above. PostgreSQL's log has more detail.",
         None => "Check the disk of the data folder, and free space there if it is full.",
@@ -123,12 +148,12 @@ fn refusal(facts: &Facts) -> Option<Finding> {
     let processes = facts.process_statuses();
     let is_stalled =
         facts.is_cluster && !processes.is_empty() && processes.iter().all(|it| !it.online);
-    let stalled = is_stalled.then_some((
-        "no process could record its heartbeat for 20 s",
-        "Check that the synchronous standbys respond: a frozen one stays connected, and holds up every \
-         commit until it is stopped. Then check the leader's disk.",
-    ));
-    let refused = facts.write_error.as_deref().map(|it| (it, next_step));
+    let stalled = is_stalled.then_some(("no process could record its heartbeat for 20 s", STALLED));
+    let advice = |error: &str| match error.starts_with("a commit has timed out") {
+        true => STALLED,
+        false => next_step,
+    };
+    let refused = facts.write_error.as_deref().map(|it| (it, advice(it)));
     if let Some((error, next_step)) = refused.or(stalled) {
         let cause = format!("the metadata can't be written: {error}");
         let risk = "Writes and deletes wait or fail.";
@@ -195,7 +220,10 @@ fn unwell_server(facts: &Facts, server: &DatabaseStatus) -> Option<Finding> {
                 bytes(lag)
             ),
             "Commits that wait for it are slow, and a failover to it takes longer.",
-            format!("If the lag does not shrink, check the disk and the network of {name}."),
+            format!(
+                "If the lag does not shrink, run `SELECT pg_wal_replay_resume()` on {name} in case its replay was paused. \
+                 Then check its long queries, its disk and its network."
+            ),
         ),
         (DatabaseRole::Leader | DatabaseRole::Standby, _) => return None,
     };

@@ -2,11 +2,11 @@
 
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding};
-use holdfast_metadata::vitals::REQUEST_TABLES;
+use holdfast_metadata::vitals::{HiddenTables, REQUEST_TABLES};
 use holdfast_metadata::{ConnectFailure, ServerProbe, ServerState};
 
 use super::database::server_subject;
-use super::database_age::{describe, how_to_end};
+use super::database_age::{describe, how_to_end, open_psql};
 use super::facts::Facts;
 use super::text::listed;
 
@@ -107,6 +107,9 @@ const LOST_DATABASE: &str = "Do not empty any drive. Check that the metadata URL
 
 fn emptied(facts: &Facts) -> Option<Finding> {
     let (leader, vitals) = facts.database.as_ref()?.vitals()?;
+    if let Some(tables) = &vitals.hidden_tables {
+        return Some(hidden(tables, &leader.name));
+    }
     vitals.is_empty.then(|| {
         Finding::new(
             Critical,
@@ -119,6 +122,34 @@ fn emptied(facts: &Facts) -> Option<Finding> {
             LOST_DATABASE,
         )
     })
+}
+
+fn hidden(tables: &HiddenTables, leader: &str) -> Finding {
+    let (schema, role, psql) = (&tables.schema, &tables.role, open_psql(leader));
+    let (cause, next_step) = match tables.is_usable {
+        false => (
+            "may not use",
+            format!(
+                "{psql}, connect to Holdfast's database, and run `GRANT USAGE, CREATE ON SCHEMA {schema} TO {role}`."
+            ),
+        ),
+        true => (
+            "has a search_path without",
+            format!(
+                "If that schema is this store's: {psql}, and run `ALTER ROLE {role} SET search_path = {schema}`. Then restart \
+                 each gateway and worker."
+            ),
+        ),
+    };
+    Finding::new(
+        Critical,
+        Code::DatabaseConnectionFailed,
+        format!(
+            "PostgreSQL's role {role} {cause} the schema {schema}, which has Holdfast's tables"
+        ),
+        "Requests fail, at the latest on new connections. Do not restore the database: its tables still exist.",
+        next_step,
+    )
 }
 
 pub(super) fn blocks_requests(table: &str) -> bool {

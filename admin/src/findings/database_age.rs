@@ -35,6 +35,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         findings.extend(missing_standby(probe, name, slot));
         findings.extend(retained_log(leader, vitals, slot));
     }
+    findings.extend(failing_archive(name, vitals));
     findings.extend(size(vitals));
     let about_leader = |it: Finding| it.about(server_subject(name, None));
     findings.into_iter().map(about_leader).collect()
@@ -149,6 +150,21 @@ fn retained_log(leader: &ServerProbe, vitals: &Vitals, slot: &ReplicationSlot) -
     })
 }
 
+fn failing_archive(leader: &str, vitals: &Vitals) -> Option<Finding> {
+    vitals.is_archiving_failing.then(|| {
+        Finding::new(
+            Warning,
+            Code::DatabaseLogRetained,
+            "PostgreSQL's leader can't archive its log, and keeps all of it meanwhile",
+            "The log grows with every write. Writes stop when the leader's disk is full.",
+            format!(
+                "Correct the archive_command on {leader}, or its destination: PostgreSQL's log there has the error. Delete no \
+                 file in pg_wal."
+            ),
+        )
+    })
+}
+
 fn size(vitals: &Vitals) -> Option<Finding> {
     // A part takes about two thirds of the space of an object.
     let load = vitals.objects + vitals.parts / 3 * 2;
@@ -219,7 +235,7 @@ fn drop_slot(name: &str, leader: &str) -> String {
     )
 }
 
-fn open_psql(leader: &str) -> String {
+pub(super) fn open_psql(leader: &str) -> String {
     format!("Open psql as the superuser on the leader, {leader} (sudo -u postgres psql)")
 }
 

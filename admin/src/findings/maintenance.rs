@@ -22,6 +22,9 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             "Give it the same master keys as the other processes, and restart it.",
         )
     }));
+    if findings.is_empty() {
+        findings.extend(missing_keys_elsewhere(facts));
+    }
     findings.extend(reconcile(facts));
     findings.extend(clock(facts));
     findings.extend(backup(facts));
@@ -92,6 +95,36 @@ fn worker_subject(name: &str) -> Subject {
         worker: Some(name.to_owned()),
         ..Subject::default()
     }
+}
+
+fn missing_keys_elsewhere(facts: &Facts) -> Vec<Finding> {
+    let rows = facts.online_processes().into_iter();
+    let names = rows
+        .filter(|it| it.service.lacks_master_key)
+        .map(|it| &it.name);
+    let finding = |name: &String| {
+        let finding = Finding::new(
+            Critical,
+            Code::MasterKeyMissing,
+            format!(
+                "{} lacks a master key that is in use",
+                facts.describe_process(name)
+            ),
+            "Requests for encrypted objects fail there, and so do those with an encrypted secret.",
+            format!(
+                "Give the process on {} the same master keys as the others, and restart it.",
+                facts.place_of(name)
+            ),
+        );
+        finding.about(Subject {
+            process: Some(name.clone()),
+            ..Subject::default()
+        })
+    };
+    BTreeSet::from_iter(names)
+        .into_iter()
+        .map(finding)
+        .collect()
 }
 
 fn reconcile(facts: &Facts) -> Option<Finding> {

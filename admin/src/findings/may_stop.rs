@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use holdfast_admin_api::status::cluster::DatabaseRole;
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 
-use super::database::LAG_LIMIT_BYTES;
+use super::database::{LAG_LIMIT_BYTES, may_confirm_commits};
 use super::facts::Facts;
 use super::failover::{etcd_members, reported};
 use super::text::listed;
@@ -83,7 +83,15 @@ impl Servers<'_> {
             return;
         }
         let faults = Vec::from_iter(self.remaining.iter().filter_map(|it| self.fault(it)));
-        if self.remaining.len() - faults.len() < needed {
+        let able = (self.remaining.iter())
+            .filter(|it| self.fault(it).is_none() && self.is_synchronous(it));
+        let is_enough = able.count() >= needed;
+        if !is_enough && faults.is_empty() {
+            stop.warnings.push(format!(
+                "synchronous_standby_names lists too few other standbys: writes stop until {names} is back, unless a \
+                 failover manager changes that setting"
+            ));
+        } else if !is_enough {
             stop.obstacles.push(format!(
                 "the database could not commit without its server {names}"
             ));
@@ -149,6 +157,14 @@ impl Servers<'_> {
             _ => 0,
         });
         settings.fold(usize::from(self.probe.needs_standby), usize::max)
+    }
+
+    /// A new leader has a setting of its own. Only the configuration says under which name a standby connects.
+    fn is_synchronous(&self, server: &ServerProbe) -> bool {
+        let mut leaders = self.remaining.iter().filter(|it| is_leader(it));
+        is_leader(server)
+            || server.name == server.address
+            || leaders.all(|it| may_confirm_commits(it, &server.name))
     }
 
     fn is_connected(&self, server: &ServerProbe) -> bool {

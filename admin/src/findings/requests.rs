@@ -163,6 +163,10 @@ fn next_step(facts: &Facts, failure: &RequestFailure, places: &str, others_work:
     /// sqlx puts this before a server's error. The network to that server works.
     const RESPONSE: &str = "error returned from database";
     match (Suspect::of(failure), others_work) {
+        // EMFILE, whose text differs between C libraries.
+        _ if failure.cause.contains("(os error 24)") => format!(
+            "Raise the limit of open files of Holdfast on {places} (LimitNOFILE in its systemd unit), and restart it."
+        ),
         _ if facts.database.is_some() && failure.cause.contains(RESPONSE) => {
             "Correct the error above on the database's leader: it may name a setting, a right, a lock or a full disk. \
              PostgreSQL's log there has more detail."

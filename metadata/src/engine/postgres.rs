@@ -30,7 +30,7 @@ mod replica;
 mod sessions;
 mod sets;
 mod settings;
-mod standby_rule;
+pub(crate) mod standby_rule;
 mod transaction;
 mod vitals;
 mod warnings;

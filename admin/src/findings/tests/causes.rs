@@ -120,6 +120,17 @@ fn a_broken_machine_or_link_is_one_group() {
             it.on("", |it| it.service.clock_ms = Some(NOW_MS));
             it.on("host4", |it| it.service.clock_ms = Some(NOW_MS + 1_200_000));
         }, "clock-skewed", "the clock on m4"),
+        ("frozen machine with the synchronous standby", |it| {
+            it.stop(&["m2"]);
+            it.servers()[1].state = refused();
+            it.write_error = Some("a commit has timed out".to_owned());
+        }, "node-offline > metadata-read-only > database-server-offline", "Start m2"),
+        ("wrong master key", |it| { it.on("host3", |it| it.service.lacks_master_key = true); it.fail("host3", "InternalError"); },
+         "master-key-missing > reads-failing > writes-failing", "on m3 the same master keys"),
+        ("no file descriptors", |it| {
+            let cause = std::io::Error::from_raw_os_error(24).to_string();
+            it.on("host2", |it| it.service.reads = Some(RequestFailure { cause: cause.clone(), ..failure("no response") }));
+        }, "reads-failing", "open files of Holdfast on m2"),
         ("one gateway", |it| it.fail("host2", "InternalError"),
          "reads-failing > writes-failing", "at one of four gateways: m2 (100 % of requests)"),
         ("read-only database", |it| {
@@ -189,7 +200,7 @@ fn the_database_is_blamed_before_its_effects() {
         }, "database-space-low > metadata-read-only > writes-failing", "disk on db1 is full"),
         ("frozen standby", |it| { it.servers()[2].state = refused(); it.silence(""); },
          "database-server-offline > metadata-read-only", "db3"),
-        ("unsafe setting beside a dead standby", |it| { it.servers()[2].state = refused(); it.write_error = Some("fsync is off".to_owned()); },
+        ("unsafe setting beside a dead standby", |it| { it.servers()[2].state = refused(); it.write_error = Some("PostgreSQL's fsync is off".to_owned()); },
          "metadata-read-only > database-server-offline", "fsync is off"),
         ("old session", |it| {
             it.rows().oldest_transaction = Some(OldestTransaction {

@@ -6,7 +6,7 @@ use holdfast_metadata::vitals::{BlockingLock, Holder, ReplicationSlot, VacuumBlo
 use super::{Facts, check, cluster, refused};
 
 impl Facts {
-    fn vitals(&mut self) -> &mut Vitals {
+    pub(super) fn vitals(&mut self) -> &mut Vitals {
         self.servers()[0].vitals.get_or_insert_with(|| Vitals {
             freeze_age: 200_000_000,
             usual_log_bytes: 1 << 30,

@@ -67,7 +67,7 @@ impl StandbyRule {
 
 /// How many standbys a commit waits for, and which may count. The server has checked the syntax:
 /// `[FIRST | ANY] n (name, ...)` or `name, ...`.
-pub(super) fn parse(setting: &str) -> (usize, Vec<String>) {
+pub(crate) fn parse(setting: &str) -> (usize, Vec<String>) {
     let (mut needed, mut words, mut word) = (None, Vec::<String>::new(), String::new());
     let mut is_quoted = false;
     let mut characters = setting.chars().chain([' ']).peekable();

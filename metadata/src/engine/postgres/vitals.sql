@@ -54,6 +54,15 @@ WITH own AS (
 )
 SELECT json_build_object(
     'is_empty', to_regclass('meta') IS NULL,
+    -- The tables of another role may belong to another store.
+    'hidden_tables', (SELECT to_json(it) FROM (
+        SELECT relnamespace::regnamespace::text AS schema, quote_ident(session_user) AS role,
+            has_schema_privilege(relnamespace, 'USAGE') AS is_usable
+        FROM pg_class WHERE relname = 'drive_marks' AND pg_has_role(relowner, 'USAGE') AND to_regclass('meta') IS NULL
+        ORDER BY 1 LIMIT 1) AS it),
+    'standby_names', current_setting('synchronous_standby_names'),
+    'is_archiving_failing', current_setting('archive_mode') <> 'off'
+        AND EXISTS (SELECT FROM pg_stat_archiver WHERE last_failed_time > COALESCE(last_archived_time, '-infinity')),
     'oldest', (SELECT to_json(it) FROM (
         SELECT datname AS name, GREATEST(age(datfrozenxid), mxid_age(datminmxid), 0) AS age, datallowconn AS allows_connections
         FROM pg_database ORDER BY 2 DESC, 3 DESC, datname = current_database() DESC LIMIT 1) AS it),

@@ -41,7 +41,7 @@ const WARN_EVERY: Duration = Duration::from_secs(5);
 const CHECK_POOL_EVERY: Duration = Duration::from_secs(1);
 
 const TAKEN: &str = "other processes now hold the metadata database";
-const EMPTY: &str = "the database in PostgreSQL was replaced by an empty one";
+const EMPTY: &str = "the database in PostgreSQL was replaced by an empty one, or Holdfast's role can't see its tables";
 
 /// PostgreSQL's code for `undefined_table`.
 const NO_TABLE: &str = "42P01";

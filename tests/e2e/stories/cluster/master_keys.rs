@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::{DEADLINE, start};
 use crate::stories::encryption::Sse;
 use crate::support::client::{Call, Client};
+use crate::support::findings::await_first_finding;
 use crate::support::http;
 use crate::support::server::Server;
 
@@ -50,6 +51,7 @@ fn a_new_master_key_is_rolled_out_while_clients_write_and_read() {
     assert!(written > 0);
 
     // One comes back as it was before.
+    let other = server.cluster().process("g2").admin;
     let gateway = server.cluster().process("g1");
     gateway.set_variable(VARIABLE, "");
     assert!(gateway.stop(), "{}", gateway.log());
@@ -61,6 +63,7 @@ fn a_new_master_key_is_rolled_out_while_clients_write_and_read() {
         "{}",
         ready.shown()
     );
+    await_first_finding(other, "master-key-missing", "lacks a master key");
     let alone = client.through(vec![gateway.listen]);
     let call = Call::object("PUT", BUCKET, "k").body(b"hello");
     alone.expect(503, &Sse::Server.on_write(call));
