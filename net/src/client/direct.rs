@@ -3,37 +3,32 @@
 //! hyper reads into a buffer of its own on another task, which costs a copy and two wake-ups for each piece. This pool
 //! handles only responses with a `content-length`. For any other, the caller repeats the request with hyper.
 
-use std::collections::VecDeque;
+mod connections;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use futures::FutureExt as _;
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{Response, Version};
-use parking_lot::Mutex;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::time::Instant;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 
+use self::connections::{Connection, Connections, Lease};
 use super::QueuedConnector;
-use crate::wire::Stream;
-
-type Connection = BufReader<Box<dyn Stream>>;
 
 /// Connections to one server.
 pub struct DirectPool {
-    connector: QueuedConnector,
-    /// With the time of their last use, the oldest first.
-    idle: Mutex<VecDeque<(Connection, Instant)>>,
+    connections: Arc<Connections>,
     received_bytes: AtomicU64,
 }
 
 /// The body of a response. If it is dropped before its end, the connection closes.
 pub struct DirectBody {
     pool: Arc<DirectPool>,
+    lease: Lease,
     /// `None` only while it is dropped.
     connection: Option<Connection>,
     remaining_bytes: usize,
@@ -45,8 +40,7 @@ impl DirectPool {
     #[must_use]
     pub fn new(connector: QueuedConnector) -> Self {
         Self {
-            connector,
-            idle: Mutex::default(),
+            connections: Connections::new(connector),
             received_bytes: AtomicU64::new(0),
         }
     }
@@ -57,15 +51,24 @@ impl DirectPool {
     /// If no connection can be opened.
     #[boxed]
     pub async fn get(self: Arc<Self>, head: &Parts) -> io::Result<Option<Response<DirectBody>>> {
-        let connection = self.connection().await?;
-        Ok(self.exchange(connection, head).await)
+        let (connection, lease) = self.connections.take().await?;
+        Ok(self.exchange(connection, lease, head).await)
     }
 
     /// Closes the connections that have been idle for `timeout`.
     pub fn close_idle(&self, timeout: Duration) {
-        self.idle
-            .lock()
-            .retain(|(_, used)| used.elapsed() < timeout);
+        self.connections.close_idle(timeout);
+    }
+
+    /// Opens two connections in the background, unless the pool has them.
+    pub fn keep_ready(&self) {
+        self.connections.keep_ready();
+    }
+
+    /// Precedes a request of a long transfer. If all used connections are busy, the transfer is growing, and this opens
+    /// the connections for its next step in the background.
+    pub fn prepare_growth(&self) {
+        self.connections.prepare_growth();
     }
 
     /// The bytes of all bodies so far.
@@ -74,34 +77,10 @@ impl DirectPool {
         self.received_bytes.load(Ordering::Relaxed)
     }
 
-    async fn connection(&self) -> io::Result<Connection> {
-        if let Some(connection) = self.take_idle() {
-            return Ok(connection);
-        }
-        let QueuedConnector { connector, opening } = &self.connector;
-        let _turn = opening.acquire().await.map_err(io::Error::other)?;
-        match self.take_idle() {
-            Some(connection) => Ok(connection),
-            None => Ok(BufReader::with_capacity(
-                BUFFER_BYTES,
-                connector.connect().await?,
-            )),
-        }
-    }
-
-    fn take_idle(&self) -> Option<Connection> {
-        loop {
-            let (mut connection, _) = self.idle.lock().pop_back()?;
-            // One that the server has closed is readable.
-            if connection.fill_buf().now_or_never().is_none() {
-                return Some(connection);
-            }
-        }
-    }
-
     async fn exchange(
         self: Arc<Self>,
         mut connection: Connection,
+        lease: Lease,
         head: &Parts,
     ) -> Option<Response<DirectBody>> {
         connection.write_all(&encode(head)?).await.ok()?;
@@ -113,6 +92,7 @@ impl DirectPool {
         }
         let body = DirectBody {
             pool: self,
+            lease,
             connection: Some(connection),
             remaining_bytes: headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()?,
             keeps_alive: response.version() == Version::HTTP_11
@@ -158,9 +138,11 @@ impl DirectBody {
 
 impl Drop for DirectBody {
     fn drop(&mut self) {
-        let mut idle = self.pool.idle.lock();
-        if self.remaining_bytes == 0 && self.keeps_alive && idle.len() < MAX_IDLE {
-            idle.extend(self.connection.take().map(|it| (it, Instant::now())));
+        if self.remaining_bytes == 0
+            && self.keeps_alive
+            && let Some(connection) = self.connection.take()
+        {
+            self.lease.put_back(connection);
         }
     }
 }
@@ -199,9 +181,5 @@ fn parse(head: &[u8]) -> Option<Response<()>> {
     response.body(()).ok()
 }
 
-/// Holds a head with a small body. Longer reads bypass it.
-const BUFFER_BYTES: usize = 8 << 10;
 const MAX_HEAD_BYTES: u64 = 64 << 10;
 const MAX_HEADERS: usize = 32;
-/// A distant region has hundreds of small reads in flight.
-const MAX_IDLE: usize = 512;

@@ -171,6 +171,11 @@ impl Link {
         match answer {
             Ok(view) => {
                 seen.round_trips.record(asked.elapsed(), received_bytes());
+                if let Ok(pools) = &pools
+                    && seen.round_trips.is_far()
+                {
+                    pools.reads.keep_ready();
+                }
                 *seen = Seen {
                     round_trips: std::mem::take(&mut seen.round_trips),
                     clock: Some(NodeClock::of(&view, asked)),
@@ -371,6 +376,14 @@ impl Link {
         let status = answer.status();
         let body = self.whole(answer.into_body()).await;
         Err(failure(status, &body.map_err(AskError::Unreached)?))
+    }
+
+    /// Precedes a read that may be one of many. If the node is far, connections are opened for the later ones.
+    pub(super) fn expect_more_reads(&self) {
+        let is_far = self.seen.lock().round_trips.is_far();
+        if is_far && let Ok(pools) = self.pools() {
+            pools.reads.prepare_growth();
+        }
     }
 
     /// A GET whose body is read without a copy. `None` if it has to be repeated with [`Link::ask`].

@@ -19,6 +19,9 @@ use super::sent::Sent;
 use crate::frame::{CHECKSUM_LEN, FrameError, Frames, checksum};
 use crate::message::{BAD_BLOCKS, STORED, describe, fragment_path, io_error};
 
+/// A shorter fragment is not worth the handshakes of spare connections.
+const LONG_FRAGMENT_BYTES: u64 = 1 << 20;
+
 /// `None` for a damaged block.
 type Blocks = Vec<Option<Bytes>>;
 
@@ -34,6 +37,9 @@ pub(super) async fn read(
         fragment_path(drive, &header.id)
     );
     let numbers = first..first + count;
+    if header.len() >= LONG_FRAGMENT_BYTES {
+        link.expect_more_reads();
+    }
     let request = link.get_direct(&path, |headers| {
         describe(header, headers);
         headers.insert(STORED, 1.into());

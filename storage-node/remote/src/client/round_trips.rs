@@ -9,6 +9,8 @@ const SAMPLES: usize = 16;
 /// After reading this much since the last request, the process's own load may explain a delay.
 const BUSY_BYTES: u64 = 1 << 20;
 const BUSY_REQUESTS_PER_SAMPLE: u32 = 32;
+/// From this distance on, connections are opened in advance.
+const FAR: Duration = Duration::from_millis(10);
 
 /// The latest round trips to one node.
 #[derive(Debug, Default)]
@@ -41,6 +43,11 @@ impl RoundTrips {
     /// Handshakes and load only ever add time, so the shortest is the distance.
     pub(super) fn shortest(&self) -> Option<Duration> {
         self.samples.iter().min().copied()
+    }
+
+    /// The first sample includes a handshake, so it proves no distance.
+    pub(super) fn is_far(&self) -> bool {
+        self.samples.len() > 1 && self.shortest() >= Some(FAR)
     }
 }
 
