@@ -61,8 +61,8 @@ impl Admin {
         let background = facts.background.unwrap_or_default();
         history::show(&background.history, &mut page);
         links::show(&background.links, &mut page);
+        regions::show_points(&background.history.points, &background.lags, &mut page);
         regions::show(background.lags, &mut page);
-        regions::show_points(&background.history.points, &mut page);
         regions::show_demand(on_demand, &mut page);
         checks::show(self, &mut page);
         metadata::show(self, &mut page);

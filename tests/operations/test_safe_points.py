@@ -5,7 +5,7 @@ import re
 
 import pytest
 from botocore.exceptions import ClientError
-from lab import wait
+from lab import fetch, wait
 from lab.advice import Advice
 from lab.region_loss import RegionLoss
 
@@ -110,6 +110,8 @@ def test_a_pin_waits_for_the_repair_of_a_damaged_copy(cluster):
                    generate_series(0, LENGTH(drives) / 4 - 1) AS fragment WHERE region = 'west' AND key = 'set/1'""")
     assert json.loads(cluster.admin("replication status --json"))["pins"][0]["state"] == "copying"
     assert "timed out: west has 0 B of" in cluster.shell(f"! {create} --timeout 8s 2>&1")
+    metric = b'holdfast_safe_point_damaged{region="west",bucket="pinned"} 1'
+    wait("the metric", lambda: metric in fetch(f"{cluster.admin_url}/metrics")[2])
     cluster.admin("worker resume repair")
     assert "west has all 1 objects" in cluster.shell(create)
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use holdfast_metadata::regions::demand::DemandUsage;
 use holdfast_metadata::regions::{Lag, Lags};
 use holdfast_remote::{RemoteStore, SpoolUsage};
+use holdfast_types::Region;
 
 use super::buckets::MAX_BUCKETS;
 use super::page::{Page, Row, counter, gauge, label, seconds_since};
@@ -94,6 +95,12 @@ const POINT_AGE: [Row<u64>; 1] = [gauge(
     |age_ms| age_ms / 1000,
 )];
 
+const POINT_DAMAGED: [Row<()>; 1] = [gauge(
+    "holdfast_safe_point_damaged",
+    "1 while the `bucket` has a copy in the `region` that is damaged beyond its parity, so that its safe point may lack objects.",
+    |()| 1,
+)];
+
 const SPOOL: [Row<SpoolUsage>; 4] = [
     gauge(
         "holdfast_spool_bytes",
@@ -140,14 +147,20 @@ pub(super) fn show_demand(usage: Vec<DemandUsage>, page: &mut Page) {
     page.show_each(&ON_DEMAND, labelled);
 }
 
-pub(super) fn show_points(points: &PointFacts, page: &mut Page) {
+pub(super) fn show_points(points: &PointFacts, lags: &Lags, page: &mut Page) {
+    let labels = |bucket: &str, region: &Region| {
+        [label("region", region), label("bucket", bucket)].join(",")
+    };
+    let damaged = (points.ages.iter())
+        .filter(|(bucket, region, _)| lags.damaged.contains(&(region.clone(), bucket.clone())))
+        .map(|(bucket, region, _)| (labels(bucket, region), ()));
+    page.show_each(&POINT_DAMAGED, damaged.take(MAX_BUCKETS));
     let mut ages = Vec::from_iter(&points.ages);
     ages.sort_by_key(|(_, _, age_ms)| Reverse(*age_ms));
     ages.truncate(MAX_BUCKETS);
-    let labelled = ages.into_iter().map(|(bucket, region, age_ms)| {
-        let labels = [label("region", region), label("bucket", bucket)];
-        (labels.join(","), *age_ms)
-    });
+    let labelled = ages
+        .into_iter()
+        .map(|(bucket, region, age_ms)| (labels(bucket, region), *age_ms));
     page.show_each(&POINT_AGE, labelled);
 }
 

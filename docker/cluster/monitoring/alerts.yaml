@@ -201,6 +201,11 @@ groups:
         for: 5m
         labels: {severity: look}
         annotations: {summary: "The safe point of bucket {{ $labels.bucket }} in {{ $labels.region }} is {{ humanizeDuration $value }} old"}
+      - alert: SafePointDamaged
+        expr: max by (region, bucket) (holdfast_safe_point_damaged)
+        for: 15m
+        labels: {severity: look}
+        annotations: {summary: "The safe point of bucket {{ $labels.bucket }} in {{ $labels.region }} has a damaged copy"}
       - alert: ClockNotTrusted
         expr: min(holdfast_clock_trusted) == 0
         for: 5m

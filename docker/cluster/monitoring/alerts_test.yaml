@@ -31,8 +31,15 @@ tests:
       - {series: 'holdfast_safe_point_age_seconds{region="west", bucket="stuck", instance="worker2:9001"}', values: 0+59x30}
       - {series: 'holdfast_safe_point_age_seconds{region="west", bucket="films", instance="worker1:9001"}', values: 12+0x30}
       - {series: 'holdfast_safe_point_age_seconds{region="west", bucket="burst", instance="worker1:9001"}', values: 0+0x28 5000 5060}
+      - {series: 'holdfast_safe_point_damaged{region="west", bucket="films", instance="worker1:9001"}', values: 1+0x30}
       - {series: 'holdfast_finding{code="safe-point-behind", level="warning", region="west"}', values: 1+0x30}
     alert_rule_test:
+      - {eval_time: 10m, alertname: SafePointDamaged}
+      - eval_time: 20m
+        alertname: SafePointDamaged
+        exp_alerts:
+          - exp_labels: {severity: look, region: west, bucket: films}
+            exp_annotations: {summary: "The safe point of bucket films in west has a damaged copy"}
       - {eval_time: 20m, alertname: SafePointOld}
       - eval_time: 30m
         alertname: SafePointOld
