@@ -30,8 +30,8 @@ from lab import ROOT, wait
 from lab.wan import EAST, WEST, Link, Network, TwoRegions, address
 
 NEAR, FAR, MIB = Link(), Link(100), 1 << 20
-# A process takes the shortest of its last 16 status polls as the distance to a node.
-SETTLE_SECONDS = 17
+# A process takes the shortest of its last 16 status polls as the distance to a node. At 100 ms they take 18 s.
+SETTLE_SECONDS = 20
 
 
 class Backlog(TwoRegions):

@@ -102,9 +102,13 @@ impl ReadAhead {
         }
         let bytes = wanted_bytes.min(WINDOWS_AHEAD * window_bytes);
         // A backlog needs throughput and no early first byte, so its calls are longer. That matters when busy processors
-        // have shrunk the window: calls of one block would load them further.
+        // have shrunk the window: calls of one block would load them further. Copies begin in bursts, and their calls
+        // count as requested only after a lookup in the spool, so the window stands in for them.
         let (load_bytes, runs_per_window) = match reading.is_region_copy {
-            true => (flow.route.requested_bytes(), 4),
+            true => (
+                flow.route.requested_bytes().max(flow.route.window_bytes()),
+                4,
+            ),
             false => (flow.route.in_flight_bytes(), 16),
         };
         let route_bytes = bytes.max(load_bytes * k / far_blocks);

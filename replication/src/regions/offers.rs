@@ -1,12 +1,14 @@
 //! The copies that the lease holder has offered to the other workers of its region (ADR 18).
 //!
 //! It offers only what its own lanes can't admit, and takes back a task that is not claimed soon. The tasks are posted
-//! and collected in the background, because each transaction with a far database takes half a second.
+//! and collected in the background, because each transaction with a far database takes half a second. So an unclaimed task
+//! delays its copies by seconds, and a region's only worker offers nothing.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_metadata::cluster::ProcessRole;
 use holdfast_metadata::move_tasks::{COPY_WORKER, CollectedTasks};
 use holdfast_metadata::regions::Turn;
 use holdfast_metadata::regions::copying::OwedCopy;
@@ -22,6 +24,7 @@ use super::one::Copied;
 const MAX_WAIT: Duration = Duration::from_secs(5);
 /// Nothing is offered for this long after a task has expired and no helper was at work.
 const ALONE_FOR: Duration = Duration::from_secs(15);
+const COUNT_WORKERS_EVERY: Duration = Duration::from_secs(10);
 const MAX_WAITING: usize = 64;
 /// Between two exchanges with the database.
 pub(super) const POLL: Duration = Duration::from_millis(200);
@@ -56,17 +59,36 @@ pub(super) struct Offers {
     /// The term in which the table was last seen without tasks. Earlier terms and lost replies leave some behind.
     clean_in: Option<u64>,
     alone_until: Option<Instant>,
+    is_only_worker: bool,
+    workers_counted_at: Option<Instant>,
     /// The highest number of a task that the next exchange takes back, unless it is claimed.
     recalled: Option<u64>,
 }
 
 impl Offers {
     pub(super) fn sharing(&self, metadata: &Metadata) -> Sharing {
-        let is_alone = self.alone_until.is_some_and(|it| Instant::now() < it);
+        let is_alone =
+            self.is_only_worker || self.alone_until.is_some_and(|it| Instant::now() < it);
         match metadata.term() {
             Ok(Some(_)) if !is_alone => Sharing::WithHelpers,
             _ => Sharing::Alone,
         }
+    }
+
+    /// Checks from time to time whether the region has other workers. If the query fails, it assumes so.
+    pub(super) async fn count_workers(&mut self, metadata: &Metadata) {
+        if (self.workers_counted_at).is_some_and(|at| at.elapsed() < COUNT_WORKERS_EVERY) {
+            return;
+        }
+        let processes = metadata.processes().await.unwrap_or_default();
+        let workers = processes.iter().filter(|it| {
+            let region = it.process.region.as_ref();
+            it.may_serve()
+                && it.process.role == ProcessRole::Worker
+                && region.is_none_or(|it| it == metadata.region())
+        });
+        self.is_only_worker = workers.count() == 1;
+        self.workers_counted_at = Some(Instant::now());
     }
 
     /// Whether helpers had tasks at the last exchange.

@@ -1,6 +1,10 @@
 //! One blob comes to this region: choose drives, record them, read it where it is, write, settle.
+//!
+//! Recording the drives takes five round trips to the database, so a large blob is read ahead meanwhile. Nothing is
+//! written before they are recorded.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +18,7 @@ use holdfast_metadata::regions::demand::DEMAND_QUEUE;
 use holdfast_metadata::regions::{BeginCopy, SettleCopy, Turn};
 use holdfast_types::{BlobId, DriveId, Generation, Placement, Scheme};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
 use super::batch::Batches;
@@ -146,7 +150,13 @@ impl Copying {
             return Ok(Copied::Not(out_of_reach(owed)));
         }
         match self.plan(owed, policy) {
-            Ok((spec, drives)) => self.rewrite(owed, spec, &drives).await,
+            Ok((spec, drives)) => {
+                let attempt = Attempt {
+                    copying: self,
+                    source: Mutex::new(Some(Source::new(self, owed))),
+                };
+                attempt.rewrite(owed, spec, &drives).await
+            }
             Err(why) => Ok(Copied::Not(why)),
         }
     }
@@ -196,19 +206,19 @@ impl Copying {
     async fn transfer(
         &self,
         owed: &OwedCopy,
+        mut source: Source<'_>,
         spec: PutSpec,
         drives: &Drives,
     ) -> Result<Receipt, Copied> {
         if !self.pause.ends_in_time().await {
             return Err(Copied::Suspended);
         }
-        let mut source = Source::new(self, owed);
         source.prefetch().await;
-        let _permit = tokio::select! {
+        tokio::select! {
             biased;
-            permit = self.slot.permit() => permit,
+            () = source.await_permit() => {}
             () = self.lane_changes(owed) => return Err(Copied::Not("its nearest source has changed".to_owned())),
-        };
+        }
         // Boxed, so that the thousands of waiting copies stay small.
         let why = match Box::pin(self.blobs.put_on(spec, drives, source.stream())).await {
             Ok(receipt) => return Ok(receipt),
@@ -251,34 +261,58 @@ impl Copying {
     }
 }
 
+/// One attempt at a blob.
+struct Attempt<'c> {
+    copying: &'c Copying,
+    /// Taken by the write, so that its permit is free while the copy is committed.
+    source: Mutex<Option<Source<'c>>>,
+}
+
 #[async_trait]
-impl Rewrite<OwedCopy, Copied> for Copying {
+impl Rewrite<OwedCopy, Copied> for Attempt<'_> {
     async fn reserve(&self, copy: &OwedCopy, targets: Targets) -> Result<Begun> {
         let begin = BeginCopy {
             blob: copy.blob,
             len: copy.len,
-            region: self.metadata.region().clone(),
+            region: self.copying.metadata.region().clone(),
             targets,
         };
-        self.batches.begin(&self.fenced(), begin).await
+        let read_ahead = async {
+            if let Some(source) = &mut *self.source.lock().await {
+                source.read_ahead().await;
+            }
+            pending().await
+        };
+        let fenced = self.copying.fenced();
+        tokio::select! {
+            biased;
+            begun = self.copying.batches.begin(&fenced, begin) => begun,
+            never = read_ahead => never,
+        }
     }
 
     async fn write(&self, copy: &OwedCopy, spec: PutSpec, to: &Drives) -> Result<Receipt, Copied> {
+        let source = self.source.lock().await.take();
+        let source = source.expect("an attempt writes once");
         tokio::select! {
-            never = self.keep_reserved(spec.blob, spec.generation) => match never {},
-            written = self.transfer(copy, spec, to) => written,
+            never = self.copying.keep_reserved(spec.blob, spec.generation) => match never {},
+            written = self.copying.transfer(copy, source, spec, to) => written,
         }
     }
 
     async fn commit(&self, copy: &OwedCopy, to: Placement, debts: Debts) -> Result<Switched> {
         let blob = copy.blob;
         let settle = SettleCopy { blob, to, debts };
-        self.batches.settle(&self.fenced(), settle).await
+        self.copying
+            .batches
+            .settle(&self.copying.fenced(), settle)
+            .await
     }
 
     async fn abandon(&self, blob: BlobId, generation: Generation) -> Result<()> {
-        self.batches
-            .single(self.fenced().abandon_move(blob, generation))
+        self.copying
+            .batches
+            .single(self.copying.fenced().abandon_move(blob, generation))
             .await
     }
 

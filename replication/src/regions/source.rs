@@ -4,9 +4,11 @@
 //! that are being written stay open meanwhile. Every block is verified on its drive and on the wire; the whole is
 //! compared with the checksum from its upload before the stream ends, and so before any fragment is committed.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::stream::Peekable;
 use futures::{Stream, StreamExt as _, stream};
 use holdfast_digest::Hasher;
 use holdfast_erasure::{BlobStream, Blobs};
@@ -14,6 +16,7 @@ use holdfast_metadata::regions::Turn;
 use holdfast_metadata::regions::copying::OwedCopy;
 use holdfast_metadata::regions::demand::DEMAND_QUEUE;
 use holdfast_types::{BlobLocation, Region};
+use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::lane::{SMALL_BYTES, SampleStarts};
@@ -29,6 +32,10 @@ const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_FAILURES: usize = 4;
 /// These blobs wait outside the memory budget: 64 MiB in a full lane.
 const MAX_PREFETCH_BYTES: u64 = 16 << 10;
+/// A copy that begins so long after its write is part of a backlog.
+const BEHIND_MS: u64 = 5000;
+/// A blob of this size is committed soon, so few of its bytes cross twice if a first reader comes meanwhile.
+const MAX_UNSPOOLED_BYTES: u64 = 16 << 20;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Why the bytes can't be had, in words for an operator.
@@ -43,7 +50,10 @@ pub(super) struct Source<'c> {
     /// Reads through the region's spool, unless this is a backfill or a retry.
     blobs: Blobs,
     places: Vec<BlobLocation>,
-    reading: Option<(Region, BlobStream)>,
+    may_transfer: bool,
+    /// The first copy of a turn may transfer without one.
+    permit: Option<SemaphorePermit<'c>>,
+    reading: Option<(Region, Peekable<BlobStream>)>,
     start: SampleStarts,
     prefetched: Option<(Region, Bytes)>,
     has_begun: bool,
@@ -56,14 +66,20 @@ impl<'c> Source<'c> {
     pub(super) fn new(copying: &'c Copying, owed: &'c OwedCopy) -> Self {
         // No client is likely to read a backfill's bytes just now. A retry must not meet the same wrong bytes again.
         let is_backfill = copying.turn == Turn::Older && owed.bucket > DEMAND_QUEUE;
+        let is_behind = copying.metadata.now_ms() >= owed.since_ms + BEHIND_MS;
         Self {
             copying,
             owed,
             blobs: match is_backfill || copying.failures > 0 {
                 true => copying.blobs.clone(),
+                false if is_behind && owed.len <= MAX_UNSPOOLED_BYTES => {
+                    copying.blobs.through_spool_if_shared()
+                }
                 false => copying.blobs.through_spool(),
             },
             places: owed.places.clone(),
+            may_transfer: false,
+            permit: None,
             reading: None,
             start: copying.slot.start_reading(),
             prefetched: None,
@@ -74,6 +90,30 @@ impl<'c> Source<'c> {
                 .checksum
                 .as_ref()
                 .and_then(|it| Hasher::by_name(&it.algorithm)),
+        }
+    }
+
+    /// Waits until the copy may transfer.
+    pub(super) async fn await_permit(&mut self) {
+        if !self.may_transfer {
+            self.permit = self.copying.slot.permit().await;
+            self.may_transfer = true;
+        }
+    }
+
+    /// Starts the read-ahead of a large blob, if this is its first attempt. Can be cancelled without losing a block.
+    pub(super) async fn read_ahead(&mut self) {
+        let copying = self.copying;
+        if self.owed.len <= SMALL_BYTES || copying.failures > 0 {
+            return;
+        }
+        self.await_permit().await;
+        if !copying.pause.is_set() && copying.leased.borrow().is_some() {
+            self.open(&[], 1);
+        }
+        if let Some((_, blocks)) = &mut self.reading {
+            self.has_begun = true;
+            Pin::new(blocks).peek().await;
         }
     }
 
@@ -220,7 +260,7 @@ impl<'c> Source<'c> {
                 0 => blobs.get(place.clone(), rest),
                 _ => blobs.get_on(place.clone(), rest),
             };
-            (place.placement.region.clone(), blocks)
+            (place.placement.region.clone(), blocks.peekable())
         });
     }
 

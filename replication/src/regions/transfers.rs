@@ -4,6 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use futures::future::try_join;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::regions::Turn;
 use holdfast_metadata::{Metadata, MetadataError};
@@ -89,7 +91,7 @@ impl Transfers {
         if self.drives_in_reach > before {
             self.queue.retry_now();
         }
-        self.refresh(metadata).await?;
+        self.refresh(metadata, blobs).await?;
         self.points
             .start(metadata, &self.queue.backlogged_buckets());
         let deadline = Instant::now() + STEP;
@@ -125,19 +127,23 @@ impl Transfers {
         }
     }
 
-    async fn refresh(&mut self, metadata: &Metadata) -> Result<(), MetadataError> {
+    async fn refresh(&mut self, metadata: &Metadata, blobs: &Blobs) -> Result<(), MetadataError> {
         self.backoff.expire(RETRY, now());
-        // One query while there is nothing to copy, and one round trip while there is.
-        let lists = if self.under_way.is_empty() {
-            let lists = metadata.owed_lists().await?;
-            if !lists.is_empty() {
-                self.shared.refresh(metadata).await?;
-            }
-            lists
-        } else {
-            tokio::try_join!(metadata.owed_lists(), self.shared.refresh(metadata))?.0
-        };
+        let count_workers = self.offers.count_workers(metadata).map(Ok);
+        let settings = try_join(self.shared.refresh(metadata), count_workers);
+        if !self.under_way.is_empty() {
+            let (lists, _) = try_join(metadata.owed_lists(), settings).await?;
+            self.queue.set_lists(lists);
+            return Ok(());
+        }
+        // One query while there is nothing to copy. The first pages share a round trip with the settings.
+        let lists = metadata.owed_lists().await?;
+        let has_work = !lists.is_empty();
         self.queue.set_lists(lists);
+        if has_work {
+            let is_due = |blob| !self.backoff.is_blocked(blob, now());
+            try_join(self.queue.read(metadata, blobs, 0, is_due), settings).await?;
+        }
         Ok(())
     }
 

@@ -220,8 +220,25 @@ async fn a_copy_resumes_in_another_region_or_when_its_source_is_back() {
 }
 
 #[tokio::test]
-async fn a_started_copy_reads_nothing_while_its_worker_is_paused() {
+async fn a_large_blob_is_read_but_not_written_while_its_drives_are_reserved() {
     let (world, body) = (world().await, random(2 * MIB));
+    let blob = put(&world, &[NORTH], &body).await;
+    let mut copier = copier(&world);
+    let batches = copier.transfers.batches();
+    let written = || world.blobs.counters().bytes_put;
+    let before = written();
+    batches.begins.stall();
+    work_until(&mut copier, async || served(&world, NORTH) >= body.len()).await;
+    assert_eq!(written(), before);
+    batches.begins.resume();
+    work_until(&mut copier, async || in_west(&world, blob).await.is_some()).await;
+    assert!(served(&world, NORTH) <= body.len() * 101 / 100);
+    assert_eq!(assert_copied(&world, blob, &body).await, 1);
+}
+
+#[tokio::test]
+async fn a_started_copy_reads_nothing_while_its_worker_is_paused() {
+    let (world, body) = (world().await, random(MIB));
     let blob = put(&world, &[NORTH], &body).await;
     let mut copier = copier(&world);
     let batches = copier.transfers.batches();

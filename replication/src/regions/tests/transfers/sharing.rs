@@ -85,7 +85,7 @@ async fn a_pause_of_the_copier_holds_the_tasks_of_its_helpers() {
     for _ in 0..5 {
         helper.work().await.unwrap();
     }
-    assert_eq!(served(&world, EAST), 0);
+    assert!(served(&world, EAST) < 5 * LEN / 2, "only the holder's two");
     workers.table().remember(COPY_WORKER, Orders::default());
     rounds(&mut helper).await;
     assert_eq!(owed_blobs(&world).await, 2);
@@ -116,6 +116,24 @@ async fn nothing_is_offered_under_a_bandwidth_limit() {
         (holder.transfers.under_way(), has_tasks(&world).await),
         (2, false)
     );
+}
+
+#[tokio::test]
+async fn the_only_worker_of_a_region_offers_nothing() {
+    for (other_region, under_way) in [(EAST, 2), (WEST, 3)] {
+        let (world, _, mut holder, _) = backlog(3).await;
+        for region in [WEST, other_region] {
+            let worker = serde_json::json!({
+                "id": uuid::Uuid::now_v7(), "role": "worker", "name": "", "version": "0.23.0", "admin_address": "",
+                "region": region,
+            });
+            let worker = serde_json::from_value(worker).unwrap();
+            world.metadata.announce(worker).await.unwrap();
+        }
+        let batches = holder.transfers.batches();
+        work_until(&mut holder, async || batches.begins.is_waited_for()).await;
+        assert_eq!(holder.transfers.under_way(), under_way);
+    }
 }
 
 #[tokio::test]
