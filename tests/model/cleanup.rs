@@ -9,7 +9,7 @@ use crate::outcome::now_ms;
 use crate::reference::{Bucket, UploadState};
 use crate::requests::{items, on_bucket, text, with_md5};
 use crate::run::Run;
-use crate::s3::objects::with_bypass;
+use crate::s3::deletes::with_bypass;
 use crate::support::client::Call;
 use crate::support::digest::iso8601;
 use crate::support::drives::data_files;

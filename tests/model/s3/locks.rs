@@ -1,7 +1,7 @@
 //! Steps on object lock: retention and legal hold of versions, a bucket's default. What is locked is
 //! deleted, overwritten and left to lifecycle by the other steps.
 
-use super::objects::with_bypass;
+use super::deletes::with_bypass;
 use super::retention::{DefaultRetention, Mode, Retention, status};
 use crate::outcome::Refusals;
 use crate::reference::{ObjectLock, Version, Versioning};

@@ -3,6 +3,7 @@
 mod buckets;
 mod configurations;
 mod copies;
+pub(crate) mod deletes;
 mod edge;
 pub(crate) mod expiry;
 mod forms;
@@ -13,6 +14,7 @@ mod locks;
 mod multipart;
 pub(crate) mod objects;
 mod quotas;
+mod reads;
 mod renames;
 pub(crate) mod retention;
 mod rights;
