@@ -282,3 +282,23 @@ async fn a_client_that_takes_nothing_of_a_stream_is_given_up() {
     assert_eq!(server.take_aborts(1).await, [AbortReason::SlowDownload]);
     server.assert_well().await;
 }
+
+/// A client sends window updates while it reads the end of a response. A reset would discard the bytes that it has not read.
+#[tokio::test]
+async fn frames_after_the_servers_close_cause_no_reset() {
+    let server = Server::start().await;
+    let mut client = connect(&server, &[]).await;
+    client
+        .send(frame(HEADERS, END_STREAM | END_HEADERS, 1, &get("/last")))
+        .await;
+    let body = until(&mut client, |it| it.kind == DATA).await.unwrap();
+    assert_eq!(body.payload, b"GET h /last");
+    client.send(frame(GO_AWAY, 0, 0, &[0; 8])).await;
+    until(&mut client, |_| false).await;
+
+    // No await from here on, so the server's timer can't fire. On loopback, a closed socket resets during the first write.
+    let update = frame(WINDOW_UPDATE, 0, 0, &1_u32.to_be_bytes());
+    for _ in 0..3 {
+        client.0.try_write(&update).expect("the server lingers");
+    }
+}
