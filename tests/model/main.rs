@@ -40,11 +40,13 @@ fn the_store_answers_as_the_model_does() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn drive_faults_change_no_answer() {
     check(seeds(1001, 2).map(|seed| Plan::draw(seed, 300).with([Feature::DriveFaults])));
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f19_every_kind_of_request_works_without_a_zone() {
     check(seeds(1, 1).map(|seed| Plan {
         features: Feature::OF_CLIENTS.into(),
@@ -56,6 +58,7 @@ fn f19_every_kind_of_request_works_without_a_zone() {
 
 /// The first seed has all features, in two regions. Further seeds add the pairs that shared no bucket by chance.
 #[test]
+#[ignore = "long: use tests/run"]
 fn every_pair_of_features_is_combined() {
     let first = setting("FIRST_SEED").unwrap_or(1);
     let mut coverage = check([Plan::draw(first, 1500).with(Feature::all())]);

@@ -48,6 +48,7 @@ fn put_with(run: &mut Run, (bucket, key): (&str, &str), len: usize, wish: &Wish)
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn history_survives_all_that_moves_or_frees_bytes() {
     scenario(&[Encryption, Groups, Kms, Locks, Multipart], |run| {
         run.set_versioning(VERSIONED, Versioning::Enabled);

@@ -48,7 +48,7 @@ impl fmt::Display for Failure {
         )?;
         write!(
             f,
-            "repeat: {} cargo test --test model -- --ignored",
+            "repeat: {} cargo test --test model -- --ignored many_seeds",
             self.plan.variables()
         )
     }

@@ -99,16 +99,14 @@ class RustJob(Job):
         # The harness reports times only with its unstable options.
         harness = ["env", "RUSTC_BOOTSTRAP=1", str(self.root / self.program.executable), "-Zunstable-options", "--format=json", "--report-time"]
         capture = "--nocapture" if len(self.tests) == 1 else "--show-output"
-        return [*harness, capture, "--exact", *(test.partition("::")[2] for test in self.tests)]
+        return [*harness, capture, "--include-ignored", "--exact", *(test.partition("::")[2] for test in self.tests)]
 
     def parse(self, output: str, code: int) -> list[Outcome]:
         uncaptured = RUST_EVENT.sub("", output)
         outcomes, text = [], uncaptured
         for event in map(json.loads, RUST_EVENT.findall(output)):
-            if event["type"] == "test" and event["event"] in ("ok", "failed", "ignored"):
+            if event["type"] == "test" and event["event"] in ("ok", "failed"):
                 printed = event.get("stdout", "") + event.get("message", "")
-                if event["event"] == "ignored":
-                    printed = "an ignored test must be listed under by_hand in tests/parts.toml"
                 text += f"test {event['name']} ... {event['event']}\n{printed}"
                 own = uncaptured + printed if len(self.tests) == 1 else printed
                 outcomes.append(finished(f"{self.program.name}::{event['name']}", event["event"] == "ok", own, event.get("exec_time", 0)))

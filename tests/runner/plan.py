@@ -1,6 +1,7 @@
 """Turns a selection of parts into jobs: builds and installs what they need, and checks the table against the tests."""
 
 import os
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
@@ -109,6 +110,8 @@ def check(table: Table, tests: list[str], ignored: set[str], is_whole: bool) -> 
     started = {test.split()[1] if is_command(test) else os.path.dirname(test) + "/run" for test in tests}
     problems = table.unassigned(tests + [it for it in programs.scripts() if it not in started])
     problems += table.hidden(test for test in tests if test not in ignored)
+    for test in table.long_stories(test for test in tests if test not in ignored):
+        print(f"warning: {test} needs #[ignore], or `cargo test` runs it", file=sys.stderr)
     if is_whole:
         problems += table.stale(tests)
     if problems:

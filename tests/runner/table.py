@@ -91,6 +91,11 @@ class Table:
         by_hand = [test for test in active_tests if (owner := self.owner(test)) and self.tier(owner, test) == "by_hand"]
         return [f"{test} is listed under by_hand, but has no #[ignore]" for test in by_hand]
 
+    def long_stories(self, tests: Iterable[str]) -> list[str]:
+        """Those of the root package's stories that only `full` runs."""
+        stories = (test for test in tests if test.startswith(("e2e::", "model::")))
+        return [test for test in stories if (owner := self.owner(test)) and self.tier(owner, test) == "full"]
+
     def stale(self, all_tests: list[str]) -> list[str]:
         """Entries without effect. A renamed test would otherwise change its tier unnoticed."""
         entries = [(part, it) for part in self.parts.values() for tier in LISTS for it in getattr(part, tier)]

@@ -113,6 +113,12 @@ def test_only_ignored_tests_can_be_left_out(program):
     assert "is_ignored" not in str(error.value)
 
 
+def test_a_long_story_needs_ignore(capsys):
+    table = Table({"one": Part("one", "", ci=["e2e::short"], full=["e2e::", "crate::"])})
+    plan.check(table, ["e2e::short", "e2e::long", "e2e::marked", "crate::long"], {"e2e::marked"}, is_whole=False)
+    assert capsys.readouterr().err == "warning: e2e::long needs #[ignore], or `cargo test` runs it\n"
+
+
 def test_one_crate_has_each_of_its_tests_once_and_no_mutants():
     table = Table.parse((ROOT / "tests/parts.toml").read_text())
     selection = main.select(table, ["one", "gateway"], "")
@@ -122,7 +128,7 @@ def test_one_crate_has_each_of_its_tests_once_and_no_mutants():
 
 
 def test_a_rust_test_passes_only_if_it_ran(program):
-    expected = {"passes": "passed", "skips": "skipped", "loses": "failed", "is_ignored": "failed", "is_missing": "failed"}
+    expected = {"passes": "passed", "skips": "skipped", "loses": "failed", "is_ignored": "passed", "is_missing": "failed"}
     assert statuses(RustJob(PART, "p", [f"p::{name}" for name in expected], program)) == expected
     for name, status in (expected | {"exits": "failed"}).items():
         assert statuses(RustJob(PART, "p", [f"p::{name}"], program)) == {name: status}

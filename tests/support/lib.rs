@@ -23,6 +23,7 @@ pub mod verdict;
 pub mod verify;
 pub mod xml;
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -34,4 +35,11 @@ pub fn root() -> &'static Path {
         root.expect("tests start in their crate's folder").into()
     });
     &ROOT
+}
+
+/// Reports that this test is left out. Unlike `eprintln!`, this is not captured, so `cargo test` shows it for a test that passes.
+pub fn report_skip(reason: &str) {
+    let thread = std::thread::current();
+    let line = format!("\nskipped: {reason} ({})\n", thread.name().unwrap_or("?"));
+    let _closed = std::io::stderr().write_all(line.as_bytes());
 }

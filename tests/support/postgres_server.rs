@@ -35,9 +35,7 @@ pub fn skipped() {
         !required,
         "PostgreSQL is required by HOLDFAST_TEST_POSTGRES and not installed"
     );
-    eprintln!(
-        "\n*** SKIPPED: PostgreSQL is not installed, its half of the suite did not run ***\n"
-    );
+    crate::report_skip("it needs PostgreSQL");
 }
 
 impl Server {

@@ -402,7 +402,10 @@ impl Server {
         }
         let mut child = self.child.take().expect("the server runs");
         let pid = child.id().to_string();
-        let told = Command::new("kill").args(["-TERM", &pid]).status();
+        // The shell's own `kill`, because a minimal system has no such program.
+        let told = Command::new("sh")
+            .args(["-c", "kill -TERM $0", &pid])
+            .status();
         assert!(told.is_ok_and(|status| status.success()), "kill works");
         child.wait().expect("it ends").success()
     }

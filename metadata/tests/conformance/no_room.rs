@@ -34,7 +34,7 @@ impl SmallDisk {
         if mounted.is_ok_and(|status| status.success()) {
             return Some(Self { folder });
         }
-        eprintln!("\n*** SKIPPED: a full disk needs root and tmpfs ***\n");
+        holdfast_test_support::report_skip("a full disk needs root and tmpfs");
         None
     }
 

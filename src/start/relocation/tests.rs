@@ -27,11 +27,9 @@ const LIMIT: Duration = Duration::from_secs(30);
 fn server() -> Option<&'static postgres::Server> {
     static SERVER: OnceLock<Option<postgres::Server>> = OnceLock::new();
     let server = SERVER.get_or_init(postgres::Server::start).as_ref();
-    let is_required = std::env::var("HOLDFAST_TEST_POSTGRES").is_ok_and(|it| it == "require");
-    assert!(
-        server.is_some() || !is_required,
-        "PostgreSQL is not installed"
-    );
+    if server.is_none() {
+        holdfast_test_support::postgres_server::skipped();
+    }
     server
 }
 

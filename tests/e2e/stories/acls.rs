@@ -16,6 +16,7 @@ struct Stage {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn policies_blocks_ownership_and_acls_behave_as_at_aws() {
     let server = Server::start("acls");
     let key = server.admin_json(&["iam", "account", "create", "guest"]);

@@ -48,6 +48,7 @@ fn keys(client: &Client) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn progress_goes_to_a_pipe_as_plain_lines_and_not_with_json() {
     let server = Server::start("bench-progress");
     figures(&server, "put --prepare --size 0 --count 1");
@@ -74,6 +75,7 @@ fn progress_goes_to_a_pipe_as_plain_lines_and_not_with_json() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn every_workload_does_what_it_says_and_counts_it() {
     let server = Server::start("bench");
     let client = server.client();
@@ -148,6 +150,7 @@ fn every_workload_does_what_it_says_and_counts_it() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_clean_run_leaves_nothing() {
     let server = Server::start("bench-clean");
     let run = figures(
@@ -166,6 +169,7 @@ fn a_clean_run_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn wrong_bytes_fail_it() {
     let server = Server::start("bench-wrong");
     let client = server.client();
@@ -214,6 +218,7 @@ fn wrong_bytes_fail_it() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_bucket_may_be_a_host_name() {
     let mut server = Server::prepare("bench-host").with_arguments(&["--domain", "localhost"]);
     server.restart();
@@ -233,6 +238,7 @@ fn a_bucket_may_be_a_host_name() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn objects_with_a_trailer_arrive_whole_and_with_their_crc32() {
     let server = Server::start("bench-trailer");
     let objects = "--size 100,2500000 --objects 4 --count 4";

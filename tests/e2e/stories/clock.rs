@@ -92,6 +92,7 @@ fn assert_all_there(client: &Client, upload: &str) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f27_a_clock_that_jumps_while_it_serves_deletes_nothing() {
     let library = ClockLibrary::build();
     let mut shifted = Shifted::start("clock-jumps", &library);
@@ -126,6 +127,7 @@ fn f27_a_clock_that_jumps_while_it_serves_deletes_nothing() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn six_seconds_of_a_start_at_another_time_delete_nothing() {
     let library = ClockLibrary::build();
     let mut shifted = Shifted::start("clock-ahead", &library);

@@ -67,6 +67,7 @@ fn refused(server: &Server) -> String {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn what_is_deleted_in_a_copy_stays_in_the_original() {
     let mut original = Server::prepare("original").with_config(QUICK);
     original.restart();
@@ -107,6 +108,7 @@ fn what_is_deleted_in_a_copy_stays_in_the_original() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_copy_that_would_use_the_originals_drives_is_not_served() {
     let mut original = Server::prepare("outside").with_config(QUICK);
     original.restart();
@@ -130,6 +132,7 @@ fn a_copy_that_would_use_the_originals_drives_is_not_served() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_link_to_a_drive_is_not_a_second_drive() {
     let mut server = Server::start("linked");
     let objects = fill(&server.client());

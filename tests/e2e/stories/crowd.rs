@@ -26,6 +26,7 @@ const SLOW_LEN: usize = 64 << 20;
 const TRIES: usize = 4;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn ten_thousand_idle_and_hundreds_of_slow_clients_shut_nobody_out() {
     raise_file_limit();
     let mut server = Server::prepare("crowd").with_config(CONFIG);

@@ -16,11 +16,13 @@ const SMALL: &[u8] = b"a small object for fast drives";
 const LARGE: &[u8] = b"a large object for slow drives";
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn objects_follow_their_drive_class_on_one_machine() {
     story(Server::prepare("drive-classes").with_layout("9", "4+2"));
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn objects_follow_their_drive_class_in_a_cluster() {
     story(Server::prepare("cluster-drive-classes").in_cluster());
 }

@@ -150,6 +150,7 @@ impl Story {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f12_a_drive_that_is_wiped_is_replaced_in_its_place_and_refilled() {
     let mut story = Story::begin("set-wiped", "6");
     let folder = story.server.drive(3);
@@ -192,6 +193,7 @@ fn f12_a_drive_that_is_wiped_is_replaced_in_its_place_and_refilled() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f13_two_drives_that_change_places_are_followed_and_nothing_moves() {
     // Between the two moves each is away for a moment, which is no loss.
     let patient = QUICK.replace("drive_gone_seconds = 1\n", "");
@@ -231,6 +233,7 @@ fn f13_two_drives_that_change_places_are_followed_and_nothing_moves() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_drive_that_comes_back_stale_is_brought_to_what_the_metadata_says() {
     let mut story = Story::begin("set-stale", "7");
     let folder = story.server.drive(2);
@@ -277,6 +280,7 @@ fn a_drive_that_comes_back_stale_is_brought_to_what_the_metadata_says() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_drive_is_added_filled_drained_and_removed_while_objects_are_written() {
     let mut story = Story::begin("set-add", "6");
     let folder = story.folder("seventh");
@@ -353,6 +357,7 @@ fn a_drive_is_added_filled_drained_and_removed_while_objects_are_written() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_live_drive_is_replaced_and_a_dead_one_is_given_up_only_where_nothing_is_lost() {
     let mut story = Story::begin("set-replace", "6");
     let old = story.id_at(&story.server.drive(4));
@@ -404,6 +409,7 @@ fn a_live_drive_is_replaced_and_a_dead_one_is_given_up_only_where_nothing_is_los
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_drive_that_was_only_unplugged_counts_until_its_replacement_has_everything() {
     let mut story = Story::begin("set-unplugged", "6");
     for worker in ["repair", "drain"] {
@@ -452,6 +458,7 @@ fn a_drive_that_was_only_unplugged_counts_until_its_replacement_has_everything()
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_repair_is_killed_again_and_again_and_comes_to_its_end() {
     let mut story = Story::begin("set-kill", "8");
     story.put("more", 4);
@@ -488,6 +495,7 @@ fn a_repair_is_killed_again_and_again_and_comes_to_its_end() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn workers_are_listed_paced_paused_and_resumed() {
     let mut story = Story::begin("set-workers", "7");
     let list = story.server.admin_json(&["worker", "list"]);

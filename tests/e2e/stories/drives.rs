@@ -85,6 +85,7 @@ fn any_two_drives_can_be_taken_away_while_it_serves() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn writes_need_five_drives_and_resume_when_they_return() {
     let mut server = Server::start("drives-quorum");
     let client = server.client();
@@ -117,6 +118,7 @@ fn writes_need_five_drives_and_resume_when_they_return() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn it_starts_without_two_drives_and_finds_them_when_they_are_swapped() {
     let mut server = Server::start("drives-restart");
     let client = server.client();
@@ -140,6 +142,7 @@ fn it_starts_without_two_drives_and_finds_them_when_they_are_swapped() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn two_wiped_drives_lose_nothing() {
     for (first, second, restart) in [(1, 2, false), (3, 6, true)] {
         let mut server = Server::prepare("drives-wiped").with_config(CONFIG);
@@ -167,6 +170,7 @@ fn two_wiped_drives_lose_nothing() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_drive_that_was_missing_at_the_start_is_not_counted_twice() {
     let mut server = Server::start("drives-counted");
     let room = |server: &Server| {
@@ -193,6 +197,7 @@ fn a_drive_that_was_missing_at_the_start_is_not_counted_twice() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn two_removed_drives_lose_nothing() {
     let server = Server::start("drives-removed");
     let client = server.client();
@@ -236,6 +241,7 @@ fn flipped_bits_on_two_drives_change_no_byte() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn truncated_and_misplaced_fragments_are_not_believed() {
     let mut server = Server::prepare("drives-truncated").with_config(CONFIG);
     server.restart();
@@ -270,6 +276,7 @@ fn truncated_and_misplaced_fragments_are_not_believed() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn two_read_only_drives_are_read_and_not_written() {
     let server = Server::prepare("drives-read-only");
     let Some(mounts) = Mounts::make(&server, &[3, 4], "2g") else {
@@ -301,6 +308,7 @@ fn two_read_only_drives_are_read_and_not_written() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_full_drive_is_passed_over() {
     let server = Server::prepare("drives-full");
     let Some(mounts) = Mounts::make(&server, &[6], "1088m") else {
@@ -328,6 +336,7 @@ fn a_full_drive_is_passed_over() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f15_a_drive_without_inodes_counts_as_full_until_it_has_some() {
     let server = Server::prepare("drives-inodes");
     let Some(mounts) = Mounts::make(&server, &[2], "2g") else {

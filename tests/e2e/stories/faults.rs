@@ -180,16 +180,19 @@ fn a_failed_sync(name: &str, fault: &str) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f4_a_drive_whose_sync_fails_takes_no_more_writes_and_nothing_is_lost() {
     a_failed_sync("faults-fsync", "sync-eio");
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f10_a_drive_that_is_full_at_the_sync_takes_no_more_writes_and_nothing_is_lost() {
     a_failed_sync("faults-full-sync", "sync-full");
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f10_a_drive_that_fills_up_in_mid_write_is_passed_over_until_there_is_room() {
     let mut shimmed = Shimmed::start("faults-full-write");
     let client = shimmed.server.client();
@@ -235,6 +238,7 @@ fn handles_allowed(pid: u32) -> usize {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f15_a_process_without_file_handles_refuses_and_condemns_no_drive() {
     let mut server = Server::start("faults-handles");
     let client = server.client();
@@ -288,6 +292,7 @@ fn f15_a_process_without_file_handles_refuses_and_condemns_no_drive() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f11_a_drive_that_is_unmounted_under_us_is_missing_and_nothing_is_written_in_its_place() {
     let mut server = Server::start("faults-unmounted");
     server.kill();
@@ -332,6 +337,7 @@ fn f11_a_drive_that_is_unmounted_under_us_is_missing_and_nothing_is_written_in_i
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f16_a_process_that_stood_still_goes_on_without_a_mistake() {
     let mut server = Server::start("faults-stopped");
     let client = server.client();

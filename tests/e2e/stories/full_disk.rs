@@ -60,6 +60,7 @@ fn says_full(text: &str, disk: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f10_a_full_disk_of_the_database_stops_no_reads_and_is_called_so() {
     let mut server = Server::prepare("full-disk");
     let Some(disk) = SmallDisk::mount(&server, "metadata", 24) else {
@@ -115,6 +116,7 @@ fn f10_a_full_disk_of_the_database_stops_no_reads_and_is_called_so() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f10_a_full_disk_of_the_database_can_be_emptied_by_deletes() {
     let mut server = Server::prepare("full-reserve");
     let Some(disk) = SmallDisk::mount(&server, "metadata", 96) else {
@@ -154,6 +156,7 @@ fn f10_a_full_disk_of_the_database_can_be_emptied_by_deletes() {
 
 /// Deleted bytes stay for an hour: not while they are all the room there is.
 #[test]
+#[ignore = "long: use tests/run"]
 fn f10_a_full_store_takes_writes_again_once_something_was_deleted() {
     let config = "[storage_node]\nreserve_bytes = 104857600\n";
     let mut server = Server::prepare("full-store").with_config(config);

@@ -138,6 +138,7 @@ fn wait_for_fewest_spares(server: &mut Server, spares: i64) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f14_a_drive_that_hangs_is_worked_around_until_it_answers() {
     let server = Server::prepare("hanging");
     let (image, third) = (server.data().with_file_name("image"), server.drive(3));

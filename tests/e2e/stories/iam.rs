@@ -11,6 +11,7 @@ use crate::support::http;
 use crate::support::server::{Server, binary};
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn an_operator_manages_access_from_the_command_line() {
     let server = Server::start("iam");
     let root = server.client();

@@ -84,6 +84,7 @@ impl History {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn what_was_acknowledged_survives_kill_9() {
     tell("kill", |_, _| {});
 }

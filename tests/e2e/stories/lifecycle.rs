@@ -88,6 +88,7 @@ fn start() -> (Server, Client) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn under_kill_9_nothing_goes_early_and_nothing_is_left() {
     let (mut server, client) = start();
     let history = History::default();

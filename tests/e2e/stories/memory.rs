@@ -17,6 +17,7 @@ const UPLOADS: u64 = 64;
 const UPLOAD_LEN: usize = 16 << 20;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn many_large_uploads_stay_under_the_stated_memory() {
     let server = Server::start("memory");
     let client = server.client();

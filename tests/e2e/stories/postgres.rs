@@ -69,6 +69,7 @@ fn write_until(stop: &AtomicBool, client: &Client, writer: u64) -> Vec<(String, 
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn it_goes_on_when_connections_break_and_when_the_database_is_back() {
     let mut server = Server::prepare("postgres-away").on_postgres();
     server.restart();
@@ -104,6 +105,7 @@ fn it_goes_on_when_connections_break_and_when_the_database_is_back() {
 
 /// The region stands in the metadata, which is opened anew for it.
 #[test]
+#[ignore = "long: use tests/run"]
 fn it_notices_an_absence_in_a_region_that_it_was_not_told() {
     let mut first = Server::prepare("postgres-region")
         .on_postgres()
@@ -118,6 +120,7 @@ fn it_notices_an_absence_in_a_region_that_it_was_not_told() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_database_has_one_server_and_a_store_one_database() {
     let mut server = Server::prepare("postgres-one").on_postgres();
     server.restart();
@@ -157,6 +160,7 @@ fn a_database_has_one_server_and_a_store_one_database() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_store_of_the_first_release_moves_to_postgres_and_back_whole() {
     let mut server = Server::prepare("postgres-move").on_sqlite();
     let released = Released::unpack(&server.data());
@@ -189,6 +193,7 @@ fn a_store_of_the_first_release_moves_to_postgres_and_back_whole() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_backup_is_restored_into_postgres() {
     let mut server = Server::prepare("postgres-restore").on_sqlite();
     server.restart();

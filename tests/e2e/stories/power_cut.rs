@@ -195,6 +195,7 @@ fn assert_told(client: &Client, ledger: &mut Ledger, round: u64) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f3_the_power_of_all_disks_is_cut_at_once_and_nothing_acknowledged_is_lost() {
     let mut server = Server::prepare("power-cut");
     let made = Disks::make(&server).and_then(|disks| {

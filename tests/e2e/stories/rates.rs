@@ -26,6 +26,7 @@ fn get(client: &Client, bucket: &str, body: &[u8]) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn limits_hold_at_once_for_what_they_are_of_and_survive_kill_9() {
     let mut server = Server::start("rates");
     let root = server.client();

@@ -165,16 +165,19 @@ fn replace_a_swapped_disk_and_a_dead_one(mut server: Server) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_dead_disk_is_replaced_in_serve() {
     replace_a_swapped_disk_and_a_dead_one(Server::prepare("dead-disk"));
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_dead_disk_is_replaced_on_a_node() {
     replace_a_swapped_disk_and_a_dead_one(Server::prepare("dead-node-disk").in_cluster());
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_status_of_a_cluster_knows_the_inodes_and_reserves_of_its_nodes() {
     let mut server = Server::prepare("node-inodes").in_cluster();
     let bay = Bay::at(one_drive(&mut server).0);
@@ -212,6 +215,7 @@ fn the_status_of_a_cluster_knows_the_inodes_and_reserves_of_its_nodes() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn unequal_drives_take_the_usable_space_of_the_status() {
     let server = Server::prepare("unequal-drives").with_layout("3", "copies:2");
     let bays = [1, 2, 3].map(|number| Bay::at(server.drive(number)));

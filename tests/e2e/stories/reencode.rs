@@ -212,6 +212,7 @@ fn fragment_files(server: &Server, drives: usize) -> usize {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn copies_to_4_2_to_8_3_and_back_under_load_and_kill_9() {
     let mut server = start("reencode", "12");
     let client = server.client();
@@ -295,6 +296,7 @@ impl Drop for StopOnDrop<'_> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_re_encode_is_paused_kept_over_a_restart_resumed_and_cancelled() {
     let mut server = start("reencode-pause", "6");
     let client = server.client();
@@ -339,6 +341,7 @@ fn a_re_encode_is_paused_kept_over_a_restart_resumed_and_cancelled() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_transition_re_encodes_the_object_in_the_background() {
     let mut server = start("transition", "6");
     let client = server.client();
@@ -364,6 +367,7 @@ fn a_transition_re_encodes_the_object_in_the_background() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn policies_are_made_named_over_s3_kept_while_in_use_and_checked() {
     let mut server = start("policies", "6");
     let client = server.client();

@@ -40,6 +40,7 @@ enum From {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f57_an_older_backup_restored_under_load_loses_nothing_that_it_knew() {
     let mut server = Server::prepare("restore")
         .with_config(SHORT_PERIODS)

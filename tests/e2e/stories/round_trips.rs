@@ -100,6 +100,7 @@ fn hot_requests_take_few_round_trips(wire: &Wire) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn requests_on_postgres_take_few_round_trips_with_rights_included() {
     let link = Link::to(End::Unix(postgres().socket()));
     let server = Server::prepare("round-trips").on_sqlite().on_postgres();
@@ -124,6 +125,7 @@ fn requests_on_postgres_take_few_round_trips_with_rights_included() {
 
 /// The server has taken over, so it needs no standby. The bucket has history, as a replicated one does.
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_gateway_in_another_region_saves_a_round_trip_of_each_write() {
     let [link, of_others] = [(); 2].map(|()| Link::to(End::Unix(postgres().socket())));
     let server = Server::prepare("far-round-trips");

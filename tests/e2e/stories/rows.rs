@@ -135,6 +135,7 @@ fn refusals(client: &Client, object: &Object) -> usize {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_flipped_bit_in_a_row_is_an_error_and_never_other_bytes() {
     let mut server = Server::start("rows-flipped");
     let client = server.client();
@@ -206,6 +207,7 @@ fn python(database: &Path, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn without_a_checksum_in_its_row_a_whole_object_is_still_compared() {
     let mut server = Server::start("rows-old");
     let client = server.client();

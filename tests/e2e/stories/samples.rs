@@ -21,6 +21,7 @@ fn start(name: &str, looks: &str) -> Server {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn writes_are_read_again_and_parity_is_compared() {
     let mut server = start("samples", "[1, 2, 3]");
     let client = server.client();
@@ -45,6 +46,7 @@ fn writes_are_read_again_and_parity_is_compared() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_write_that_rots_within_seconds_is_told_loudly_and_repaired() {
     let mut server = start("samples-rot", "[8, 9, 60]");
     let client = server.client();

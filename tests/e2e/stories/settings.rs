@@ -21,6 +21,7 @@ const EMPTY: [&str; 7] = [
 ];
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn what_the_environment_says_counts_or_is_said_not_to() {
     let mut server = Server::prepare("settings").with_environment("HOLDFAST_REGION", "eu-west-1");
     for name in EMPTY {
@@ -60,6 +61,7 @@ fn what_the_environment_says_counts_or_is_said_not_to() {
 
 /// As install.md says it.
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_root_key_is_rotated_while_both_hold() {
     const NEW: (&str, &str) = (
         "NEXTROOTKEY000000001",
@@ -99,6 +101,7 @@ fn the_root_key_is_rotated_while_both_hold() {
 
 /// The region can't be changed later: nothing is made before it is sure.
 #[test]
+#[ignore = "long: use tests/run"]
 fn two_regions_are_refused_before_anything_is_made() {
     let mut server = Server::prepare("two-regions")
         .with_config("[cluster]\nregion = \"eu-west-1\"\n")
@@ -111,6 +114,7 @@ fn two_regions_are_refused_before_anything_is_made() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_refused_request_is_one_line_with_its_reason() {
     let mut server = Server::start("reasons");
     let client = server.client();
@@ -157,6 +161,7 @@ fn a_refused_request_is_one_line_with_its_reason() {
 
 /// The certificate that everybody makes; and a health check that is told nothing, as in a container.
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_self_signed_certificate_locks_nobody_out() {
     let server = Server::prepare("self-signed");
     let folder = server.data().parent().unwrap().to_owned();
@@ -215,6 +220,7 @@ fn admin(server: &Server, words: &[&str], environment: &[(&str, &str)]) -> Strin
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn it_serves_and_stops_when_nobody_reads_its_log() {
     let server = Server::prepare("log-unread");
     let mut child = Command::new(binary())
@@ -257,6 +263,7 @@ fn within_a_minute(mut holds: impl FnMut() -> bool) -> bool {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn ignored_settings_are_named_and_admin_finds_the_server() {
     let server = Server::prepare("found").on_sqlite();
     let (data, file) = (server.data(), server.data().with_file_name("holdfast.toml"));

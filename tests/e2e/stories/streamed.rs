@@ -56,6 +56,7 @@ fn open_uploads(client: &Client) -> usize {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_bucket_stores_complete_streams_and_nothing_of_cut_ones() {
     let mut server = Server::start("streamed");
     let client = server.client();
@@ -146,6 +147,7 @@ fn a_bucket_stores_complete_streams_and_nothing_of_cut_ones() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_burst_of_streams_waits_and_the_last_playlist_stays() {
     let mut server = Server::start("streamed-burst");
     let client = server.client();
@@ -169,6 +171,7 @@ fn a_burst_of_streams_waits_and_the_last_playlist_stays() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_stop_waits_for_streams_whose_client_has_left() {
     let mut server = Server::start("streamed-stop");
     let client = server.client();

@@ -65,6 +65,7 @@ fn fragment_files(server: &Server, drive: usize) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_flipped_bit_and_a_deleted_file_are_found_without_a_reader() {
     let mut server = start("upkeep-scrub");
     // It would find the deleted file before the scrub does.
@@ -96,6 +97,7 @@ fn a_flipped_bit_and_a_deleted_file_are_found_without_a_reader() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn fragments_that_no_object_needs_are_removed_in_time_and_no_other() {
     let mut server = start("upkeep-unknown");
     let client = server.client().persisting();
@@ -144,6 +146,7 @@ fn fragments_that_no_object_needs_are_removed_in_time_and_no_other() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_file_that_was_deleted_while_it_was_stopped_is_missed() {
     let mut server = start("upkeep-missing");
     let client = server.client().persisting();

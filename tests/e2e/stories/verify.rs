@@ -41,6 +41,7 @@ fn fragment_files(server: &Server, drive: usize) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_sound_store_is_clean_stopped_and_live_and_is_not_changed() {
     let mut server = Server::start("verify-clean");
     put_objects(&server.client());
@@ -77,6 +78,7 @@ fn tree(server: &Server) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_served_store_is_not_opened_twice_and_an_empty_folder_is_no_store() {
     let server = Server::start("verify-busy");
     let run = |data: &std::path::Path| {
@@ -118,6 +120,7 @@ fn damage_image_at(server: &Server, drive: usize, offset: fn(usize) -> usize) ->
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn rot_in_the_journal_is_told() {
     let mut server = Server::start("verify-journal");
     put_objects(&server.client());
@@ -141,6 +144,7 @@ fn journal_is_intact(server: &Server) -> bool {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f87_a_damaged_journal_is_repaired_after_a_verification_and_after_a_start() {
     let mut server = Server::prepare("repair-journal").on_sqlite();
     server.restart();
@@ -194,6 +198,7 @@ fn away(server: &Server, drive: usize) -> PathBuf {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn damage_on_the_drives_is_told_with_the_object_it_concerns() {
     let mut server = Server::start("verify-damage");
     let objects = put_objects(&server.client());
@@ -248,6 +253,7 @@ fn damage_on_the_drives_is_told_with_the_object_it_concerns() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn rows_that_were_tampered_with_are_told() {
     let mut server = Server::start("verify-rows");
     // Nobody reads the change log, so its rows would go in seconds.
@@ -274,6 +280,7 @@ fn rows_that_were_tampered_with_are_told() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_live_store_under_load_is_never_called_broken() {
     let mut server = Server::prepare("verify-load").with_config(
         "[worker]\ngarbage_grace_seconds = 0\ninventory_period_seconds = 1\n\

@@ -162,6 +162,7 @@ fn gateways(cluster: &Cluster, round: usize) -> Vec<(Client, i64)> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f27_clocks_jump_in_a_cluster_and_nothing_goes_early_or_is_lost() {
     let library = ClockLibrary::build();
     let folder = new_folder("pg");
@@ -220,6 +221,7 @@ fn f27_clocks_jump_in_a_cluster_and_nothing_goes_early_or_is_lost() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_node_that_is_asked_with_a_secret_says_whose_clock_is_wrong() {
     let library = ClockLibrary::build();
     let server = Server::prepare("clocks-and-a-secret").in_cluster();

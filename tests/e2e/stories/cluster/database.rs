@@ -15,6 +15,7 @@ use crate::support::server::Server;
 use crate::support::verdict::VerdictWatch;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f28_f31_the_database_fails_over_and_waits_for_its_standby() {
     let pair = Pair::start().expect("PostgreSQL is installed");
     for seed in seeds() {

@@ -65,6 +65,7 @@ fn is_called_full_when_filled(server: &Server, folder: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn rotten_wiped_and_full_drives_of_nodes_are_found_and_made_good() {
     let seed = seeds().start;
     let mut random = Random::new(seed);

@@ -8,6 +8,7 @@ use crate::support::server::Server;
 const ODD: &str = "it's \"odd\" ''' # [[user]] \\ é\u{1f600}/";
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn an_export_changes_nothing_in_its_store_and_recreates_it_in_an_empty_one() {
     let (first, second) = (
         Server::start("export-first"),

@@ -8,6 +8,7 @@ use crate::support::links::Cut;
 use crate::support::server::Server;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_first_finding_names_the_part_that_was_broken() {
     let server = Server::prepare("first-finding").in_cluster().with_links();
     let mut server = server.with_config(CONFIG);

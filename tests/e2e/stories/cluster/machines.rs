@@ -184,6 +184,7 @@ fn registered() -> String {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn one_process_is_gateway_worker_and_storage_node() {
     let root = new_folder("machines");
     certs(&root, &["init"]);

@@ -17,6 +17,7 @@ const BUCKET: &str = "sealed";
 const VARIABLE: &str = "HOLDFAST_MASTER_KEYS";
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_new_master_key_is_rolled_out_while_clients_write_and_read() {
     let mut server = start("cluster-keys");
     let client = server.client();

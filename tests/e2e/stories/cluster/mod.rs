@@ -97,6 +97,7 @@ fn each_gateway_reads_in_its_own_zone(server: &Server) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_cluster_from_nothing_serves_through_each_gateway_what_another_took() {
     let mut server = start("cluster");
     let nodes = server.admin_json(&["node", "list"]);

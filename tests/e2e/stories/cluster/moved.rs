@@ -8,6 +8,7 @@ const CONFIG: &str = "[storage_node]\nreserve_bytes = 0\n[worker]\ngarbage_grace
 const DRIVES: usize = 6;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_store_of_the_first_release_is_brought_along_whole_and_grows() {
     let mut server = Server::prepare("cluster-brought").on_postgres();
     let released = Released::unpack(&server.data());

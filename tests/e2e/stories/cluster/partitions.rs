@@ -31,6 +31,7 @@ enum Fault {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f39_f40_a_process_is_cut_off_from_a_zone_or_the_database() {
     let faults: Vec<Fault> = ["g1", "w1"]
         .into_iter()
@@ -41,6 +42,7 @@ fn f39_f40_a_process_is_cut_off_from_a_zone_or_the_database() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn links_to_nodes_and_the_database_are_slow_or_fall_silent() {
     let faults = [To::Zone, To::Database].map(|to| {
         [

@@ -16,6 +16,7 @@ use crate::support::verdict::VerdictWatch;
 const TTL: Duration = Duration::from_secs(22);
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f34_f38_patroni_and_etcd_fail_in_turn() {
     let Some(mut patroni) = Patroni::start() else {
         return;

@@ -23,6 +23,7 @@ enum Fault {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn one_process_after_another_dies_stops_and_freezes() {
     for seed in seeds() {
         let mut server = start("processes");

@@ -46,6 +46,7 @@ fn refusal(server: &Server, nodes: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn an_empty_volume_replaces_its_drive_and_the_next_node_waits_for_the_repair() {
     let mut server = start("readiness");
     server.admin_does(&[
@@ -121,6 +122,7 @@ fn swap_volumes(server: &mut Server, names: &[&str]) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn an_unmounted_disk_is_kept_if_it_is_needed_and_otherwise_takes_its_place_again() {
     let mut server = start("unmounted");
     let (client, body) = (server.client(), Random::new(1).bytes(1000));
@@ -142,6 +144,7 @@ fn an_unmounted_disk_is_kept_if_it_is_needed_and_otherwise_takes_its_place_again
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_node_that_one_gateway_does_not_reach_is_not_whole_and_does_not_count() {
     let mut server = Server::prepare("unreached").in_cluster().with_links();
     server.restart();

@@ -36,6 +36,7 @@ fn recover(server: &mut Server, nodes: &[String], words: &[&str]) -> Value {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f57_a_cluster_whose_database_is_lost_comes_back_from_its_drives() {
     let mut server = start("cluster-recovered");
     let client = server.client();

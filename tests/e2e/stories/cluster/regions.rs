@@ -57,6 +57,7 @@ fn owed(server: &Server) -> usize {
 
 /// Clients of both regions see one history, while processes of both fail and bytes are copied to and fro.
 #[test]
+#[ignore = "long: use tests/run"]
 fn clients_of_two_regions_see_one_history_while_processes_fail() {
     for seed in seeds() {
         let mut server = start("regions-history");
@@ -78,6 +79,7 @@ pub(super) fn copy_to_both(server: &Server) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_write_that_two_regions_were_promised_is_in_both_or_nowhere() {
     let mut server = start("regions-sync");
     let (east, west) = (server.client_of("g1"), server.client_of("g2"));
@@ -210,6 +212,7 @@ fn stays_in_its_region(server: &mut Server) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn what_a_region_takes_is_read_in_the_other_and_outlives_it() {
     let mut server = start("regions");
     let (east, west) = (server.client_of("g1"), server.client_of("g2"));

@@ -68,16 +68,19 @@ struct Opened {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_released_cluster_opens_whole_and_finishes_its_copies() {
     opens_whole_and_finishes_its_copies(SCHEMA_10);
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_cluster_with_marks_opens_whole_and_finishes_its_copies() {
     opens_whole_and_finishes_its_copies(WITH_MARKS);
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_cluster_with_placement_sets_opens_whole_and_finishes_its_copies() {
     opens_whole_and_finishes_its_copies(WITH_PLACEMENT_SETS);
 }
@@ -130,6 +133,7 @@ fn opens_whole_and_finishes_its_copies(fixture: &str) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_fallback_of_a_released_cluster_is_restored_after_its_region_is_lost() {
     let mut opened = open(SCHEMA_10);
     let server = &mut opened.server;

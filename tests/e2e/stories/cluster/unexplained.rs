@@ -8,6 +8,7 @@ use crate::support::server::postgres;
 use crate::support::verdict::VerdictWatch;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn writes_that_fail_for_an_unknown_reason_make_the_verdict_critical() {
     let mut server = start("unexplained");
     let client = server.client_of("g2");

@@ -86,6 +86,7 @@ fn assert_reported(server: &mut Server, dead: &str, other: &str) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn either_worker_dies_or_stands_still_and_the_other_does_its_work() {
     let seed = seeds().start;
     let mut random = Random::new(seed);

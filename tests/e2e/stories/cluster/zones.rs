@@ -15,6 +15,7 @@ use crate::support::server::Server;
 use crate::support::verdict::VerdictWatch;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f19_a_zone_goes_under_load_and_comes_back() {
     for seed in seeds() {
         let zone = ZONES[(seed % 3) as usize];

@@ -26,11 +26,13 @@ const UPLOADS: u64 = 36;
 const STRIPE_BYTES: u64 = 6 * (128 << 10);
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn paused_streams_hold_little_and_all_complete() {
     paused_streams(Server::prepare("streams"));
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn paused_streams_hold_little_and_all_complete_in_a_cluster() {
     paused_streams(Server::prepare("cluster-streams").in_cluster());
 }
@@ -88,6 +90,7 @@ fn paused_streams(server: Server) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_paused_download_follows_its_object_through_two_reencodes() {
     let config = "[worker]\ngarbage_grace_seconds = 1\ninventory_period_seconds = 1\n";
     let mut server = Server::prepare("twice-moved")

@@ -28,6 +28,7 @@ fn song(len: usize) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn no_byte_of_what_is_encrypted_is_in_any_file() {
     let mut server = Server::prepare("sse-canary").with_environment(
         "HOLDFAST_LOG",
@@ -107,6 +108,7 @@ fn new_key(server: &Server) -> Key {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn without_the_master_key_the_root_key_works_and_others_say_why_not() {
     let mut server = Server::prepare("secrets-lost").on_sqlite();
     server.restart();

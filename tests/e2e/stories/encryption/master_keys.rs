@@ -16,6 +16,7 @@ const OBJECTS: usize = 450;
 const WAIT: Duration = Duration::from_secs(120);
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_rotation_is_finished_whatever_happens_and_nobody_notices() {
     let mut server = Server::start("sse-rotation");
     let client = server.client();
@@ -123,6 +124,7 @@ fn serve(server: &Server, keys: Option<&str>) -> (bool, String) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn master_keys_can_come_from_the_environment() {
     let key = |byte: u8| {
         use base64::Engine;

@@ -25,6 +25,7 @@ struct Limit {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn every_limit_is_where_it_is_said_to_be() {
     let server = Server::start("hostile-limits");
     let client = server.client();

@@ -74,21 +74,25 @@ impl Case {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn wrong_signatures_are_refused_as_s3_refuses_them() {
     refuse_all("hostile-signatures", signatures::cases);
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn wrong_bodies_are_refused_as_s3_refuses_them() {
     refuse_all("hostile-bodies", bodies::cases);
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn wrong_requests_are_refused_as_s3_refuses_them() {
     refuse_all("hostile-requests", requests::cases);
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn no_route_answers_who_is_not_authenticated() {
     refuse_all("hostile-routes", routes::cases);
 }

@@ -16,6 +16,7 @@ const PLANTED_BODY: &str = "canary-body-5d1c0be2";
 const PLANTED_QUERY: &str = "canary-query-93aa71";
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn no_secret_is_said_anywhere() {
     let talkative = "debug,holdfast=trace,holdfast_gateway=trace,holdfast_metadata=trace";
     let mut server = Server::prepare("hostile-secrets").with_environment("HOLDFAST_LOG", talkative);

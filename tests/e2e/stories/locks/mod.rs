@@ -40,6 +40,7 @@ impl Round<'_> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn locks_and_quotas_hold_across_kill_9() {
     let mut server = Server::start("locks");
     let client = server.client();

@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::process::Child;
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use crate::support::http;
 use crate::support::manual::{Page, Shell};
 use crate::support::server::{binary, free_address};
+use crate::support::{http, report_skip};
 
 /// Stands in for Cargo, which has built the binary under test with the same settings.
 const CARGO: &str = r#"[ "$1 $2" = "run --" ] && CARGO=cargo exec -a target/debug/holdfast target/debug/holdfast "${@:3}""#;
@@ -23,6 +23,9 @@ impl Drop for Running {
 
 #[test]
 fn the_commands_of_the_readme_work() {
+    if Command::new("aws").arg("--version").output().is_err() {
+        return report_skip("the README's commands need the aws CLI");
+    }
     let mut page = Page::read("README.md");
     one_machine(&mut page);
     three_machines(&mut page);

@@ -18,6 +18,7 @@ use crate::support::server::Server;
 const SILENCE: Duration = Duration::from_secs(3600);
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_cut_off_region_refuses_at_once_and_serves_local_reads_after_a_restart() {
     let pair = Pair::start().expect("PostgreSQL is installed");
     let link = |server| {

@@ -58,6 +58,7 @@ fn assert_served(client: &Client, call: &Call, mode: &str, body: &[u8]) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn without_a_standby_every_mode_is_strong() {
     let server = Server::start("read-modes-alone");
     let client = server.client();
@@ -93,6 +94,7 @@ fn without_a_standby_every_mode_is_strong() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_region_reads_from_its_standby_as_far_as_each_mode_allows() {
     let mut stage = Stage::start();
     histories::sessions_and_bounds_hold_while_replay_stops_and_goes(&stage);

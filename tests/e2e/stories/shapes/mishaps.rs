@@ -8,6 +8,7 @@ use crate::support::client::Call;
 use crate::support::drives::{empty, remount};
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_restore_from_some_drives_does_not_overwrite_a_newer_journal_on_unlisted_ones() {
     let mut store = Store::prepare("shape-unlisted", 7, 3).create(None);
     for number in 0..3 {
@@ -34,6 +35,7 @@ fn a_restore_from_some_drives_does_not_overwrite_a_newer_journal_on_unlisted_one
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn one_of_two_disks_is_swapped_and_replaced_at_once() {
     let mut store = Store::prepare("shape-swapped", 8, 2).create(None);
     let folder = store.server.drive(2);
@@ -49,6 +51,7 @@ fn one_of_two_disks_is_swapped_and_replaced_at_once() {
 
 /// A crash between the two commits of a replacement leaves what `drive add` does.
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_replacement_whose_new_drive_is_recorded_already_is_finished() {
     let mut store = Store::prepare("shape-interrupted", 9, 4).create(None);
     let dead = [store.server.drive(2)];
@@ -65,6 +68,7 @@ fn a_replacement_whose_new_drive_is_recorded_already_is_finished() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn objects_that_the_dead_drive_took_along_do_not_keep_the_store_read_only() {
     let mut store = Store::prepare("shape-one-copy", 10, 2).create(None);
     store
@@ -90,6 +94,7 @@ fn objects_that_the_dead_drive_took_along_do_not_keep_the_store_read_only() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_stronger_rule_of_the_default_policy_stops_no_other_write() {
     let mut store = Store::prepare("shape-rule", 11, 6).create(Some("copies:2"));
     let rule = "from=1GiB,erasure=3+3";
@@ -102,6 +107,7 @@ fn a_stronger_rule_of_the_default_policy_stops_no_other_write() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_removal_that_would_make_the_store_read_only_is_refused() {
     let mut store = Store::prepare("shape-indispensable", 13, 5).create(Some("copies:2"));
     let (folder, lost) = (store.server.drive(5), store.drives[..2].to_vec());
@@ -121,6 +127,7 @@ fn a_removal_that_would_make_the_store_read_only_is_refused() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn replaced_drives_may_be_pulled_before_they_are_removed() {
     for count in [1, 2] {
         let mut store = Store::prepare("shape-pulled", 14, count).create(None);
@@ -140,6 +147,7 @@ fn replaced_drives_may_be_pulled_before_they_are_removed() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_store_whose_objects_have_used_up_its_inodes_can_delete_them_after_a_restart() {
     let mut store = Store::prepare("shape-inodes", 12, 1);
     store.mount_drives();

@@ -12,6 +12,7 @@ use crate::support::client::Call;
 use crate::support::drives::empty;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn each_layout_in_the_manual_keeps_its_promise() {
     let page = fs::read_to_string(crate::support::root().join("docs/install.md")).unwrap();
     let table = page
@@ -55,6 +56,7 @@ fn each_layout_in_the_manual_keeps_its_promise() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_running_store_below_its_quorum_takes_a_replacement_but_no_further_drive() {
     for (drives, layout, lost) in [(2, "copies:2", 1), (3, "copies:3", 2), (6, "3+3", 3)] {
         let mut store = Store::prepare("shape-running", 2, drives).create(Some(layout));
@@ -72,6 +74,7 @@ fn a_running_store_below_its_quorum_takes_a_replacement_but_no_further_drive() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn without_a_spare_disk_a_store_continues_on_fewer_drives() {
     for (drives, weaker, survives) in [(2, "copies:1", 0), (4, "copies:2", 1)] {
         let mut store = Store::prepare("shape-no-spare", 3, drives).create(None);
@@ -95,6 +98,7 @@ fn without_a_spare_disk_a_store_continues_on_fewer_drives() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_stronger_bucket_strengthens_the_metadata_and_stops_no_write() {
     for default in ["4+2", "copies:2"] {
         let mut store = Store::prepare("shape-strong", 4, 6).create(Some(default));
@@ -115,6 +119,7 @@ fn a_stronger_bucket_strengthens_the_metadata_and_stops_no_write() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_store_grows_from_one_drive_to_four_and_shrinks_to_two() {
     let mut store = Store::prepare("shape-grown", 5, 1).create(None);
     (0..3).for_each(|_| store.add_drive());

@@ -30,6 +30,7 @@ fn unpack(name: &str, drives: usize) -> Store {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_store_that_was_stuck_on_one_of_two_drives_opens_again() {
     let mut store = unpack("stuck", 2);
     let status = store.status();
@@ -44,6 +45,7 @@ fn a_store_that_was_stuck_on_one_of_two_drives_opens_again() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_grown_store_is_put_right_at_its_first_start() {
     let mut store = unpack("grown", 4);
     let first = [store.server.drive(1)];
@@ -53,6 +55,7 @@ fn a_grown_store_is_put_right_at_its_first_start() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_shrunk_store_opens_again() {
     let mut store = unpack("shrunk", 2);
     store.put(BUCKET);

@@ -15,6 +15,7 @@ const MOST_LOSSES: usize = 15;
 const AT_ONCE: u64 = 4;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn every_drawn_shape_survives_each_loss_that_it_promises() {
     let setting = |name| {
         std::env::var(name)

@@ -17,6 +17,7 @@ use crate::support::server::Server;
 use crate::support::xml::Element;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn history_is_kept_as_its_settings_say() {
     let mut server = Server::start("snapshot-retention");
     let (client, admin) = (&server.client(), &Admin::new(server.admin));

@@ -23,6 +23,7 @@ const AS_OF: &str = "x-holdfast-as-of";
 const SECRET: &str = "published by mistake";
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn history_needs_its_own_right_and_is_read_only() {
     let server = Server::prepare("snapshot-rights");
     let mut server = server.with_environment("HOLDFAST_WEBSITE_DOMAIN", "web.example");

@@ -58,6 +58,7 @@ fn arrivals(receiver: &Receiver) -> BTreeMap<String, Vec<String>> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn letters_are_posted_again_in_order_through_kill_9() {
     let receiver = Receiver::start(Manner::Picky);
     let mut server = start("letters", &receiver);
@@ -145,6 +146,7 @@ fn letters_are_posted_again_in_order_through_kill_9() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn letters_are_thrown_away_by_name_or_all() {
     let receiver = Receiver::start(Manner::Picky);
     let mut server = start("letters-discarded", &receiver);

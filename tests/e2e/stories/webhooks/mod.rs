@@ -71,6 +71,7 @@ impl History {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn every_acknowledged_change_is_told_in_order_through_kill_9() {
     let mut server = Server::start("webhooks");
     let client = server.client();
@@ -245,6 +246,7 @@ fn missing(receiver: &Receiver, history: &History) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn only_what_was_meant_is_posted_to() {
     let mut server = Server::start("webhooks-guard");
     let client = server.client();

@@ -29,6 +29,7 @@ fn await_events(server: &mut Server, receiver: &Receiver, key: &str, count: usiz
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f90_events_continue_after_a_dump_into_another_server() {
     let use_ids =
         "DO $$ BEGIN FOR i IN 1..50000 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$";
@@ -72,6 +73,7 @@ fn open_transaction(database: &str) -> Child {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f91_only_a_transaction_in_the_same_database_blocks_events_and_status_says_so() {
     let (mut server, receiver) = start("webhooks-transaction");
     let mut elsewhere = open_transaction("postgres");

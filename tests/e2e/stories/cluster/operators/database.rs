@@ -22,6 +22,7 @@ fn sql(database: &str, statement: &str) -> String {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f88_move_backup_and_restore_leave_other_applications_tables_alone() {
     let mut server = Server::prepare("shared-schema").on_sqlite();
     server.restart();
@@ -58,6 +59,7 @@ impl Drop for Pooler {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f94_pgbouncer_in_transaction_mode_is_refused_by_name() {
     let program = std::path::Path::new("/usr/sbin/pgbouncer");
     if !program.exists() {

@@ -108,6 +108,7 @@ fn clone_n1_as_n6(server: &mut Server) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f75_a_cloned_node_is_refused_and_never_takes_over_drives() {
     let mut server = start("cloned-node");
     remove_nodes(&mut server, &["n6"]);
@@ -180,6 +181,7 @@ fn await_repair(server: &mut Server) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f76_a_frozen_disk_in_a_live_node_is_repaired() {
     let server = Server::prepare("frozen-disk").in_cluster();
     let mut server = server.with_config(QUICK_REPAIR);
@@ -207,6 +209,7 @@ fn f76_a_frozen_disk_in_a_live_node_is_repaired() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f77_a_dead_disk_alone_in_its_zone_is_repaired_without_the_wait_for_zones() {
     let server = Server::prepare("lone-disk").in_cluster();
     let mut server = server.with_config(QUICK_REPAIR);
@@ -243,6 +246,7 @@ fn assert_writes(server: &mut Server, is_writable: bool) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f78_drains_removals_policies_and_readiness_agree_with_placement() {
     let mut server = start("three-nodes");
     remove_nodes(&mut server, &["n2", "n4", "n6"]);
@@ -286,6 +290,7 @@ fn f78_drains_removals_policies_and_readiness_agree_with_placement() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f78_a_drain_that_would_leave_too_few_nodes_is_refused() {
     let mut server = start("drained-node");
     // Enough drives for 2+1 stay in any case; only the number of nodes decides.
@@ -320,6 +325,7 @@ fn f78_a_drain_that_would_leave_too_few_nodes_is_refused() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f79_a_foreign_disk_or_a_wrong_region_is_named_and_hides_nothing() {
     let mut stranger = Server::prepare("stranger").on_sqlite();
     stranger.restart();

@@ -79,6 +79,7 @@ fn garbage(server: &Server) -> u64 {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f82_a_download_outlasts_an_overwrite_and_the_grace_period() {
     let mut server = start("long-download");
     let client = server.client_of("g2");
@@ -96,6 +97,7 @@ fn f82_a_download_outlasts_an_overwrite_and_the_grace_period() {
 
 /// The download has the old placement of the second part, and the version no longer leads to the new one.
 #[test]
+#[ignore = "long: use tests/run"]
 fn f86_a_download_outlasts_a_reencode_and_an_overwrite() {
     let config = "[worker]\ngarbage_grace_seconds = 1\ninventory_period_seconds = 1\n";
     let mut server = Server::prepare("moved-download")
@@ -135,6 +137,7 @@ fn f86_a_download_outlasts_a_reencode_and_an_overwrite() {
 
 /// With the default grace period of an hour.
 #[test]
+#[ignore = "long: use tests/run"]
 fn f83_a_full_cluster_takes_writes_after_deletes_while_a_download_continues() {
     let server = Server::prepare("full-cluster").in_cluster();
     let folder = server.data().parent().unwrap().to_owned();
@@ -163,6 +166,7 @@ fn f83_a_full_cluster_takes_writes_after_deletes_while_a_download_continues() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f84_a_process_with_the_former_root_key_does_not_revive_it() {
     const OLD: (&str, &str) = (ACCESS_KEY, SECRET_KEY);
     const NEW: (&str, &str) = ("THENEWROOTKEY", "the-secret-of-the-new-root-key");
@@ -281,6 +285,7 @@ impl Drop for Balancer {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f85_haproxy_lets_a_stopping_gateway_finish_its_downloads() {
     if Command::new("haproxy").arg("-v").output().is_err() {
         println!("skipped: it needs the package haproxy");

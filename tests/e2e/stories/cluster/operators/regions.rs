@@ -21,6 +21,7 @@ use crate::support::xml::Element;
 const WEST_NODES: [&str; 3] = ["n2", "n4", "n6"];
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn reports_count_only_the_copies_that_exist() {
     let mut server = start("regions-reports");
     server.client_of("g1").create_bucket("films");
@@ -204,6 +205,7 @@ fn reports_show_that_the_other_region_is_dead(server: &mut Server) {
 
 /// The worker in the east has never read from a drive of the west.
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_forgotten_region_stays_forgotten_and_its_losses_are_reported() {
     let mut server = start("regions-forgotten");
     let (east, west) = (server.client_of("g1"), server.client_of("g2"));

@@ -169,6 +169,7 @@ fn awaits_reconcile(server: &Server) -> bool {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f60_only_one_database_has_the_nodes() {
     let mut server = start("cluster-epochs", HASTY);
     put(&server, 0..2);
@@ -221,6 +222,7 @@ fn f60_only_one_database_has_the_nodes() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f61_f62_a_database_that_went_back_deletes_nothing_and_finds_drained_fragments() {
     let mut server = start("cluster-database-back", HASTY);
     put(&server, 0..12);
@@ -270,6 +272,7 @@ fn f61_f62_a_database_that_went_back_deletes_nothing_and_finds_drained_fragments
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f61_one_machine_notices_that_its_postgresql_went_back() {
     let server = Server::prepare("postgres-back").on_sqlite().on_postgres();
     let mut server = server.with_config(HASTY);
@@ -291,6 +294,7 @@ fn f61_one_machine_notices_that_its_postgresql_went_back() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f63_nodes_that_are_rolled_back_one_after_another_lose_nothing() {
     let mut server = start("cluster-nodes-back", PATIENT);
     let snapshot = |drive: &Path| drive.with_extension("snapshot");

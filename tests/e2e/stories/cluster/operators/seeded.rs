@@ -79,11 +79,13 @@ impl Drop for StopOnDrop<'_> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn every_safety_report_is_true_after_each_action_of_an_operator() {
     story(0..ACTIONS_PER_STORY);
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_remaining_actions_keep_the_reports_true() {
     story(ACTIONS_PER_STORY..ACTIONS.len());
 }

@@ -112,6 +112,7 @@ fn lock_keys(server: &Server) -> Child {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn abandoned_writes_do_not_replace_newer_objects() {
     let (mut server, firewall) = start_cluster("abandoned");
     let (first, second) = (server.client_of("g1"), server.client_of("g2"));
@@ -141,6 +142,7 @@ fn abandoned_writes_do_not_replace_newer_objects() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn silent_connections_are_replaced_and_readiness_uses_the_pool() {
     let (firewall, server) = (
         Firewall::start(),
@@ -184,6 +186,7 @@ fn silent_connections_are_replaced_and_readiness_uses_the_pool() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn writers_of_locked_keys_leave_connections_to_others() {
     let mut server = Server::prepare("locked")
         .on_sqlite()
@@ -231,6 +234,7 @@ fn writers_of_locked_keys_leave_connections_to_others() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_distant_gateway_deletes_many_objects_in_few_transactions() {
     let (server, firewall) = start_cluster("distant");
     let client = server.client_of("g1");
@@ -265,6 +269,7 @@ fn copy_25_a_second(client: &Client, round: u32) -> Vec<(String, Response)> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn an_overloaded_database_causes_slow_down_and_a_slow_one_is_named() {
     let (mut server, firewall) = start_cluster("overloaded");
     let client = &server.client_of("g1");

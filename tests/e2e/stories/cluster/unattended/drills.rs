@@ -32,6 +32,7 @@ fn assert_passes(admin: std::net::SocketAddr) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn serve_passes_a_drill_before_and_after_a_restart() {
     let mut server = Server::prepare("drill-serve");
     for bucket in ["first", "second"] {
@@ -44,6 +45,7 @@ fn serve_passes_a_drill_before_and_after_a_restart() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_cluster_finds_a_change_that_its_journal_lacks_and_repairs_the_journal() {
     let mut server = start("drill-cluster");
     server.client().create_bucket("films");

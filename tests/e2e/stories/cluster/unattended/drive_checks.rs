@@ -101,16 +101,19 @@ fn deleted_files_are_rebuilt(server: Server) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_inventory_finds_deleted_files_on_one_machine() {
     deleted_files_are_rebuilt(Server::prepare("deleted-files"));
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_inventory_finds_deleted_files_in_a_cluster() {
     deleted_files_are_rebuilt(Server::prepare("deleted-files-cluster").in_cluster());
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_results_of_a_verification_reach_the_status_and_the_repair() {
     let mut server = start(Server::prepare("verify-repairs"));
     put(&mut server, "large", 1, &Random::new(1).bytes(LARGE));
@@ -124,6 +127,7 @@ fn the_results_of_a_verification_reach_the_status_and_the_repair() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn worker_run_scrub_starts_a_pass_on_one_machine() {
     let mut server = start(Server::prepare("run-scrub"));
     put(&mut server, "large", 1, &Random::new(1).bytes(LARGE));
@@ -155,6 +159,7 @@ fn copies(drive: &Path, body: &[u8]) -> Vec<(PathBuf, u64)> {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_rotting_drive_of_a_cluster_is_scrubbed_named_and_avoided() {
     let mut server = start(Server::prepare("rotting-drive").in_cluster());
     server.admin_does(&["worker", "pause", "rebalance"]);

@@ -14,6 +14,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 const WINDOWS: usize = 9;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn an_idle_cluster_sends_few_messages_to_its_database() {
     let server = Server::prepare("idle").in_cluster().with_links();
     let mut server = server.with_config("[storage_node]\nreserve_bytes = 0\n");

@@ -131,6 +131,7 @@ fn run_upkeep(server: &mut Server) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_drives_rebuild_a_destroyed_database_without_one_node() {
     let mut server = start("journal-rebuild");
     let (client, body) = (server.client(), Random::new(1).bytes(300_000));
@@ -180,6 +181,7 @@ fn the_drives_rebuild_a_destroyed_database_without_one_node() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn gateways_write_the_journal_while_all_workers_are_dead() {
     let mut server = start("journal-gateways");
     let client = server.client();
@@ -208,6 +210,7 @@ fn gateways_write_the_journal_while_all_workers_are_dead() {
 
 /// No worker lives for the four seconds in which it could see the chain stand still.
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_worker_that_is_killed_repeatedly_continues_the_journal() {
     let mut server = start("journal-restarts");
     let client = server.client().persisting();
@@ -248,6 +251,7 @@ fn a_worker_that_is_killed_repeatedly_continues_the_journal() {
 
 /// The marks stop a worker within a second of a real replacement. Here they still match, so that second lasts.
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_database_of_a_new_cluster_does_not_reach_the_journal() {
     let mut server = Server::prepare("journal-replaced").on_postgres();
     server.restart();
@@ -270,6 +274,7 @@ fn the_database_of_a_new_cluster_does_not_reach_the_journal() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn serve_recovers_its_last_write_or_an_earlier_time() {
     let mut server = Server::prepare("journal-serve").on_postgres();
     server.restart();
@@ -295,6 +300,7 @@ fn serve_recovers_its_last_write_or_an_earlier_time() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn one_region_rebuilds_all_metadata() {
     let mut server = regions::start("journal-regions");
     let (east, west) = (server.client_of("g1"), server.client_of("g2"));
@@ -323,6 +329,7 @@ fn one_region_rebuilds_all_metadata() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_journal_continues_after_a_failover_and_without_either_worker() {
     let Some(pair) = Pair::start() else { return };
     let mut server = Server::prepare("journal-failover")
@@ -352,6 +359,7 @@ fn the_journal_continues_after_a_failover_and_without_either_worker() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn damaged_and_lost_files_are_replaced_and_obsolete_ones_deleted() {
     // Otherwise a run across midnight keeps the first file for the daily state.
     let config = format!("{CONFIG}unknown_age_seconds = 1\nquarantine_seconds = 1\n");
@@ -428,6 +436,7 @@ fn damaged_and_lost_files_are_replaced_and_obsolete_ones_deleted() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_drained_drive_stays_until_its_journal_files_are_copied() {
     let mut server = start("journal-drain");
     await_journal(&server);

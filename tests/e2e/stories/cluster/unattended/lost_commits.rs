@@ -42,6 +42,7 @@ macro_rules! writes {
 holdfast_s3::operations!(writes);
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn no_request_that_has_committed_gets_a_plain_503() {
     // Pins need two regions.
     let (mut server, proxy) = (regions::start("lost-commits"), Proxy::start());

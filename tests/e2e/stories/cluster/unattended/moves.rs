@@ -21,6 +21,7 @@ const SHORT_GRACE: &str =
     "[storage_node]\nreserve_bytes = 0\n[worker]\ngarbage_grace_seconds = 2\nsample_share = 0.0\n";
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_drain_onto_nodes_that_damage_each_copy_loses_nothing() {
     let mut server = with_one_worker("damaged-drain").with_config(SHORT_GRACE);
     server.restart();
@@ -40,6 +41,7 @@ fn a_drain_onto_nodes_that_damage_each_copy_loses_nothing() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_transition_whose_new_fragments_are_damaged_loses_nothing() {
     let server = Server::prepare("damaged-transition").on_sqlite();
     let mut server = server.with_config(SHORT_GRACE);
@@ -55,6 +57,7 @@ fn a_transition_whose_new_fragments_are_damaged_loses_nothing() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_dropped_regional_copy_repairs_its_damaged_original() {
     let server = Server::prepare("damaged-original").in_cluster();
     let mut server = server.with_config(SHORT_GRACE);
@@ -83,6 +86,7 @@ fn a_dropped_regional_copy_repairs_its_damaged_original() {
 
 /// With the default grace period of an hour.
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_full_flash_class_takes_writes_after_its_objects_have_moved() {
     let server = with_one_worker("full-flash");
     let mut server = server.with_config("[storage_node]\nreserve_bytes = 8388608\n");

@@ -42,6 +42,7 @@ fn upload_in_both(east: &Client, west: &Client, key: &str) -> [Call; 2] {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn only_requests_that_need_lost_bytes_get_410() {
     let mut server = start("region-loss-requests");
     let (east, west) = (server.client_of("g1"), server.client_of("g2"));
@@ -69,6 +70,7 @@ fn only_requests_that_need_lost_bytes_get_410() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_repeated_forget_lists_the_losses() {
     let mut server = start("region-loss-repeated");
     let west = server.client_of("g2");
@@ -91,6 +93,7 @@ fn a_repeated_forget_lists_the_losses() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn reports_begin_with_a_database_that_one_region_may_hold() {
     let mut server = start("region-loss-database");
     let plan = ["region", "plan", "us-east-1"];

@@ -64,6 +64,7 @@ fn await_recovery(server: &Server, client: &Client, drives: Vec<PathBuf>) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_slow_drive_is_named_and_avoided_until_it_recovers() {
     let server = Server::prepare("slow-drive").with_config(CONFIG);
     let shimmed = Shimmed::around(server.on_sqlite().with_layout("6", "copies:3"), 4);
@@ -84,6 +85,7 @@ fn a_slow_drive_is_named_and_avoided_until_it_recovers() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_slow_node_is_named_and_avoided_within_its_zone() {
     let config = format!("{CONFIG}[cluster]\nlayout = \"copies:3\"\n");
     let server = Server::prepare("slow-node").in_cluster().with_links();
@@ -108,6 +110,7 @@ fn a_slow_node_is_named_and_avoided_within_its_zone() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_journal_of_sqlite_leaves_a_slow_drive_and_stays_complete() {
     let mut server = Server::prepare("slow-journal").on_sqlite();
     server.restart();
@@ -165,6 +168,7 @@ fn await_checks(gateways: [SocketAddr; 2], wanted: impl Fn([(u16, Option<u64>); 
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_gateway_that_is_cut_off_is_named_and_leaves_the_balancer_unless_all_are() {
     const BEST: (u16, Option<u64>) = (200, Some(4));
     const LEFT: (u16, Option<u64>) = (503, None);

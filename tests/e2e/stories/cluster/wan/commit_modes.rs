@@ -25,6 +25,7 @@ const LONG: u64 = 3 << 20;
 const SHORT: u64 = 300_000;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn commit_modes_hold_while_other_regions_are_slow_dying_or_dead() {
     let mut lab = Lab::start("wan-commit", THREE_REGIONS, 0);
     create_buckets(&lab);

@@ -50,6 +50,7 @@ const ASYNC_WRITE: Operation = Operation::AddVersion(ASYNC);
 const READ_LEASE: Duration = Duration::from_secs(12);
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn all_regions_see_one_history_under_partitions_and_failovers() {
     story(
         THREE_REGIONS,
@@ -58,6 +59,7 @@ fn all_regions_see_one_history_under_partitions_and_failovers() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn two_regions_with_a_witness_see_one_history() {
     story(TWO_REGIONS, &FAULTS);
 }

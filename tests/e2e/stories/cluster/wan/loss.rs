@@ -22,6 +22,7 @@ use crate::support::xml::Element;
 
 /// The regions die in turn. The first comes back; the next that takes anything with it is given up.
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_loss_list_of_a_killed_region_is_exactly_what_can_not_be_read() {
     for seed in seeds() {
         let mut lab = Lab::start("wan-loss", TWO_REGIONS, seed);

@@ -25,6 +25,7 @@ fn put(server: &Server, key: &str) -> u16 {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f89_f95_failover_behind_one_name_loses_nothing_and_never_goes_back() {
     let pair = Pair::start().expect("PostgreSQL is installed");
     pair.lead_to_leader();
@@ -70,6 +71,7 @@ fn f89_f95_failover_behind_one_name_loses_nothing_and_never_goes_back() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f93_a_cluster_adds_up_its_connections_and_applies_the_failover_setting() {
     let pair = Pair::start().expect("PostgreSQL is installed");
     let config = format!("{CONFIG}[metadata]\nfailover = \"standbys\"\nconnections = 58\n");

@@ -54,6 +54,7 @@ fn start(certificates: &Path, certificate: &str) -> (postgres::Server, String) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn f92_tls_is_verified_as_libpq_does_or_the_url_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     make_certificates(folder.path());
