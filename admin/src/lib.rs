@@ -60,6 +60,7 @@ mod router;
 mod sampled;
 mod server;
 mod snapshots;
+mod space;
 mod state;
 mod status;
 #[cfg(test)]

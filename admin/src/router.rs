@@ -61,6 +61,7 @@ const ON_ADMIN: &[&[Binding<Admin>]] = &[
     crate::probes::HANDLERS,
     crate::regions::HANDLERS,
     crate::regions::outage::HANDLERS,
+    crate::space::HANDLERS,
     crate::status::HANDLERS,
     crate::topology::HANDLERS,
     crate::verification::HANDLERS,

@@ -70,6 +70,7 @@ const FILES: &[(&str, &str)] = files![
     "operations/replication.js",
     "operations/safe_points.js",
     "operations/services.js",
+    "operations/space.js",
     "operations/topology.js",
     "operations/work.js",
     "settings/access.js",

@@ -19,6 +19,7 @@ import { tray } from "./objects/tray.js";
 import { linksPage } from "./operations/links.js";
 import { overviewPage } from "./operations/overview.js";
 import { replicationPage } from "./operations/replication.js";
+import { spacePage } from "./operations/space.js";
 import { topologyPage } from "./operations/topology.js";
 import { workPage } from "./operations/work.js";
 import { settingsPage } from "./settings/page.js";
@@ -32,7 +33,7 @@ function byTime(present, past) {
 
 /** The first of a section's pages is its link. A section needs one of its admin actions, if it has any. */
 const SECTIONS = [
-  { title: "Overview", symbol: "overview", needs: ["GetStatus"], pages: { overview: overviewPage } },
+  { title: "Overview", symbol: "overview", needs: ["GetStatus"], pages: { overview: overviewPage, space: spacePage } },
   {
     title: "Buckets",
     symbol: "bucket",

@@ -435,6 +435,7 @@ mod settings;
 mod snapshot_jobs;
 mod snapshot_reads;
 mod snapshots;
+mod space;
 mod transfer;
 mod uploads;
 

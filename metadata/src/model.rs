@@ -488,6 +488,30 @@ pub struct Usage {
     pub bytes: u64,
 }
 
+/// The bytes of a bucket, from its counters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BucketSpace {
+    /// The bucket.
+    pub id: BucketId,
+    /// Its name.
+    pub name: String,
+    /// Whether versioning is or was on.
+    pub has_versioning: bool,
+    /// Of current and noncurrent versions.
+    pub version_bytes: u64,
+    /// Of open uploads.
+    pub part_bytes: u64,
+}
+
+/// Sizes that have no counter, so that their rows must be read.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct CountedBytes {
+    /// With the names of the buckets.
+    pub by_bucket: Vec<(String, u64)>,
+    /// Whether counting stopped at its limit.
+    pub is_partial: bool,
+}
+
 /// The result of one step of reclaiming the rows that deleted keys leave behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reclaimed {

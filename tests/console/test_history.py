@@ -119,6 +119,7 @@ def test_history_is_configured_as_its_commands_do_and_a_moment_is_local_time(sto
     expect(tab.region("Snapshots")).to_contain_text("No snapshots")
     act("Change", {"Window": "7 days", "Size limit": "1.5 GiB", "Change feed": "24h"}, "Window and space", "Kept for 1d")
     expect(tab.region("Window and space")).to_contain_text("Readable from")
+    expect(tab.region("Automatic snapshots")).to_contain_text("Every second since")
     moment = int(time.time()) + 1
     act("Take snapshot", {"Name": "kept"}, "Snapshots", "kept")
     act("Lock kept", {"Lock for": "1h"}, "Snapshots", "Locked until")

@@ -254,13 +254,20 @@ def test_a_key_that_can_not_be_replicated_is_shown_as_text(store, tab, bucket):
     store.s3.delete_bucket_replication(Bucket=bucket)
 
 
+def test_the_space_page_names_each_kind_and_its_command(store, tab, bucket):
+    store.s3.put_object(Bucket=bucket, Key="k", Body=b"x")
+    tab.open("overview")
+    tab.page.get_by_role("link", name="Where the space is").click()
+    expect(tab.region("Kinds of data")).to_contain_text(re.compile("objects.*aws s3 rm.*old versions.*garbage"))
+
+
 def test_no_page_is_wider_than_a_phone_or_fetches_from_another_host(store, new_tab, bucket):
     tab = new_tab(viewport={"width": 360, "height": 700}, color_scheme="dark")
     addresses = []
     tab.page.on("request", lambda request: addresses.append(request.url))
     tab.sign_in()
     for page in ["overview", "buckets", "browse", "settings", "history", "diff", "shares", "topology", "replication", "work",
-                 "links", "storage", "access", "explain"]:
+                 "space", "links", "storage", "access", "explain"]:
         tab.open(page, bucket=bucket)
         assert tab.page.evaluate("document.documentElement.scrollWidth") <= 360, page
         assert tab.main.locator("h1").count() == 1, page

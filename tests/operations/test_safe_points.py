@@ -65,6 +65,36 @@ def test_a_late_point_names_its_object(cluster):
     assert json.loads(cluster.admin("snapshot list late --json"))["snapshots"] == []
 
 
+def test_the_space_of_points_and_caches_is_reported(cluster):
+    def largest():
+        report = json.loads(cluster.admin("space --count-all --json"))
+        assert list(report["drives"]) == ["us-east-1", "west"]
+        return {it["kind"]: tuple(it["largest"].values()) for it in report["uses"] if it["largest"]}
+
+    cluster.admin("policy create cached --copies 2 --copy-on-demand region=west,reads=never,budget=1GiB")
+    cluster.admin("bucket create cached --policy cached")
+    cluster.admin("bucket create spaced --policy both")
+    east = cluster.client("s3", url=cluster.east.s3_url)
+    east.create_bucket(Bucket="versions")
+    east.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})
+    for size in [300_000, 1]:
+        east.put_object(Bucket="versions", Key="k", Body=bytes(size))
+    assert largest()["old-versions"] == ("versions", 300_000)
+    for bucket, key, size in [("cached", "set/1", 400_000), ("spaced", "deleted", 200_000), ("spaced", "overwritten", 100_000)]:
+        east.put_object(Bucket=bucket, Key=key, Body=bytes(size))
+    cluster.shell(f"holdfast pin create s3://cached/set/ --region west --wait --endpoint {cluster.s3_url}")
+    cluster.await_current_point("spaced")
+    assert re.search("@west +safe point +2", cluster.admin("snapshot list spaced"))
+    cluster.stop_copying()
+    east.put_object(Bucket="spaced", Key="overwritten", Body=bytes(50_000))
+    east.delete_object(Bucket="spaced", Key="deleted")
+    expected = {"cached-copies": ("west", 400_000), "safe-points": ("spaced", 200_000), "fallbacks": ("spaced", 100_000)}
+    wait("the sizes", lambda: expected.items() <= largest().items())
+    cluster.admin("worker resume copy")
+    cluster.shell(f"holdfast pin release s3://cached/set/ --region west --endpoint {cluster.s3_url}")
+    wait("the end of the sizes", lambda: not expected.keys() & largest().keys())
+
+
 def test_a_reader_must_name_the_point(cluster):
     cluster.admin("bucket create moving --policy both")
     s3 = cluster.client("s3")

@@ -50,6 +50,7 @@ topics![
     snapshots::history,
     snapshots::named,
     snapshots::restores,
+    space,
     status,
     topology,
     traffic,

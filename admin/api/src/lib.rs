@@ -36,6 +36,7 @@ pub mod regions;
 pub mod retention;
 pub mod route;
 pub mod snapshots;
+pub mod space;
 pub mod status;
 pub mod topology;
 pub mod traffic;

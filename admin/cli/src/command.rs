@@ -35,6 +35,8 @@ pub enum StoreCommand {
     Export,
     /// Show a verdict, each problem with its next step, and the state of every part of the store.
     Status(crate::status::StatusArgs),
+    /// Show where the space is: each kind of data, with the command that frees it.
+    Space(crate::space::SpaceArgs),
     /// Exit 0 if the server is ready. From another machine you need a key to see why it is not.
     Ready(ReadyArgs),
     /// Check a running store for damage, and queue bad fragments for repair.
@@ -74,7 +76,7 @@ pub enum TopicCommand {
     /// Take, compare, restore and schedule snapshots of buckets.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Manage a bucket's history window, size limit and change feed.
+    /// Manage a bucket's history window (automatic snapshots of every second), size limit and change feed.
     #[command(subcommand)]
     History(HistoryCommand),
     /// Manage forks: writable buckets that start as a past state of another bucket.
@@ -191,6 +193,7 @@ impl StoreCommand {
             Self::Apply(args) => admin()?.apply(&args).await,
             Self::Export => admin()?.export().await,
             Self::Status(args) => admin()?.status(&args, connection).await,
+            Self::Space(args) => admin()?.space(&args).await,
             Self::Ready(args) => ready(connection, &args).await,
             Self::Verify(args) => admin()?.verify(&args).await,
             Self::FinishUpgrade(FinishUpgradeArgs { yes: true }) => {

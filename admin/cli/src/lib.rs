@@ -33,6 +33,7 @@ mod read_mode;
 mod regions;
 pub mod show;
 mod snapshots;
+mod space;
 mod status;
 mod trace;
 pub mod units;

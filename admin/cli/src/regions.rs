@@ -2,7 +2,7 @@
 
 mod outage;
 mod restore;
-mod safe_points;
+pub(crate) mod safe_points;
 mod status;
 
 use std::collections::BTreeSet;

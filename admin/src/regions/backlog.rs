@@ -72,7 +72,9 @@ pub(super) async fn replication(
         filter.hide(&pin.bucket, [&mut pin.prefix]).await?;
     }
     let (safe_points, loss_points) = tokio::try_join!(
-        safe_points::views(metadata, &lags.damaged, &mut filter),
+        async {
+            safe_points::views(metadata.safe_points().await?, &lags.damaged, &mut filter).await
+        },
         safe_points::loss_views(metadata)
     )?;
     let mut view = ReplicationView {

@@ -11,7 +11,7 @@ use holdfast_admin_api::route::DoneView;
 use holdfast_admin_api::snapshots::named::SnapshotView;
 use holdfast_admin_api::snapshots::restores::SkippedKeyView;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::snapshots::{DiffCursor, Recovery, Returned, SnapshotName};
+use holdfast_metadata::snapshots::{DiffCursor, Recovery, Returned, SafePoint, SnapshotName};
 use holdfast_types::Region;
 
 use crate::catalog::Catalog;
@@ -119,14 +119,14 @@ fn text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
 }
 
-/// All safe points, the oldest first.
-pub(super) async fn views(
-    metadata: &Metadata,
+/// The oldest first.
+pub(crate) async fn views(
+    points: Vec<SafePoint>,
     damaged: &BTreeSet<(Region, String)>,
     filter: &mut KeyFilter<'_>,
 ) -> Reply<Vec<SafePointView>> {
     let mut views = Vec::new();
-    for point in metadata.safe_points().await? {
+    for point in points {
         let mut waits_for = point.waits_for.as_deref().map(text);
         if let Some(key) = &mut waits_for {
             filter.hide(&point.bucket, [key]).await?;

@@ -2,7 +2,7 @@
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::snapshots::named::{
-    FreedView, SnapshotCopyView, SnapshotNames, SnapshotView, SnapshotsView,
+    AutomaticSnapshotsView, FreedView, SnapshotCopyView, SnapshotNames, SnapshotView, SnapshotsView,
 };
 use holdfast_metadata::model::Bucket;
 use holdfast_metadata::snapshots::{NewSnapshot, Point, Snapshot, SnapshotName};
@@ -11,6 +11,8 @@ use holdfast_types::Region;
 use super::{MAX_PAGE, check_drives, destinations, end_page, find_bucket};
 use crate::catalog::Catalog;
 use crate::error::AdminError;
+use crate::listing::KeyFilter;
+use crate::regions::safe_points;
 use crate::route::{Call, Reply, handlers, page_limit};
 use crate::snapshots::history::kept_view;
 
@@ -77,6 +79,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateSnapshot>) -> Reply<Sn
     Ok(SnapshotsView {
         snapshots,
         next: None,
+        automatic: None,
     })
 }
 
@@ -90,10 +93,36 @@ async fn list(catalog: &Catalog, call: &Call<api::ListSnapshots>) -> Reply<Snaps
     let found = catalog.metadata.snapshots(bucket.id, before, limit + 1);
     let mut found = found.await?;
     let next = end_page(&mut found, limit, |last| last.cut.to_string());
+    let automatic = match call.params.automatic {
+        Some(_) => {
+            let mut filter = call.caller()?.key_filter(&catalog.metadata);
+            Some(automatic(catalog, &bucket, &mut filter).await?)
+        }
+        None => None,
+    };
     let snapshots = found.into_iter().map(|it| view(catalog, &bucket, it));
     Ok(SnapshotsView {
         snapshots: snapshots.collect(),
         next,
+        automatic,
+    })
+}
+
+async fn automatic(
+    catalog: &Catalog,
+    bucket: &Bucket,
+    filter: &mut KeyFilter<'_>,
+) -> Reply<AutomaticSnapshotsView> {
+    let metadata = &catalog.metadata;
+    let mut points = metadata.safe_points().await?;
+    points.retain(|it| it.bucket_id == bucket.id);
+    let damaged = match points.is_empty() {
+        true => Default::default(),
+        false => metadata.lags().await?.damaged,
+    };
+    Ok(AutomaticSnapshotsView {
+        window_from_ms: metadata.history(bucket).await?.window_from_ms,
+        safe_points: safe_points::views(points, &damaged, filter).await?,
     })
 }
 

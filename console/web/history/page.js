@@ -9,7 +9,7 @@ import { breadcrumbs } from "../objects/browse.js";
 import { fork, forksCard } from "./forks.js";
 import { newestRestore, restore } from "./restore.js";
 import { historySettings } from "./settings.js";
-import { snapshotsCard, takeSnapshot } from "./snapshots.js";
+import { automaticCard, snapshotsCard, takeSnapshot } from "./snapshots.js";
 
 export function historyPage({ bucket, after }) {
   return [
@@ -26,6 +26,7 @@ export function historyPage({ bucket, after }) {
     may("GetRestore") && newestRestore(bucket),
     historySettings(bucket),
     may("ListSnapshots") && snapshotsCard(bucket, after),
+    may("ListSnapshots") && automaticCard(bucket),
     may("ListForks") && may("GetFork") && forksCard(bucket),
   ];
 }

@@ -6,7 +6,7 @@ import { ask, reporting } from "../lib/dialog.js";
 import { h, icon, name } from "../lib/dom.js";
 import { bytes, count, date, parseSpan, span } from "../lib/format.js";
 import { go, href } from "../lib/router.js";
-import { badge, button, card, live, pager, table } from "../lib/ui.js";
+import { badge, button, card, facts, live, pager, table } from "../lib/ui.js";
 import { bucketPath, PAGE } from "./points.js";
 
 /** The name of the snapshot that a restore takes first. */
@@ -162,6 +162,22 @@ function actions(snapshot, regions) {
         ? h("span.button.quiet.gap", icon("trash"))
         : action("Delete", "trash", reporting(() => deleteSnapshot(snapshot)))),
   );
+}
+
+/** Polls rarely, because the server reads the replication backlog for it. */
+export function automaticCard(bucket) {
+  const load = () => admin("GET", bucketPath(bucket, "snapshots"), { query: { limit: 1, automatic: true } });
+  const point = (it) => [
+    `Safe point in ${it.region}`,
+    `${date(it.as_of_ms)}${it.lost || it.is_damaged ? " (not intact)" : ""}`,
+  ];
+  return live(30, load, ({ automatic }) => {
+    const all = [
+      ...automatic?.window_from_ms ? [["History window", `Every second since ${date(automatic.window_from_ms)}`]] : [],
+      ...(automatic?.safe_points ?? []).filter((it) => it.as_of_ms).map(point),
+    ];
+    return all.length > 0 && card("Automatic snapshots", null, facts(...all));
+  });
 }
 
 export function snapshotsCard(bucket, after) {

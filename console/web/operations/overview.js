@@ -21,7 +21,7 @@ export function overviewPage({ minutes = "15" }) {
     h("a", { href: href("overview", { minutes: value }), "aria-current": value === minutes && "true" }, text)
   );
   return [
-    header("Overview"),
+    header("Overview", null, may("GetSpace") && h("a.button", { href: href("space") }, "Where the space is")),
     live(5, briefStatus, (status) => [health(status), findings(status.findings), figures(status)]),
     may("GetTraffic") &&
     card(
@@ -140,7 +140,8 @@ function restorePoints(status) {
     ["Kept until", (it) => it.expires_ms ? date(it.expires_ms) : "At least 8 days after your choice"],
   ];
   const held = bytes(status.garbage.bytes + (status.old_copies?.bytes ?? 0));
-  const text = `They hold their own objects and about ${held} of deleted data. No space is freed until they end. ` +
+  const text = "These automatic metadata backups are from just before the database lost rows. " +
+    `They hold their own objects and about ${held} of deleted data. No space is freed until they end. ` +
     "`holdfast admin metadata restore-point` extends or releases them.";
   return card("Restore points", null, h("p", prose(text)), table(columns, status.restore_points));
 }

@@ -41,7 +41,7 @@ impl Metadata {
             && let Err(error) = self.forget_strays_of(drive).await
         {
             // The drive is removed all the same. Who looks for what it had forgets them later.
-            tracing::warn!(%error, %drive, "can't clear the stray records of a removed drive yet");
+            tracing::warn!(%error, %drive, "can't clear the records of orphans on a removed drive yet");
         }
         Ok(had)
     }

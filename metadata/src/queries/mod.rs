@@ -25,6 +25,7 @@ pub(crate) mod samples;
 pub(crate) mod scan;
 pub(crate) mod sealing;
 pub(crate) mod slices;
+pub(crate) mod space;
 pub(crate) mod tables;
 pub(crate) mod totals;
 pub(crate) mod transfer;

@@ -3,14 +3,15 @@
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
+use crate::regions::safe_points::SafePointView;
 use crate::status::CountView;
 
 endpoints! {
     /// Takes a snapshot of 1 to 100 buckets at one consistent point.
     CreateSnapshot: POST "/admin/v1/snapshots",
         SnapshotRequest => SnapshotsView, created(), slow();
-    /// Lists a bucket's snapshots, newest first, 500 a page.
-    ListSnapshots(bucket; after, limit): GET "/admin/v1/buckets/{bucket}/snapshots",
+    /// Lists a bucket's snapshots, newest first, 500 a page. `automatic` adds its history window and safe points.
+    ListSnapshots(bucket; after, limit, automatic): GET "/admin/v1/buckets/{bucket}/snapshots",
         () => SnapshotsView;
     /// Shows a snapshot.
     GetSnapshot(bucket, name): GET "/admin/v1/buckets/{bucket}/snapshots/{name}",
@@ -110,6 +111,19 @@ pub struct SnapshotsView {
     pub snapshots: Vec<SnapshotView>,
     /// The value of `after` for the next page; `null` on the last.
     pub next: Option<String>,
+    /// Only on request, and not from an older server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub automatic: Option<AutomaticSnapshotsView>,
+}
+
+/// The snapshots of a bucket that have no name and advance by themselves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AutomaticSnapshotsView {
+    /// Every second since this time can be read, in milliseconds since 1970; `null` without a history window.
+    pub window_from_ms: Option<u64>,
+    /// One for each region that the bucket is copied to.
+    pub safe_points: Vec<SafePointView>,
 }
 
 /// A snapshot.

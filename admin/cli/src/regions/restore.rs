@@ -251,7 +251,7 @@ fn describe(all: &Restored, args: &RestoreArgs) -> String {
     );
     let unused = |it: &LossPointView| {
         format!(
-            "bucket {0}: snapshot {1} is of an earlier loss or older than a whole one, so no key is undeleted from it. To \
+            "bucket {0}: snapshot {1} is of an earlier loss or older than an intact one, so no key is undeleted from it. To \
              see its objects: `holdfast admin fork create {0} {1} NEW-BUCKET`",
             it.bucket, it.snapshot
         )
@@ -285,7 +285,7 @@ fn of_point(done: &FromPoint, args: &RestoreArgs) -> String {
     if done.point.lost > 0 {
         let _infallible = writeln!(
             text,
-            "  {} of its own objects are lost, so a table may not be whole in it",
+            "  {} of its own objects are lost, so a table may be incomplete in it",
             done.point.lost
         );
     }

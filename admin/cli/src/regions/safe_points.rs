@@ -19,7 +19,7 @@ pub(super) fn describe(view: &ReplicationView) -> String {
     }
     if !view.safe_points.is_empty() {
         text += &format!(
-            "\nsafe points:\n{}",
+            "\nautomatic snapshots (safe points):\n{}",
             table(&view.safe_points, view.as_of_ms)
         );
     }
@@ -65,31 +65,37 @@ fn except_lost(lost: u64) -> String {
     }
 }
 
+/// The point's time as `time` formats it, and what the point lacks.
+pub(crate) fn state(point: &SafePointView, time: impl FnOnce(u64) -> String) -> String {
+    let mut text = match (point.as_of_ms, point.dropped_ms) {
+        (Some(as_of_ms), _) => time(as_of_ms),
+        (None, Some(_)) => "dropped for space".to_owned(),
+        (None, None) => "none yet".to_owned(),
+    };
+    if point.is_outdated && point.as_of_ms.is_some() {
+        text += ", by earlier rules";
+    }
+    text += &except_lost(point.lost);
+    if point.is_damaged {
+        text += ", except damaged copies";
+    }
+    text
+}
+
 fn table(points: &[SafePointView], now_ms: u64) -> String {
     let mut table = headed(&[
         "BUCKET",
         "REGION",
-        "WHOLE AS OF",
+        "INTACT AS OF",
         "HOLDS",
         "CHANGES SINCE",
         "WAITS FOR",
     ]);
     let mut buckets = std::collections::BTreeSet::new();
     for point in points.iter().take(SHOWN) {
-        let mut age = match (point.as_of_ms, point.dropped_ms) {
-            (Some(as_of_ms), _) => {
-                format!("{} ago", duration(now_ms.saturating_sub(as_of_ms) / 1000))
-            }
-            (None, Some(_)) => "dropped for space".to_owned(),
-            (None, None) => "none yet".to_owned(),
-        };
-        if point.is_outdated && point.as_of_ms.is_some() {
-            age += ", by earlier rules";
-        }
-        age += &except_lost(point.lost);
-        if point.is_damaged {
-            age += ", except damaged copies";
-        }
+        let age = state(point, |as_of_ms| {
+            format!("{} ago", duration(now_ms.saturating_sub(as_of_ms) / 1000))
+        });
         table.add_row([
             Cell::new(&point.bucket),
             Cell::new(&point.region),

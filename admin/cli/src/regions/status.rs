@@ -62,7 +62,7 @@ pub(super) fn describe(view: &ReplicationView) -> String {
     }));
     if !view.on_demand.is_empty() {
         lines.push(format!(
-            "\ncopies on demand:\n{}",
+            "\nregional cache (copies on demand):\n{}",
             on_demand(&view.on_demand)
         ));
     }

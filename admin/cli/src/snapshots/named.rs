@@ -5,8 +5,8 @@ use clap::Args;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::snapshots::named::{
-    CopyRequest, LockRequest, SnapshotCopyView, SnapshotNames, SnapshotRequest, SnapshotView,
-    SnapshotsView,
+    AutomaticSnapshotsView, CopyRequest, LockRequest, SnapshotCopyView, SnapshotNames,
+    SnapshotRequest, SnapshotView, SnapshotsView,
 };
 use holdfast_admin_api::units::count;
 use serde_json::json;
@@ -15,6 +15,7 @@ use super::text::{exact, fields, time, versions};
 use super::{SigningRegion, seconds};
 use crate::iam::keys::expiry;
 use crate::progress::Progress;
+use crate::regions::safe_points;
 use crate::show::headed;
 use crate::{Admin, out};
 
@@ -113,11 +114,15 @@ impl Admin {
     }
 
     pub(super) async fn list_snapshots(&self, bucket: &str) -> anyhow::Result<()> {
-        let all = SnapshotsView {
-            snapshots: self.all_snapshots(bucket).await?,
-            next: None,
-        };
-        self.print_value(&all, |all| table(bucket, &all.snapshots))
+        let first = api::ListSnapshots::new(bucket).automatic(Some(""));
+        let mut all = self.fetch(first.request()).await?;
+        while let Some(after) = all.next.take() {
+            let list = api::ListSnapshots::new(bucket).after(Some(after));
+            let page = self.fetch(list.request()).await?;
+            all.snapshots.extend(page.snapshots);
+            all.next = page.next;
+        }
+        self.print_value(&all, |all| listing(bucket, all))
     }
 
     /// All pages, as one list.
@@ -232,10 +237,34 @@ fn regions(snapshot: &SnapshotView) -> String {
     Vec::from_iter(snapshot.copies.iter().map(state)).join(", ")
 }
 
-fn table(bucket: &str, snapshots: &[SnapshotView]) -> String {
-    if snapshots.is_empty() {
-        return format!("bucket {bucket} has no snapshots\n");
+fn listing(bucket: &str, all: &SnapshotsView) -> String {
+    let named = (!all.snapshots.is_empty()).then(|| table(&all.snapshots));
+    let automatic = all.automatic.as_ref().and_then(automatic_table);
+    match (named, automatic) {
+        (Some(named), Some(automatic)) => format!("{named}\n{automatic}"),
+        (Some(text), None) | (None, Some(text)) => text,
+        (None, None) => format!("bucket {bucket} has no snapshots\n"),
     }
+}
+
+/// The first column is what commands take as a point.
+fn automatic_table(view: &AutomaticSnapshotsView) -> Option<String> {
+    let mut table = headed(&["AUTOMATIC", "KIND", "AS OF"]);
+    if let Some(from_ms) = view.window_from_ms {
+        let span = format!("any second since {}", time(from_ms));
+        table.add_row(["TIME", "history window", &span]);
+    }
+    for point in &view.safe_points {
+        let (name, state) = (
+            format!("@{}", point.region),
+            safe_points::state(point, time),
+        );
+        table.add_row([name.as_str(), "safe point", &state]);
+    }
+    (!table.is_empty()).then(|| format!("{}\n", table.trim_fmt()))
+}
+
+fn table(snapshots: &[SnapshotView]) -> String {
     let has_copies = snapshots.iter().any(|it| !it.copies.is_empty());
     let columns = ["SNAPSHOT", "TAKEN", "LOCKED UNTIL", "ALIAS", "COPIES"];
     let columns = &columns[..4 + usize::from(has_copies)];

@@ -24,6 +24,7 @@ fn is_in_both(server: &Server, key: &str) -> bool {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn copies_are_limited_and_re_encoded_while_the_store_runs() {
     let mut server = Server::prepare("copying").in_cluster().with_config(CONFIG);
     server.cluster().in_two_regions();
@@ -149,7 +150,7 @@ fn copies_on_demand(server: &mut Server) {
         [WEST, "us-east-1"]
     );
     let status = printed(&["replication", "status"]);
-    assert!(status.contains("copies on demand:"), "{status}");
+    assert!(status.contains("(copies on demand):"), "{status}");
 
     run(server, "policy update popular --no-copies-on-demand");
     server.wait_until("it is dropped", DEADLINE, |server| usage(server).is_null());

@@ -105,6 +105,7 @@ fn assert_has(text: &str, parts: &[&str]) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn a_store_on_listed_disks_follows_the_page() {
     let machine = Machine::new("install");
     let Some(mut disks) = machine.mount("mnt/disk", 4) else {
@@ -166,6 +167,7 @@ fn run_drives_page(machine: &Machine) {
     let state = machine.shell.run(&page.commands("State of the drives"));
     assert_has(&state, &["mnt/disk4"]);
     machine.shell.run(&page.commands("Repair"));
+    machine.shell.run(&page.commands("Where the space is"));
     machine.shell.run(&page.commands("Background workers"));
 }
 
@@ -220,6 +222,7 @@ fn the_list_changes(machine: &Machine, disks: &mut Vec<SmallDisk>) {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn five_mounted_disks_get_no_sixth_drive() {
     let machine = Machine::new("five-disks");
     let Some(_disks) = machine.mount("holdfast-data/drives/0", 5) else {
@@ -240,6 +243,7 @@ fn five_mounted_disks_get_no_sixth_drive() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_help_names_a_first_command_that_starts_a_store() {
     let machine = Machine::new("first-command");
     let help = machine.shell.run("holdfast --help");
@@ -248,6 +252,7 @@ fn the_help_names_a_first_command_that_starts_a_store() {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn key_create_says_that_it_makes_a_root_key() {
     let machine = Machine::new("root-key");
     let help = machine
@@ -293,6 +298,7 @@ impl Drop for Mounted {
 }
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn subvolumes_of_one_btrfs_are_one_disk() {
     let machine = Machine::new("btrfs");
     let mount = "truncate -s 200M image && mkfs.btrfs -q image && mkdir pool && mount image pool";

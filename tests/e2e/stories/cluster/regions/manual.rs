@@ -45,6 +45,7 @@ regions = ["west"]
 "#;
 
 #[test]
+#[ignore = "long: use tests/run"]
 fn the_pages_on_regions_and_replication_work_as_printed() {
     let mut server = Server::prepare("regions-manual")
         .in_cluster()
@@ -227,7 +228,7 @@ fn run_replication_commands(shell: &Shell, page: &mut Page) {
     shell.run("aws s3 rm s3://films/set-7/frame");
     shell.run("holdfast admin policy update video --no-copies-on-demand");
     let status = shell.run(&page.commands("Safe points"));
-    assert!(status.contains("safe points:"), "{status}");
+    assert!(status.contains("(safe points):"), "{status}");
 }
 
 fn a_refused_write_names_drives_only_in_the_log(server: &mut Server) {
