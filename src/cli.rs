@@ -96,7 +96,7 @@ pub(crate) enum Command {
     StorageNode(RoleArgs),
     /// Inspect and manage a running store.
     Admin(AdminArgs),
-    /// Bring a prefix to a region, wait until it is there, and release it. Uses an S3 key.
+    /// Bring a prefix into a region's cache, wait until it is there, and release it. Uses an S3 key.
     Pin(holdfast_admin_cli::pin::PinArgs),
     /// Benchmark an S3 endpoint and verify its responses.
     Bench(BenchArgs),

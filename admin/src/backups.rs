@@ -62,7 +62,7 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetBackup>) -> Reply<DoneView
     let id = Uuid::parse_str(&call.params.id)
         .map_err(|_| AdminError::invalid("a backup's id is 32 hexadecimal digits"))?;
     admin.backups.forget(id).await?;
-    done("the backup's pin is released: data that only it referred to may now be deleted")
+    done("the backup is forgotten: data that only it referred to may now be deleted")
 }
 
 /// Takes a restored metadata for compared with the drives.

@@ -76,8 +76,8 @@ fn words(doubt: ClockDoubt, status: &ClockStatus) -> String {
     };
     format!(
         "THE CLOCK IS NOT TRUSTED: it shows {}, but {} was expected. Time-based deletion \
-         (lifecycle, abandoned uploads, grace periods) is paused and no object lock or backup \
-         pin expires until {until}: see `holdfast admin clock`",
+         (lifecycle, abandoned uploads, grace periods) is paused and no object lock or metadata \
+         backup expires until {until}: see `holdfast admin clock`",
         utc(status.shown_ms),
         utc(status.expected_ms),
     )

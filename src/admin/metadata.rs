@@ -34,13 +34,13 @@ pub(crate) enum MetadataCommand {
     /// Write a consistent backup of all metadata to a new file on the server's machine, or into a
     /// bucket.
     Backup(BackupArgs),
-    /// List and forget backups.
+    /// List and forget the metadata backups that were written to files or buckets.
     #[command(subcommand)]
     Backups(BackupsCommand),
-    /// List, extend and release the states that PostgreSQL has lost and the drives keep.
+    /// List, extend and release restore points: automatic metadata backups from just before PostgreSQL lost rows.
     #[command(subcommand)]
     RestorePoint(RestorePointCommand),
-    /// Recover lost metadata from the journal of PostgreSQL, or from a backup that was stored in a bucket. Reads the
+    /// Recover lost metadata from the continuous backup (journal) of PostgreSQL, or from a backup that was stored in a bucket. Reads the
     /// drives of a stopped store or storage nodes. Without --to, lists what they have.
     RecoverBackup(RecoverArgs),
     /// Check a backup file completely and summarise its content. Needs no server.
@@ -52,7 +52,8 @@ pub(crate) enum MetadataCommand {
     /// also turn the store into a cluster.
     Move(MoveArgs),
     /// Assign the drives to a PostgreSQL database that they refuse because it is older or a
-    /// different one. Objects that only the other database knows become unreachable.
+    /// different one. Objects that only the other database knows become unreachable. Formerly `take-over`, which still works.
+    #[command(name = "claim-drives", alias = "take-over")]
     TakeOver(TakeOverArgs),
     /// After a restore, compare the metadata with the drives. `--confirm` accepts the result.
     Reconcile(ReconcileArgs),

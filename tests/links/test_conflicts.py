@@ -299,7 +299,9 @@ def test_a_left_out_version_is_reported_until_it_is_accepted(store, other, name)
     write(store, name, "ab", b"new")
     assert differing(store, name) == ["a", "b"] and current(other, name) == dict.fromkeys("ab", b"new")
     assert "--keep both" in refused(store, f"link resolve {name} --all --keep here")
-    assert "no such difference" in refused(store, f"link resolve {name} --key c --keep both")
+    assert not json.loads(store.admin(f"import conflicts {name} --json"))["differences"]
+    assert json.loads(store.admin(f"import resolve {name} --all --keep both --json"))["chosen"] == 0
+    assert "no such conflict" in refused(store, f"link resolve {name} --key c --keep both")
     assert json.loads(store.admin(f"link resolve {name} --all --keep both --json"))["chosen"] == 2
     assert compare(store, name) == []
 

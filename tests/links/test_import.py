@@ -168,7 +168,7 @@ def test_a_key_that_was_written_on_both_sides_needs_a_decision(store, other, nam
     assert store.read(name, "a") == b"here"
     store.s3.put_object(Bucket=name, Key="a", Body=b"again")
     assert "both here and directly at the source" in refused(store, f"import sync {name}")
-    store.admin(f"link resolve {name} --key a --keep here")
+    store.admin(f"import resolve {name} --key a --keep here")
     finish(store, name)
 
 

@@ -138,7 +138,7 @@ def test_an_old_version_of_a_mirrored_key_that_only_the_source_has_is_reported(s
     for side in [other, store]:
         side.s3.delete_object(Bucket=name, Key="direct")
     assert problems(store, name, "verify") == ["direct"]
-    store.admin(f"link resolve {name} --key direct --keep both")
+    store.admin(f"import resolve {name} --key direct --keep both")
     finish(store, name)
 
 

@@ -91,7 +91,7 @@ def test_a_direct_write_over_a_mirrored_one_is_reported(store, other, name, vers
         other.s3.put_object(Bucket=name, Key=key, Body=b"there")
     assert "directly at the source" in refused(store, f"import verify {name}")
     assert differing(store, name) == ["a", "b"]
-    store.admin(f"link resolve {name} --all --keep here")
+    store.admin(f"import resolve {name} --all --keep here")
     write_here()
     store.admin(f"import sync {name}")
     finish(store, name)
@@ -344,7 +344,7 @@ def test_an_expiry_is_mirrored_unless_the_source_has_another_object(store, other
     store.s3.delete_bucket_lifecycle(Bucket=name)
     store.s3.put_object(Bucket=name, Key="overwritten", Body=b"decided")
     assert differing(store, name) == ["overwritten"]
-    store.admin(f"link resolve {name} --all --keep here")
+    store.admin(f"import resolve {name} --all --keep here")
     settle(store, name)
     assert other.read(name, "overwritten") == b"decided"
 

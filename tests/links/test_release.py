@@ -225,7 +225,7 @@ def test_a_trials_settings_and_uploads_of_the_same_bytes_are_conflicts():
         swap(store)
         text = store.admin("link conflicts repo")
         assert "lifecycle" in text and "held" in text and "same" not in text, text
-        assert "link resolve" in refused(store, "import release --all --yes")
+        assert "import resolve" in refused(store, "import release --all --yes")
         store.admin("link resolve repo --all --keep there")
         store.admin("import status --watch")
         assert "is released" in store.admin("import release --all --yes")
@@ -270,18 +270,18 @@ def test_an_abandoned_trial_does_not_win(versioned):
             store.s3.put_object(Bucket="repo", Key=key, Body=body)
         store.admin("worker resume import")
         assert "before MinIO ran again" in refused(store, "import status --watch")
-        advice, before = Advice(store, "minio-volume", "open differences"), objects_of_minio(store)
-        assert "there/deleted" in advice.run_advised("link conflicts {}")
+        advice, before = Advice(store, "minio-volume", "open conflicts"), objects_of_minio(store)
+        assert "there/deleted" in advice.run_advised("import conflicts {}")
         assert set(conflicts(store, "repo")) == {f"{side}/{kind}" for side in ["here", "there"] for kind in kinds} | {"both/overwritten"}
         served = trial | later | {"snapshot": b"minio"}
         assert objects(store, "repo") == served
-        assert "link resolve" in refused(store, "import release --all --yes") and objects_of_minio(store) == before
+        assert "import resolve" in refused(store, "import release --all --yes") and objects_of_minio(store) == before
 
         store.admin("link resolve repo --key both/overwritten --keep both")
         for kind in kinds:
             store.admin(f"link resolve repo --key here/{kind} --keep here")
         refused(store, "import status --watch")
-        advice.run_advised("link resolve {} --all --keep SIDE", SIDE="there")
+        advice.run_advised("import resolve {} --all --keep SIDE", SIDE="there")
         store.admin("import status --watch")
         advice.await_end()
         assert "key both/overwritten" in store.admin("import release --all --yes").partition("Keep these folders")[2]

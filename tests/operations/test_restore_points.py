@@ -234,7 +234,7 @@ def test_another_region_has_the_point_and_a_take_over_lets_writes_continue(lab: 
     assert [it[1] for it in image["tables"] if it[0] == "versions"] == [len(OLD + NEW)]
     west.kill()
     lab.machine.kill()
-    lab.shell('holdfast admin metadata take-over "$HOLDFAST_METADATA_URL"')
+    lab.shell('holdfast admin metadata claim-drives "$HOLDFAST_METADATA_URL"')
     lab.machine.start("/readyz?writes")
     lab.put(["accepted"])
     assert name in lab.points()

@@ -20,9 +20,9 @@ use crate::{Admin, dates, done, out};
 
 #[derive(Debug, Subcommand)]
 pub enum BackupsCommand {
-    /// List the backups, and until when each pins the data that it refers to.
+    /// List the backups, and until when each keeps the data that it refers to.
     List,
-    /// Forget a backup, so that the data it pinned may be deleted.
+    /// Forget a backup, so that the data that only it keeps may be deleted.
     Forget {
         /// The backup's id, as `backups list` shows it.
         #[arg(value_name = "ID")]
@@ -199,7 +199,7 @@ pub fn restore_points_table(points: &[RestorePointView]) -> String {
 }
 
 pub fn backups_table(view: &BackupsView) -> String {
-    let mut table = headed(&["id", "taken", "pins until", "holds", "size", "place"]);
+    let mut table = headed(&["id", "taken", "keeps data until", "holds", "size", "place"]);
     for backup in &view.backups {
         let size = match backup.bytes {
             0 => "incomplete".to_owned(),

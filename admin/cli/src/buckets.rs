@@ -47,7 +47,7 @@ pub enum BucketCommand {
     Confine(BucketConfineArgs),
     /// Show or set the default read mode of a bucket.
     ReadMode(BucketReadModeArgs),
-    /// Turn the safe points of a replicated bucket off, which frees their space, or on again.
+    /// Turn a replicated bucket's automatic snapshots (safe points) off, which frees their space, or on again.
     SafePoints {
         /// The bucket.
         #[arg(value_name = "NAME")]

@@ -10,7 +10,7 @@ use holdfast_admin_api::links::registry::{LinkFields, LinksView};
 use holdfast_admin_api::links::routes::{KeyProblem, RoutesView};
 use holdfast_admin_api::units::{bytes, duration};
 
-use super::link_conflicts::ResolveArgs;
+use super::link_conflicts::{ResolveArgs, Scope};
 use super::show::headed;
 use super::snapshots::text::printable;
 use super::{Admin, bandwidth, done, first_line};
@@ -57,7 +57,7 @@ pub enum LinkCommand {
         /// The source bucket.
         bucket: String,
     },
-    /// Compare a bucket with its destinations now: send missing objects, and record other differences.
+    /// Compare a bucket with its destinations now: send missing objects, and record other differences as conflicts.
     Compare {
         /// The source bucket.
         bucket: String,
@@ -65,9 +65,9 @@ pub enum LinkCommand {
         #[arg(long)]
         replicas: bool,
     },
-    /// Choose a side for keys or settings that differ from another store, or accept the difference.
+    /// Resolve conflicts with another store: choose a side, or accept both.
     Resolve(ResolveArgs),
-    /// List the keys and settings that differ from another store, and replicas that lost against a concurrent write.
+    /// List the conflicts with other stores, and the replicas that lost against a concurrent write.
     Conflicts {
         /// The bucket.
         bucket: String,
@@ -200,7 +200,7 @@ impl Admin {
                 .await
             }
             LinkCommand::Conflicts { bucket } => self.list_conflicts(&bucket).await,
-            LinkCommand::Resolve(args) => self.resolve(args).await,
+            LinkCommand::Resolve(args) => self.resolve(args, Scope::All).await,
         }
     }
 }
@@ -267,7 +267,7 @@ fn routes(view: &RoutesView) -> String {
         details += &problem_lines(&subject, &route.failures, route.failed);
         if route.differences > 0 {
             details += &format!(
-                "{subject}: list the differences with `holdfast admin link conflicts {}`, and choose with `link resolve`\n",
+                "{subject}: list the conflicts with `holdfast admin link conflicts {}`, and choose with `link resolve`\n",
                 route.bucket
             );
         }

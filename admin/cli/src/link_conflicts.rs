@@ -1,10 +1,12 @@
-//! `holdfast admin link conflicts` and `link resolve`.
+//! The commands `conflicts` and `resolve` of `holdfast admin link` and `holdfast admin import`.
 
 use anyhow::ensure;
 use clap::{ArgGroup, Args, ValueEnum};
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::links::differences::{LinkDifferenceView, Resolution, ResolvedView};
+use holdfast_admin_api::links::differences::{
+    DifferencesView, LinkDifferenceView, Resolution, ResolvedView,
+};
 use holdfast_admin_api::links::routes::{ConflictsView, RouteView};
 use holdfast_admin_api::units::count;
 use holdfast_model::links::{Choice, DifferenceKind};
@@ -26,13 +28,13 @@ pub struct ResolveArgs {
     /// One bucket setting of an import, such as `lifecycle`.
     #[arg(long, group = "subject", value_name = "NAME")]
     setting: Option<String>,
-    /// All differences that are not accepted.
+    /// All conflicts that are not accepted.
     #[arg(long, group = "subject")]
     all: bool,
     /// The state to keep. Without versioning, the other one is lost.
     #[arg(long, value_name = "SIDE")]
     keep: Keep,
-    /// Only differences from this destination.
+    /// Only conflicts with this destination.
     #[arg(long, value_name = "LINK/BUCKET")]
     destination: Option<String>,
 }
@@ -43,8 +45,16 @@ enum Keep {
     Here,
     /// The other store's.
     There,
-    /// Accept the difference until either side changes. Lifecycle rules can then expire left-out versions.
+    /// Accept the conflict until either side changes. Lifecycle rules can then expire left-out versions.
     Both,
+}
+
+/// Which of a bucket's conflicts a command concerns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    All,
+    /// Those with the source of its import, including the mirror.
+    Import,
 }
 
 #[derive(Serialize)]
@@ -70,7 +80,7 @@ impl Admin {
                 .await?;
             if answer.is_denied_or_missing() {
                 eprintln!(
-                    "warning: differences are not shown: that needs the right admin:ListLinkDifferences and a server of release 0.13 or later"
+                    "warning: conflicts are not shown: that needs the right admin:ListLinkDifferences and a server of release 0.13 or later"
                 );
                 return self.print_value(&replicas, replica_table);
             }
@@ -87,6 +97,16 @@ impl Admin {
                 );
             }
         }
+    }
+
+    pub(super) async fn list_import_conflicts(&self, bucket: &str) -> anyhow::Result<()> {
+        let route = api::ListLinkDifferences::new(bucket).only_import(Some(""));
+        let list = |after| route.clone().after(after).request();
+        let all = DifferencesView {
+            differences: self.all_pages(list, |it| (it.differences, it.next)).await?,
+            next: None,
+        };
+        self.print_value(&all, |it| difference_table(&it.differences))
     }
 
     /// Whether the source may have a state that this store lacks. Left-out objects are safe here.
@@ -134,7 +154,7 @@ impl Admin {
         }
     }
 
-    pub(super) async fn resolve(&self, args: ResolveArgs) -> anyhow::Result<()> {
+    pub(super) async fn resolve(&self, args: ResolveArgs, scope: Scope) -> anyhow::Result<()> {
         let bucket = args.bucket;
         let (keep, action) = match args.keep {
             Keep::Here => (Choice::Here, "chose this store's side of"),
@@ -147,6 +167,7 @@ impl Admin {
             setting: args.setting,
             all: args.all,
             destination: args.destination,
+            only_import: scope == Scope::Import,
             after: None,
         };
         let mut total = ResolvedView::default();
@@ -161,17 +182,21 @@ impl Admin {
                 break;
             }
         }
+        let topic = match scope {
+            Scope::All => "link",
+            Scope::Import => "import",
+        };
         self.print_value(&total, |it| {
             format!(
-                "{action} {}: `holdfast admin link conflicts {bucket}` shows what remains\n",
-                count(it.chosen, "difference")
+                "{action} {}: `holdfast admin {topic} conflicts {bucket}` shows what remains\n",
+                count(it.chosen, "conflict")
             )
         })?;
         ensure!(
             total.skipped == 0,
             "skipped {}. Choose again for a key that changed meanwhile. For a left-out object, fix the cause or accept it with --keep both. \
              For an object that is only there, keep `there` or `both`",
-            count(total.skipped, "difference")
+            count(total.skipped, "conflict")
         );
         Ok(())
     }
@@ -179,7 +204,7 @@ impl Admin {
 
 fn difference_table(differences: &[LinkDifferenceView]) -> String {
     if differences.is_empty() {
-        return "no difference from another store is recorded\n".to_owned();
+        return "no conflict with another store is recorded\n".to_owned();
     }
     let mut table = headed(&["FOUND", "OTHER SIDE", "KEY OR SETTING", "STATE", "REASON"]);
     for it in differences {

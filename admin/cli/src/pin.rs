@@ -43,7 +43,7 @@ pub struct PinArgs {
 
 #[derive(Debug, Subcommand)]
 enum PinCommand {
-    /// Copy a prefix's objects to a region, and keep them there. Repeating it renews the pin, and adds newer objects.
+    /// Copy a prefix's objects into a region's cache, and keep them there. Repeating it renews the pin, and adds newer objects.
     Create {
         #[command(flatten)]
         pin: Target,

@@ -75,7 +75,7 @@ pub struct PolicyUpdateArgs {
     /// Remove all copy filters, so that every object is copied.
     #[arg(long, conflicts_with = "copy_filter")]
     no_copy_filters: bool,
-    /// Stop making copies on demand, and drop the existing ones.
+    /// Stop making copies on demand for the regional cache, and drop the existing ones.
     #[arg(long, conflicts_with = "copy_on_demand")]
     no_copies_on_demand: bool,
 }

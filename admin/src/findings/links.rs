@@ -23,7 +23,7 @@ pub(crate) struct LinkFacts {
     pub(crate) routes: Vec<RouteView>,
     /// Those that still read from their source.
     pub(crate) imports: Vec<ImportView>,
-    /// The open differences of each of these imports, by bucket.
+    /// The open conflicts of each of these imports, by bucket.
     pub(crate) import_differences: Vec<(String, u64)>,
     /// The volumes on which MinIO has run since they were copied.
     pub(crate) used_volumes: BTreeSet<String>,
@@ -76,7 +76,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             Code::LinkFailing,
             cause,
             risk,
-            "`holdfast admin link status` shows the keys and the causes. For a difference, \
+            "`holdfast admin link status` shows the keys and the causes. For a conflict, \
              `holdfast admin link resolve BUCKET --key KEY --keep SIDE` keeps `here`, `there` or `both`.",
         )
     });
@@ -107,7 +107,7 @@ fn route_trouble(route: &RouteView) -> Option<String> {
     let trouble = match &route.error {
         Some(error) => format!("is waiting: {error}"),
         None if route.differences > 0 => {
-            format!("has {}", count(route.differences, "open difference"))
+            format!("has {}", count(route.differences, "open conflict"))
         }
         None if route.failed > 0 => format!("has set aside {}", count(route.failed, "key")),
         None if route.lag_seconds
@@ -131,7 +131,7 @@ fn import_trouble(facts: &Facts, import: &ImportView, differences: u64) -> Optio
         .find_map(|it| missing_worker(import, &it.processes, regions));
     let trouble = match no_worker.as_ref().or(import.error.as_ref()) {
         Some(error) => format!("is waiting: {error}"),
-        None if differences > 0 => format!("has {}", count(differences, "open difference")),
+        None if differences > 0 => format!("has {}", count(differences, "open conflict")),
         None if import.problems > 0 => {
             format!("has problems with {}", count(import.problems, "key"))
         }

@@ -191,12 +191,12 @@ fn conflicts((bucket, open): &(String, u64)) -> Finding {
         Code::MinioVolume,
         format!(
             "MinIO has run again, and bucket {bucket} has {} with it",
-            count(*open, "open difference")
+            count(*open, "open conflict")
         ),
         "Clients get this store's state of these keys, which may be that of an abandoned trial. Both sides keep their bytes, \
          and the release waits.",
         format!(
-            "`holdfast admin link conflicts {bucket}` lists them. `holdfast admin link resolve {bucket} --all --keep SIDE` keeps \
+            "`holdfast admin import conflicts {bucket}` lists them. `holdfast admin import resolve {bucket} --all --keep SIDE` keeps \
              this store's state with `here` and MinIO's with `there`, and gives up the other."
         ),
     )

@@ -335,7 +335,14 @@ fn check(healthy: fn() -> Facts, cases: &[Case]) {
                 "{name}: `{fragment}` in {text}"
             );
         }
-        for destructive in ["--lost", "--yes", "--confirm", "region forget", "take-over"] {
+        for destructive in [
+            "--lost",
+            "--yes",
+            "--confirm",
+            "region forget",
+            "take-over",
+            "claim-drives",
+        ] {
             assert!(!text.contains(destructive), "{name}: {text}");
         }
         for finding in &findings {

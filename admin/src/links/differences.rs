@@ -22,6 +22,8 @@ struct Side {
     destination: Option<String>,
     /// Whether the destination is a bucket of this store.
     is_local: bool,
+    /// Whether it is the source of the import, or the mirror to that source.
+    is_import: bool,
 }
 
 type Entry<'a> = (&'a Side, DifferenceRecord);
@@ -33,12 +35,14 @@ async fn sides(catalog: &Catalog, name: &str) -> Reply<Vec<Side>> {
         pair: Pair::import(bucket),
         destination: None,
         is_local: false,
+        is_import: true,
     }];
     let routes = catalog.metadata.routes(Some(bucket)).await?;
     sides.extend(routes.iter().map(|it| Side {
         pair: it.pair(),
         destination: Some(it.plan.destination.to_string()),
         is_local: it.plan.destination.link.is_none(),
+        is_import: it.plan.is_mirror(),
     }));
     Ok(sides)
 }
@@ -80,7 +84,8 @@ async fn page<'a>(
 }
 
 async fn list(catalog: &Catalog, call: &Call<api::ListLinkDifferences>) -> Reply<DifferencesView> {
-    let sides = sides(catalog, &call.params.name).await?;
+    let mut sides = sides(catalog, &call.params.name).await?;
+    sides.retain(|it| it.is_import || call.params.only_import.is_none());
     call.caller()?
         .authorize_listing(&catalog.metadata, &call.params.name, &[], &[])
         .await?;
@@ -122,6 +127,7 @@ async fn resolve(catalog: &Catalog, call: &Call<api::ResolveDifferences>) -> Rep
     let (name, request) = (&call.params.name, call.body()?);
     call.note_body();
     let mut sides = sides(catalog, name).await?;
+    sides.retain(|it| it.is_import || !request.only_import);
     sides.retain(|it| request.destination.is_none() || it.destination == request.destination);
     if sides.is_empty() {
         return Err(AdminError::not_found(format!(
@@ -198,7 +204,7 @@ async fn select<'a>(
     }
     if found.is_empty() {
         return Err(AdminError::not_found(format!(
-            "bucket {name} has no such difference: see `holdfast admin link conflicts {name}`"
+            "bucket {name} has no such conflict: see `holdfast admin link conflicts {name}`"
         )));
     }
     Ok((found, None))

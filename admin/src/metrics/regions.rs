@@ -104,7 +104,7 @@ const POINT_DAMAGED: [Row<()>; 1] = [gauge(
 const SPOOL: [Row<SpoolUsage>; 4] = [
     gauge(
         "holdfast_spool_bytes",
-        "Size of the blocks in the spool, by `region` and `node`. Every worker that reaches the node reports its spool.",
+        "Size of the blocks in the spool of the regional cache, by `region` and `node`. Every worker that reaches the node reports its spool.",
         |spool| spool.bytes,
     ),
     gauge(

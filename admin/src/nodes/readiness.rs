@@ -167,7 +167,7 @@ impl Worker for NodeReadiness {
     fn doing(&self) -> String {
         match self.probed {
             0 => "no storage node has a readiness probe".to_owned(),
-            probed => format!("{} of {probed} storage nodes are whole", self.whole),
+            probed => format!("{} of {probed} storage nodes are intact", self.whole),
         }
     }
 }

@@ -130,7 +130,7 @@ function differencesCard({ bucket, differences, next }) {
     return badge(it.kind === "mismatch" ? "differs" : it.kind.replace("_", " "), "warning");
   };
   return card(
-    `Differences of ${bucket}`,
+    `Conflicts of ${bucket}`,
     null,
     table([
       ["Key or setting", (it) => it.setting ? `setting ${it.setting}` : name(it.key), "main"],
@@ -147,13 +147,13 @@ function resolve(bucket, { key, setting, destination, kind, reason }) {
   const sides = destination && kind === "left_out" ? [] : [["here", "This store's"], ["there", "The other store's"]];
   if (kind === "only_there") sides.shift();
   ask({
-    title: "Resolve a difference",
+    title: "Resolve a conflict",
     text: [name(key ?? setting), `: ${reason}. Without versioning, the side that you don't keep is lost.`],
     fields: [{
       name: "keep",
       label: "Keep",
       value: "both",
-      options: [["both", "Both: accept the difference"], ...sides],
+      options: [["both", "Both: accept the conflict"], ...sides],
     }],
     submit: "Resolve",
     danger: true,

@@ -24,11 +24,11 @@ export function safePoints({ safe_points: points, as_of_ms: now }) {
   return card(
     "Safe points",
     null,
-    h("p.muted", "If the other regions are lost, a bucket can return to this moment. The oldest come first."),
+    h("p.muted", "Automatic snapshots to which a bucket can return if the other regions are lost. The oldest come first."),
     table([
       ["Bucket", (it) => name(it.bucket), "main"],
       ["Region", (it) => it.region],
-      ["Whole as of", age, "number"],
+      ["Intact as of", age, "number"],
       ["Bucket's points hold", (it) => bytes(it.kept.bytes), "number"],
       ["Waits for", (it) => it.waits_for === null ? "" : name(it.waits_for), "wide"],
       ["", (it) => may("NameSafePoint") && it.as_of_ms !== null && button("Keep", () => keep(it)), "end"],
@@ -71,6 +71,7 @@ export function pins(view) {
   return card(
     "Pins",
     null,
+    h("p.muted", "Prefixes that stay in a regional cache. These copies protect nothing."),
     table([
       ["Prefix", (it) => name(`${it.bucket}/${it.prefix}`), "main"],
       ["Region", (it) => it.region],

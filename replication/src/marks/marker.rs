@@ -31,7 +31,7 @@ pub enum MarkError {
          while the other was in use. Start this process with the URL of the current database. If that was lost, \
          rebuild it with `holdfast admin metadata recover-backup` and `metadata restore`. To give the drives \
          to this one instead, which lacks the other's newer objects, stop all gateways and workers and \
-         run `holdfast admin metadata take-over URL`"
+         run `holdfast admin metadata claim-drives URL`"
     )]
     Refused,
     /// It is unknown whether another database has the drives.

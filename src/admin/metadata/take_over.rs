@@ -1,4 +1,4 @@
-//! `holdfast admin metadata take-over`: gives the drives to a database that they refuse.
+//! `holdfast admin metadata claim-drives`: gives the drives to a database that they refuse.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use holdfast_types::{Region, SystemClock};
 
 #[derive(Debug, Args)]
 pub(crate) struct TakeOverArgs {
-    /// The database that takes over the drives (`postgres://...`).
+    /// The database that gets the drives (`postgres://...`).
     #[arg(value_name = "URL")]
     url: PostgresUrl,
 }

@@ -121,7 +121,7 @@ impl Run {
                     self.try_admin("POST", &path, json!({"keep": "both", "key": key}))
             {
                 // The worker may have cleared it meanwhile.
-                assert!(error.contains("no such difference"), "{error}");
+                assert!(error.contains("no such conflict"), "{error}");
             }
         }
     }

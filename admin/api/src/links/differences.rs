@@ -1,4 +1,4 @@
-//! The API for the conflicts and differences of a link.
+//! The API for the conflicts of a link or an import.
 
 use holdfast_model::links::{Choice, DifferenceKind};
 use serde::{Deserialize, Serialize};
@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 use crate::endpoint::endpoints;
 
 endpoints! {
-    /// Lists the keys and settings that differ from a bucket's import source or destinations, 500 a page.
-    ListLinkDifferences(name; after, limit): GET "/admin/v1/buckets/{name}/differences",
+    /// Lists a bucket's conflicts with its import's source and its destinations, 500 a page. `only_import` omits those of links.
+    ListLinkDifferences(name; after, limit, only_import): GET "/admin/v1/buckets/{name}/differences",
         () => DifferencesView;
-    /// Chooses a side for one difference or for a page of open ones, or accepts them.
+    /// Chooses a side for one conflict or for a page of open ones, or accepts them.
     ResolveDifferences(name): POST "/admin/v1/buckets/{name}/differences",
         Resolution => ResolvedView, accepted(), all_rights();
 }
 
-/// A page of differences.
+/// A page of conflicts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DifferencesView {
@@ -51,18 +51,21 @@ pub struct LinkDifferenceView {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Resolution {
-    /// `here`, `there`, or `both` to accept the difference.
+    /// `here`, `there`, or `both` to accept the conflict.
     #[cfg_attr(test, schemars(with = "String"))]
     pub keep: Choice,
     /// One key.
     pub key: Option<String>,
     /// One bucket setting.
     pub setting: Option<String>,
-    /// All differences that are not accepted.
+    /// All conflicts that are not accepted.
     #[serde(default)]
     pub all: bool,
-    /// Only differences from this destination.
+    /// Only conflicts with this destination.
     pub destination: Option<String>,
+    /// Only conflicts with the source of the import, including its mirror.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_import: bool,
     /// With `all`: the `next` of the response before.
     pub after: Option<String>,
 }
@@ -71,9 +74,9 @@ pub struct Resolution {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ResolvedView {
-    /// Differences that got the choice.
+    /// Conflicts that got the choice.
     pub chosen: u64,
-    /// Differences that changed meanwhile, or objects that can't be sent and can only be accepted.
+    /// Conflicts that changed meanwhile, or objects that can't be sent and can only be accepted.
     pub skipped: u64,
     /// The value of `after` for the next request; `null` after the last.
     pub next: Option<String>,

@@ -300,7 +300,7 @@ pub struct ImportView {
     pub set_aside_bucket: Option<String>,
     /// Keys and settings that are missing or differ.
     pub problems: u64,
-    /// The first of those. The bucket's differences have all.
+    /// The first of those. The bucket's conflicts have all.
     pub first_problems: Vec<KeyProblem>,
     /// Why the pass is waiting.
     pub error: Option<String>,

@@ -42,7 +42,7 @@ pub struct RouteView {
     pub pending: u64,
     /// Keys that keep failing or that differ, and are set aside.
     pub failed: u64,
-    /// Keys with a difference that is neither repaired nor accepted.
+    /// Keys with a conflict that is neither repaired nor accepted.
     #[serde(default)]
     pub differences: u64,
     /// The age of the oldest change that has not been sent.

@@ -15,6 +15,7 @@ use holdfast_admin_api::links::imports::ImportOrder;
 use holdfast_model::links::ImportPhase;
 
 use super::Admin;
+use crate::link_conflicts::{ResolveArgs, Scope};
 
 #[derive(Debug, Subcommand)]
 pub enum ImportCommand {
@@ -57,6 +58,13 @@ pub enum ImportCommand {
         #[arg(long)]
         quick: bool,
     },
+    /// List the keys and settings that are in conflict with the source.
+    Conflicts {
+        /// The bucket.
+        bucket: String,
+    },
+    /// Resolve conflicts with the source: choose a side, or accept both. Those of the bucket's links stay open.
+    Resolve(ResolveArgs),
     /// Stop reading from the source, and start lifecycle and COMPLIANCE locks. Refuses while anything is missing.
     Finish(Buckets),
     /// Delete the files of a stopped MinIO, each key after its copy is verified, and finish their imports.
@@ -124,6 +132,10 @@ impl Admin {
             } => {
                 return self.release_volumes(buckets, yes, accept_less_parity).await;
             }
+            ImportCommand::Conflicts { bucket } => {
+                return self.list_import_conflicts(&bucket).await;
+            }
+            ImportCommand::Resolve(args) => return self.resolve(args, Scope::Import).await,
             ImportCommand::Revert(buckets) => return self.revert_imports(buckets).await,
             ImportCommand::Stop { buckets, yes } => return self.stop_imports(buckets, yes).await,
             ImportCommand::Sync {

@@ -259,7 +259,7 @@ impl Admin {
                 ensure!(
                     yes || !self.has_mirror_conflict(&route).await?,
                     "nothing was changed: the source may have the only copy of an object in bucket {0}. Decide with \
-                     `holdfast admin link resolve {0}`, or add --yes",
+                     `holdfast admin import resolve {0}`, or add --yes",
                     route.bucket
                 );
             }
@@ -310,7 +310,7 @@ impl Admin {
             ensure!(
                 !self.has_import_conflict(name).await?,
                 "nothing was changed: bucket {name} may have the only copy of an imported object. See \
-                 `holdfast admin link conflicts {name}`, and decide with `link resolve`"
+                 `holdfast admin import conflicts {name}`, and decide with `import resolve`"
             );
         }
         self.order_imports(&buckets, ImportOrder::Stop).await?;
@@ -373,7 +373,7 @@ impl Admin {
         ensure!(
             view.imports.iter().all(|it| it.problems == 0),
             "keys are missing or differ, so keep the source. `holdfast admin import sync BUCKET` copies them again, and \
-             `holdfast admin link resolve BUCKET` decides those that remain"
+             `holdfast admin import resolve BUCKET` decides those that remain"
         );
         Ok(())
     }

@@ -114,10 +114,10 @@ impl Finding {
             }
             Cause::Absent => "the source has deleted or lost it, so this may be the only copy",
             Cause::Unknown => {
-                "it was written directly to the source, and is an old version there by now: download it if you need it, then accept the difference with --keep both"
+                "it was written directly to the source, and is an old version there by now: download it if you need it, then accept the conflict with --keep both"
             }
             Cause::RelabelledCopy(_) => {
-                "this old version has tags or an object lock only at the source: set them on the version with the same ETag here, or accept the difference with --keep both"
+                "this old version has tags or an object lock only at the source: set them on the version with the same ETag here, or accept the conflict with --keep both"
             }
             Cause::UnknownLock(ref headers) => &unknown_lock_reason(headers),
             Cause::Lost => &format!(
@@ -144,7 +144,7 @@ impl Finding {
 pub(super) fn unknown_lock_reason(headers: &str) -> String {
     format!(
         "Holdfast can't keep its object lock ({headers}). Set a legal hold or a retention here if it needs one, then \
-         accept the difference with --keep both"
+         accept the conflict with --keep both"
     )
 }
 

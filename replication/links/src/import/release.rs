@@ -138,7 +138,7 @@ impl Takeover<'_> {
             ))
         } else {
             (job.pass.tally.problems > 0).then(|| format!(
-                "keys of bucket {name} are missing or differ: see `holdfast admin import status {name}`, and decide with `link resolve`"
+                "keys of bucket {name} are missing or differ: see `holdfast admin import status {name}`, and decide with `import resolve`"
             ))
         }
     }
@@ -384,7 +384,7 @@ impl Engine {
         }
         if count > KEYS_NAMED {
             lines.push(format!(
-                "bucket {name}: {} more, which `holdfast admin link conflicts {name}` lists",
+                "bucket {name}: {} more, which `holdfast admin import conflicts {name}` lists",
                 count - KEYS_NAMED
             ));
         }

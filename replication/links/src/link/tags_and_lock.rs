@@ -223,7 +223,7 @@ impl Reconciler<'_> {
         }
         let reason = format!(
             "the {} has an object lock that Holdfast can't keep ({lock}). Set the retention on each side, then \
-             accept the difference with --keep both",
+             accept the conflict with --keep both",
             self.visit.to.other_side()
         );
         let here = format!("{} {}", version.uid, json!(ours.lock.retention));
