@@ -159,13 +159,7 @@ pub trait DiskFile: Send + Sync + 'static {
     /// # Errors
     /// The same.
     fn read_pieces(&self, pieces: &mut [Buffer], offset: u64, _cache: Cache) -> io::Result<usize> {
-        let mut whole = vec![0; pieces.iter().map(|piece| piece.len()).sum()];
-        let len = self.read_at(&mut whole, offset)?;
-        let mut rest = &whole[..];
-        pieces
-            .iter_mut()
-            .try_for_each(|piece| io::Read::read_exact(&mut rest, piece))?;
-        Ok(len)
+        read_joined(self, pieces, offset)
     }
 
     /// Puts `len` bytes from `offset` into an empty pipe, as references to the page cache.
@@ -181,6 +175,11 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Starts to read a range into the page cache, as one request to the device. Only a hint.
     fn prefetch(&self, _range: Range<u64>) {}
+
+    /// Whether the page at `offset` is known not to be in the page cache. It is then loaded, without waiting for it.
+    fn is_first_read(&self, _offset: u64) -> bool {
+        false
+    }
 
     /// Starts to write a range from the page cache to the device. Only a hint: it makes nothing durable.
     fn write_back(&self, _range: Range<u64>) {}
@@ -206,6 +205,20 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Asks that clean cached pages be read again from the device. Only a hint.
     fn forget_cache(&self);
+}
+
+fn read_joined(
+    file: &(impl DiskFile + ?Sized),
+    pieces: &mut [Buffer],
+    offset: u64,
+) -> io::Result<usize> {
+    let mut whole = vec![0; pieces.iter().map(|piece| piece.len()).sum()];
+    let len = file.read_at(&mut whole, offset)?;
+    let mut rest = &whole[..];
+    pieces
+        .iter_mut()
+        .try_for_each(|piece| io::Read::read_exact(&mut rest, piece))?;
+    Ok(len)
 }
 
 /// Whether bytes go through the page cache.

@@ -207,3 +207,23 @@ async fn a_rebuilt_part_is_read_in_one_piece_from_each_disk_and_read_back_in_one
         (2, 1)
     );
 }
+
+#[tokio::test]
+async fn only_the_first_long_read_from_flash_bypasses_the_cache() {
+    let (disks, data) = (Disks::new().await, bytes(8 * MIB, 10));
+    let location = disks.put(&data).await;
+    let (drive, disk) = disks.disk_of(&location, 0);
+    let id = location.fragment_id(FragmentIndex(0));
+    let header = disks.store.stat(*drive, &id).await.unwrap();
+    let direct_reads = async |first, count| {
+        let before = disk.direct_reads();
+        let read = disks.store.read(*drive, &header, first, count).await;
+        read.unwrap();
+        disk.direct_reads() - before
+    };
+    assert_eq!(direct_reads(0, 4).await, 1);
+    assert_eq!(direct_reads(0, 4).await, 0, "a second read");
+    assert_eq!(direct_reads(4, 1).await, 0, "a short read");
+    disks.cool();
+    assert_eq!(direct_reads(8, 4).await, 0, "a hard disk");
+}

@@ -20,7 +20,7 @@ use rustix::fs::{
     Advice, AtFlags, Dir, FallocateFlags, FlockOperation, Mode, OFlags, RenameFlags, fadvise,
     fallocate, flock, fstat, fstatvfs, linkat, mkdirat, openat, renameat_with, unlinkat,
 };
-use rustix::io::{Errno, preadv, retry_on_intr};
+use rustix::io::{Errno, ReadWriteFlags, preadv, preadv2, retry_on_intr};
 use rustix::pipe::{SpliceFlags, splice};
 
 use super::spindle::Spindle;
@@ -313,6 +313,19 @@ impl DiskFile for RealFile {
             let len = NonZeroU64::new(ADVICE_BYTES.min(range.end - start));
             let _only_a_hint = fadvise(&self.file, start, len, Advice::WillNeed);
         }
+    }
+
+    /// ZFS and NFS refuse the flag, so they keep their own caching and read-ahead.
+    fn is_first_read(&self, offset: u64) -> bool {
+        let mut byte = [0];
+        let slices = &mut [IoSliceMut::new(&mut byte)];
+        let is_missing =
+            preadv2(&self.file, slices, offset, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN);
+        if is_missing {
+            // Only some kernels have started to load it.
+            self.prefetch(offset..offset + 1);
+        }
+        is_missing
     }
 
     /// This advice starts the write-back of dirty pages, and does not wait for it. The next sync reports its errors.

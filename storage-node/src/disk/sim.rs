@@ -22,9 +22,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_types::Buffer;
 use rustix::io::Errno;
 
-use super::{Cache, Disk, DiskFile, Stamp, Volume, VolumeSpace};
+use super::{Cache, Disk, DiskFile, Stamp, Volume, VolumeSpace, read_joined};
 use arm::Arm;
 use gate::Gate;
 use medium::{Fuse, Medium};
@@ -272,6 +273,12 @@ impl SimDisk {
     pub fn transfers(&self) -> Transfers {
         let transfers = self.with(|medium| medium.arm.as_ref().map(|arm| arm.transfers));
         transfers.unwrap_or_default()
+    }
+
+    /// How many reads have bypassed the page cache.
+    #[must_use]
+    pub fn direct_reads(&self) -> u64 {
+        self.with(|medium| medium.direct_reads)
     }
 
     /// Makes the disk larger or smaller.
@@ -542,6 +549,16 @@ impl DiskFile for SimFile {
         })?;
         self.with_arm(|arm| arm.read(self.inode, offset..offset + len as u64));
         Ok(len)
+    }
+
+    fn read_pieces(&self, pieces: &mut [Buffer], offset: u64, cache: Cache) -> io::Result<usize> {
+        hold(&self.medium.medium).direct_reads += u64::from(cache == Cache::Bypass);
+        read_joined(self, pieces, offset)
+    }
+
+    fn is_first_read(&self, offset: u64) -> bool {
+        let mut medium = hold(&self.medium.medium);
+        medium.marked_pages.insert((self.inode, offset))
     }
 
     fn prefetch(&self, range: Range<u64>) {

@@ -4,6 +4,7 @@ mod batch;
 mod writer;
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,6 +20,9 @@ use crate::disk::{Cache, DiskFile};
 use crate::failure::{Context, Failure, Op};
 use crate::format::fragment_file::{self, ENTRY_LEN, Geometry, HEAD_LEN};
 use crate::format::u64_at;
+
+/// A shorter read is of a slow client or a range, and gains from the kernel's read-ahead.
+const MIN_DIRECT_READ_BYTES: u64 = 256 << 10;
 
 /// The folder of a fragment's file: by the last byte of the blob's id, which is random (the first
 /// ones are the time, and would put all new files into one folder).
@@ -187,6 +191,21 @@ fn open_blocks(
     })
 }
 
+/// On flash, the first long read of these blocks bypasses the page cache, which takes a quarter of the CPU time. It leaves
+/// one page there, so the next read of them goes through the cache.
+fn choose_cache(core: &Core, open: &OpenBlocks, blocks: Range<u64>) -> Cache {
+    let range = open.geometry.block_at(blocks.start)..open.geometry.end_of_blocks(blocks.end);
+    let is_direct = range.end >= range.start + MIN_DIRECT_READ_BYTES
+        && core.allowed(Cache::Bypass) == Cache::Bypass
+        && !core.is_hard_disk()
+        // The last page, because the read of the head loads the first ones.
+        && open.file.is_first_read(range.end - 1);
+    match is_direct {
+        true => Cache::Bypass,
+        false => Cache::Use,
+    }
+}
+
 pub(super) fn read(
     core: &Core,
     header: &FragmentHeader,
@@ -200,7 +219,10 @@ pub(super) fn read(
         path: &open.path,
         data_at: open.geometry.block_at(0),
         header: &open.header,
-        cache,
+        cache: match cache {
+            Cache::Use => choose_cache(core, &open, first..first + count),
+            Cache::Bypass => Cache::Bypass,
+        },
     };
     // Its failures were noted where they happened.
     source

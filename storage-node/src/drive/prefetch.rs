@@ -13,8 +13,10 @@ use super::{Core, LocalDrive, SEGMENTS, blocks, large};
 use crate::format::fragment_file::{Geometry, HEAD_LEN};
 use crate::format::segment;
 
-/// A prefetch that takes longer, and 1 ns for each byte, has waited for a disk that is slower than flash.
-const QUICK: Duration = Duration::from_millis(3);
+/// A prefetch that takes longer, and 1 ns for each byte, has waited for a seek.
+const QUICK_ON_A_HARD_DISK: Duration = Duration::from_millis(3);
+/// The same for other drives. Busy flash stays below this. Hard disks behind a write cache exceed it when overloaded.
+const QUICK_ELSEWHERE: Duration = Duration::from_millis(100);
 
 impl LocalDrive {
     pub(crate) async fn prefetch(
@@ -56,8 +58,12 @@ fn load(
         }
     }
     let bytes = ranges.iter().map(|range| range.end - range.start).sum();
+    let quick = match core.is_hard_disk() {
+        true => QUICK_ON_A_HARD_DISK,
+        false => QUICK_ELSEWHERE,
+    };
     Ok(
-        match began.elapsed() > QUICK + Duration::from_nanos(bytes) {
+        match began.elapsed() > quick + Duration::from_nanos(bytes) {
             true => Prefetched::AfterWaiting,
             false => Prefetched::AtOnce,
         },

@@ -190,6 +190,11 @@ impl DiskFile for WatchedFile {
         }
     }
 
+    fn is_first_read(&self, offset: u64) -> bool {
+        let _call = self.calls.begin("reading");
+        self.file.get().is_ok_and(|file| file.is_first_read(offset))
+    }
+
     fn write_back(&self, range: Range<u64>) {
         let _call = self.calls.begin("writing");
         if let Ok(file) = self.file.get() {

@@ -31,6 +31,9 @@ pub(super) struct Medium {
     pub(super) locked: HashSet<u64>,
     /// Only a hard disk has one.
     pub(super) arm: Option<Arm>,
+    /// The inodes and offsets that `is_first_read` has loaded.
+    pub(super) marked_pages: HashSet<(u64, u64)>,
+    pub(super) direct_reads: u64,
     nodes: HashMap<u64, Node>,
     next_inode: u64,
 }
@@ -98,6 +101,8 @@ impl Medium {
             faults: Vec::new(),
             locked: HashSet::new(),
             arm: None,
+            marked_pages: HashSet::new(),
+            direct_reads: 0,
             nodes: HashMap::from([(ROOT, Node::Folder(FolderNode::default()))]),
             next_inode: ROOT + 1,
         }
@@ -110,6 +115,8 @@ impl Medium {
             faults: self.faults.clone(),
             locked: HashSet::new(),
             arm: self.arm.clone(),
+            marked_pages: HashSet::new(),
+            direct_reads: 0,
             nodes: self.nodes.clone(),
             ..*self
         }
