@@ -3,6 +3,7 @@
 mod backlog;
 pub(crate) mod metadata_loss;
 pub(crate) mod outage;
+pub(crate) mod point_views;
 pub(crate) mod safe_points;
 
 use std::collections::{BTreeMap, BTreeSet};

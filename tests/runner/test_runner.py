@@ -113,7 +113,8 @@ def test_only_ignored_tests_can_be_left_out(program):
     assert "is_ignored" not in str(error.value)
 
 
-def test_a_long_story_needs_ignore(capsys):
+def test_a_long_story_needs_ignore(capsys, monkeypatch):
+    monkeypatch.setattr(plan.programs, "scripts", list)
     table = Table({"one": Part("one", "", ci=["e2e::short"], full=["e2e::", "crate::"])})
     plan.check(table, ["e2e::short", "e2e::long", "e2e::marked", "crate::long"], {"e2e::marked"}, is_whole=False)
     assert capsys.readouterr().err == "warning: e2e::long needs #[ignore], or `cargo test` runs it\n"

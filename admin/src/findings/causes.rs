@@ -234,8 +234,9 @@ impl Entry {
                 let process = self.finding.subject.process.as_ref();
                 let is_own = effect.failures.iter().any(|it| Some(&it.0) == process);
                 // Otherwise the fault of one gateway would explain a failure at all of them.
-                is_own && is_subset(&effect.machines, &self.machines)
-                    || code == Code::KeyServiceFailing && is_own
+                is_own
+                    && (code == Code::KeyServiceFailing
+                        || is_subset(&effect.machines, &self.machines))
             }
             Kind::Outage | Kind::Unreached => {
                 is_subset(&effect.machines, &self.machines) || suspects(Suspect::Drives)

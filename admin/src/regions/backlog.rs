@@ -13,7 +13,7 @@ use holdfast_metadata::regions::demand::DemandUsage;
 use holdfast_metadata::regions::{Lag, PendingPlace, PendingVersion};
 use holdfast_types::FragmentStore as _;
 
-use super::safe_points;
+use super::{point_views, safe_points};
 use crate::error::AdminError;
 use crate::lag_history::complete_until_ms;
 use crate::listing::KeyFilter;
@@ -73,9 +73,9 @@ pub(super) async fn replication(
     }
     let (safe_points, loss_points) = tokio::try_join!(
         async {
-            safe_points::views(metadata.safe_points().await?, &lags.damaged, &mut filter).await
+            point_views::views(metadata.safe_points().await?, &lags.damaged, &mut filter).await
         },
-        safe_points::loss_views(metadata)
+        point_views::loss_views(metadata)
     )?;
     let mut view = ReplicationView {
         is_upgrade_unfinished: !oldest.has_safe_points() && !regions.is_empty(),

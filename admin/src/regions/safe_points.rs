@@ -1,23 +1,15 @@
 //! Safe points: turned on and off, named, and used after the loss of a region.
 
-use std::collections::BTreeSet;
-
 use holdfast_admin_api::api;
 use holdfast_admin_api::regions::parse_region;
-use holdfast_admin_api::regions::safe_points::{
-    LossPointView, RecoveredView, ReturnedObjectView, SafePointView,
-};
+use holdfast_admin_api::regions::safe_points::{RecoveredView, ReturnedObjectView};
 use holdfast_admin_api::route::DoneView;
 use holdfast_admin_api::snapshots::named::SnapshotView;
 use holdfast_admin_api::snapshots::restores::SkippedKeyView;
-use holdfast_metadata::Metadata;
-use holdfast_metadata::snapshots::{DiffCursor, Recovery, Returned, SafePoint, SnapshotName};
-use holdfast_types::Region;
+use holdfast_metadata::snapshots::{DiffCursor, Recovery, Returned, SnapshotName};
 
 use crate::catalog::Catalog;
-use crate::listing::KeyFilter;
 use crate::route::{Call, Reply, done, handlers};
-use crate::snapshots::history::kept_view;
 use crate::snapshots::{find_bucket, named};
 
 handlers!(Catalog: finish_upgrade, set, name, recover);
@@ -117,48 +109,4 @@ pub(super) fn returned_view(bucket: &str, object: &Returned) -> ReturnedObjectVi
 
 fn text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
-}
-
-/// The oldest first.
-pub(crate) async fn views(
-    points: Vec<SafePoint>,
-    damaged: &BTreeSet<(Region, String)>,
-    filter: &mut KeyFilter<'_>,
-) -> Reply<Vec<SafePointView>> {
-    let mut views = Vec::new();
-    for point in points {
-        let mut waits_for = point.waits_for.as_deref().map(text);
-        if let Some(key) = &mut waits_for {
-            filter.hide(&point.bucket, [key]).await?;
-        }
-        views.push(SafePointView {
-            is_damaged: damaged.contains(&(point.region.clone(), point.bucket.clone())),
-            lost: point.lost,
-            bucket: point.bucket,
-            region: point.region.to_string(),
-            as_of_ms: point.as_of_ms,
-            waits_for,
-            is_outdated: point.is_outdated,
-            dropped_ms: point.dropped_ms,
-            kept: kept_view(point.kept),
-            changes: point.changes,
-        });
-    }
-    views.sort_by_key(|it| it.as_of_ms);
-    Ok(views)
-}
-
-pub(super) async fn loss_views(metadata: &Metadata) -> Reply<Vec<LossPointView>> {
-    let points = metadata.loss_points().await?.into_iter();
-    Ok(points
-        .map(|it| LossPointView {
-            bucket: it.bucket,
-            snapshot: it.snapshot,
-            taken_ms: it.taken_ms,
-            named_ms: it.named_ms,
-            lost: it.lost,
-            kept_bytes: it.kept_bytes,
-            is_used: Some(it.is_used),
-        })
-        .collect())
 }

@@ -12,7 +12,7 @@ use super::{MAX_PAGE, check_drives, destinations, end_page, find_bucket};
 use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::listing::KeyFilter;
-use crate::regions::safe_points;
+use crate::regions::point_views;
 use crate::route::{Call, Reply, handlers, page_limit};
 use crate::snapshots::history::kept_view;
 
@@ -122,7 +122,7 @@ async fn automatic(
     };
     Ok(AutomaticSnapshotsView {
         window_from_ms: metadata.history(bucket).await?.window_from_ms,
-        safe_points: safe_points::views(points, &damaged, filter).await?,
+        safe_points: point_views::views(points, &damaged, filter).await?,
     })
 }
 

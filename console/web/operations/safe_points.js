@@ -24,7 +24,10 @@ export function safePoints({ safe_points: points, as_of_ms: now }) {
   return card(
     "Safe points",
     null,
-    h("p.muted", "Automatic snapshots to which a bucket can return if the other regions are lost. The oldest come first."),
+    h(
+      "p.muted",
+      "Automatic snapshots to which a bucket can return if the other regions are lost. The oldest come first.",
+    ),
     table([
       ["Bucket", (it) => name(it.bucket), "main"],
       ["Region", (it) => it.region],

@@ -124,7 +124,7 @@ async fn the_stores_own_read_has_more_in_flight_than_it_reserves() {
 
 #[tokio::test(start_paused = true)]
 async fn calls_grow_with_the_bytes_in_flight_of_all_readers() {
-    for (readers, longest_blocks) in [(1, 1), (32, 8)] {
+    for (readers, longest_blocks) in [(1, 4), (32, 8)] {
         let (lab, _) = far_lab(10_000 * MBIT);
         copy(&lab.blobs, &blob(&lab, 8).await, readers);
         sleep(15 * ROUND_TRIP).await;

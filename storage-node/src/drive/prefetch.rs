@@ -75,7 +75,7 @@ fn file_ranges(header: &FragmentHeader, blocks: Range<u64>) -> Vec<Range<u64>> {
     let geometry = Geometry::of(header);
     let (head, end) = (0..2 * HEAD_LEN as u64, geometry.end_of_blocks(blocks.end));
     if blocks.start == 0 && geometry.block_at(0) == head.end {
-        return Vec::from([0..end]);
+        return Vec::from_iter(std::iter::once(0..end));
     }
     let table = geometry.entry_at(blocks.start).max(head.end)..geometry.entry_at(blocks.end);
     let all = [head, table, geometry.block_at(blocks.start)..end];

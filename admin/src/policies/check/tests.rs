@@ -99,8 +99,8 @@ fn a_check_says_what_it_was_computed_from() {
     let none = CheckInputs::default();
     let estimated = Assumed::new(&drives, &none, 0);
     let layout: Layout = "4+2".parse().unwrap();
-    // 4 TB * 5 / (5 * 50 MB/s) = 80,000 s, and ten minutes.
-    assert!((estimated.repair_hours(layout) - (80_000.0 / 3600.0 + 1.0 / 6.0)).abs() < 1e-9);
+    // 4 TB onto one new drive at 30 MB/s, and ten minutes.
+    assert!((estimated.repair_hours(layout) - (4e12 / 30e6 / 3600.0 + 1.0 / 6.0)).abs() < 1e-9);
     let measured = Assumed::new(&drives, &none, 100_000_000);
     assert!((measured.repair_hours(layout) - (40_000.0 / 3600.0 + 1.0 / 6.0)).abs() < 1e-9);
     assert!(measured.view().repair.contains("100.0 MB/s"));
