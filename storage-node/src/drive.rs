@@ -20,6 +20,7 @@ mod outstanding;
 mod prefetch;
 mod recover;
 mod scan;
+mod seek_time;
 mod short_reads;
 mod small;
 pub(crate) mod usage;
@@ -98,6 +99,7 @@ pub(crate) struct Core {
     file_checks: file_check::FileChecks,
     /// Large fragments that are being written.
     large_writers: AtomicU64,
+    seek_time: seek_time::SeekTime,
 }
 
 impl Core {

@@ -221,6 +221,15 @@ async fn only_the_first_long_read_from_flash_bypasses_the_cache() {
         read.unwrap();
         disk.direct_reads() - before
     };
+    assert_eq!(
+        direct_reads(12, 4).await,
+        0,
+        "a drive that has not been timed"
+    );
+    for _ in 0..100 {
+        disk.empty_cache();
+        direct_reads(0, 1).await;
+    }
     assert_eq!(direct_reads(0, 4).await, 1);
     assert_eq!(direct_reads(0, 4).await, 0, "a second read");
     assert_eq!(direct_reads(4, 1).await, 0, "a short read");

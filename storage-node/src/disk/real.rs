@@ -315,7 +315,7 @@ impl DiskFile for RealFile {
         }
     }
 
-    /// ZFS and NFS refuse the flag, so they keep their own caching and read-ahead.
+    /// ZFS and NFS refuse the flag, so they keep their own caching.
     fn is_first_read(&self, offset: u64) -> bool {
         let mut byte = [0];
         let slices = &mut [IoSliceMut::new(&mut byte)];

@@ -265,6 +265,7 @@ impl SimDisk {
 
     /// Makes it a hard disk with an empty cache, and starts to count its [`SimDisk::transfers`] from zero.
     pub fn start_cold_hard_disk(&self) {
+        self.empty_cache();
         self.with(|medium| medium.arm = Some(Arm::default()));
     }
 
@@ -273,6 +274,11 @@ impl SimDisk {
     pub fn transfers(&self) -> Transfers {
         let transfers = self.with(|medium| medium.arm.as_ref().map(|arm| arm.transfers));
         transfers.unwrap_or_default()
+    }
+
+    /// Makes the next read of each page a first read.
+    pub fn empty_cache(&self) {
+        self.with(|medium| medium.marked_pages.clear());
     }
 
     /// How many reads have bypassed the page cache.

@@ -154,9 +154,12 @@ fn open_blocks(
     let path = path(&header.id);
     let file = open(core, &header.id, &path)?;
     let expected = Geometry::of(header);
-    // The first blocks follow a short table, so one seek serves them and the head.
-    if first == 0 && cache == Cache::Use && expected.block_at(0) == 2 * HEAD_LEN as u64 {
-        file.prefetch(0..expected.end_of_blocks(count));
+    if first == 0 && cache == Cache::Use && file.is_first_read(0) {
+        core.time_missing_head(&*file);
+        // The first blocks follow a short table, so one seek serves them and the head.
+        if expected.block_at(0) == 2 * HEAD_LEN as u64 && core.reads_seek() {
+            file.prefetch(0..expected.end_of_blocks(count));
+        }
     }
     let (found, geometry, head) = read_head(core, &header.id, &*file, &path)?;
     if !checksum::is_same(&found, header) {
@@ -197,7 +200,7 @@ fn choose_cache(core: &Core, open: &OpenBlocks, blocks: Range<u64>) -> Cache {
     let range = open.geometry.block_at(blocks.start)..open.geometry.end_of_blocks(blocks.end);
     let is_direct = range.end >= range.start + MIN_DIRECT_READ_BYTES
         && core.allowed(Cache::Bypass) == Cache::Bypass
-        && !core.is_hard_disk()
+        && !core.reads_seek()
         // The last page, because the read of the head loads the first ones.
         && open.file.is_first_read(range.end - 1);
     match is_direct {

@@ -12,6 +12,7 @@ use super::index::Owner;
 use super::log::Log;
 use super::recover::recover;
 use super::scan::Unusable;
+use super::seek_time::SeekTime;
 use super::watched::WatchedDisk;
 use super::{Core, FRAGMENTS, LocalDrive, Running, SEGMENTS};
 use crate::disk::{Disk as _, Volume};
@@ -129,6 +130,7 @@ pub(super) fn open(
         removals: Default::default(),
         file_checks: Default::default(),
         large_writers: AtomicU64::new(0),
+        seek_time: SeekTime::default(),
     });
     let log = Log::start(Arc::clone(&core), recovered)
         .map_err(|error| Absent::faulty(format!("{place}: can't start its log thread: {error}")))?;

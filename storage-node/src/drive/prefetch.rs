@@ -14,9 +14,9 @@ use crate::format::fragment_file::{Geometry, HEAD_LEN};
 use crate::format::segment;
 
 /// A prefetch that takes longer, and 1 ns for each byte, has waited for a seek.
-const QUICK_ON_A_HARD_DISK: Duration = Duration::from_millis(3);
-/// The same for other drives. Busy flash stays below this. Hard disks behind a write cache exceed it when overloaded.
-const QUICK_ELSEWHERE: Duration = Duration::from_millis(100);
+const QUICK_WITH_SEEKS: Duration = Duration::from_millis(3);
+/// Busy flash stays below this.
+const QUICK_ON_FLASH: Duration = Duration::from_millis(100);
 
 impl LocalDrive {
     pub(crate) async fn prefetch(
@@ -50,6 +50,9 @@ fn load(
     };
     // The read that follows reports a missing file or a bad sector.
     if let Ok(file) = core.tree.volume.open(&path) {
+        if ranges[0].start == 0 && file.is_first_read(0) {
+            core.time_missing_head(&*file);
+        }
         for range in &ranges {
             file.prefetch(range.clone());
         }
@@ -58,9 +61,9 @@ fn load(
         }
     }
     let bytes = ranges.iter().map(|range| range.end - range.start).sum();
-    let quick = match core.is_hard_disk() {
-        true => QUICK_ON_A_HARD_DISK,
-        false => QUICK_ELSEWHERE,
+    let quick = match core.reads_seek() {
+        true => QUICK_WITH_SEEKS,
+        false => QUICK_ON_FLASH,
     };
     Ok(
         match began.elapsed() > quick + Duration::from_nanos(bytes) {

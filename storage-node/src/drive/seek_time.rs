@@ -1,0 +1,92 @@
+//! Decides whether a drive's reads wait for seeks, by timing the heads of files that were not in the page cache.
+//!
+//! Syncs don't tell: a RAID controller's cache makes those of hard disks quick, and a drive that is only read has none.
+//! A drive seeks until its reads show otherwise. ZFS and NFS don't report misses, so they never do.
+
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use super::Core;
+use crate::disk::DiskFile;
+
+/// Below the shortest seek with its rotational delay.
+const QUICK_MISS: Duration = Duration::from_micros(1500);
+/// A quick miss adds this, and a slow one takes 1 off. Busy flash has mostly slow misses, but a hard disk has hardly any quick ones.
+const QUICK_SCORE: u8 = 12;
+const MAX_SCORE: u8 = 3 * QUICK_SCORE;
+/// Timing a head alone costs a hard disk a seek. So after its first misses, a drive that seeks has only a sample timed.
+const FIRST_MISSES: u64 = 8;
+const SAMPLE_EVERY: u64 = 32;
+
+#[derive(Default)]
+pub(super) struct SeekTime {
+    score: AtomicU8,
+    misses: AtomicU64,
+}
+
+impl SeekTime {
+    fn should_time_miss(&self) -> bool {
+        let misses = self.misses.fetch_add(1, Ordering::Relaxed);
+        self.is_flash() || misses < FIRST_MISSES || misses.is_multiple_of(SAMPLE_EVERY)
+    }
+
+    fn record_miss(&self, took: Duration) {
+        let next = |score: u8| match took < QUICK_MISS {
+            true => Some(MAX_SCORE.min(score + QUICK_SCORE)),
+            false => score.checked_sub(1),
+        };
+        let _at_zero = self
+            .score
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+    }
+
+    fn is_flash(&self) -> bool {
+        self.score.load(Ordering::Relaxed) > 0
+    }
+}
+
+impl Core {
+    /// The answer affects only speed and CPU time, and may change at any moment.
+    pub(super) fn reads_seek(&self) -> bool {
+        !self.seek_time.is_flash() || self.is_hard_disk()
+    }
+
+    /// May wait for the head of a file, which was just found not to be cached.
+    pub(super) fn time_missing_head(&self, file: &dyn DiskFile) {
+        if self.is_hard_disk() || !self.seek_time.should_time_miss() {
+            return;
+        }
+        let began = Instant::now();
+        // The read that follows reports an error.
+        if file.read_at(&mut [0], 0).is_ok() {
+            self.seek_time.record_miss(began.elapsed());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, SeekTime};
+
+    fn is_flash_after(misses_ms: &[u64], repeats: usize) -> bool {
+        let seek_time = SeekTime::default();
+        for ms in misses_ms.repeat(repeats) {
+            seek_time.record_miss(Duration::from_millis(ms));
+        }
+        seek_time.is_flash()
+    }
+
+    #[test]
+    fn flash_has_many_quick_misses() {
+        assert!(!is_flash_after(&[], 1), "after a start");
+        assert!(is_flash_after(&[0], 1));
+        assert!(is_flash_after(&[0, 9, 9, 9, 9, 30], 20), "busy flash");
+        for quick in [1, 100] {
+            let misses_ms = [vec![0; quick], vec![9; 36]].concat();
+            assert!(
+                !is_flash_after(&misses_ms, 1),
+                "after hits in a disk's cache"
+            );
+        }
+    }
+}
