@@ -30,6 +30,8 @@ pub struct Vitals {
     pub hidden_tables: Option<HiddenTables>,
     /// `synchronous_standby_names`.
     pub standby_names: String,
+    /// Where `default_transaction_read_only` is set, if it is on.
+    pub read_only_source: Option<String>,
     /// The last attempt to archive a file of the log failed.
     pub is_archiving_failing: bool,
     /// The server's database with the oldest rows. Any of them can stop all writes.

@@ -327,14 +327,17 @@ def test_a_gateway_that_is_cut_off_shows_its_errors(cluster):
     assert "n1" in Advice(cluster, "process-cut-off").run_advised("ready", endpoint=cluster.url(port), exit_code=1)
 
 
-def test_the_former_database_leader_has_the_lower_timeline():
+def test_of_two_database_leaders_the_one_without_standbys_is_stopped():
     with BareCluster(database=ThreeServers) as cluster:
         database, port = cluster.database, free_port()
         cluster.admin_url = cluster.url(port)
         cluster.start_role("worker", "w1", port)
         cluster.admin("status")
         database.run("pg_ctl", "-D", 1, "-w", "promote")
-        query = Advice(cluster, "several-database-leaders").command("SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)")
+        Advice(cluster, "several-database-leaders", f":{database.ports[1]}, and keep its files")
+        # The third server may have confirmed commits of either.
+        database.run("pg_ctl", "-D", 2, "-w", "stop")
+        query = Advice(cluster, "several-database-leaders", "timeline").command("SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)")
         former, new = (database.run("psql", "-h", database.folder, "-p", it, "-U", "holdfast", "-XAtc", query) for it in database.ports[:2])
         assert former < new
 

@@ -241,6 +241,15 @@ def test_tables_that_the_role_cannot_see_are_not_a_lost_database(served):
     wait("writes", lambda: fetch(f"{store.admin_url}/readyz?writes")[0] == 200)
 
 
+def test_a_read_only_default_is_named(served):
+    store, database = served
+    sql(database, "ALTER SYSTEM SET default_transaction_read_only = on", "SELECT pg_reload_conf()")
+    refused = Advice(store, "metadata-read-only", "default_transaction_read_only is on (its source: configuration file)")
+    sql(database, "SET default_transaction_read_only = off", "ALTER SYSTEM RESET default_transaction_read_only", "SELECT pg_reload_conf()")
+    refused.await_end()
+    wait("writes", lambda: fetch(f"{store.admin_url}/readyz?writes")[0] == 200)
+
+
 def test_a_failing_archive_is_reported(served):
     store, database = served
     switch = ["SELECT pg_reload_conf()", "SELECT pg_logical_emit_message(true, '', '')", "SELECT pg_switch_wal()"]

@@ -5,7 +5,7 @@ use holdfast_admin_api::findings::{Code, Finding, Subject, Verdict};
 use holdfast_admin_api::status::cluster::{DatabaseRole, DatabaseStatus};
 use holdfast_admin_api::units::{bytes, count};
 use holdfast_metadata::journal::JournalState;
-use holdfast_metadata::{ServerProbe, ServerState};
+use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 
 use super::facts::Facts;
 use super::text::listed;
@@ -42,7 +42,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             findings.extend(servers.iter().filter_map(|it| unwell_server(facts, it)));
         }
     }
-    findings.extend(several_leaders(&servers));
+    findings.extend(several_leaders(facts));
     findings.extend(failover::findings(facts));
     findings.extend(journal(facts));
     findings.extend(facts.database_warnings.iter().map(|warning| {
@@ -128,8 +128,6 @@ pub(super) fn has_unsafe_setting(facts: &Facts) -> bool {
 
 /// What the metadata says about itself, when the probe has no explanation.
 fn refusal(facts: &Facts) -> Option<Finding> {
-    const STALLED: &str = "Check that the synchronous standbys respond: a frozen one stays connected, and holds up every \
-         commit until it is stopped. Then check the leader's disk.";
     let next_step = match facts.database {
         Some(_) => "Correct the cause named above. PostgreSQL's log has more detail.",
         None => "Check the disk of the data folder, and free space there if it is full.",
@@ -148,13 +146,14 @@ fn refusal(facts: &Facts) -> Option<Finding> {
     let processes = facts.process_statuses();
     let is_stalled =
         facts.is_cluster && !processes.is_empty() && processes.iter().all(|it| !it.online);
-    let stalled = is_stalled.then_some(("no process could record its heartbeat for 20 s", STALLED));
-    let advice = |error: &str| match error.starts_with("a commit has timed out") {
-        true => STALLED,
-        false => next_step,
-    };
-    let refused = facts.write_error.as_deref().map(|it| (it, advice(it)));
-    if let Some((error, next_step)) = refused.or(stalled) {
+    let stalled = is_stalled.then_some("no process could record its heartbeat for 20 s");
+    if let Some(error) = facts.write_error.as_deref().or(stalled) {
+        let waits = Some(error) == stalled || error.starts_with("a commit has timed out");
+        let next_step = match read_only_advice(facts) {
+            Some(advice) => advice,
+            None if waits => stalled_advice(facts),
+            None => next_step.to_owned(),
+        };
         let cause = format!("the metadata can't be written: {error}");
         let risk = "Writes and deletes wait or fail.";
         return Some(Finding::new(
@@ -174,6 +173,35 @@ fn refusal(facts: &Facts) -> Option<Finding> {
             "Run `holdfast admin status` again. If this persists, check the load and the log of the database.",
         )
     })
+}
+
+fn read_only_advice(facts: &Facts) -> Option<String> {
+    let (leader, vitals) = facts.database.as_ref()?.vitals()?;
+    let source = vitals.read_only_source.as_ref()?;
+    Some(format!(
+        "On {}, default_transaction_read_only is on (its source: {source}). Hosted services set it when the disk is nearly \
+         full, so check that first. Then switch it off there.",
+        leader.name
+    ))
+}
+
+fn stalled_advice(facts: &Facts) -> String {
+    const REASON: &str = "a frozen standby stays connected, and holds up every commit";
+    let leader = facts.database.as_ref().and_then(DatabaseProbe::vitals);
+    let servers = facts.database_statuses().into_iter();
+    let synchronous =
+        servers.filter(|it| leader.is_none_or(|leader| may_confirm_commits(leader.0, &it.name)));
+    let lags = synchronous.filter_map(|it| Some((it.lag_bytes.filter(|lag| *lag > 0)?, it.name)));
+    match lags.max() {
+        Some((lag, name)) => format!(
+            "Standby {name} is {} behind. If that does not shrink, restart PostgreSQL on {name}: {REASON}. \
+             Otherwise check the leader's disk.",
+            bytes(lag)
+        ),
+        None => format!(
+            "Check that the synchronous standbys respond: {REASON}. Then check the leader's disk."
+        ),
+    }
 }
 
 fn unwell_server(facts: &Facts, server: &DatabaseStatus) -> Option<Finding> {
@@ -230,19 +258,62 @@ fn unwell_server(facts: &Facts, server: &DatabaseStatus) -> Option<Finding> {
     Some(finding.about(server_subject(name, server.region.clone())))
 }
 
-fn several_leaders(servers: &[DatabaseStatus]) -> Option<Finding> {
-    let leaders = servers.iter().filter(|it| it.role == DatabaseRole::Leader);
-    let leaders: Vec<&str> = leaders.map(|it| it.name.as_str()).collect();
-    (leaders.len() > 1).then(|| {
-        Finding::new(
-            Critical,
-            Code::SeveralDatabaseLeaders,
-            format!("several PostgreSQL servers are leaders: {}", listed(&leaders)),
-            "Holdfast uses only the one that was promoted last, and none if that is undecided.",
-            "Query each server's timeline with `SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)`. Stop the former \
-             leader, which has the lower one. Keep its files.",
-        )
-    })
+fn several_leaders(facts: &Facts) -> Option<Finding> {
+    let probe = facts.database.as_ref()?;
+    let servers = probe.servers.iter();
+    let leaders = servers.filter(|it| matches!(it.state, ServerState::Leader { .. }));
+    let leaders = Vec::from_iter(leaders.map(|it| it.name.as_str()));
+    if leaders.len() < 2 {
+        return None;
+    }
+    let next_step = match only_confirmed_leader(probe) {
+        Some(kept) => format!(
+            "Stop PostgreSQL on {}, and keep its files. All standbys follow {kept}, so only that server has the acknowledged writes.",
+            listed(&Vec::from_iter(leaders.iter().filter(|it| **it != kept)))
+        ),
+        None => "Query each server's timeline with `SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)`. After a failover, stop the \
+                 former leader, which has the lower one. If a standby was promoted by mistake and Holdfast never wrote to it, stop \
+                 that one instead. Keep the files of both."
+            .to_owned(),
+    };
+    Some(Finding::new(
+        Critical,
+        Code::SeveralDatabaseLeaders,
+        format!(
+            "several PostgreSQL servers are leaders: {}",
+            listed(&leaders)
+        ),
+        "Holdfast uses only the one that was promoted last, and none if that is undecided.",
+        next_step,
+    ))
+}
+
+/// The leader that every standby follows, if the other leaders need one to commit. The newest timeline proves nothing:
+/// a standby that was promoted by mistake has it, and lacks later writes.
+fn only_confirmed_leader(probe: &DatabaseProbe) -> Option<&str> {
+    let (mut followed, mut standby_count) = (None, 0);
+    for server in &probe.servers {
+        match &server.state {
+            ServerState::Leader { standbys, .. } if !standbys.is_empty() => {
+                if followed.replace((server, standbys.len())).is_some() {
+                    return None;
+                }
+            }
+            ServerState::Leader {
+                standbys_needed, ..
+            } => {
+                if (*standbys_needed == 0 && !probe.needs_standby) || server.single_site.is_some() {
+                    return None;
+                }
+            }
+            ServerState::Standby {
+                is_streaming: true, ..
+            } => standby_count += 1,
+            ServerState::Standby { .. } | ServerState::Unreachable(_) => return None,
+        }
+    }
+    let (leader, followers) = followed?;
+    (followers >= standby_count).then_some(leader.name.as_str())
 }
 
 fn journal(facts: &Facts) -> Option<Finding> {

@@ -169,7 +169,7 @@ fn next_step(facts: &Facts, failure: &RequestFailure, places: &str, others_work:
         ),
         _ if facts.database.is_some() && failure.cause.contains(RESPONSE) => {
             "Correct the error above on the database's leader: it may name a setting, a right, a lock or a full disk. \
-             PostgreSQL's log there has more detail."
+             PostgreSQL's log there has more detail. For a damaged page or index, see docs/database.md."
                 .to_owned()
         }
         (Suspect::Database, true) => format!("Check the network from {places} to the database, and the gateway's log there."),

@@ -253,6 +253,9 @@ fn drive_group(facts: &Facts, trouble: Trouble, drives: &[&Drive]) -> Finding {
     let no_writes = "Stored data can be read, but no new data is written there.";
     let finding = match trouble {
         Trouble::Missing => offline("Mount the disk again."),
+        Trouble::Faulty if first.reason.starts_with("foreign") => offline(
+            "Another drive is mounted there. Put each disk back at its own path, and wipe none.",
+        ),
         Trouble::Faulty | Trouble::NotResponding => {
             offline("Check the disk, its cable and the kernel's log.")
         }

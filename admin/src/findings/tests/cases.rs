@@ -202,7 +202,14 @@ fn processes_and_database_servers() {
             it.add_worker("sweep", "failing", Some("no database"));
         }, &["critical no-database-leader"], &["db1 is offline (connection refused); db2 is a standby"]),
         ("leader takes no new connection", |it| it.servers()[0].state = refused(), &["warning database-server-offline"], &[]),
-        ("two leaders", |it| it.servers()[2].state = leader(&[]), &["critical several-database-leaders"], &["db1, db3"]),
+        ("two leaders", |it| it.servers()[2].state = leader(&[]), &["critical several-database-leaders"], &["db1, db3", "Stop PostgreSQL on db3,"]),
+        ("former leader", |it| (it.servers()[0].state, it.servers()[2].state) = (leader(&[]), leader(&["db2"])),
+         &["critical several-database-leaders"], &["Stop PostgreSQL on db1,"]),
+        ("two leaders with standbys", |it| it.servers()[2].state = leader(&["db2"]), &["critical several-database-leaders"], &["timeline", "!Stop PostgreSQL"]),
+        ("frozen standby", |it| {
+            it.servers()[1].state = standby(2048, true);
+            it.rows().processes.iter_mut().for_each(|it| it.seen_ms_ago = 90_000);
+        }, &["critical metadata-read-only"], &["restart PostgreSQL on db2"]),
         ("commits hang", |it| it.rows().processes.iter_mut().for_each(|it| it.seen_ms_ago = 90_000),
          &["critical metadata-read-only"], &[]),
         ("refused", |it| it.read_error = Some("older timeline".to_owned()), &["critical metadata-unavailable"], &[]),

@@ -61,6 +61,7 @@ SELECT json_build_object(
         FROM pg_class WHERE relname = 'drive_marks' AND pg_has_role(relowner, 'USAGE') AND to_regclass('meta') IS NULL
         ORDER BY 1 LIMIT 1) AS it),
     'standby_names', current_setting('synchronous_standby_names'),
+    'read_only_source', (SELECT source FROM pg_settings WHERE name = 'default_transaction_read_only' AND setting = 'on'),
     'is_archiving_failing', current_setting('archive_mode') <> 'off'
         AND EXISTS (SELECT FROM pg_stat_archiver WHERE last_failed_time > COALESCE(last_archived_time, '-infinity')),
     'oldest', (SELECT to_json(it) FROM (
