@@ -120,7 +120,11 @@ impl Store {
     /// Waits until the store is healthy, and promises to survive the loss of this many drives.
     pub(super) fn await_promise(&mut self, drives: usize) {
         self.await_status(&format!("it survives {drives}"), |it| {
-            it["verdict"] == "healthy" && it["promise"]["survives"] == drives
+            // The stories kill the server.
+            let is_harmless =
+                |it: &Value| it["severity"] == "info" || it["code"] == "process-restarting";
+            it["findings"].as_array().unwrap().iter().all(is_harmless)
+                && it["promise"]["survives"] == drives
         });
     }
 
