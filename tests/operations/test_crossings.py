@@ -94,23 +94,6 @@ def lab():
             yield Lab(network, cluster)
 
 
-def test_a_backlog_is_spooled_only_once_it_has_readers(lab):
-    """It comes first, because a spool counts as shared for an hour."""
-    contents = {key: os.urandom(32 * MIB) for key in ["unread", "read"]}
-    for key, content in contents.items():
-        lab.cluster.admin("worker pause copy", WEST)
-        wait("the pause", lambda: lab.cluster.copier()["state"] == "paused")
-        lab.put("runs", key, content)
-        time.sleep(5)
-        assert not lab.spool_files()
-        before = lab.received()
-        lab.cluster.admin("worker resume copy", WEST)
-        if key == "read":
-            assert together(lambda reader: lab.get("runs", "read", reader), range(8)) == [content] * 8
-        wait("the copy", lambda key=key: lab.is_copied(key))
-        assert lab.ratio(f"a backlog, {key}", before, len(content)) <= 1.3
-
-
 @pytest.mark.parametrize("in_parts", [False, True])
 def test_sixteen_readers_and_the_copy_share_one_crossing(lab, in_parts):
     content, key, before = os.urandom(64 * MIB), f"step-{in_parts}", lab.received()

@@ -37,8 +37,6 @@ pub(crate) struct SpoolReader {
     /// Of its newest run: `true` once that has queued its calls, and closed once it has ended.
     last_run: Mutex<Option<watch::Receiver<bool>>>,
     hit_bytes: AtomicU64,
-    /// See [`Blobs::through_spool_if_shared`].
-    stores_only_if_shared: bool,
 }
 
 /// The spool of one get.
@@ -54,20 +52,6 @@ impl Blobs {
     pub fn through_spool(&self) -> Self {
         Self {
             spool_reader: Some(Arc::default()),
-            ..self.clone()
-        }
-    }
-
-    /// The same for a reader that stores its blocks only while the spool [is shared](Claim::is_shared). Storing takes a
-    /// fifth of a copy's CPU time.
-    #[must_use]
-    pub fn through_spool_if_shared(&self) -> Self {
-        let reader = SpoolReader {
-            stores_only_if_shared: true,
-            ..SpoolReader::default()
-        };
-        Self {
-            spool_reader: Some(Arc::new(reader)),
             ..self.clone()
         }
     }
@@ -211,9 +195,7 @@ impl SpooledRun {
                     blocks[number] = Some(block);
                     if fetch.blocks.len() < fetch.numbers.len() {
                         events.push(fetch.next().boxed());
-                    } else if let Some(claim) = fetch.claim
-                        && (!self.reader.stores_only_if_shared || claim.is_shared())
-                    {
+                    } else if let Some(claim) = fetch.claim {
                         claim.store(fetch.blocks);
                     }
                 }

@@ -53,9 +53,6 @@ pub enum Wait {
 pub trait Claim: Send {
     /// Stores the claimed blocks in the background.
     fn store(self: Box<Self>, blocks: Vec<(Extent, Bytes)>);
-
-    /// Whether the spool's readers have lately wanted the same blocks, so that these are likely to be read again.
-    fn is_shared(&self) -> bool;
 }
 
 /// The spool of this process's region.

@@ -32,10 +32,6 @@ const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_FAILURES: usize = 4;
 /// These blobs wait outside the memory budget: 64 MiB in a full lane.
 const MAX_PREFETCH_BYTES: u64 = 16 << 10;
-/// A copy that begins so long after its write is part of a backlog.
-const BEHIND_MS: u64 = 5000;
-/// A blob of this size is committed soon, so few of its bytes cross twice if a first reader comes meanwhile.
-const MAX_UNSPOOLED_BYTES: u64 = 16 << 20;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Why the bytes can't be had, in words for an operator.
@@ -66,15 +62,11 @@ impl<'c> Source<'c> {
     pub(super) fn new(copying: &'c Copying, owed: &'c OwedCopy) -> Self {
         // No client is likely to read a backfill's bytes just now. A retry must not meet the same wrong bytes again.
         let is_backfill = copying.turn == Turn::Older && owed.bucket > DEMAND_QUEUE;
-        let is_behind = copying.metadata.now_ms() >= owed.since_ms + BEHIND_MS;
         Self {
             copying,
             owed,
             blobs: match is_backfill || copying.failures > 0 {
                 true => copying.blobs.clone(),
-                false if is_behind && owed.len <= MAX_UNSPOOLED_BYTES => {
-                    copying.blobs.through_spool_if_shared()
-                }
                 false => copying.blobs.through_spool(),
             },
             places: owed.places.clone(),

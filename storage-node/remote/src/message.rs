@@ -30,8 +30,6 @@ pub(crate) const BAD_BLOCKS: &str = "holdfast-bad-blocks";
 pub(crate) const STORED: &str = "holdfast-stored";
 /// In the response to a prefetch: the node waited for its disk.
 pub(crate) const WAITED: &str = "holdfast-waited";
-/// In the response to a lookup: no block of this node's spool was wanted twice lately. Nodes before 0.23 never send it.
-pub(crate) const UNSHARED: &str = "holdfast-unshared";
 /// The generation of the lease under which something is written or deleted.
 pub(crate) const GENERATION: &str = "holdfast-generation";
 /// Marks a write that may pause for [`SLOW_WRITE_PAUSE`]: a copy that is throttled, or waits for another region.

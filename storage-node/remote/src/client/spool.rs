@@ -23,7 +23,7 @@ use super::batch::Batch;
 use super::link::Link;
 use super::sent::Sent;
 use crate::frame::{FrameError, Frames, checksum};
-use crate::message::{PROTOCOL, UNSHARED};
+use crate::message::PROTOCOL;
 use crate::spool::{
     CLAIM_TIMEOUT, CLAIMED, HERE, LONGEST_WAIT, Lookup, Renewal, block_number, mix,
 };
@@ -61,8 +61,6 @@ struct NodeState {
     /// The next renewal, without its `held`.
     news: Renewal,
     is_renewing: bool,
-    /// As of the last lookup.
-    is_unshared: bool,
     delivered_at: Option<Instant>,
     failed_at: Option<Instant>,
 }
@@ -189,7 +187,6 @@ impl SpoolNode {
             .ask_long(Method::POST, &path, |_| {}, sent)
             .await
             .ok()?;
-        self.state.lock().is_unshared = response.headers().contains_key(UNSHARED);
         let (mut frames, mut found) = (Frames::new(response.into_body()), Vec::new());
         for (state, extent) in frames
             .take(lookup.blocks.len())
@@ -317,10 +314,6 @@ impl Claim for RemoteClaim {
             self.is_held &= stored.is_none();
             drop(self);
         });
-    }
-
-    fn is_shared(&self) -> bool {
-        !self.node.state.lock().is_unshared
     }
 }
 

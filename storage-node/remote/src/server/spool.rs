@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use self::index::{Checksum, Found, Index};
 use super::answer::Answer;
 use crate::frame::{CHECKSUM_LEN, Frames};
-use crate::message::{Failure, SpoolUsage, UNSHARED};
+use crate::message::{Failure, SpoolUsage};
 use crate::spool::{CLAIMED, HERE, LONGEST_WAIT, Lookup, PENDING, Renewal};
 
 /// File operations at once. A drive that hangs takes no more threads than this.
@@ -157,11 +157,9 @@ impl Spool {
         });
         let states = Bytes::from_iter(states);
         self.count(&lookup.blocks, &states);
-        let mut response = Response::new(std::iter::once(states).chain(pieces).collect());
-        if !self.index.lock().is_shared(Instant::now()) {
-            response.headers_mut().insert(UNSHARED, 1.into());
-        }
-        Ok(response)
+        Ok(Response::new(
+            std::iter::once(states).chain(pieces).collect(),
+        ))
     }
 
     /// The body is the length of a [`Lookup`], that as JSON, and each block after its checksum.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use holdfast_storage_node::STAGING;
-use holdfast_types::spool::{CHUNK_BYTES, Extent};
+use holdfast_types::spool::Extent;
 use holdfast_types::{BlobId, Drive, DriveState};
 use tokio::time::Instant;
 
@@ -45,16 +45,12 @@ pub(super) struct Index {
     /// Begins at random, so that no file of an earlier process is taken over.
     next_file: u64,
     unused_files: Vec<PathBuf>,
-    /// When a block was last looked up for a second time.
-    shared_at: Option<Instant>,
 }
 
 struct Chunk {
     file: PathBuf,
     stored: Vec<(Extent, Checksum)>,
     claimed: Vec<(Extent, u64)>,
-    /// A bit for each 64th of the chunk in which a block begins that was looked up.
-    wanted: u64,
     /// Each read postpones it.
     expires: Instant,
     is_released: bool,
@@ -76,7 +72,6 @@ impl Index {
             limit_bytes: 0,
             next_file: first_file,
             unused_files: Vec::new(),
-            shared_at: None,
         }
     }
 
@@ -102,11 +97,6 @@ impl Index {
 
     pub(super) const fn bytes_and_limit(&self) -> (u64, u64) {
         (self.bytes, self.limit_bytes)
-    }
-
-    /// Whether any block was wanted twice within [`IDLE_TIMEOUT`].
-    pub(super) fn is_shared(&self, now: Instant) -> bool {
-        self.shared_at.is_some_and(|at| now < at + IDLE_TIMEOUT)
     }
 
     pub(super) fn take_unused_files(&mut self) -> Vec<PathBuf> {
@@ -153,12 +143,6 @@ impl Index {
     ) -> Option<(PathBuf, Vec<Found>)> {
         let file = self.file_of(blob, lookup.blocks[0], now)?;
         let chunk = self.chunks.get_mut(&(blob, lookup.blocks[0].chunk()))?;
-        let bit = |it: &Extent| 1 << (it.offset % CHUNK_BYTES * 64 / CHUNK_BYTES);
-        let wanted = lookup.blocks.iter().fold(0_u64, |all, it| all | bit(it));
-        if chunk.wanted & wanted != 0 {
-            self.shared_at = Some(now);
-        }
-        chunk.wanted |= wanted;
         chunk
             .claimed
             .retain(|it| self.claims.get(&it.1).is_some_and(|until| *until > now));
@@ -187,7 +171,6 @@ impl Index {
                 file: folder.join(format!("spool-{:016x}", self.next_file)),
                 stored: Vec::new(),
                 claimed: Vec::new(),
-                wanted: 0,
                 expires: now,
                 is_released: false,
             }
@@ -344,28 +327,6 @@ mod tests {
         assert_eq!(find(&mut index, 1, 14, at(3600)), Found::Claimed);
         store(&mut index, 1, at(3700));
         assert_eq!(find(&mut index, 1, 15, at(3700)), Found::Stored(SUM));
-    }
-
-    #[test]
-    fn the_spool_is_shared_for_an_hour_after_a_block_was_wanted_twice() {
-        let start = Instant::now();
-        let mut index = index(start);
-        find(&mut index, 1, 10, start);
-        find(&mut index, 2, 11, start);
-        let next_block = Lookup {
-            claim: 12,
-            blocks: vec![Extent {
-                offset: 128 << 10,
-                ..BLOCK
-            }],
-            wait: Wait::No,
-        };
-        index.look_up(blob(1), &next_block, start);
-        assert!(!index.is_shared(start));
-        let later = start + 2 * CLAIM_TIMEOUT;
-        assert_eq!(find(&mut index, 1, 13, later), Found::Claimed);
-        assert!(index.is_shared(later), "although the block was not stored");
-        assert!(!index.is_shared(later + IDLE_TIMEOUT));
     }
 
     #[test]
