@@ -256,6 +256,8 @@ fn a_drive_that_fails_many_reads_is_faulty_and_one_bad_sector_is_not() {
         let (packed, file) = (small(1), large(2));
         lab.put(&store, &packed).await.unwrap();
         lab.put(&store, &file).await.unwrap();
+        // The first read has one more call, which times the drive.
+        assert_eq!(file.read(&store, lab.id).await.unwrap(), file.whole());
         // One failure: a batch is read again block by block, nothing is lost.
         lab.disk.inject(Fault::once(SimOp::Read).after(1));
         assert_eq!(file.read(&store, lab.id).await.unwrap(), file.whole());
