@@ -147,9 +147,13 @@ fn refusal(facts: &Facts) -> Option<Finding> {
     let is_stalled =
         facts.is_cluster && !processes.is_empty() && processes.iter().all(|it| !it.online);
     let stalled = is_stalled.then_some("no process could record its heartbeat for 20 s");
-    if let Some(error) = facts.write_error.as_deref().or(stalled) {
+    let read_only_advice = read_only_advice(facts);
+    let read_only = read_only_advice
+        .as_ref()
+        .map(|_| "PostgreSQL makes transactions read-only");
+    if let Some(error) = facts.write_error.as_deref().or(read_only).or(stalled) {
         let waits = Some(error) == stalled || error.starts_with("a commit has timed out");
-        let next_step = match read_only_advice(facts) {
+        let next_step = match read_only_advice {
             Some(advice) => advice,
             None if waits => stalled_advice(facts),
             None => next_step.to_owned(),
