@@ -1,4 +1,4 @@
-// What uses the space, and how to free it.
+// The size of each kind of data, and the command that frees it.
 
 import { admin } from "../lib/api.js";
 import { holdfast } from "../lib/commands.js";
