@@ -68,7 +68,7 @@ impl Disks {
         self.disks.iter().for_each(|it| it.1.start_cold_hard_disk());
     }
 
-    /// Of the data fragments' disks. On a busy machine, a late read adds reads of parity.
+    /// Of the data fragments' disks.
     fn data_transfers(&self, location: &BlobLocation) -> [Transfers; 4] {
         [0, 1, 2, 3].map(|fragment| self.disk_of(location, fragment).1.transfers())
     }
@@ -88,12 +88,20 @@ impl Disks {
     }
 }
 
+/// Stops the clock during `reads`. On a busy machine they would otherwise be late, and be repeated.
+async fn never_late<T>(reads: impl Future<Output = T>) -> T {
+    tokio::time::pause();
+    let result = reads.await;
+    tokio::time::resume();
+    result
+}
+
 #[tokio::test]
 async fn a_slow_download_reads_windows_that_grow_and_end_with_its_range() {
     let (disks, data) = (Disks::new().await, bytes(24 * MIB, 1));
     let location = disks.put(&data).await;
     disks.cool();
-    assert!(disks.play(&location, 0..16 * MIB).await == data[..16 * MIB]);
+    assert!(never_late(disks.play(&location, 0..16 * MIB)).await == data[..16 * MIB]);
     assert!(disks.blobs.counters().reads > 60, "it was read in pieces");
     for transfers in disks.data_transfers(&location) {
         // 1, 1 and 2 MiB, the first with the head.
@@ -110,12 +118,8 @@ async fn a_small_object_and_a_part_take_one_read_on_each_disk() {
         let location = disks.put(&data).await;
         disks.cool();
         let download = disks.blobs.for_download();
-        assert!(
-            read(download.get(location.clone(), 0..len as u64))
-                .await
-                .unwrap()
-                == data
-        );
+        let download = read(download.get(location.clone(), 0..len as u64));
+        assert!(never_late(download).await.unwrap() == data);
         let reads = disks.data_transfers(&location).map(|it| it.reads);
         assert_eq!(reads, [1; 4], "{len} bytes");
     }
@@ -127,7 +131,7 @@ async fn a_short_range_reads_only_its_block_and_the_head() {
     let location = disks.put(&data).await;
     disks.cool();
     let range = 2 * MIB..2 * MIB + 64 * KIB;
-    assert!(disks.play(&location, range.clone()).await == data[range]);
+    assert!(never_late(disks.play(&location, range.clone())).await == data[range]);
     let first = disks.data_transfers(&location)[0];
     assert_eq!((first.reads, first.read_bytes as usize), (2, 136 * KIB));
 }

@@ -1,5 +1,6 @@
 //! The conformance suite on real folders and on simulated disks; and what the suite can't see.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use crate::common::{Lab, drive, drive_config, large, run, small};
@@ -85,7 +86,7 @@ fn segments_with_long_records_are_a_fragment_store() {
         for sample in &samples {
             sample.put(&store, id).await.unwrap();
         }
-        let before = allocated_bytes(folder.path());
+        let before = hole_bytes(folder.path());
         for sample in &samples {
             let read_until_gone = async {
                 loop {
@@ -98,16 +99,18 @@ fn segments_with_long_records_are_a_fragment_store() {
             let ((), deleted) = tokio::join!(read_until_gone, store.delete(id, &sample.header.id));
             deleted.unwrap();
         }
-        let freed = before - allocated_bytes(folder.path());
+        let freed = hole_bytes(folder.path()) - before;
         assert!(freed > 20 * 180_000, "{freed} bytes");
     });
 }
 
-fn allocated_bytes(path: &std::path::Path) -> u64 {
-    match std::fs::read_dir(path) {
-        Ok(entries) => entries.map(|it| allocated_bytes(&it.unwrap().path())).sum(),
-        Err(_) => std::os::unix::fs::MetadataExt::blocks(&path.metadata().unwrap()) * 512,
+/// Length minus allocation. The allocation alone would also count the zeros that a log gets when its syncs are slow.
+fn hole_bytes(path: &Path) -> i64 {
+    if let Ok(entries) = std::fs::read_dir(path) {
+        return entries.map(|it| hole_bytes(&it.unwrap().path())).sum();
     }
+    let file = path.metadata().unwrap();
+    file.len() as i64 - file.blocks() as i64 * 512
 }
 
 #[test]
