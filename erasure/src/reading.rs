@@ -1,6 +1,7 @@
 //! What one read knows: where the blob is, and what was found out about its fragments on the way.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ pub(crate) struct Reading {
     pub(crate) spooling: Option<Spooling>,
     /// Whether nobody is expected to read the same blocks again soon.
     pub(crate) is_once: bool,
+    /// Set by a run that waited for a disk, and cleared when its window is requested again: see `get/prefetch.rs`.
+    pub(crate) has_missed_cache: AtomicBool,
     found: Mutex<Found>,
 }
 
@@ -128,6 +131,7 @@ impl Reading {
         Self {
             far: Far::of(&shared, &location, but),
             is_region_copy: false,
+            has_missed_cache: AtomicBool::new(false),
             spooling: None,
             is_once: !but.is_empty(),
             near: near.map(|(index, _)| index).collect(),

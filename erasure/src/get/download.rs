@@ -55,7 +55,9 @@ pub(crate) struct DownloadLimits {
     pub(super) new_pieces_in_flight: Budget,
     /// The same for clients that are known to be slow. Their sockets have data for a while, so no other waits behind them.
     pub(super) slow_pieces_in_flight: Budget,
-    /// The same for far drives, so that a slow link delays no local download.
+    /// The few of those that use the processor. A read that waits for a seek gives its turn up.
+    pub(super) slow_turns: Budget,
+    /// The same as `pieces_in_flight` for far drives, so that a slow link delays no local download.
     pub(super) far_pieces_in_flight: Budget,
 }
 
@@ -69,9 +71,8 @@ impl DownloadLimits {
             runs_in_flight: Budget::new(RUNS_IN_FLIGHT_BYTES.max(reads_bytes / 8)),
             pieces_in_flight: Budget::new(pieces_bytes.min(cores * PIECES_BYTES_PER_CORE)),
             new_pieces_in_flight: Budget::new(pieces_bytes),
-            slow_pieces_in_flight: Budget::new(
-                pieces_bytes.min(cores * SLOW_PIECES_BYTES_PER_CORE),
-            ),
+            slow_pieces_in_flight: Budget::new(pieces_bytes),
+            slow_turns: Budget::new(pieces_bytes.min(cores * SLOW_PIECES_BYTES_PER_CORE)),
             far_pieces_in_flight: Budget::new(reads_bytes / 4),
         }
     }

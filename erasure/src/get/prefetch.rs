@@ -6,6 +6,9 @@
 //!
 //! A window is only a hint: errors are left to the runs, and a drive that is late is not waited for. Windows end with
 //! the requested range. They are omitted while the drives answer at once, as flash and a warm cache do.
+//!
+//! A run that still waits for a disk has the rest of its window loaded again. The kernel may have evicted it, or the read
+//! may have moved to other fragments.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -34,6 +37,9 @@ const MAX_BYTES: u64 = 4 << 20;
 /// The length when memory is short.
 const MIN_BYTES: u64 = 256 << 10;
 
+/// Stripes between two reloads, which bounds the useless calls where every read is slow.
+const RELOAD_STRIPES: u64 = 4;
+
 /// Windows that one drive loads at once. A deeper queue would save few seeks, and delay other requests.
 const WINDOWS_PER_DRIVE: usize = 16;
 
@@ -43,7 +49,7 @@ const WAIT_SCORE: u32 = 64;
 const MAX_SCORE: u32 = 4 * WAIT_SCORE;
 const INITIAL_SCORE: u32 = 16;
 /// Of the windows for drives without a score, one in so many is still requested.
-const SAMPLE_EVERY: u32 = 16;
+const SAMPLE_EVERY: u32 = 64;
 
 /// What all reads of a process share.
 pub(crate) struct Prefetcher {
@@ -68,6 +74,8 @@ pub(super) struct Windows {
     rest: Range<u64>,
     /// Stripes before `rest` at which the next window is requested.
     lead: u64,
+    /// The first stripe from which a window may be loaded again.
+    next_reload: u64,
     /// The bytes for each fragment of all earlier windows, shared by the gets of a download.
     earlier_bytes: Arc<AtomicU64>,
     requested: VecDeque<Window>,
@@ -126,6 +134,7 @@ impl Windows {
             reading: Arc::clone(reading),
             rest: stripes_with(range, layout),
             lead: 0,
+            next_reload: 0,
             earlier_bytes: earlier_bytes.cloned().unwrap_or_default(),
             requested: VecDeque::new(),
         })
@@ -140,6 +149,12 @@ impl Windows {
             position / layout.stripe_data_len(),
         );
         self.requested.retain(|it| it.stripes.end > taken);
+        let has_missed = self.reading.has_missed_cache.swap(false, Ordering::Relaxed);
+        if has_missed && (self.next_reload..self.rest.start).contains(&stripes.start) {
+            self.next_reload = stripes.start + RELOAD_STRIPES;
+            let reload = self.request(stripes.start..self.rest.start, Urgency::Awaited);
+            self.requested.extend(reload);
+        }
         while !self.rest.is_empty() && self.rest.start < stripes.end + self.lead {
             let urgency = match self.rest.start < stripes.end {
                 true => Urgency::Awaited,

@@ -1,12 +1,16 @@
 //! A run that is read in a task of its own, so that reading continues while the client is being sent to.
 
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_types::Block;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use super::download::{Spare, Watch};
 use super::prefetch::Loaded;
@@ -17,6 +21,9 @@ use super::{GetError, acquire};
 use crate::budget::{Share, Sharer};
 use crate::reading::{Reading, Wanted};
 use crate::run::{Begun, Run};
+
+/// A read of one stripe that takes longer has probably missed the page cache of a busy hard disk.
+const CACHED_READ_TIME: Duration = Duration::from_millis(20);
 
 /// Where the memory of a run comes from.
 pub(super) enum RunMemory {
@@ -77,7 +84,7 @@ impl RunTask {
                 for loaded in windows {
                     let _aborted = loaded.await;
                 }
-                let _shares = await_memory(&reading, &range, begun, waiter).await?;
+                let (turn, _shares) = await_memory(&reading, &range, begun, waiter).await?;
                 if let Some(spooled) = spooled {
                     let send = |part: &Block, block| {
                         drop(sender.try_send(Ok(within(&block, part, &range))))
@@ -85,7 +92,15 @@ impl RunTask {
                     return Box::pin(spooled.read(&parts, begun, send)).await;
                 }
                 let run = run.unwrap_or_else(|| start_run(&reading, &range, &parts, begun));
-                send_blocks(run, &range, &parts, &sender).await
+                let mut send = pin!(send_blocks(run, &range, &parts, &sender));
+                if reading.far.is_none() && parts.len() <= usize::from(layout.k()) {
+                    if let Ok(sent) = timeout(CACHED_READ_TIME, &mut send).await {
+                        return sent;
+                    }
+                    reading.has_missed_cache.store(true, Ordering::Relaxed);
+                    drop(turn);
+                }
+                send.await
             };
             if let Err(error) = read.await {
                 let _reader_left = sender.send(Err(error)).await;
@@ -124,27 +139,31 @@ impl Drop for RunTask {
     }
 }
 
+/// Returns a slow client's turn, and the shares that the read of a piece holds to its end.
 async fn await_memory(
     reading: &Reading,
     range: &Range<u64>,
     begun: Begun,
     waiter: Option<(Sharer, Pace)>,
-) -> Result<Option<[Share; 2]>, GetError> {
+) -> Result<(Option<Share>, Option<[Share; 2]>), GetError> {
     let Some((sharer, pace)) = waiter else {
-        return Ok(None);
+        return Ok((None, None));
     };
     let (shared, needed) = (&reading.shared, memory_of_range(&reading.location, range));
-    let pieces = match reading.far {
-        Some(_) => &shared.downloads.far_pieces_in_flight,
-        None if pace == Pace::Slow => &shared.downloads.slow_pieces_in_flight,
-        None if pace == Pace::New => &shared.downloads.new_pieces_in_flight,
-        None => &shared.downloads.pieces_in_flight,
+    let limits = &shared.downloads;
+    let (pieces, turns) = match (&reading.far, pace) {
+        (Some(_), _) => (&limits.far_pieces_in_flight, None),
+        (None, Pace::Slow) => (&limits.slow_pieces_in_flight, Some(&limits.slow_turns)),
+        (None, Pace::New) => (&limits.new_pieces_in_flight, None),
+        (None, _) => (&limits.pieces_in_flight, None),
     };
-    let turn = acquire(pieces, needed, sharer, begun).await?;
-    Ok(Some([
-        turn,
-        acquire(&shared.reads, needed, sharer, begun).await?,
-    ]))
+    let in_flight = acquire(pieces, needed, sharer, begun).await?;
+    let turn = match turns {
+        Some(turns) => Some(acquire(turns, needed, sharer, begun).await?),
+        None => None,
+    };
+    let memory = acquire(&shared.reads, needed, sharer, begun).await?;
+    Ok((turn, Some([in_flight, memory])))
 }
 
 fn start_run(reading: &Arc<Reading>, range: &Range<u64>, parts: &[Block], begun: Begun) -> Run {

@@ -150,14 +150,14 @@ async fn windows_are_omitted_while_the_drives_answer_at_once() {
     let (lab, data) = (Lab::new(6), bytes(MIB, 5));
     let receipt = lab.put("4+2", &data).await;
     let mut prefetches = Vec::new();
-    for gets in [16, 160] {
+    for gets in [16, 192] {
         let before = lab.blobs.counters().prefetches;
         for _ in 0..gets {
             lab.get(&receipt).await.unwrap();
         }
         prefetches.push(lab.blobs.counters().prefetches - before);
     }
-    assert_eq!(prefetches, [4 * 16, 4 * 10]);
+    assert_eq!(prefetches, [4 * 16, 4 * 3]);
 }
 
 #[tokio::test]

@@ -243,6 +243,36 @@ async fn a_new_download_does_not_queue_behind_slow_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_downloads_wait_for_their_seeks_at_the_same_time() {
+    let (lab, seek) = (Lab::over(store_with(6), 2 << 30), Duration::from_secs(1));
+    let receipt = lab.put("1+0", &bytes(8 * BLOCK, 1)).await;
+    let mut slow: Vec<_> = (0..200).map(|_| download(&lab, &receipt)).collect();
+    join_all(slow.iter_mut().map(|it| take(it, 1, PAUSE))).await;
+    for drive in lab.store.drives() {
+        lab.store.fault(drive.id, Fault::SlowRead(seek));
+    }
+    let began = Instant::now();
+    join_all(slow.iter_mut().map(|it| take(it, 1, Duration::ZERO))).await;
+    let waited = began.elapsed();
+    assert!(waited < 2 * seek, "{waited:?} of the paused clock");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_download_that_misses_the_cache_loads_its_window_again() {
+    let lab = Lab::new(6);
+    let receipt = lab.put("4+2", &bytes(64 * BLOCK, 1)).await;
+    let mut stream = download(&lab, &receipt);
+    take(&mut stream, 8, PAUSE).await;
+    assert_eq!(lab.blobs.counters().prefetches, 4);
+    for drive in lab.store.drives() {
+        lab.store
+            .fault(drive.id, Fault::SlowRead(Duration::from_millis(30)));
+    }
+    take(&mut stream, 12, PAUSE).await;
+    assert_eq!(lab.blobs.counters().prefetches, 8, "once in four stripes");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_short_download_overtakes_a_crowd_that_waits_for_the_drives() {
     let (lab, call) = (
         Lab::over(store_with(6), 2 << 30),
