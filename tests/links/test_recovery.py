@@ -16,6 +16,7 @@ from stores import (
     contents,
     differing,
     finish,
+    let_dates_pass,
     listing,
     new_bucket,
     only_minio,
@@ -251,6 +252,7 @@ def test_a_source_that_is_wiped_before_anything_arrived_is_not_verified(store, o
     if is_written_late:
         other.s3.put_object(Bucket=name, Key="a", Body=b"x")
         assert "missing here" in refused(store, f"import verify {name}")
+    let_dates_pass(other)
     other.s3.delete_object(Bucket=name, Key="a")
     store.s3.put_object(Bucket=name, Key="mirrored")
     other.s3.put_object(Bucket=name, Key="direct")
