@@ -96,7 +96,11 @@ impl<'c> Source<'c> {
     /// Starts the read-ahead of a large blob, if this is its first attempt. Can be cancelled without losing a block.
     pub(super) async fn read_ahead(&mut self) {
         let copying = self.copying;
-        if self.owed.len <= SMALL_BYTES || copying.failures > 0 {
+        // The blob may have been deleted, and a bandwidth limit counts only the bytes that a copy takes.
+        let now_ms = copying.metadata.now_ms();
+        let mut sources = self.places.iter().map(|it| &it.placement.region);
+        let is_limited = sources.any(|it| copying.throttles.rate(it, now_ms).is_some());
+        if self.owed.len <= SMALL_BYTES || copying.failures > 0 || is_limited {
             return;
         }
         self.await_permit().await;

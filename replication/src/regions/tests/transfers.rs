@@ -237,6 +237,21 @@ async fn a_large_blob_is_read_but_not_written_while_its_drives_are_reserved() {
 }
 
 #[tokio::test]
+async fn a_throttled_copy_reads_nothing_before_its_drives_are_reserved() {
+    let world = world().await;
+    limit(&world, NORTH, 200_000).await;
+    put(&world, &[NORTH], &random(2 * MIB)).await;
+    let mut copier = copier(&world);
+    let batches = copier.transfers.batches();
+    batches.begins.stall();
+    work_until(&mut copier, async || batches.begins.is_waited_for()).await;
+    for _ in 0..5 {
+        copier.work().await.unwrap();
+    }
+    assert_eq!(served(&world, NORTH), 0);
+}
+
+#[tokio::test]
 async fn a_started_copy_reads_nothing_while_its_worker_is_paused() {
     let (world, body) = (world().await, random(MIB));
     let blob = put(&world, &[NORTH], &body).await;
