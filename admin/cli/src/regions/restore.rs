@@ -274,6 +274,9 @@ fn of_point(done: &FromPoint, args: &RestoreArgs) -> String {
         "bucket {bucket}: snapshot {snapshot}, the state of {time}, {verb} back {} lost objects and {} deleted keys\n",
         done.restored, done.undeleted
     );
+    if done.restored > 0 {
+        text += "  Each lost object gets its newest surviving version, which may be newer than the snapshot\n";
+    }
     if done.left_deleted > 0 {
         let _infallible = writeln!(
             text,
