@@ -42,7 +42,7 @@ impl Blobs {
         if elapsed >= MIN_INTERVAL {
             let counters = self.counters();
             let requests = counters.blobs_put + self.readers().begun();
-            let bytes = counters.bytes_put + counters.bytes_got + requests * REQUEST_BYTES;
+            let bytes = counters.bytes_sent + counters.bytes_got + requests * REQUEST_BYTES;
             let rate = (bytes - last.bytes) as f64 / elapsed.as_secs_f64();
             *last = Sample {
                 at: Instant::now(),

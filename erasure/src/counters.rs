@@ -29,6 +29,8 @@ counters! {
     blobs_put,
     /// Data bytes that were put.
     bytes_put,
+    /// Data bytes that puts have handed to drives, including those of unfinished and failed puts.
+    bytes_sent,
     /// Fragments that were not durable when their blob's receipt was made.
     fragments_owed,
     /// Fragments that a spare drive took over.

@@ -150,6 +150,9 @@ impl<'a> Writing<'a> {
 
     /// Hands the blocks of the next stripe to the fragments.
     pub(super) async fn send(&mut self, blocks: Vec<Bytes>) -> Result<(), QuorumLost> {
+        let data = blocks.iter().take(self.spec.layout.k().into());
+        let counting = &self.shared.counting;
+        counting.bytes_sent.add(data.map(Bytes::len).sum());
         self.deliver(|index| Message::Block(blocks[index].clone()))
             .await;
         let mut sent = self.replay.take();

@@ -10,7 +10,7 @@ use holdfast_types::{DriveId, FragmentStore as _, Layout};
 use proptest::prelude::{any, prop_assert_eq, proptest};
 use tokio::time::Instant;
 
-use super::{Lab, bytes, location, read};
+use super::{Lab, body, bytes, location, read, spec};
 use crate::health::{HEDGE_INITIAL, HEDGE_MAX, HEDGE_MIN, SUSPECT};
 use crate::run::READ_DEADLINE;
 use crate::{Damage, FragmentReport, GetError, MalformedPlacement, Receipt};
@@ -377,4 +377,10 @@ async fn a_process_is_idle_beside_probes_but_not_beside_one_video_stream() {
     assert!(after_five_seconds().await);
     lab.get(&film).await.unwrap();
     assert!(!after_five_seconds().await);
+
+    let start = body(&bytes(5 << 20, 3), 1 << 20).chain(futures::stream::pending());
+    let unfinished = lab.blobs.put(spec("4+2", 9 << 20), start);
+    let timeout = tokio::time::timeout(std::time::Duration::from_secs(1), unfinished);
+    assert!(timeout.await.is_err());
+    assert!(!after_five_seconds().await, "an unfinished upload");
 }
