@@ -11,6 +11,10 @@
 //! (1988) for the chain; Ford et al., "Availability in Globally Distributed Storage Systems"
 //! (2010) for why it is too kind.
 
+use std::collections::HashMap;
+
+use holdfast_types::Drive;
+
 /// Hours of a year.
 pub const HOURS_PER_YEAR: f64 = 24.0 * 365.25;
 
@@ -142,6 +146,8 @@ pub struct RepairInputs {
     pub drive_bytes: f64,
     /// How many drives take part in its repair.
     pub helpers: f64,
+    /// How many drives share the writes: see [`repair_writers`].
+    pub writers: f64,
     /// What each of them moves, reads and writes together.
     pub helper_bytes_per_second: f64,
     /// What the workers can read over the network.
@@ -150,20 +156,36 @@ pub struct RepairInputs {
 
 impl RepairInputs {
     /// The time to detect the loss, and the longest of three: the helpers read `k` fragments and write one for each
-    /// that was lost; the workers receive those `k`; and without a spare drive, one new drive takes all writes.
+    /// that was lost; the workers receive those `k`; and the writers take all writes.
     #[must_use]
-    pub fn hours(&self, k: u8, m: u8) -> f64 {
-        let (k, m) = (f64::from(k), f64::from(m));
-        let rate = self.helper_bytes_per_second;
+    pub fn hours(&self, k: u8) -> f64 {
+        let (k, rate) = (f64::from(k), self.helper_bytes_per_second);
         let helpers = (k + 1.0) / (self.helpers.max(1.0) * rate);
         let network = k / self.network_bytes_per_second;
-        let new_drive = if self.helpers < k + m {
-            1.0 / rate
-        } else {
-            0.0
-        };
-        self.detect_hours + self.drive_bytes * helpers.max(network).max(new_drive) / 3600.0
+        let writers = 1.0 / (self.writers * rate);
+        self.detect_hours + self.drive_bytes * helpers.max(network).max(writers) / 3600.0
     }
+}
+
+/// How many of `drives` can take the fragments of one that is lost, in the worst case. Without a spare drive that is its
+/// replacement alone. Where all nodes or all zones hold equal shares of a blob, a fragment stays in its node or zone.
+#[must_use]
+pub fn repair_writers(drives: &[&Drive], width: u8) -> usize {
+    let width = usize::from(width);
+    if drives.len() <= width {
+        return 1;
+    }
+    let smallest = |domain: fn(&Drive) -> &str| {
+        let mut sizes: HashMap<&str, usize> = HashMap::new();
+        for drive in drives {
+            *sizes.entry(domain(drive)).or_default() += 1;
+        }
+        let has_equal_shares = width.is_multiple_of(sizes.len());
+        sizes.into_values().min().filter(|_| has_equal_shares)
+    };
+    let domains = [smallest(|it| &it.node), smallest(|it| &it.zone)];
+    let group = domains.into_iter().flatten().min().unwrap_or(drives.len());
+    (group - 1).max(1)
 }
 
 /// `C(n, r)` for small whole numbers.

@@ -12,7 +12,9 @@ use holdfast_admin_api::policies::check::{
     DurabilityInputsView, FailureView, LayoutCheckView, PolicyCheckView,
 };
 use holdfast_admin_api::regions::outage::MetadataLossView;
-use holdfast_erasure::durability::{DurabilityInputs, HOURS_PER_YEAR, RepairInputs, nines};
+use holdfast_erasure::durability::{
+    DurabilityInputs, HOURS_PER_YEAR, RepairInputs, nines, repair_writers,
+};
 use holdfast_erasure::what_if::{Outcome, Unit, WhatIf, Writes};
 use holdfast_metadata::model::Policy;
 use holdfast_types::{Drive, DriveState, FailureDomain, Layout, Scheme};
@@ -106,7 +108,8 @@ impl Admin {
         let measured = self.upkeep.repair().bytes_per_second;
         let assumed = |scheme: &Scheme| {
             let pool = drives.iter().filter(|drive| scheme.pool.admits(drive));
-            Assumed::new(&pool.cloned().collect::<Vec<_>>(), given, measured)
+            let pool = Vec::from_iter(pool.cloned());
+            Assumed::new(&pool, scheme.layout, given, measured)
         };
         let check = |scheme: &Scheme| {
             let what_if = WhatIf::new(&drives, scheme);
@@ -159,12 +162,10 @@ struct Zones {
 }
 
 impl Assumed {
-    fn new(drives: &[Drive], given: &CheckInputs, measured: u64) -> Self {
+    fn new(drives: &[Drive], layout: Layout, given: &CheckInputs, measured: u64) -> Self {
         let largest = drives.iter().map(|drive| drive.capacity_bytes).max();
         let drive_bytes = largest.unwrap_or(0) as f64;
-        let online = drives
-            .iter()
-            .filter(|drive| drive.state == DriveState::Online);
+        let online = Vec::from_iter(drives.iter().filter(|it| it.state == DriveState::Online));
         let repair = match (given.repair_hours, measured) {
             (Some(hours), _) => Repair::Given { hours },
             (None, 1..) => Repair::Measured {
@@ -175,7 +176,8 @@ impl Assumed {
             (None, 0) => Repair::Estimated(RepairInputs {
                 detect_hours: DETECT_HOURS,
                 drive_bytes,
-                helpers: online.count().saturating_sub(1).max(1) as f64,
+                helpers: online.len().saturating_sub(1).max(1) as f64,
+                writers: repair_writers(&online, layout.width()) as f64,
                 helper_bytes_per_second: HELPER_BYTES_PER_SECOND,
                 network_bytes_per_second: NETWORK_BYTES_PER_SECOND,
             }),
@@ -199,7 +201,7 @@ impl Assumed {
     fn repair_hours(&self, layout: Layout) -> f64 {
         match &self.repair {
             Repair::Given { hours } | Repair::Measured { hours, .. } => *hours,
-            Repair::Estimated(inputs) => inputs.hours(layout.k(), layout.m()),
+            Repair::Estimated(inputs) => inputs.hours(layout.k()),
         }
     }
 
@@ -228,10 +230,11 @@ impl Assumed {
                 bytes_per_second / 1e6
             ),
             Repair::Estimated(inputs) => format!(
-                "a full drive of {:.1} GB, rebuilt from {} others at {} MB/s for each drive, as hard \
-                 disks are beside clients, and ten minutes to notice",
+                "a full drive of {:.1} GB, rebuilt from {} others onto {} at {} MB/s for each drive, \
+                 as hard disks are beside clients, and ten minutes to notice",
                 inputs.drive_bytes / 1e9,
                 inputs.helpers,
+                inputs.writers,
                 inputs.helper_bytes_per_second / 1e6
             ),
         };

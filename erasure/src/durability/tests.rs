@@ -120,11 +120,31 @@ fn repair_gets_faster_with_helpers_between_the_limits_of_one_drive_and_of_the_ne
             detect_hours: 0.0,
             drive_bytes: 20e12,
             helpers,
+            writers: if helpers < 9.0 { 1.0 } else { helpers },
             helper_bytes_per_second: 50e6,
             network_bytes_per_second: 3e9,
         };
-        let hours = repair.hours(6, 3);
+        let hours = repair.hours(6);
         assert!((hours / expected - 1.0).abs() < 0.02, "{helpers}: {hours}");
+    }
+}
+
+#[test]
+fn a_lost_drive_is_rebuilt_within_its_node_or_zone_where_those_hold_equal_shares() {
+    for (zones, nodes, drives_each, width, writers) in [
+        (1, 1, 6, 6, 1),
+        (1, 1, 12, 6, 11),
+        (1, 6, 2, 6, 1),
+        (1, 3, 4, 6, 3),
+        (1, 12, 4, 11, 47),
+        (3, 12, 4, 9, 15),
+    ] {
+        let drive = |it: usize| {
+            let node = it / drives_each;
+            crate::testing::drive_in(&format!("z{}", node % zones), &format!("n{node}"))
+        };
+        let drives = Vec::from_iter((0..nodes * drives_each).map(drive));
+        assert_eq!(repair_writers(&Vec::from_iter(&drives), width), writers);
     }
 }
 
