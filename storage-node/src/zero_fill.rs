@@ -29,7 +29,7 @@ pub(crate) struct ZeroFill {
 impl ZeroFill {
     /// Call after the pages `appended` were written, and before their sync. The zeros end at `limit` at the latest.
     ///
-    /// Errors: as any write to the file.
+    /// Errors: as any write to the file, except that a full disk only gets no zeros.
     pub(crate) fn extend(
         &mut self,
         core: &Core,
@@ -51,8 +51,10 @@ impl ZeroFill {
         }
         let mut zeros = Buffer::aligned(len as usize);
         zeros.fill(0);
-        file.write_pieces(&[zeros.freeze()], tail, core.allowed(Cache::Bypass))?;
         self.end = tail + len;
-        Ok(())
+        match file.write_pieces(&[zeros.freeze()], tail, core.allowed(Cache::Bypass)) {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
+            written => written,
+        }
     }
 }
