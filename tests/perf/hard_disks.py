@@ -3,7 +3,8 @@
 
 hard_disk/README.md describes the disks and what they need. Everything runs --scale times slower than real disks, so that the
 processor is not the limit, and the rates are scaled back. Large objects have 48 MiB, and parts 8 MiB. No byte is read twice.
-A viewer plays 12 MiB at 8 Mbit/s with a buffer of two seconds. The rebuild's rate is how fast the new disk fills.
+A viewer plays 12 MiB at 8 Mbit/s with a buffer of two seconds, and 100 viewers arrive each second. Some virtual machines
+evict idle pages from the cache, which shows as well over one seek for each MiB of the viewers. The rebuild's rate is how fast the new disk fills.
 With --disks above 6, the last row loses a disk and rebuilds onto the others.
 
 Needs root, 15 GB, and PostgreSQL for the cluster.
@@ -36,6 +37,8 @@ MIB = 1 << 20
 FILM_BYTES = 48 * MIB
 CLIPS_A_FILM = FILM_BYTES // viewers.CLIP_BYTES
 LARGE = "--size 48MiB"
+# A store needs some seconds to notice that its clients have left.
+IDLE_AFTER_S = 12
 
 
 @dataclass
@@ -115,9 +118,10 @@ def most_viewers(lab: Lab) -> str:
         clips = lab.clips(count)
         with lab.cold() as measured:
             stalled = viewers.stalled(clips, lab.scale)
+        seeks = f"({measured.seeks * MIB / count / viewers.CLIP_BYTES:.1f})"
         if stalled:
-            return f"{result}; {stalled} of {count} stall"
-        result = f"{count} ({measured.seeks * MIB / count / viewers.CLIP_BYTES:.1f})"
+            return f"{result}; {stalled} of {count} stall {seeks}"
+        result = f"{count} {seeks}"
     return result
 
 
@@ -177,8 +181,8 @@ def rebuild(lab: Lab, is_full_pace: bool) -> str:
     empty = disk.used_bytes()
     with lab.cold():
         if admin:
+            time.sleep(IDLE_AFTER_S * lab.scale * (not is_full_pace))
             admin("repair resume")
-        # A store needs some seconds to notice that it is idle.
         wait("the rebuild begins", lambda: disk.used_bytes() > empty + 200 * MIB, 600)
         began, used, seeks = time.monotonic(), disk.used_bytes(), disk.counters()["seeks"]
         wait("the rebuild continues", lambda: disk.used_bytes() > used + 320 * MIB, 600)
@@ -198,7 +202,7 @@ def rebuild_onto_the_others(lab: Lab) -> str:
     admin("repair pause")
     lost_bytes, folder = lost.used_bytes(), stores.drive(lost)
     folder.rename(folder.with_name("gone"))
-    wait("the drive is offline", lambda: "offline" in admin("drive list"))
+    wait("the drive is missing", lambda: "missing" in admin("drive list"))
     admin(f"drive remove {folder} --lost --yes")
 
     def used_bytes() -> int:
@@ -206,6 +210,7 @@ def rebuild_onto_the_others(lab: Lab) -> str:
 
     before = used_bytes()
     with lab.cold():
+        time.sleep(IDLE_AFTER_S * lab.scale)
         admin("repair resume")
         wait("the rebuild begins", lambda: used_bytes() > before + lost_bytes * 0.2, 600)
         began, used, seeks = time.monotonic(), used_bytes(), lab.seeks()

@@ -10,7 +10,7 @@ BYTES_PER_S = 1_000_000
 CLIP_BYTES = 12 << 20
 # A player starts this long after its request, and then stays at most this far ahead.
 BUFFER_S = 2
-ARRIVALS_S = 2
+ARRIVALS_PER_S = 100
 
 
 def has_stalled(url: str, offset: int, begins: float, scale: float) -> bool:
@@ -35,7 +35,7 @@ def has_stalled(url: str, offset: int, begins: float, scale: float) -> bool:
 
 def stalled(clips: list[tuple[str, int]], scale: float) -> int:
     """Plays each clip, a URL and an offset, once. Returns how many viewers stalled."""
-    begins, pause_s = time.monotonic() + 1, ARRIVALS_S * scale / len(clips)
+    begins, pause_s = time.monotonic() + 1, scale / ARRIVALS_PER_S
     with ThreadPoolExecutor(len(clips)) as players:
         played = [players.submit(has_stalled, *clip, begins + at * pause_s, scale) for at, clip in enumerate(clips)]
         return sum(it.result() for it in played)
