@@ -10,8 +10,8 @@ pub(crate) const SCRUB: &str = "scrub";
 /// What all workers of a name shall do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WorkerOrder {
-    /// Work this share of the time, 1 to 100 percent.
-    Pace(u8),
+    /// Work this share of the time, 1 to 100 percent, or else at the default pace.
+    Pace(Option<u8>),
     /// Rest until told otherwise.
     Pause,
     /// Go on.

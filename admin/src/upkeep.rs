@@ -119,7 +119,7 @@ impl Upkeep {
     /// Tells all workers of a name what to do. Kept over restarts.
     pub(crate) async fn order(&self, worker: &str, order: WorkerOrder) -> Result<(), NotDone> {
         let unknown = || NotDone::NotFound(format!("there is no worker {worker}"));
-        let (pace_percent, paused) = match order {
+        let (pace, paused) = match order {
             WorkerOrder::Run if worker == SCRUB => return self.drives.host.request_scrub().await,
             WorkerOrder::Run if worker == DRILL => {
                 let saved = self.metadata.request_drill().await;
@@ -134,13 +134,13 @@ impl Upkeep {
         };
         let _save = self.workers.begin_save();
         let given = self.workers.order(worker, |orders| {
-            orders.pace = pace_percent.or(orders.pace);
+            orders.pace = pace.unwrap_or(orders.pace);
             orders.paused = paused.unwrap_or(orders.paused);
         });
         given.ok_or_else(unknown)?;
         let orders = OrdersChange {
             name: worker.to_owned(),
-            pace_percent,
+            pace_percent: pace.map(Option::unwrap_or_default),
             paused,
         };
         self.metadata

@@ -35,10 +35,11 @@ async fn list(admin: &Admin, _: &Call<api::ListWorkers>) -> Reply<WorkersView> {
 
 async fn pace(admin: &Admin, call: &Call<api::SetWorkerPace>) -> Reply<DoneView> {
     let SetPace { percent } = call.body()?;
-    if !(1..=100).contains(&percent) {
-        return Err(AdminError::invalid("`percent` must be 1 to 100"));
-    }
-    let words = format!("works {percent} % of the time");
+    let words = match percent {
+        Some(percent @ 1..=100) => format!("works {percent} % of the time"),
+        Some(_) => return Err(AdminError::invalid("`percent` must be 1 to 100")),
+        None => "works at its default pace".to_owned(),
+    };
     order(admin, &call.params.name, WorkerOrder::Pace(percent), &words).await
 }
 

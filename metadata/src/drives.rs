@@ -88,7 +88,7 @@ pub struct WorkerOrders {
 pub struct OrdersChange {
     /// The workers' name.
     pub name: String,
-    /// The new pace.
+    /// The new pace, or 0 for the default.
     pub pace_percent: Option<u8>,
     /// Whether to pause or to resume.
     pub paused: Option<bool>,

@@ -126,6 +126,11 @@ def test_a_worker_is_throttled_and_paused_with_the_keyboard_alone(store, tab):
     tab.confirm()
     expect(row).to_have_count(0)
     assert worker()["state"] != "paused"
+    tab.open("work", all=1)
+    tab.click("Throttle rebalance")
+    for key in ["Control+a", "Delete", "Enter"]:
+        tab.page.keyboard.press(key)
+    expect(row).to_contain_text("50 %")
 
 
 def test_the_loss_of_the_only_node_names_the_objects(store, tab, bucket):
@@ -258,7 +263,7 @@ def test_the_space_page_names_each_kind_and_its_command(store, tab, bucket):
     store.s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     tab.open("overview")
     tab.page.get_by_role("link", name="Where the space is").click()
-    expect(tab.region("Kinds of data")).to_contain_text(re.compile("objects.*aws s3 rm.*old versions.*garbage"))
+    expect(tab.region("Kinds of data")).to_contain_text(re.compile("Objects.*aws s3 rm.*Old versions.*Garbage"))
 
 
 def test_no_page_is_wider_than_a_phone_or_fetches_from_another_host(store, new_tab, bucket):

@@ -98,8 +98,9 @@ pub struct LeaseView {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetPace {
-    /// The share of the time, 1 to 100.
-    pub percent: u8,
+    /// The share of the time, 1 to 100. `null` returns to the worker's default.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub percent: Option<u8>,
 }
 
 /// `GET /admin/v1/repair`.

@@ -27,9 +27,9 @@ pub enum WorkerCommand {
         /// The worker's name, as `worker list` shows it.
         #[arg(value_name = "NAME")]
         name: String,
-        /// The share of the time that it may work: 1 to 100 percent.
+        /// The share of the time that it may work: 1 to 100 percent, or `default`.
         #[arg(value_name = "SHARE", value_parser = share)]
-        share: u8,
+        share: SetPace,
     },
     /// Pause a worker in all processes until it is resumed. Persists across restarts.
     Pause(WorkerArgs),
@@ -136,11 +136,13 @@ pub struct RemoveArgs {
     yes: bool,
 }
 
-fn share(text: &str) -> Result<u8, String> {
-    match text.strip_suffix('%').unwrap_or(text).trim().parse() {
-        Ok(percent @ 1..=100) => Ok(percent),
-        _ => Err("the share of time must be 1 to 100 percent".to_owned()),
-    }
+fn share(text: &str) -> Result<SetPace, String> {
+    let percent = match text.strip_suffix('%').unwrap_or(text).trim().parse() {
+        Ok(percent @ 1..=100) => Some(percent),
+        _ if text == "default" => None,
+        _ => return Err("the share of time must be 1 to 100 percent, or `default`".to_owned()),
+    };
+    Ok(SetPace { percent })
 }
 
 impl AddArgs {
@@ -161,8 +163,7 @@ impl Admin {
         match command {
             WorkerCommand::List => self.show(api::ListWorkers, workers).await,
             WorkerCommand::Pace { name, share } => {
-                let pace = SetPace { percent: share };
-                self.show(api::SetWorkerPace::new(name).with(&pace), done)
+                self.show(api::SetWorkerPace::new(name).with(&share), done)
                     .await
             }
             WorkerCommand::Pause(args) => self.show(api::PauseWorker::new(args.name), done).await,
@@ -590,8 +591,9 @@ mod tests {
 
     #[test]
     fn a_share_is_a_percentage() {
-        assert_eq!(share("25"), Ok(25));
-        assert_eq!(share("100%"), Ok(100));
+        for (text, percent) in [("25", Some(25)), ("100%", Some(100)), ("default", None)] {
+            assert_eq!(share(text), Ok(SetPace { percent }));
+        }
         assert!(share("0").is_err() && share("101").is_err() && share("x").is_err());
     }
 

@@ -82,19 +82,21 @@ function orders(worker, then) {
       ask({
         title: `${text}: ${worker.name}`,
         submit: text,
-        command: ({ percent }) => holdfast("worker", verb, worker.name, ...percent ? [percent] : []),
+        command: ({ percent }) =>
+          holdfast("worker", verb, worker.name, ...verb === "pace" ? [percent || "default"] : []),
         run: ({ percent }) =>
-          admin("POST", `workers/${worker.name}/${verb}`, { body: percent && { percent: Number(percent) } }),
+          admin("POST", `workers/${worker.name}/${verb}`, {
+            body: verb === "pace" ? { percent: Number(percent) || null } : undefined,
+          }),
         then,
         ...dialog,
       }), { look: "quiet", label: `${text} ${worker.name}` });
   const percent = {
     name: "percent",
-    label: "Share of the time that it may work, in percent",
+    label: "Share of the time that it may work, in percent; empty for the default",
     type: "number",
     min: 1,
     max: 100,
-    required: true,
     value: worker.pace_percent,
   };
   return [

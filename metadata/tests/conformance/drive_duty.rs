@@ -215,7 +215,8 @@ async fn orders_are_remembered(world: World) {
     for (name, pace_percent, paused) in [
         ("copy", Some(5), Some(true)),
         ("copy", None, Some(false)),
-        ("repair", None, Some(true)),
+        ("repair", Some(9), Some(true)),
+        ("repair", Some(0), None),
         ("scrub", Some(5), Some(true)),
         ("scrub", Some(7), None),
     ] {

@@ -331,7 +331,10 @@ fn a_re_encode_is_paused_kept_over_a_restart_resumed_and_cancelled() {
     done(&server, &format!("bucket reencode cancel {BUCKET}"));
     assert_eq!(status(&server)["state"], "cancelled");
     store.check(&client, "after it was cancelled");
-    done(&server, "worker pace re-encode 100");
+    done(&server, "worker pace re-encode default");
+    let workers = done(&server, "worker list --json");
+    let workers: serde_json::Value = serde_json::from_str(&workers).unwrap();
+    assert_eq!(workers["paces"], serde_json::json!({}));
     let ended = reencode(&mut server, "");
     assert_eq!(ended["failed"]["count"], 0, "{ended:#}");
     store.check(&client, "after all");

@@ -23,7 +23,10 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             .changing(&what, &[setting], cluster, allowed)
             .is_empty()
         {
-            let request = api::SetWorkerPace::new(name).with(&SetPace { percent });
+            let pace = SetPace {
+                percent: Some(percent),
+            };
+            let request = api::SetWorkerPace::new(name).with(&pace);
             let words = format!("set the pace of {what}: {percent} %");
             plan.changes.push(change(Stage::Policy, words, request));
         }
