@@ -257,7 +257,10 @@ fn fragments_to_read(reading: &Reading) -> FragmentSet {
         others.intersection(reading.near),
         others.difference(reading.near),
     );
-    let all = direct.iter().chain(near.iter()).chain(rest.iter());
+    // Overloaded disks are all suspect at times, and need their windows most then.
+    let suspect = (0..placement.drives.len())
+        .filter(|it| reading.drive(*it).is_some() && !healthy.contains(*it));
+    let all = (direct.iter().chain(near.iter())).chain(rest.iter().chain(suspect));
     all.take(k).collect()
 }
 

@@ -161,6 +161,18 @@ async fn windows_are_omitted_while_the_drives_answer_at_once() {
 }
 
 #[tokio::test]
+async fn suspect_drives_get_windows_when_no_others_are_left() {
+    let lab = Lab::new(6);
+    let receipt = lab.put("4+2", &bytes(MIB, 5)).await;
+    let health = &lab.blobs.shared.health;
+    for drive in lab.store.drives() {
+        health.failed(drive.id, crate::health::Use::Read);
+    }
+    lab.get(&receipt).await.unwrap();
+    assert_eq!(lab.blobs.counters().prefetches, 4);
+}
+
+#[tokio::test]
 async fn fragments_that_share_a_disk_are_written_in_long_pieces() {
     let disks = Disks::new().await;
     let other = disks.put(&bytes(4 * MIB, 6)).await;
