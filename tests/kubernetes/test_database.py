@@ -216,7 +216,8 @@ def lose_all_volumes(store):
 
 def uninstall(kubernetes):
     kubernetes.run("helm", "uninstall", "holdfast")
-    kubernetes.run("kubectl", "wait", "--for=delete", "pods", "--all", "--timeout=5m")
+    # Helm does not delete a failed hook, which expires after a day.
+    kubernetes.run("kubectl", "wait", "--for=delete", "pods", "-l", "app.kubernetes.io/component!=database-check", "--timeout=5m")
 
 
 def install_again(store):
