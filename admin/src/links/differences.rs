@@ -203,8 +203,13 @@ async fn select<'a>(
         );
     }
     if found.is_empty() {
+        let command = if request.only_import {
+            "import"
+        } else {
+            "link"
+        };
         return Err(AdminError::not_found(format!(
-            "bucket {name} has no such conflict: see `holdfast admin link conflicts {name}`"
+            "bucket {name} has no such conflict: see `holdfast admin {command} conflicts {name}`"
         )));
     }
     Ok((found, None))

@@ -95,7 +95,7 @@ impl NodeApi {
         if !asks_whole || self.node.readiness.probe(self.node.store().is_some()) {
             return Response::new(Answer::text("ok\n"));
         }
-        let text = "not whole, or not assessed by a worker yet: see this node's log\n";
+        let text = "not intact, or not assessed by a worker yet: see this node's log\n";
         let mut response = Response::new(Answer::text(text));
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
         response

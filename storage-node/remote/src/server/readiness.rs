@@ -64,8 +64,8 @@ impl Readiness {
         if has_flipped || (may_log && problems != state.logged) {
             (state.logged_at, state.logged) = (Some(Instant::now()), problems.clone());
             match problems.is_empty() {
-                true => tracing::info!("this node is whole"),
-                false => tracing::info!("this node is not whole: {}", problems.join("; ")),
+                true => tracing::info!("this node is intact"),
+                false => tracing::info!("this node is not intact: {}", problems.join("; ")),
             }
         }
         (state.assessed_at, state.problems) = (Some(Instant::now()), problems);
