@@ -34,6 +34,13 @@ async fn space(admin: &Admin, call: &Call<api::GetSpace>) -> Reply<SpaceReportVi
     let regional = for_regions(admin, most).await?.into_iter();
     uses.extend(regional.filter(|it| has_regions || it.bytes > 0));
     uses.extend(deleted(metadata, facts.old_copies(), most).await?);
+    uses.push(ORPHANS.not_counted());
+    if let Some(to_free) = facts.advice_on_minio_files() {
+        uses.push(SpaceUseView {
+            to_free,
+            ..MINIO_FILES.not_counted()
+        });
+    }
     Ok(SpaceReportView {
         uses,
         drives: drives_by_region(admin),
@@ -170,6 +177,10 @@ impl Kind {
         }
     }
 
+    fn not_counted(&self) -> SpaceUseView {
+        bounded(self.sized(0), true, Bound::NotCounted)
+    }
+
     /// Adds up the shares of buckets or regions. A name may have several.
     fn shared_by(&self, shares: impl IntoIterator<Item = (String, u64)>) -> SpaceUseView {
         let mut by_name = BTreeMap::<_, u64>::new();
@@ -207,14 +218,15 @@ const SNAPSHOTS: Kind = Kind {
     name: "snapshots",
     title: "snapshots and forks",
     to_free: "`holdfast admin snapshot delete BUCKET NAME`, `holdfast admin history set BUCKET --window off` or \
-              `holdfast admin fork delete NAME`. Each needs --yes.",
+              `holdfast admin fork delete NAME`, which also deletes the fork's own objects. Each needs --yes.",
 };
 
 const SAFE_POINTS: Kind = Kind {
     name: "safe-points",
     title: "snapshots: safe points",
-    to_free: "It is freed when the regions catch up, or by `holdfast admin bucket safe-points BUCKET off`. After the loss of \
-              a region, delete the snapshot loss-TIME once you have recovered from it.",
+    to_free: "It is freed when the regions catch up, or by `holdfast admin bucket safe-points BUCKET off`, after which the \
+              loss of a region leaves no consistent state of the bucket. After such a loss, delete the snapshot loss-TIME once you \
+              have recovered from it.",
 };
 
 const FALLBACKS: Kind = Kind {
@@ -240,7 +252,8 @@ const SPOOL: Kind = Kind {
 const BACKUPS: Kind = Kind {
     name: "metadata-backups",
     title: "kept for metadata backups",
-    to_free: "`holdfast admin metadata backups forget ID`. `holdfast admin metadata backups list` shows what each keeps.",
+    to_free: "`holdfast admin metadata backups forget ID`, after which that backup can't bring back deleted objects. \
+              `holdfast admin metadata backups list` shows what each keeps.",
 };
 
 const RESTORE_POINTS: &str = "No space is freed while there is a restore point: \
@@ -260,4 +273,19 @@ const MOVED_FRAGMENTS: Kind = Kind {
     name: "moved-fragments",
     title: "garbage: moved fragments",
     to_free: "It is freed like garbage. If it stays, look for the worker repair in `holdfast admin worker list`.",
+};
+
+const ORPHANS: Kind = Kind {
+    name: "orphans",
+    title: "garbage: orphans",
+    to_free: "Data that the metadata does not know. It is small, except after a restore of the metadata: then it holds all later \
+              writes. It is freed when `holdfast admin metadata reconcile` is confirmed, the backup has expired, and a \
+              quarantine of a week has ended.",
+};
+
+const MINIO_FILES: Kind = Kind {
+    name: "minio-files",
+    title: "MinIO's files",
+    // Whether they may go depends on the drives and the imports.
+    to_free: "",
 };

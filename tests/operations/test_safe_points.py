@@ -90,6 +90,7 @@ def test_the_space_of_points_and_caches_is_reported(cluster):
     east.delete_object(Bucket="spaced", Key="deleted")
     expected = {"cached-copies": ("west", 400_000), "safe-points": ("spaced", 200_000), "fallbacks": ("spaced", 100_000)}
     wait("the sizes", lambda: expected.items() <= largest().items())
+    assert ["fallbacks" in cluster.admin(f"snapshot list {it}") for it in ["spaced", "versions"]] == [True, False]
     cluster.admin("worker resume copy")
     cluster.shell(f"holdfast pin release s3://cached/set/ --region west --endpoint {cluster.s3_url}")
     wait("the end of the sizes", lambda: not expected.keys() & largest().keys())

@@ -28,7 +28,7 @@ def test_each_kind_is_counted_and_freed():
         for bucket in ["versioned", "films"]:
             s3.create_bucket(Bucket=bucket)
         s3.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
-        old, _ = (s3.put_object(Bucket="versioned", Key="k", Body=bytes(size)) for size in [20_000, 10_000])
+        old, new = (s3.put_object(Bucket="versioned", Key="k", Body=bytes(size)) for size in [20_000, 10_000])
         upload = {"Bucket": "films", "Key": "open", "UploadId": s3.create_multipart_upload(Bucket="films", Key="open")["UploadId"]}
         s3.upload_part(**upload, PartNumber=1, Body=bytes(40_000))
         s3.put_object(Bucket="films", Key="kept", Body=bytes(80_000))
@@ -36,10 +36,14 @@ def test_each_kind_is_counted_and_freed():
         s3.delete_object(Bucket="films", Key="kept")
         await_sizes(store, objects=10_000, old_versions=20_000, open_uploads=40_000, snapshots=80_000)
         assert re.search(r"old versions +19.5 KiB +versioned \(19.5 KiB\)", store.admin("space --count-all"))
+        assert re.search("orphans +not counted.*\n\nSizes of.*\nThe drives", store.admin("space")) and "minio-files" not in uses(store)
 
         store.admin(f"metadata backup --to {store.folder}/backup")
         store.admin(advised(store, "snapshots", BUCKET="films", NAME="v1") + " --yes")
         s3.delete_object(Bucket="versioned", Key="k", VersionId=old["VersionId"])
+        # A move frees nothing.
+        s3.copy_object(Bucket="films", Key="moved", CopySource="versioned/k")
+        s3.delete_object(Bucket="versioned", Key="k", VersionId=new["VersionId"])
         s3.abort_multipart_upload(**upload)
         await_sizes(store, objects=10_000, metadata_backups=140_000)
         backup = json.loads(store.admin("metadata backups list --json"))["backups"][0]

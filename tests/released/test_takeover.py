@@ -62,6 +62,7 @@ def test_a_released_takeover_opens_whole_and_finishes(fixture):
 
         store.admin("worker resume import")
         store.admin("import status --watch")
+        wait("the advice", lambda: "import release --all" in store.admin("space").partition("MinIO's files:")[2])
         assert "is released" in store.admin("import release --all --yes")
         assert not list(store.folder.glob("volumes/*/[a-z]*/**/xl.meta"))
         assert store.stop() == 0

@@ -28,13 +28,13 @@ pub struct SpaceReportView {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SpaceUseView {
     /// `objects`, `old-versions`, `open-uploads`, `snapshots`, `safe-points`, `fallbacks`, `metadata-backups`,
-    /// `cached-copies`, `spool`, `garbage` or `moved-fragments`.
+    /// `cached-copies`, `spool`, `garbage`, `moved-fragments`, `orphans` or, before their release, `minio-files`.
     pub kind: String,
     /// The kind's name for people.
     pub title: String,
     /// Without parity and replicas, except for `spool` and `moved-fragments`. Objects that share bytes count once each.
     pub bytes: u64,
-    /// Set if counting stopped at a limit.
+    /// Set if counting stopped at a limit, or the kind is not counted.
     pub bound: Option<Bound>,
     /// The bucket that has most of it; for a cache, the region.
     pub largest: Option<LargestView>,
@@ -51,6 +51,8 @@ pub enum Bound {
     AtLeast,
     /// The true size may be smaller.
     AtMost,
+    /// The metadata does not have the size, and `bytes` is 0.
+    NotCounted,
 }
 
 /// The largest share of a kind.

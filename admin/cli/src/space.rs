@@ -26,7 +26,8 @@ impl Admin {
 
 fn report(view: &SpaceReportView, args: &SpaceArgs) -> String {
     let mut text = table(&view.uses) + "\nSizes of objects are without parity and replicas.\n";
-    if !args.count_all && view.uses.iter().any(|it| it.bound.is_some()) {
+    let is_partial = |it: &SpaceUseView| it.bound.is_some_and(|it| it != Bound::NotCounted);
+    if !args.count_all && view.uses.iter().any(is_partial) {
         text += "Not all rows were counted: --count-all reads more.\n";
     }
     for (region, space) in &view.drives {
@@ -44,16 +45,17 @@ fn report(view: &SpaceReportView, args: &SpaceArgs) -> String {
 fn table(uses: &[SpaceUseView]) -> String {
     let mut table = headed(&["KIND", "SIZE", "MOST IN"]);
     for it in uses {
-        let bound = match it.bound {
-            Some(Bound::AtLeast) => "at least ",
-            Some(Bound::AtMost) => "at most ",
-            None => "",
+        let size = match it.bound {
+            Some(Bound::AtLeast) => format!("at least {}", bytes(it.bytes)),
+            Some(Bound::AtMost) => format!("at most {}", bytes(it.bytes)),
+            Some(Bound::NotCounted) => "not counted".to_owned(),
+            None => bytes(it.bytes),
         };
         let largest = it.largest.as_ref();
         let largest = largest.map(|it| format!("{} ({})", it.name, bytes(it.bytes)));
         table.add_row([
             Cell::new(&it.title),
-            number(format!("{bound}{}", bytes(it.bytes))),
+            number(size),
             Cell::new(largest.as_deref().unwrap_or("-")),
         ]);
     }

@@ -157,24 +157,33 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let unfit = imports.iter().filter(|it| it.missing_space_bytes > 0);
     let largest = unfit.max_by_key(|it| it.missing_space_bytes);
     findings.extend(largest.map(|it| does_not_fit(it, &links.release)));
-    if findings.is_empty() && !imports.is_empty() {
-        let next_step = match imports.iter().any(|it| it.problems > 0) {
-            true => {
-                "Keep them: they may have the only copy of the keys that are missing or differ."
-            }
-            false => {
-                "When you are sure that you won't return to MinIO, run `holdfast admin import release --all`."
-            }
-        };
+    if findings.is_empty()
+        && let Some(next_step) = facts.advice_on_minio_files()
+    {
         findings.push(Finding::new(
             Info,
             Code::MinioVolume,
             format!("MinIO's files of {} are still there", count(imports.len() as u64, "bucket")),
             "They take space, and MinIO would not see new writes. Lifecycle rules and snapshots of these buckets wait.",
-            keep_files(&links.release).unwrap_or_else(|| next_step.to_owned()),
+            next_step,
         ));
     }
     findings
+}
+
+impl Facts {
+    /// Whether and how to delete MinIO's files. `None` if no import reads any.
+    pub(crate) fn advice_on_minio_files(&self) -> Option<String> {
+        let links = &self.background.as_ref()?.links;
+        let imports = links.imports.iter().filter(|it| it.source_is_volume);
+        let next_step = match imports.map(|it| it.problems).max()? {
+            0 => {
+                "When you are sure that you won't return to MinIO, run `holdfast admin import release --all`."
+            }
+            _ => "Keep them: they may have the only copy of the keys that are missing or differ.",
+        };
+        Some(keep_files(&links.release).unwrap_or_else(|| next_step.to_owned()))
+    }
 }
 
 /// The advice while a release would be refused for its drives.

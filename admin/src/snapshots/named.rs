@@ -123,6 +123,7 @@ async fn automatic(
     Ok(AutomaticSnapshotsView {
         window_from_ms: metadata.history(bucket).await?.window_from_ms,
         safe_points: point_views::views(points, &damaged, filter).await?,
+        has_fallbacks: metadata.has_fallbacks(bucket.id).await?,
     })
 }
 

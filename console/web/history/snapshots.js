@@ -175,6 +175,7 @@ export function automaticCard(bucket) {
     const all = [
       ...automatic?.window_from_ms ? [["History window", `Every second since ${date(automatic.window_from_ms)}`]] : [],
       ...(automatic?.safe_points ?? []).filter((it) => it.as_of_ms).map(point),
+      ...automatic?.has_fallbacks ? [["Fallbacks", "Overwritten keys, until every region has their new versions"]] : [],
     ];
     return all.length > 0 && card("Automatic snapshots", null, facts(...all));
   });

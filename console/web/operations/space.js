@@ -16,9 +16,9 @@ export function spacePage({ count_all }) {
 }
 
 function report({ uses, drives }, countsAll) {
-  const size = (it) => `${it.bound?.replace("-", " ") ?? ""} ${bytes(it.bytes)}`;
+  const size = (it) => `${it.bound?.replace("-", " ") ?? ""} ${it.bound === "not-counted" ? "" : bytes(it.bytes)}`;
   const used = (it) => `${bytes(it.capacity_bytes - it.free_bytes)} of ${bytes(it.capacity_bytes)} used`;
-  const countAll = !countsAll && uses.some((it) => it.bound) &&
+  const countAll = !countsAll && uses.some((it) => it.bound?.startsWith("at-")) &&
     h("a.button", { href: href("space", { count_all: "yes" }) }, "Count all rows");
   return [
     card(

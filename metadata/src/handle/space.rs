@@ -3,7 +3,7 @@
 use async_recursion::async_recursion as boxed;
 
 use super::{Metadata, Result};
-use crate::model::{BucketSpace, CountedBytes};
+use crate::model::{BucketId, BucketSpace, CountedBytes};
 use crate::queries::space::{self, Position};
 
 /// The versions that one statement reads.
@@ -58,5 +58,14 @@ impl Metadata {
     #[boxed]
     pub async fn fallback_bytes(&self, most: u64) -> Result<CountedBytes> {
         query!(self.reader, space::fallbacks(most))
+    }
+
+    /// Whether the bucket has any of them.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn has_fallbacks(&self, bucket: BucketId) -> Result<bool> {
+        query!(self.reader, space::has_fallbacks(bucket))
     }
 }

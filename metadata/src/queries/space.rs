@@ -72,3 +72,9 @@ pub(crate) async fn fallbacks(tx: &mut Tx<'_>, most: u64) -> Result<CountedBytes
         is_partial: rows > most,
     })
 }
+
+pub(crate) async fn has_fallbacks(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
+    let sql =
+        "SELECT 1 FROM fallbacks WHERE bucket_id = $1 ORDER BY bucket_id, key, sequence LIMIT 1";
+    Ok(tx.fetch_one(sql, values![bucket.0]).await?.is_some())
+}

@@ -5,6 +5,8 @@ use crate::model::{Accuracy, Totals, Usage};
 use crate::sql::{Tx, values};
 
 /// Reads at most `most + 1` entries of each queue, in one statement and so in one state.
+///
+/// A blob that a copy still uses is in the queue of garbage, but adds no bytes: the sweep will keep it.
 pub(crate) async fn totals(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
     let row = tx
         .fetch_one(
@@ -17,7 +19,8 @@ pub(crate) async fn totals(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
              (SELECT COUNT(DISTINCT blob_id) AS blobs, COUNT(*) AS debts \
              FROM (SELECT blob_id FROM debts ORDER BY blob_id LIMIT $1) AS front) AS damaged, \
              (SELECT COUNT(*) AS blobs, CAST(COALESCE(SUM((SELECT len FROM blobs \
-             WHERE blobs.blob_id = front.blob_id)), 0) AS BIGINT) AS bytes \
+             WHERE blobs.blob_id = front.blob_id \
+             AND (SELECT 1 FROM slices WHERE slices.blob_id = front.blob_id LIMIT 1) IS NULL)), 0) AS BIGINT) AS bytes \
              FROM (SELECT DISTINCT blob_id FROM garbage ORDER BY blob_id LIMIT $1) AS front) AS deleted",
             values![most + 1],
         )

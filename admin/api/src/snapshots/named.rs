@@ -124,6 +124,8 @@ pub struct AutomaticSnapshotsView {
     pub window_from_ms: Option<u64>,
     /// One for each region that the bucket is copied to.
     pub safe_points: Vec<SafePointView>,
+    /// Whether overwritten versions are kept because a region lacks their successors.
+    pub has_fallbacks: bool,
 }
 
 /// A snapshot.

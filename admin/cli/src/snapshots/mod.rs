@@ -31,7 +31,7 @@ use crate::units;
 pub enum SnapshotCommand {
     /// Take a snapshot of a bucket, or of several at one consistent point.
     Create(CreateArgs),
-    /// List a bucket's snapshots, the newest first, and its automatic ones: the history window and the safe points.
+    /// List a bucket's snapshots, the newest first, and its automatic ones: the history window, safe points and fallbacks.
     List {
         /// The bucket.
         bucket: String,

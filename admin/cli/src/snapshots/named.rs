@@ -261,6 +261,10 @@ fn automatic_table(view: &AutomaticSnapshotsView) -> Option<String> {
         );
         table.add_row([name.as_str(), "safe point", &state]);
     }
+    if view.has_fallbacks {
+        let state = "overwritten keys, until every region has their new versions";
+        table.add_row(["-", "fallbacks", state]);
+    }
     (!table.is_empty()).then(|| format!("{}\n", table.trim_fmt()))
 }
 
