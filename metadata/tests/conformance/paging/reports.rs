@@ -19,9 +19,10 @@ pub(super) async fn are_bounded(meter: &mut Meter) {
     let exact = async |metadata: &Metadata| metadata.totals().await.unwrap();
     let (exact, _) = meter.measure(exact).await;
     assert_eq!(
-        (exact.debts, exact.garbage.bytes, exact.open_uploads),
-        (ALL, 10 * ALL, ALL)
+        (exact.debts, exact.garbage.versions, exact.open_uploads),
+        (ALL, ALL, ALL)
     );
+    assert_eq!(exact.garbage.bytes, 0, "objects still use these blobs");
     let accuracies = [
         exact.debts_accuracy,
         exact.garbage_accuracy,
@@ -34,8 +35,8 @@ pub(super) async fn are_bounded(meter: &mut Meter) {
     let buckets_and_deltas = 2 * ROWS;
     assert!(rows < buckets_and_deltas + ROWS / 4, "{rows} rows");
     assert_eq!(
-        (cut.debts, cut.garbage.bytes, cut.open_uploads),
-        (21, 210, 21)
+        (cut.debts, cut.garbage.versions, cut.open_uploads),
+        (21, 21, 21)
     );
     let accuracies = [
         cut.debts_accuracy,
