@@ -48,6 +48,11 @@ def test_only_a_change_of_their_own_restarts_the_servers(namespace):
     assert len(set(map(checksum, changes))) == len(changes)
 
 
+def test_the_servers_inherit_a_tag_without_its_digest(namespace):
+    servers = rendered(namespace, image=CLUSTER["image"] | {"tag": f"next@sha256:{'0' * 64}"})["StatefulSet", "holdfast-db"]
+    assert servers["spec"]["template"]["spec"]["containers"][0]["image"] == "registry.example/holdfast-database:next"
+
+
 def test_the_servers_are_spread_and_closed_and_keep_their_account(namespace):
     values = yaml.safe_load(manual("Zones", "yaml") + manual("Fit it into your cluster", "yaml"))
     objects = rendered(namespace, {"networkPolicy": True}, recover={"enabled": True}, **values)
@@ -80,7 +85,7 @@ def test_leftovers_of_an_earlier_installation_are_used_or_refused(namespace):
     namespace.helm("upgrade", CLUSTER)
     namespace.run("helm", "uninstall", "holdfast")
 
-    create_claim(namespace, "drive-1-holdfast-node-a-0")
+    create_claim(namespace, "drive-1-holdfast-node-b-0")
     assert "would give them an empty database" in namespace.helm("install", CLUSTER, fails=True)
     namespace.helm("install", CLUSTER | {"recover": {"enabled": True}}, "--dry-run=server")
     create_claim(namespace, "data-holdfast-db-1")
@@ -93,6 +98,7 @@ def test_leftovers_of_an_earlier_installation_are_used_or_refused(namespace):
 
     namespace.run("kubectl", "delete", "secret", "holdfast-db-passwords")
     assert "new passwords would not open its database" in namespace.helm("install", CLUSTER, fails=True)
-    for name in ["drive-1-holdfast-node-a-0", "data-holdfast-db-1"]:
-        delete_claim(namespace, name)
+    delete_claim(namespace, "drive-1-holdfast-node-b-0")
+    assert "its objects would have no data" in namespace.helm("install", CLUSTER, fails=True)
+    delete_claim(namespace, "data-holdfast-db-1")
     assert "would wait for it forever" in namespace.helm("install", CLUSTER, fails=True)

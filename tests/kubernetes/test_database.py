@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import re
+import shutil
 import time
 
 from kubelets import MACHINES, NAME, REPOSITORY, is_ready, manual, run, wait_until
@@ -226,6 +227,45 @@ def install_again(store):
     store.await_health()
 
 
+def restore_old_configmaps(store):
+    """They name a leader that has since missed writes, and that starts first."""
+    kubernetes, old = store.kubernetes, store.leader()
+    selection = ["configmaps", "-l", "holdfast/database=holdfast-db"]
+    backup = [it | {"metadata": {key: it["metadata"].get(key) for key in ["name", "labels", "annotations"]}} for it in kubernetes.get(*selection)["items"]]
+    others = [store.machine(it) for it in store.standbys()]
+    with store.stopped(old):
+        wait_until("a standby leads", lambda: store.leader() not in [None, old])
+        store.load.each(store.load.put, range(20))
+        uninstall(kubernetes)
+    kubernetes.run("kubectl", "delete", *selection)
+    kubernetes.create(*backup)
+    kubernetes.run("kubectl", "cordon", *others)
+    kubernetes.helm("install", VALUES)
+    wait_until("the old leader waits", lambda: "was the leader" in kubernetes.run("kubectl", "logs", old, fails=None))
+    time.sleep(15)
+    assert store.leader() is None
+    kubernetes.run("kubectl", "uncordon", *others)
+    store.await_health()
+
+
+def restore_the_leaders_volume(store):
+    """A copy of the running server stands in for a snapshot."""
+    kubernetes, old = store.kubernetes, store.leader()
+    volume = kubernetes.folder.joinpath(*kubernetes.get("pvc", f"data-{old}")["spec"]["volumeName"].split("-"))
+    store.sql(old, "CHECKPOINT")
+    run("cp", "-a", volume / "postgresql", volume / "snapshot", fails=None)
+    store.load.each(store.load.put, range(20))
+    uninstall(kubernetes)
+    shutil.rmtree(volume / "postgresql")
+    (volume / "snapshot").rename(volume / "postgresql")
+    kubernetes.helm("install", VALUES)
+    wait_until("a standby leads", lambda: store.leader() not in [None, old])
+    kubernetes.await_writes()
+    store.load.verify()
+    store.lose_volumes(old)
+    store.await_health()
+
+
 def install_without_the_claims(kubernetes):
     uninstall(kubernetes)
     kubernetes.run("kubectl", "delete", "pvc", "--all")
@@ -270,7 +310,7 @@ def test_the_charts_own_database(kubernetes):
     store = Store(kubernetes)
     assert kubernetes.shell(manual("The database")[0]).count("streaming") == 2
     for event in [kill_the_leaders_machine, drain_machines, lose_the_leaders_volume, stop_the_api_server, change_the_major_version,
-                  lose_two_volumes, lose_all_volumes, install_again, upgrade, upgrade_the_servers]:
+                  lose_two_volumes, lose_all_volumes, install_again, restore_old_configmaps, restore_the_leaders_volume, upgrade, upgrade_the_servers]:
         event(store)
     store = install_without_the_claims(kubernetes)
     leave_a_standby_behind(store)

@@ -55,13 +55,13 @@ class Client:
     # The header's value, for a server that does not use client certificates.
     authorization: str | None = field(default=None, kw_only=True, repr=False)
 
-    def request(self, method: str, path: str, body: Json | None = None) -> Any:
+    def request(self, method: str, path: str, body: Json | None = None, content_type: str | None = None) -> Any:
         connection: http.client.HTTPConnection
         if self.tls:
             connection = http.client.HTTPSConnection(self.address, timeout=self.timeout_seconds, context=self.tls)
         else:
             connection = http.client.HTTPConnection(self.address, timeout=self.timeout_seconds)
-        headers = {"Authorization": self.authorization} if self.authorization else {}
+        headers = {name: it for name, it in [("Authorization", self.authorization), ("Content-Type", content_type)] if it}
         try:
             with closing(connection):
                 connection.request(method, path, None if body is None else json.dumps(body), headers)

@@ -39,15 +39,19 @@ class Server:
         login = f"Basic {encode(api['auth'])}" if "auth" in api else None
         self.patroni = Patroni(self.name, api["connect_address"], self.tls, self.timeout_seconds, authorization=login)
 
-    def reaches_kubernetes(self) -> bool:
-        """Patroni itself can't tell: while the API server hangs, a standby keeps reading its cache."""
+    def kubernetes(self) -> tuple[Client, str]:
+        """The API, and the path of this namespace's ConfigMaps."""
         host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
         # The kubelet renews both files.
         tls, token = ssl.create_default_context(cafile=ACCOUNT / "ca.crt"), (ACCOUNT / "token").read_text()
         address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         api = Client("the Kubernetes API", address, tls, self.timeout_seconds, authorization=f"Bearer {token}")
-        path = f"/api/v1/namespaces/{self.config['kubernetes']['namespace']}/configmaps/{self.config['scope']}-leader"
-        return attempt(api.request, "GET", path) is not None
+        return api, f"/api/v1/namespaces/{self.config['kubernetes']['namespace']}/configmaps"
+
+    def reaches_kubernetes(self) -> bool:
+        """Patroni itself can't tell: while the API server hangs, a standby keeps reading its cache."""
+        api, folder = self.kubernetes()
+        return attempt(api.request, "GET", f"{folder}/{self.config['scope']}-leader") is not None
 
     def etcd_at(self, address: str, name: str = "") -> Etcd:
         return Etcd(name or address.rpartition(":")[0], address, self.tls, self.timeout_seconds, self.config["scope"])

@@ -25,5 +25,6 @@ case $POD_IP in
 esac
 export PATRONI_RESTAPI_LISTEN="$any:8008" PATRONI_RESTAPI_CONNECT_ADDRESS="$own:8008" \
     PATRONI_POSTGRESQL_LISTEN="$any:5432" PATRONI_POSTGRESQL_CONNECT_ADDRESS="$own:5432" PATRONI_POSTGRESQL_BIN_DIR="$programs"
-while :; do PYTHONPATH=/database python3 -B -m holdfast_database.monitor /cluster/patroni.yaml || sleep 5; done &
-exec patroni /cluster/patroni.yaml
+export PYTHONPATH=/database
+while :; do python3 -B -m holdfast_database.monitor /cluster/patroni.yaml || sleep 5; done &
+exec python3 -B /cluster/start-patroni.py /cluster/patroni.yaml

@@ -67,14 +67,27 @@ labels:
 {{- .Values.database.patroni.existingSecret | default (printf "%s-db-passwords" (include "holdfast.name" .)) -}}
 {{- end -}}
 
-{{/* The volume claim that shows that a store exists, even after `helm uninstall`. Empty if it is not bound. */}}
-{{- define "holdfast.storeClaim" -}}
-{{- $name := include "holdfast.name" . -}}
-{{- $claim := printf "data-%s-0" $name -}}
-{{- if eq .Values.mode "cluster" -}}
-  {{- $claim = printf "drive-1-%s-node-%s-0" $name (first .Values.nodes.zones).name -}}
+{{/* Takes the root and a list of volume claims. The first that is bound, if any. */}}
+{{- define "holdfast.boundClaim" -}}
+{{- $found := "" -}}
+{{- range $claim := last . -}}
+  {{- if not $found -}}
+    {{- if dig "spec" "volumeName" "" (lookup "v1" "PersistentVolumeClaim" (first $).Release.Namespace $claim) }}{{ $found = $claim }}{{ end -}}
+  {{- end -}}
 {{- end -}}
-{{- if dig "spec" "volumeName" "" (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim) }}{{ $claim }}{{ end -}}
+{{- $found -}}
+{{- end -}}
+
+{{/* A volume claim that shows that a store exists, even after `helm uninstall`. */}}
+{{- define "holdfast.storeClaim" -}}
+{{- $claims := list (printf "data-%s-0" (include "holdfast.name" .)) -}}
+{{- if eq .Values.mode "cluster" -}}
+  {{- $claims = list -}}
+  {{- range $node := include "holdfast.nodes" . | splitList " " | compact -}}
+    {{- range until (int $.Values.nodes.drives) }}{{ $claims = append $claims (printf "drive-%d-%s" (add1 .) $node) }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- include "holdfast.boundClaim" (list . $claims) -}}
 {{- end -}}
 
 {{/* Of S3 and the admin API. */}}

@@ -20,7 +20,9 @@
 
 {{- define "holdfast.serverImage" -}}
 {{- $values := .Values.database.patroni -}}
-{{- $values.imageRepository | default (print .Values.image.repository "-database") }}:{{ coalesce $values.imageTag .Values.image.tag .Chart.AppVersion -}}
+{{- /* A digest in Holdfast's tag names only that image. */ -}}
+{{- $tag := regexReplaceAll "@.*" (.Values.image.tag | default "" | toString) "" -}}
+{{- $values.imageRepository | default (print .Values.image.repository "-database") }}:{{ coalesce $values.imageTag $tag .Chart.AppVersion -}}
 {{- end -}}
 
 {{- define "holdfast.serverSelector" -}}
@@ -115,13 +117,9 @@ spec:
 
 {{/* The name of a bound volume claim of a server, if there is one. */}}
 {{- define "holdfast.serverClaim" -}}
-{{- $found := "" -}}
-{{- range include "holdfast.servers" . | splitList " " | reverse -}}
-  {{- if dig "spec" "volumeName" "" (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (print "data-" .)) -}}
-    {{- $found = print "data-" . -}}
-  {{- end -}}
-{{- end -}}
-{{- $found -}}
+{{- $claims := list -}}
+{{- range include "holdfast.servers" . | splitList " " }}{{ $claims = append $claims (print "data-" .) }}{{ end -}}
+{{- include "holdfast.boundClaim" (list . $claims) -}}
 {{- end -}}
 
 {{/* Refuses to create servers that would start empty or outdated, or wait forever. */}}
@@ -137,12 +135,15 @@ spec:
 {{- if not (lookup "apps/v1" "StatefulSet" $namespace (print $name "-db")) -}}
   {{- $claim := include "holdfast.serverClaim" . -}}
   {{- $isKnown := dig "metadata" "annotations" "initialize" "" (lookup "v1" "ConfigMap" $namespace (print $name "-db-config")) -}}
-  {{- $hasStore := or (include "holdfast.storeClaim" .) (lookup "v1" "Service" $namespace (print $name "-nodes")) -}}
+  {{- $drive := include "holdfast.storeClaim" . -}}
+  {{- $hasStore := or $drive (lookup "v1" "Service" $namespace (print $name "-nodes")) -}}
   {{- $delete := printf "kubectl -n %s delete pvc,configmaps -l holdfast/database=%s-db" $namespace $name -}}
   {{- if and $claim (not $isKnown) -}}
     {{- fail (printf "the volume claim %s exists, but Patroni's ConfigMap %s-db-config does not, so an outdated server could take the lead. Restore the ConfigMaps from your backup, or see \"A lost database\" in docs/kubernetes.md. If this release never had data, run: %s" $claim $name $delete) -}}
   {{- else if and (not $claim) $hasStore (not (.Values.recover).enabled) -}}
-    {{- fail "this release has storage nodes, and these values would give them an empty database. Set database.existingSecret or database.cloudnativepg.enabled as before. If the database is lost, see \"A lost database\" in docs/kubernetes.md" -}}
+    {{- fail "this release has storage nodes, and these values would give them an empty database. Set database.existingSecret or database.cloudnativepg.enabled as before. If the database is lost, see \"A lost database\" in docs/kubernetes.md. If this release never had data, follow \"Uninstall\" there, and install it again" -}}
+  {{- else if and $claim (not $hasStore) -}}
+    {{- fail (printf "the database's volume claim %s exists, but no claim of a storage node does, so its objects would have no data. Set nodes.zones as before, or restore those claims. For a new, empty store, run: %s" $claim $delete) -}}
   {{- else if and (not $claim) (not $hasStore) $isKnown -}}
     {{- fail (printf "Patroni's ConfigMaps describe a database whose volume claims are gone, and the servers would wait for it forever. For a new, empty store, run: %s" $delete) -}}
   {{- end -}}

@@ -10,7 +10,7 @@ kind: ConfigMap
 metadata: {{- include "holdfast.metadata" (list $ "-db-settings" "database") | nindent 2 }}
 data:
   patroni.yaml: {{ include "holdfast.patroniConfig" $ | quote }}
-  {{- ($.Files.Glob "files/{make-,}database.sh").AsConfig | nindent 2 }}
+  {{- ($.Files.Glob "files/{database.sh,make-database.sh,start-patroni.py}").AsConfig | nindent 2 }}
 ---
 apiVersion: v1
 kind: ConfigMap
