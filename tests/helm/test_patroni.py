@@ -99,6 +99,6 @@ def test_leftovers_of_an_earlier_installation_are_used_or_refused(namespace):
     namespace.run("kubectl", "delete", "secret", "holdfast-db-passwords")
     assert "new passwords would not open its database" in namespace.helm("install", CLUSTER, fails=True)
     delete_claim(namespace, "drive-1-holdfast-node-b-0")
-    assert "its objects would have no data" in namespace.helm("install", CLUSTER, fails=True)
+    assert "its objects would have no data" in namespace.helm("install", CLUSTER, "--set=database.patroni.existingSecret=mine", fails=True)
     delete_claim(namespace, "data-holdfast-db-1")
     assert "would wait for it forever" in namespace.helm("install", CLUSTER, fails=True)
