@@ -135,8 +135,7 @@ spec:
 {{- if not (lookup "apps/v1" "StatefulSet" $namespace (print $name "-db")) -}}
   {{- $claim := include "holdfast.serverClaim" . -}}
   {{- $isKnown := dig "metadata" "annotations" "initialize" "" (lookup "v1" "ConfigMap" $namespace (print $name "-db-config")) -}}
-  {{- $drive := include "holdfast.storeClaim" . -}}
-  {{- $hasStore := or $drive (lookup "v1" "Service" $namespace (print $name "-nodes")) -}}
+  {{- $hasStore := or (include "holdfast.storeClaim" .) (lookup "v1" "Service" $namespace (print $name "-nodes")) -}}
   {{- $delete := printf "kubectl -n %s delete pvc,configmaps -l holdfast/database=%s-db" $namespace $name -}}
   {{- if and $claim (not $isKnown) -}}
     {{- fail (printf "the volume claim %s exists, but Patroni's ConfigMap %s-db-config does not, so an outdated server could take the lead. Restore the ConfigMaps from your backup, or see \"A lost database\" in docs/kubernetes.md. If this release never had data, run: %s" $claim $name $delete) -}}
