@@ -14,7 +14,7 @@ use crate::destinations::copy_west;
 use crate::hooks::Watch;
 use crate::lifecycle::{DAY_MS, drops, expires, lone_markers, set_rules};
 use crate::world::{World, policy, query};
-use crate::{links, seals, shared_locks, snapshots, transitions};
+use crate::{links, postgres_server, seals, shared_locks, snapshots, transitions};
 
 /// `b` is being imported, and has a link.
 const BUCKETS: [&str; 5] = ["b", "plain", "versioned", "suspended", "history"];
@@ -28,6 +28,9 @@ const IGNORED: &str = "{uid,owner,op_id,version_id,attributes,drives,drive_numbe
 
 #[test]
 fn sets_have_every_effect_of_single_writes() {
+    if postgres_server::server().is_none() {
+        return;
+    }
     let runs = [
         (Mode::Alone, Distance::Near),
         (Mode::Together, Distance::Near),
