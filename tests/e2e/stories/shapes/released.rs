@@ -29,6 +29,12 @@ fn unpack(name: &str, drives: usize) -> Store {
     store
 }
 
+fn survive_a_loss(store: &mut Store) {
+    // The store was off for over a day, so a clock that is not synchronised is not trusted.
+    store.server.admin_does(&["clock", "--confirm"]);
+    store.survive(1, DataFolder::Lost);
+}
+
 #[test]
 #[ignore = "long: use tests/run"]
 fn a_store_that_was_stuck_on_one_of_two_drives_opens_again() {
@@ -41,7 +47,7 @@ fn a_store_that_was_stuck_on_one_of_two_drives_opens_again() {
     store
         .server
         .admin_does(&["drive", "replace", id, text(&folder), "--shared-disk"]);
-    store.survive(1, DataFolder::Lost);
+    survive_a_loss(&mut store);
 }
 
 #[test]
@@ -59,5 +65,5 @@ fn a_grown_store_is_put_right_at_its_first_start() {
 fn a_shrunk_store_opens_again() {
     let mut store = unpack("shrunk", 2);
     store.put(BUCKET);
-    store.survive(1, DataFolder::Lost);
+    survive_a_loss(&mut store);
 }
