@@ -36,7 +36,7 @@ def release_lock(server: Server) -> bool:
 
 
 def can_compare(others: list[Json], seconds: float) -> bool:
-    """Every acknowledged write is on two servers, so one other server with data is enough."""
+    """One other server is enough, unless this volume was restored and that server lags: then only the third has the newest writes."""
     empty = sum(it.get("role") == "uninitialized" for it in others)
     return any("xlog" in it for it in others) or empty >= (len(others) if seconds < THIRD_SERVER_SECONDS else 1)
 
