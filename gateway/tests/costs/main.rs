@@ -2,7 +2,6 @@
 //!
 //! Signed requests go through the whole gateway, without a socket, to SQLite with its journal and six real folders.
 //! After a change that is worth its cost, or one that saves, copy the table that `--nocapture` prints into `recorded.txt`.
-//! But keep the counts of long GETs there: on a busy machine reads look slow, and then share no thread and are prefetched.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -10,6 +9,7 @@ mod store;
 
 use std::alloc::System;
 use std::fmt::Write as _;
+use std::sync::mpsc;
 
 use bytes::Bytes;
 use holdfast_codec::{Code, Codec, Vectorized};
@@ -25,7 +25,7 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const COUNTS: [&str; 4] = ["allocations", "tasks", "statements", "disk-calls"];
 type Counts = [u64; COUNTS.len()];
 
-/// Timers, hedged reads and cold caches only ever add, so the least of several rounds counts.
+/// Timers and cold caches only ever add, so the least of several rounds counts.
 const ROUNDS: usize = 9;
 
 async fn counts(store: &Store) -> Counts {
@@ -53,6 +53,26 @@ async fn cost<F: Future>(store: &Store, mut prepare: impl FnMut(usize) -> F) -> 
         least = std::array::from_fn(|at| least[at].min(after[at] - before[at]));
     }
     least
+}
+
+/// The store adapts to how long reads take: slow ones share no thread, and are prefetched and hedged. With Tokio's clock
+/// stopped, every read takes no time, however busy the machine is.
+async fn with_stopped_clock<T>(work: impl Future<Output = T>) -> T {
+    let (_running, ended) = mpsc::channel::<()>();
+    // Without a blocking job, an idle runtime would advance its paused clock to the next timer.
+    tokio::task::spawn_blocking(move || ended.recv());
+    tokio::time::pause();
+    let done = work.await;
+    tokio::time::resume();
+    done
+}
+
+/// A drive's first 16 reads are prefetched whatever their speed, and placements are random. So this counts later reads of one object.
+async fn of_repeated_get<F: Future>(store: &Store, get: impl Fn() -> F) -> Counts {
+    for _ in 0..16 {
+        get().await;
+    }
+    cost(store, |_| get()).await
 }
 
 async fn the_counters_count(store: &Store) {
@@ -90,7 +110,11 @@ async fn measure(store: &Store) -> Vec<(String, Counts)> {
         for (method, len) in [("PUT", len), ("GET", 0), ("HEAD", 0)] {
             let body = Bytes::from(vec![7; len]);
             let send = |round| store.send(signed(method, &format!("/costs/{size}-{round}"), &body));
-            costs.push((format!("{method}-{size}"), cost(store, send).await));
+            let counts = match method {
+                "GET" => with_stopped_clock(of_repeated_get(store, || send(0))).await,
+                _ => cost(store, send).await,
+            };
+            costs.push((format!("{method}-{size}"), counts));
         }
     }
     let nothing = Bytes::new();

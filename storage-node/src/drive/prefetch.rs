@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_types::{FragmentHeader, Prefetched, StoreError};
+use tokio::time::Instant;
 
 use super::health::Health;
 use super::index::Slot;
