@@ -1,7 +1,9 @@
 """The monitor where Patroni keeps its state in the Kubernetes API."""
 
 import http.client
+import runpy
 import ssl
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -53,3 +55,16 @@ def test_a_full_leader_asks_patroni_for_an_election_and_pauses_before_the_next(s
     for servers.now in [0, RETRY_SECONDS - 1, RETRY_SECONDS]:
         watch.hand_over()
     assert servers.effects == [(it, "switchover {'leader': 'm1'}") for it in [0, RETRY_SECONDS]]
+
+
+RUNNING, EMPTY, SILENT = {"role": "replica", "xlog": {}}, {"role": "uninitialized"}, {}
+
+
+@pytest.mark.parametrize(("others", "starts_after"), [
+    ([RUNNING, RUNNING], 0), ([RUNNING, EMPTY], 0), ([EMPTY, EMPTY], 0),
+    ([RUNNING, SILENT], 120), ([EMPTY, SILENT], 120), ([RUNNING, {"role": "replica", "state": "starting"}], 120),
+    ([SILENT, SILENT], None),
+])
+def test_a_former_leader_waits_for_both_other_servers_and_later_for_one(others, starts_after):
+    program = runpy.run_path(Path(__file__).parents[2] / "docker/helm/holdfast/files/start-patroni.py")
+    assert next((it for it in range(1000) if program["can_compare"](others, it)), None) == starts_after

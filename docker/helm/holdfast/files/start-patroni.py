@@ -15,7 +15,7 @@ from holdfast_database.server import Server
 
 log = logging.getLogger("holdfast-start")
 
-# An empty server responds sooner than one that recovers its data.
+# One standby may lag, so both must respond. After this time the third server counts as dead, or the store would stay down.
 THIRD_SERVER_SECONDS = 120
 
 
@@ -36,15 +36,15 @@ def release_lock(server: Server) -> bool:
 
 
 def can_compare(others: list[Json], seconds: float) -> bool:
-    """One other server is enough, unless this volume was restored and that server lags: then only the third has the newest writes."""
-    empty = sum(it.get("role") == "uninitialized" for it in others)
-    return any("xlog" in it for it in others) or empty >= (len(others) if seconds < THIRD_SERVER_SECONDS else 1)
+    responding = sum("xlog" in it or it.get("role") == "uninitialized" for it in others)
+    return responding >= (len(others) if seconds < THIRD_SERVER_SECONDS else 1)
 
 
 def await_others(server: Server) -> None:
     names = {f"{server.config['scope']}-{it}" for it in range(3)} - {server.name}
     others, began = [Patroni(it, f"{it}:8008", None, server.timeout_seconds) for it in sorted(names)], time.monotonic()
-    log.info("this server was the leader, and starts when %s runs: they may have newer writes", " or ".join(sorted(names)))
+    log.info("this server was the leader, and waits for %s, which may have newer writes. After %d s one of them is enough",
+             " and ".join(sorted(names)), THIRD_SERVER_SECONDS)
     while not can_compare([attempt(it.get, "/patroni") or {} for it in others], time.monotonic() - began):
         time.sleep(1)
 
