@@ -57,14 +57,49 @@ def test_a_full_leader_asks_patroni_for_an_election_and_pauses_before_the_next(s
     assert servers.effects == [(it, "switchover {'leader': 'm1'}") for it in [0, RETRY_SECONDS]]
 
 
-RUNNING, EMPTY, SILENT = {"role": "replica", "xlog": {}}, {"role": "uninitialized"}, {}
+START = Path(__file__).parents[2] / "docker/helm/holdfast/files/start-patroni.py"
+STANDBY, LEADER = {"role": "replica", "xlog": {}}, {"role": "primary", "xlog": {}}
+EMPTY, STARTING = {"role": "uninitialized"}, {"role": "replica", "state": "starting"}
 
 
-@pytest.mark.parametrize(("others", "starts_after"), [
-    ([RUNNING, RUNNING], 0), ([RUNNING, EMPTY], 0), ([EMPTY, EMPTY], 0),
-    ([RUNNING, SILENT], 120), ([EMPTY, SILENT], 120), ([RUNNING, {"role": "replica", "state": "starting"}], 120),
-    ([SILENT, SILENT], None),
+@pytest.mark.parametrize(("first", "second", "starts_at"), [
+    ({0: STANDBY}, {0: STANDBY}, 0),
+    ({0: EMPTY}, {30: EMPTY}, 30),
+    ({0: STANDBY}, {}, 120),
+    ({0: EMPTY}, {0: STARTING}, 120),
+    ({0: STANDBY, 10: LEADER}, {}, 10),
+    ({180: STANDBY}, {200: STANDBY}, 200),
+    ({0: STANDBY, 100: None, 500: STANDBY}, {}, 619),
 ])
-def test_a_former_leader_waits_for_both_other_servers_and_later_for_one(others, starts_after):
-    program = runpy.run_path(Path(__file__).parents[2] / "docker/helm/holdfast/files/start-patroni.py")
-    assert next((it for it in range(1000) if program["can_compare"](others, it)), None) == starts_after
+def test_a_former_leader_waits_for_both_other_servers_unless_one_leads_or_has_run_for_long(first, second, starts_at):
+    """A server has each state from that second on."""
+    now = 0
+
+    def sleep(seconds):
+        nonlocal now
+        now += seconds
+        assert now < 1000
+
+    def patroni(name, *_):
+        states = {"db-1": first, "db-2": second}[name]
+        return SimpleNamespace(get=lambda _: states.get(max((it for it in states if it <= now), default=None)))
+
+    await_others = runpy.run_path(START)["await_others"]
+    await_others.__globals__.update(Patroni=patroni, time=SimpleNamespace(monotonic=lambda: now, sleep=sleep))
+    await_others(SimpleNamespace(config={"scope": "db"}, name="db-0", timeout_seconds=1))
+    assert now == starts_at
+
+
+@pytest.mark.parametrize(("lock", "sync", "waits"), [("db-0", "db-0", True), (None, "db-0", True), ("db-0", None, True),
+                                                     ("db-0", "db-1", False), ("db-1", "db-1", False)])
+def test_the_lock_is_released_and_only_one_server_waits(lock, sync, waits):
+    items = [{"metadata": {"name": name, "resourceVersion": "7", "annotations": {"leader": leader}}}
+             for name, leader in [("db-leader", lock), ("db-sync", sync)]]
+    changed = []
+
+    def request(method, path, *_):
+        return {"items": items} if method == "GET" else changed.append(path)
+
+    own = SimpleNamespace(config={"scope": "db"}, name="db-0", kubernetes=lambda: (SimpleNamespace(request=request), "maps"))
+    assert runpy.run_path(START)["release_lock"](own) == waits
+    assert changed == ["maps/db-leader"] * (lock == "db-0")

@@ -10,42 +10,43 @@ import signal
 import sys
 import time
 
-from holdfast_database.clients import Json, Patroni, Unavailable, attempt
+from holdfast_database.clients import Patroni, Unavailable, attempt
 from holdfast_database.server import Server
 
 log = logging.getLogger("holdfast-start")
 
-# One standby may lag, so both must respond. After this time the third server counts as dead, or the store would stay down.
+# One standby may lag, so both must respond. This long after the first, the other counts as dead, or the store would stay down.
 THIRD_SERVER_SECONDS = 120
 
 
 def release_lock(server: Server) -> bool:
-    """Returns whether this server was the last leader."""
+    """Returns whether Patroni could elect this server without another server's vote."""
     api, folder = server.kubernetes()
-    scope, has_led = server.config["scope"], False
+    scope, leaders = server.config["scope"], {}
     for item in api.request("GET", f"{folder}?labelSelector=holdfast/database={scope}")["items"]:
         metadata = item["metadata"]
-        if metadata.get("annotations", {}).get("leader") != server.name:
-            continue
-        has_led = True
-        if metadata["name"] == f"{scope}-leader":
+        leaders[metadata["name"]] = leader = metadata.get("annotations", {}).get("leader")
+        if (metadata["name"], leader) == (f"{scope}-leader", server.name):
             # With the version, it fails if another server has taken the lock since.
             change = {"metadata": {"resourceVersion": metadata["resourceVersion"], "annotations": {"leader": None}}}
             api.request("PATCH", f"{folder}/{metadata['name']}", change, "application/merge-patch+json")
-    return has_led
-
-
-def can_compare(others: list[Json], seconds: float) -> bool:
-    responding = sum("xlog" in it or it.get("role") == "uninitialized" for it in others)
-    return responding >= (len(others) if seconds < THIRD_SERVER_SECONDS else 1)
+    # Just after a failover the two differ. If both servers waited, each would wait for the other.
+    return bool(server.name == (leaders.get(f"{scope}-sync") or leaders.get(f"{scope}-leader")))
 
 
 def await_others(server: Server) -> None:
-    names = {f"{server.config['scope']}-{it}" for it in range(3)} - {server.name}
-    others, began = [Patroni(it, f"{it}:8008", None, server.timeout_seconds) for it in sorted(names)], time.monotonic()
-    log.info("this server was the leader, and waits for %s, which may have newer writes. After %d s one of them is enough",
-             " and ".join(sorted(names)), THIRD_SERVER_SECONDS)
-    while not can_compare([attempt(it.get, "/patroni") or {} for it in others], time.monotonic() - began):
+    names = sorted({f"{server.config['scope']}-{it}" for it in range(3)} - {server.name})
+    others = [Patroni(it, f"{it}:8008", None, server.timeout_seconds) for it in names]
+    log.info("this server was the leader, and waits for %s, which may have newer writes. One of them is enough once it leads or has run for %d s",
+             " and ".join(names), THIRD_SERVER_SECONDS)
+    deadline = time.monotonic() + THIRD_SERVER_SECONDS
+    while True:
+        states = [attempt(it.get, "/patroni") or {} for it in others]
+        roles = [it.get("role") for it in states if "xlog" in it or it.get("role") == "uninitialized"]
+        if not roles:
+            deadline = time.monotonic() + THIRD_SERVER_SECONDS
+        elif len(roles) == len(others) or "primary" in roles or time.monotonic() >= deadline:
+            return
         time.sleep(1)
 
 
