@@ -10,6 +10,7 @@ mod store;
 use std::alloc::System;
 use std::fmt::Write as _;
 use std::sync::mpsc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_codec::{Code, Codec, Vectorized};
@@ -59,8 +60,8 @@ async fn cost<F: Future>(store: &Store, mut prepare: impl FnMut(usize) -> F) -> 
 /// stopped, every read takes no time, however busy the machine is.
 async fn with_stopped_clock<T>(work: impl Future<Output = T>) -> T {
     let (_running, ended) = mpsc::channel::<()>();
-    // Without a blocking job, an idle runtime would advance its paused clock to the next timer.
-    tokio::task::spawn_blocking(move || ended.recv());
+    // Without a blocking job, an idle runtime would advance its paused clock to the next timer. The timeout ends a hang.
+    tokio::task::spawn_blocking(move || ended.recv_timeout(Duration::from_secs(600)));
     tokio::time::pause();
     let done = work.await;
     tokio::time::resume();
