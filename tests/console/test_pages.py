@@ -264,6 +264,7 @@ def test_the_space_page_names_each_kind_and_its_command(store, tab, bucket):
     tab.open("overview")
     tab.page.get_by_role("link", name="Where the space is").click()
     expect(tab.region("Kinds of data")).to_contain_text(re.compile("Objects.*aws s3 rm.*Old versions.*Garbage"))
+    expect(tab.main.get_by_role("row").filter(has_text="orphans")).to_contain_text(re.compile(r"not counted\s*Data that.*reconcile"))
 
 
 def test_no_page_is_wider_than_a_phone_or_fetches_from_another_host(store, new_tab, bucket):

@@ -1,5 +1,7 @@
 """Safe points and pins."""
 
+import re
+
 from lab import wait
 from lab.region_loss import RegionLoss
 from playwright.sync_api import expect
@@ -38,4 +40,9 @@ def test_a_point_is_kept_and_turned_off_and_a_pin_is_released(new_tab):
         tab.click("Turn safe points on")
         tab.confirm()
         cluster.await_current_point("runs")
+
+        cluster.stop_copying()
+        cluster.client("s3", url=cluster.east.s3_url).put_object(Bucket="runs", Key="it's <a>/step-1", Body=b"2")
+        tab.open("history", bucket="runs")
+        expect(tab.region("Automatic snapshots")).to_contain_text(re.compile("Safe point in west.*Fallbacks"))
         tab.page.goto("about:blank")
