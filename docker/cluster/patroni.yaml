@@ -15,6 +15,8 @@ bootstrap:
     retry_timeout: 5
     # A crashed leader that is not back by then is replaced too. The default is five minutes.
     primary_start_timeout: 20
+    # A leader whose shutdown hangs, as on a full disk, is killed. By default it would keep the lead for ever.
+    primary_stop_timeout: 30
     # No commit is answered before one other server has it, whichever that is.
     synchronous_mode: quorum
     synchronous_mode_strict: true

@@ -202,7 +202,7 @@ def test_a_reinstalled_server_does_not_take_the_lead_back(cluster, is_upgraded):
     assert serve(sites) == ""
     (sites.state / "has-led").unlink()
     assert serve(sites) == "" and sites.store.keys["leader"] == "w1"
-    assert sites.store.keys["config"]["primary_start_timeout"] == 20
+    assert [sites.store.keys["config"][it] for it in ["primary_start_timeout", "primary_stop_timeout"]] == [20, 30]
 
 
 def test_settings_of_a_move_stay_while_it_runs(cluster):

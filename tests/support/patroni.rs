@@ -5,6 +5,7 @@
 //! then it kills all of them and removes their folder.
 
 use std::fs::{self, File};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -199,18 +200,33 @@ impl Patroni {
     /// Has the leader hand over to another server, as before maintenance.
     pub fn switch_over(&self) {
         let leader = self.leader().expect("there is a leader");
-        let body = format!("{{\"leader\": \"db{}\"}}", leader + 1);
-        let request = format!(
-            "POST /switchover HTTP/1.1\r\nhost: patroni\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        let answer = http::exchange(self.servers[leader].api, "POST", request.as_bytes());
+        let answer = self.request_switchover(leader);
         let answer = answer.as_ref().map(Response::shown);
         assert!(
             answer.as_ref().is_ok_and(|it| it.starts_with("200")),
             "{answer:?}"
         );
         self.await_leader_after(leader);
+    }
+
+    /// The same, but the leader's shutdown waits for a frozen process.
+    pub fn switch_over_with_hanging_shutdown(&self) {
+        let leader = self.leader().expect("there is a leader");
+        let query = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'";
+        let pid = self.sql(leader, query);
+        let frozen = Command::new("kill").args(["-STOP", pid.trim()]).status();
+        assert!(frozen.is_ok_and(|it| it.success()), "{pid}");
+        let _patroni_responds_before_the_end = self.request_switchover(leader);
+        self.await_leader_after(leader);
+    }
+
+    fn request_switchover(&self, leader: usize) -> io::Result<Response> {
+        let body = format!("{{\"leader\": \"db{}\"}}", leader + 1);
+        let request = format!(
+            "POST /switchover HTTP/1.1\r\nhost: patroni\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        http::exchange(self.servers[leader].api, "POST", request.as_bytes())
     }
 
     /// Sends the Patroni of a server a signal; the server itself goes on.

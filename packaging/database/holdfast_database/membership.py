@@ -39,7 +39,7 @@ DEAD_AFTER_SECONDS = 30
 # Writes wait while a new leader replays what it lacks.
 MAX_LAG_BYTES = 16 << 20
 # Settings in patroni.yaml that the databases of earlier releases lack.
-NEW_SETTINGS = {"maximum_lag_on_failover": 10**12, "primary_start_timeout": 20}
+NEW_SETTINGS = {"maximum_lag_on_failover": 10**12, "primary_start_timeout": 20, "primary_stop_timeout": 30}
 # In Patroni's configuration: the preferred server that has taken the lead. Unlike HAS_LED, it outlives a reinstall.
 LED_BY = "holdfast_led_by"
 CLIENTS = "SELECT jsonb_agg(DISTINCT jsonb_build_array(host(client_addr), application_name)) FROM pg_stat_activity WHERE usename = 'holdfast'"

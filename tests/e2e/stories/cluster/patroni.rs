@@ -85,3 +85,14 @@ fn f34_f38_patroni_and_etcd_fail_in_turn() {
     verdict.end();
     server.end_whole(DEADLINE);
 }
+
+#[test]
+#[ignore = "long: use tests/run"]
+fn f36_a_leader_whose_shutdown_hangs_is_replaced() {
+    let Some(patroni) = Patroni::start() else {
+        return;
+    };
+    patroni.await_standbys();
+    patroni.switch_over_with_hanging_shutdown();
+    patroni.await_standbys();
+}
