@@ -96,7 +96,9 @@ class Kubernetes:
         self.save_images(older_binary)
         self.write_credentials()
         run("docker", "network", "create", "--internal", "--subnet", "10.77.0.0/16", "--ip-range", "10.77.0.0/24", NAME)
-        self.start_container("control", CONTROL, ["--sysctl", "net.ipv4.ip_forward=1"], "control")
+        # By default, an unanswered connection to a dead pod is tracked for 120 s. A new one from the same port goes to that pod too.
+        settings = ["net.ipv4.ip_forward=1", "net.netfilter.nf_conntrack_tcp_timeout_syn_sent=10"]
+        self.start_container("control", CONTROL, [f"--sysctl={it}" for it in settings], "control")
         options = "--cgroupns private --memory 3g --cap-add SYS_ADMIN --cap-add SYS_PTRACE --security-opt seccomp=unconfined"
         for name, zone in MACHINES.items():
             self.start_container(name, f"10.77.0.1{name[-1]}", options.split(), "machine", name[-1], zone)
@@ -228,7 +230,7 @@ class Kubernetes:
 
     def describe(self):
         """For the log of a failure."""
-        script = """kubectl get pods,pvc,pdb,jobs -o wide; kubectl get events | tail -30
+        script = """kubectl get pods,pvc,pdb,jobs -o wide; kubectl get events --sort-by=.lastTimestamp | tail -200
                     for pod in $(kubectl get pods -o name); do echo "== $pod"; kubectl logs $pod --all-containers --tail=25; done"""
         return self.run("bash", "-c", script, fails=None)
 

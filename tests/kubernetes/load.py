@@ -51,20 +51,22 @@ class Load:
             for count in itertools.count(step=2):
                 if stop.wait(0.3):
                     return count
+                start = time.monotonic()
                 try:
                     self.put()
                     writes.append(time.monotonic())
                     self.get(random.choice(list(self.objects)))
                 except (BotoCoreError, ClientError) as error:
-                    failures.append(f"{time.strftime('%X')} {error}")
+                    failures.append(f"{time.strftime('%X')}, after {time.monotonic() - start:.1f} s: {error} ({error.__context__})")
 
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            requests = pool.submit(work)
+            # A single client that waits for a dead gateway would hide when writes resume.
+            clients = [pool.submit(work) for _ in range(4 if may_fail else 1)]
             try:
                 yield
             finally:
                 stop.set()
-        ended = time.monotonic()
-        pause = max(after - before for before, after in itertools.pairwise([*writes, ended]))
-        print(f"{what}: {len(failures)} of {requests.result()} requests failed in {ended - began:.0f} s; writes paused for {pause:.1f} s", flush=True)
-        assert requests.result() > 0 and (may_fail or failures == []), failures
+        ended, requests = time.monotonic(), sum(it.result() for it in clients)
+        pause = max(after - before for before, after in itertools.pairwise([*sorted(writes), ended]))
+        print(f"{what}: {len(failures)} of {requests} requests failed in {ended - began:.0f} s; writes paused for {pause:.1f} s", *failures, sep="\n", flush=True)
+        assert requests > 0 and (may_fail or failures == []), failures
