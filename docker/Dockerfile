@@ -1,5 +1,5 @@
 # Compiles Holdfast and builds its image: docker build -f docker/Dockerfile -t holdfast .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends python3
 WORKDIR /holdfast
 COPY . .

@@ -24,7 +24,7 @@ jobs:
           docker build --target build --tag compiled --file docker/Dockerfile .
           docker cp "$(docker create compiled):/holdfast/target/dist/holdfast" "$RUNNER_TEMP/"
       # The list of licences comes from the toolchain.
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: packaging/build all database --binary "$RUNNER_TEMP/holdfast"
       - uses: actions/upload-artifact@v4
         with: {name: "packages-${{ runner.arch }}", path: target/packages, if-no-files-found: error}

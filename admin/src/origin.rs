@@ -64,7 +64,7 @@ pub(crate) async fn name_client(
         let scheme = if origin.is_tls { "https" } else { "http" };
         let claim = format!("{access_key} {} {scheme}", origin.address);
         let signature = hex::encode(mac(&secret, &claim, head).finalize().into_bytes());
-        HeaderValue::try_from(format!("{claim} {signature}")).ok()
+        HeaderValue::from_bytes(format!("{claim} {signature}").as_bytes()).ok()
     });
     let value = value.unwrap_or(HeaderValue::from_static("unknown"));
     head.headers.insert(FORWARDED, value);

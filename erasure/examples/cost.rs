@@ -3,7 +3,6 @@
 //! `cargo run --release -p holdfast-erasure --example cost [LAYOUT]...` (Linux: reads /proc).
 //! Compare figures of one run only; the machine's noise is in all of them alike.
 
-use std::convert::Infallible;
 use std::hint::black_box;
 use std::sync::Arc;
 
@@ -96,7 +95,7 @@ async fn put(blobs: &Blobs, layout: Layout, data: &Bytes) -> Receipt {
     };
     let chunks = (0..data.len()).step_by(CHUNK_BYTES);
     let body = stream::iter(
-        chunks.map(|at| Ok::<_, Infallible>(data.slice(at..(at + CHUNK_BYTES).min(data.len())))),
+        chunks.map(|at| Ok::<_, !>(data.slice(at..(at + CHUNK_BYTES).min(data.len())))),
     );
     blobs.put(spec, body).await.expect("all drives are well")
 }

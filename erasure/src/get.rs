@@ -98,14 +98,12 @@ impl Blobs {
     /// Memory: three runs of stripes (512 KiB of data each, or one stripe), out of the budget,
     /// until the stream ends or is dropped. Or two runs of 2 MiB while most of the
     /// budget is free. More from far drives. Less for a slow client: see [`Blobs::for_download`].
-    #[must_use]
     pub fn get(&self, location: BlobLocation, range: Range<u64>) -> BlobStream {
         self.read(location, range, Begun::No)
     }
 
     /// The same for bytes that follow others which a client was sent already: where too few drives
     /// answer, it waits some seconds for one to return before it fails, from its first byte on.
-    #[must_use]
     pub fn get_on(&self, location: BlobLocation, range: Range<u64>) -> BlobStream {
         self.read(location, range, Begun::Yes)
     }

@@ -106,7 +106,6 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
     use std::pin::pin;
 
     use futures::stream::unfold;
@@ -118,7 +117,7 @@ mod tests {
         let block = Buffer::aligned(4096).freeze();
         // It panics if it is polled after its end.
         let body = pin!(unfold(Some(block.clone()), async |block| {
-            Some((Ok::<_, Infallible>(block?), None))
+            Some((Ok::<_, !>(block?), None))
         }));
         let mut stripes = StripeReader::new(body, "1+1/4096".parse().unwrap(), 8192);
         let first = stripes.next().await.unwrap().unwrap();

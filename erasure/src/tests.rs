@@ -1,6 +1,5 @@
 //! The data path as a whole, over a store whose drives can be made to fail.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -82,7 +81,7 @@ impl Lab {
         self.try_put(layout, data).await.unwrap()
     }
 
-    async fn try_put(&self, layout: &str, data: &Bytes) -> Result<Receipt, PutError<Infallible>> {
+    async fn try_put(&self, layout: &str, data: &Bytes) -> Result<Receipt, PutError<!>> {
         self.blobs
             .put(spec(layout, data.len()), body(data, 10_007))
             .await
@@ -123,10 +122,7 @@ fn bytes(len: usize, seed: u64) -> Bytes {
     data.into()
 }
 
-fn body(
-    data: &Bytes,
-    chunk: usize,
-) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + use<> {
+fn body(data: &Bytes, chunk: usize) -> impl Stream<Item = Result<Bytes, !>> + Send + use<> {
     let data = data.clone();
     let count = data.len().div_ceil(chunk);
     stream::iter(
@@ -139,7 +135,7 @@ fn body_with(
     data: &Bytes,
     at: usize,
     happens: impl FnOnce() + Send + 'static,
-) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
+) -> impl Stream<Item = Result<Bytes, !>> + Send {
     let last = stream::once(async move {
         happens();
         Ok(Bytes::new())

@@ -4,9 +4,11 @@ mod parameters;
 mod tls;
 
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use sqlx::postgres::PgConnectOptions;
+use sqlx::{ConnectOptions as _, PgConnection};
 
 use self::parameters::Parameters;
 use self::tls::Tls;
@@ -105,15 +107,20 @@ pub(crate) fn options(url: &str) -> Option<Vec<PgConnectOptions>> {
 }
 
 fn parse_one(url: &str) -> Option<PgConnectOptions> {
+    // `hostaddr` replaces the host. sqlx would keep it beside the host, and then connect every server that is derived
+    // from these options to the same address.
+    let url = url
+        .replace("?hostaddr=", "?host=")
+        .replace("&hostaddr=", "&host=");
     // libpq accepts `USER@/DATABASE?host=SOCKET`, but a URL with a user needs a host. The parameter overrides this one.
     let url = match url.split_once('?') {
         Some((address, query)) if query.split('&').any(|it| it.starts_with("host=")) => {
             format!("{}?{query}", address.replacen("@/", "@localhost/", 1))
         }
-        _ => url.to_owned(),
+        _ => url,
     };
     let options: PgConnectOptions = url.parse().ok()?;
-    // sqlx would look up `[::1]` as a name.
+    // Servers are compared and shown by their hosts.
     let host = without_brackets(options.get_host()).to_owned();
     Some(options.host(&host))
 }
@@ -131,8 +138,28 @@ pub(crate) fn with_tls(
     url: &str,
     hosts: Vec<PgConnectOptions>,
 ) -> Result<Vec<PgConnectOptions>, String> {
+    refuse_shared_address(hosts.len())?;
     let tls = Tls::of(&Parameters::of(url)?, &|name| std::env::var(name).ok())?;
     hosts.into_iter().map(|host| tls.apply(host)).collect()
+}
+
+/// sqlx connects to `PGHOSTADDR` whatever the host is, so several servers would all be the same one.
+pub(crate) fn refuse_shared_address(server_count: usize) -> Result<(), String> {
+    let is_set = std::env::var("PGHOSTADDR").is_ok_and(|it| it.parse::<IpAddr>().is_ok());
+    if is_set && server_count > 1 {
+        return Err(format!(
+            "PGHOSTADDR names one address, but the database has {server_count} servers: unset it"
+        ));
+    }
+    Ok(())
+}
+
+/// Opens a connection, and reads the certificate files again for it. Use it instead of sqlx's `connect`, which keeps
+/// the certificates that it read first.
+pub(crate) async fn connect(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
+    // Setting the mode drops the copy's cached certificates.
+    let fresh = options.clone().ssl_mode(options.get_ssl_mode());
+    fresh.connect().await
 }
 
 /// More servers than any cluster has.
@@ -229,6 +256,10 @@ mod tests {
                 of(&["me@a:5432", "me@b:5432"]),
             ),
             ("postgres://me@/h?host=/run/a", of(&["me@/run/a:5432"])),
+            (
+                "postgres://me@db/h?hostaddr=10.0.0.1,10.0.0.2",
+                of(&["me@10.0.0.1:5432", "me@10.0.0.2:5432"]),
+            ),
             ("postgres://me@a,b/h?port=1,2,3", None),
             ("postgres://me@a,,b/h", None),
             ("postgres://me@a:x,b/h", None),

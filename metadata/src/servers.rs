@@ -192,6 +192,7 @@ pub(crate) fn check(servers: &[DatabaseServer], hosts: &[PgConnectOptions]) -> R
     if servers.is_empty() {
         return Ok(());
     }
+    postgres_url::refuse_shared_address(servers.len())?;
     for (index, server) in servers.iter().enumerate() {
         let name = &server.name;
         if servers[..index]

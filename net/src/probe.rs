@@ -13,7 +13,6 @@ use http::{HeaderName, Request, Response};
 use http_body_util::Empty;
 use hyper::client::conn::http1;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use tokio::io::AsyncWriteExt as _;
@@ -88,7 +87,7 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ring::default_provider()
+        crate::wire::crypto_provider()
             .signature_verification_algorithms
             .supported_schemes()
     }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -89,7 +88,7 @@ impl Trust {
         if roots.is_empty() {
             return Err(TlsError::NoRoots);
         }
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crate::wire::crypto_provider());
         let authorities = WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
         Ok(Self {
             authorities: authorities.build()?,

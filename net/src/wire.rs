@@ -11,7 +11,7 @@ use async_recursion::async_recursion as boxed;
 use rustls::ClientConfig;
 use rustls::client::VerifierBuilderError;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::ring;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -100,7 +100,7 @@ impl Wire {
         host: &str,
     ) -> Result<Self, TlsError> {
         let name = server_name(host)?;
-        let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut config = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(verifier)
@@ -153,6 +153,15 @@ impl std::fmt::Debug for Wire {
     }
 }
 
+/// The algorithms of every TLS connection that this crate opens or accepts.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but encrypts about twice as fast as aws-lc-rs: see ADR 32"
+)]
+pub(crate) fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 #[cfg(test)]
 mod tests {
     use rcgen::{
@@ -179,7 +188,7 @@ mod tests {
         let signing_key = KeyPair::generate().unwrap();
         let cert = params.self_signed(&signing_key).unwrap();
         let key = PrivateKeyDer::try_from(signing_key.serialize_der()).unwrap();
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()

@@ -1,6 +1,5 @@
 //! A small Holdfast for the workers' tests: real metadata, drives in memory, a clock that is moved.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -251,7 +250,7 @@ impl World {
             protect: FailureDomain::Drive,
             quorum: None,
         };
-        let body = stream::iter([Ok::<Bytes, Infallible>(body)]);
+        let body = stream::iter([Ok::<Bytes, !>(body)]);
         self.blobs.put(spec, body).await.unwrap()
     }
 

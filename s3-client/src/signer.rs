@@ -67,7 +67,7 @@ impl Key {
             .map_err(Error::invalid)?
             .into_parts();
         for header in instructions.into_parts().0 {
-            let value = header.value().parse().map_err(|_| {
+            let value = http::HeaderValue::from_bytes(header.value().as_bytes()).map_err(|_| {
                 Error::invalid("the access key or the region contains a control character")
             })?;
             request.headers_mut().insert(header.name(), value);

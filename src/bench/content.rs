@@ -8,7 +8,6 @@
 //! nothing is copied to send them, and a comparison is all it takes to check them.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -188,12 +187,12 @@ impl ContentBody {
 
 impl Body for ContentBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         let this = self.get_mut();
         Poll::Ready(
             this.content

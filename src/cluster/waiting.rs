@@ -3,7 +3,6 @@
 //! The admin listener reports the wait. The S3 port stays closed, so that clients and load balancers go to another
 //! gateway, unless the region's standby can serve local reads.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -138,7 +137,7 @@ impl Waiting<'_> {
         &self,
         interim: &mut Interim,
         leader_offline: &CancellationToken,
-    ) -> anyhow::Result<Infallible> {
+    ) -> anyhow::Result<!> {
         let since = Instant::now();
         if !self.reports_at_once {
             leader_offline.cancelled().await;

@@ -171,7 +171,7 @@ fn authorization(file: &Path) -> anyhow::Result<HeaderValue> {
         std::fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?;
     let token = text.trim_start_matches('\u{feff}').trim();
     let scheme = if token.contains(' ') { "" } else { "Bearer " };
-    match HeaderValue::try_from(format!("{scheme}{token}")) {
+    match HeaderValue::from_bytes(format!("{scheme}{token}").as_bytes()) {
         Ok(value) if !token.is_empty() => Ok(value),
         _ => bail!("{} must hold the token, on one line", file.display()),
     }

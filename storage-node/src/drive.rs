@@ -216,9 +216,8 @@ impl Core {
         let len = len.next_multiple_of(PAGE as u64) + OVERHEAD_BYTES;
         let needed = self.config.reserve_bytes.saturating_add(len);
         // A fragment is a file, and may be the first in its folder.
-        let inodes =
-            (self.usable_inodes)
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(2));
+        let inodes = (self.usable_inodes)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(2));
         if self.free_bytes.load(Ordering::Relaxed) < needed || inodes.is_err() {
             let space = self.measure();
             if space.writable_bytes() < needed {
@@ -237,7 +236,7 @@ impl Core {
         let taken = |free: u64| Some(free.saturating_sub(len));
         let _ = self
             .free_bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, taken);
         Ok(())
     }
 

@@ -4,11 +4,6 @@
 //! each story in a process of its own, and `tests/parts.toml` assigns the stories to parts.
 //! `cargo test` runs only the few stories without `#[ignore]`.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that can't go on fails where it stands"
-)]
-
 use holdfast_test_support as support;
 
 mod stories;

@@ -4,8 +4,6 @@
 //! [`s3`] has the ordinary requests, [`features`] the rest of what clients do, and [`operators`] the actions on a store.
 //! A failure is [shrunk](shrink), and prints the variables that repeat it.
 
-#![expect(clippy::unwrap_used, reason = "a failure fails the test")]
-
 use holdfast_test_support as support;
 
 mod campaign;

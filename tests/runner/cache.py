@@ -6,7 +6,6 @@ The workspace's own crates never enter the cache. Deleting it costs only time.
 import fcntl
 import hashlib
 import os
-import re
 import shutil
 import subprocess
 import tomllib
@@ -70,14 +69,13 @@ def build_inputs() -> list[object]:
 
 def copy_units(source: Path, destination: Path) -> None:
     """Copies the third-party units that `destination` lacks, with their times."""
-    hashes = {
-        unit.name[-16:]
-        for unit in source.glob(".fingerprint/*")
-        if not unit.name.startswith("holdfast") and not (destination / ".fingerprint" / unit.name).exists()
-    }
-    # Fingerprints come last, so Cargo rebuilds a unit whose copy was interrupted.
-    for kind in ["deps", "build", ".fingerprint"]:
-        (destination / kind).mkdir(parents=True, exist_ok=True)
-        files = [it for it in source.glob(f"{kind}/*") if hashes.intersection(re.findall("[0-9a-f]{16}", it.name))]
-        if files:
-            subprocess.run(["cp", "-a", *files, destination / kind], check=True)
+    partial = destination / "partial"
+    for unit in source.glob("build/*/*"):
+        copy = destination / unit.relative_to(source)
+        if unit.parent.name.startswith("holdfast") or copy.exists():
+            continue
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        # An interrupted copy must not look like a finished unit.
+        shutil.rmtree(partial, ignore_errors=True)
+        subprocess.run(["cp", "-a", unit, partial], check=True)
+        partial.rename(copy)

@@ -27,12 +27,13 @@ def moved(jobs: list[Job]) -> Iterator[None]:
         for file in filter(lambda it: (ROOT / it).is_file(), listed.stdout.split("\0")):
             (copy / file).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(ROOT / file, copy / file)
-        (copy / "target/debug/deps").mkdir(parents=True)
+        (copy / "target").mkdir()
         for shared in [LOGS, *filter(Path.is_symlink, TARGET.iterdir())]:
             (copy / "target" / shared.name).symlink_to(shared.resolve())
         # Cargo replaces a program and never writes into it, so a hard link keeps this build.
         for file in {BINARY, MUTANT_BINARY, *(job.program.executable for job in jobs if isinstance(job, RustJob))}:
             if (ROOT / file).exists():
+                (copy / file).parent.mkdir(parents=True, exist_ok=True)
                 os.link(ROOT / file, copy / file)
         # The others call Cargo, which would build everything again in a copy.
         for job in filter(lambda job: not job.part.without_binary, jobs):

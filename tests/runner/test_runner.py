@@ -1,5 +1,6 @@
 """Ways in which a test run could pass without showing anything."""
 
+import json
 import os
 import re
 import subprocess
@@ -202,16 +203,20 @@ def test_a_run_counts_only_what_passed_with_the_same_sources_and_variables(tmp_p
     assert not progress.passed(planned)
 
 
-def test_the_cache_takes_no_crate_of_the_workspace(tmp_path):
-    theirs = [f".fingerprint/ring-{'a' * 16}/lib", f"build/ring-{'a' * 16}/output", f"deps/libring-{'a' * 16}.rlib"]
-    for name in [*theirs, f".fingerprint/holdfast-{'b' * 16}/test", f"deps/e2e-{'b' * 16}"]:
-        file = tmp_path / "from" / name
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.touch()
-        os.utime(file, (7, 7))
-    cache.copy_units(tmp_path / "from", tmp_path / "to")
-    copied = {str(it.relative_to(tmp_path / "to")): it.stat().st_mtime for it in (tmp_path / "to").rglob("*") if it.is_file()}
-    assert copied == dict.fromkeys(theirs, 7)
+def test_the_cache_spares_cargo_the_third_party_crates_only(tmp_path):
+    for name, dependency in [("theirs", ""), ("holdfast-ours", 'theirs.path = "../theirs"')]:
+        (tmp_path / name / "src").mkdir(parents=True)
+        (tmp_path / name / "src/lib.rs").touch()
+        (tmp_path / name / "Cargo.toml").write_text(f'[package]\nname = "{name}"\nedition = "2024"\n[dependencies]\n{dependency}')
+
+    def reused(target):
+        command = ["cargo", "build", "--message-format=json", f"--target-dir={tmp_path / target}"]
+        messages = map(json.loads, subprocess.check_output(command, cwd=tmp_path / "holdfast-ours").splitlines())
+        return [it["target"]["name"] for it in messages if it.get("fresh")]
+
+    assert reused("from") == []
+    cache.copy_units(tmp_path / "from/debug", tmp_path / "to/debug")
+    assert reused("to") == ["theirs"]
 
 
 def test_the_tests_use_the_libraries_of_cargo_run():
@@ -224,12 +229,12 @@ def test_the_tests_use_the_libraries_of_cargo_run():
 
 @pytest.mark.parametrize(
     ("release", "llvm", "is_tested"),
-    [("1.95.0", "22.1.2", True), ("1.95.0", "21.1.8", False), ("1.95.0-nightly", "22.1.0", False), ("1.96.0", "22.1.2", False)],
+    [("1.100.1", "23.1.5", True), ("1.100.1", "22.1.8", False), ("1.100.0-nightly", "23.1.0", False), ("1.101.0", "23.1.5", False)],
 )
 def test_only_tested_compilers_get_llvm_passes(tmp_path, release, llvm, is_tested):
     rustc = tmp_path / "rustc"
     rustc.write_text(f'#!/bin/sh\nif [ "$1" = -vV ]; then echo "release: {release}\nLLVM version: {llvm}"; else echo "$@"; fi')
     rustc.chmod(0o755)
-    arguments = ["--out-dir", "target/debug/deps", "-C", "opt-level=1"]
-    passed = subprocess.check_output([ROOT / ".cargo/rustc-wrapper", rustc, *arguments], text=True).split()
+    arguments = ["--out-dir", f"target/debug/build/holdfast-s3/{'a' * 16}/out", "-C", "opt-level=1"]
+    passed = subprocess.check_output([ROOT / ".cargo/rustc-wrapper", rustc, *arguments], text=True, env={"CARGO_PKG_NAME": "holdfast-s3"}).split()
     assert "no-prepopulate-passes" in passed if is_tested else passed == arguments

@@ -1,6 +1,5 @@
 //! A whole Holdfast in one process over simulated disks: started, killed, cut and started again.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -220,7 +219,7 @@ impl Process {
         };
         let pieces: Vec<_> = body
             .chunks(10_000)
-            .map(|piece| Ok::<Bytes, Infallible>(Bytes::copy_from_slice(piece)))
+            .map(|piece| Ok::<Bytes, !>(Bytes::copy_from_slice(piece)))
             .collect();
         let receipt = self.blobs.put(spec, stream::iter(pieces)).await.ok()?;
         let debts = receipt.debts.into_iter();

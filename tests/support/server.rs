@@ -488,10 +488,10 @@ pub fn binary() -> PathBuf {
     }
 }
 
-/// `target/debug` or its like. Test programs are in `deps` below it.
+/// `target/debug` or its like. Test programs are in `build/PACKAGE/HASH/out` below it.
 fn profile_folder() -> PathBuf {
     let program = std::env::current_exe().expect("a test program has a path");
-    let folder = program.ancestors().nth(2);
+    let folder = program.ancestors().nth(5);
     folder.expect("it is below Cargo's target folder").into()
 }
 

@@ -282,7 +282,7 @@ fn policy(policy: &PolicyView) -> anyhow::Result<Entry> {
         )
         .with(
             "commit",
-            Some(policy.commit.as_str()).filter(|_| !policy.regions.is_empty()),
+            (!policy.regions.is_empty()).then_some(policy.commit.as_str()),
         )
         .with("copy_filters", list(policy.filters.iter().map(filter)))
         .with(

@@ -1,6 +1,5 @@
 //! States of PostgreSQL's leader that stop writes. The status and `/readyz?writes` report them before requests have kept failing.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use holdfast_admin_api::probes::Readiness;
@@ -35,7 +34,7 @@ pub(crate) async fn sampled_write_stop(
     let metadata = metadata.clone();
     let query = async move {
         let probe = metadata.probe_database(PROBE_LIMIT).await;
-        Ok::<_, Infallible>(probe.as_ref().and_then(write_stop))
+        Ok::<_, !>(probe.as_ref().and_then(write_stop))
     };
     let stop = sample.get(WAIT, query).await;
     stop.filter(|_| sample.age() < Some(MAX_AGE))

@@ -294,5 +294,5 @@ async fn load(
     };
     let _at_zero = queue
         .score
-        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        .try_update(Ordering::Relaxed, Ordering::Relaxed, next);
 }

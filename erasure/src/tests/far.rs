@@ -4,7 +4,6 @@ mod laggards;
 mod link;
 mod opening;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,7 +46,7 @@ fn process(link: &Arc<Link>, memory_budget_bytes: u64) -> Blobs {
 async fn blob(lab: &Lab, mib: usize) -> BlobLocation {
     let mut block = Buffer::aligned(BLOCK as usize);
     block.fill(7);
-    let body = stream::repeat(Ok::<_, Infallible>(block.freeze())).take(8 * mib);
+    let body = stream::repeat(Ok::<_, !>(block.freeze())).take(8 * mib);
     location(&lab.blobs.put(spec("4+2", mib << 20), body).await.unwrap())
 }
 

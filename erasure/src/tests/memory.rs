@@ -1,6 +1,5 @@
 //! However many requests come at once, the blocks that they hold stay within the budget.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,9 +18,7 @@ const STRIPE: u64 = 4 * 4096;
 const CHUNK: u64 = 4096;
 
 /// A body without end that counts what is taken from it.
-fn counted(
-    taken: &Arc<AtomicU64>,
-) -> impl futures::Stream<Item = Result<Bytes, Infallible>> + use<> {
+fn counted(taken: &Arc<AtomicU64>) -> impl futures::Stream<Item = Result<Bytes, !>> + use<> {
     let taken = Arc::clone(taken);
     stream::repeat_with(move || {
         taken.fetch_add(CHUNK, Ordering::SeqCst);

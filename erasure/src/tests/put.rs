@@ -1,7 +1,5 @@
 //! Puts: bad bodies, drives that fail at each step, stalls, stragglers, clients that leave.
 
-use std::convert::Infallible;
-
 use std::pin::pin;
 use std::time::Duration;
 
@@ -101,7 +99,7 @@ async fn with_too_few_drives_the_body_is_not_touched() {
         lab.store
             .set_state(*drive, DriveState::Missing, "taken away");
     }
-    let body = stream::poll_fn(|_| -> std::task::Poll<Option<Result<Bytes, Infallible>>> {
+    let body = stream::poll_fn(|_| -> std::task::Poll<Option<Result<Bytes, !>>> {
         panic!("the body was read")
     });
     let error = lab.blobs.put(spec(LAYOUT, 100), body).await.unwrap_err();

@@ -1,6 +1,5 @@
 //! Memory follows a client's speed: what slow and paused downloads and uploads hold, and that they all complete.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,10 +45,7 @@ fn reads(lab: &Lab) -> (usize, u64) {
 }
 
 /// A body that pauses at these offsets.
-fn pausing(
-    data: &Bytes,
-    offsets: &[usize],
-) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + use<> {
+fn pausing(data: &Bytes, offsets: &[usize]) -> impl Stream<Item = Result<Bytes, !>> + Send + use<> {
     let (offsets, mut at) = (offsets.to_vec(), 0);
     body(data, 4096).then(move |piece| {
         let pauses = offsets.contains(&at);

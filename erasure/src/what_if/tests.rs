@@ -120,7 +120,7 @@ async fn put(blobs: &Blobs, what: &WhatIf<'_>, data: &Bytes) -> Option<(BlobLoca
         protect: what.protect,
         quorum: what.quorum,
     };
-    let body = stream::iter([Ok::<Bytes, std::convert::Infallible>(data.clone())]);
+    let body = stream::iter([Ok::<Bytes, !>(data.clone())]);
     let receipt = blobs.put(spec, body).await.ok()?;
     let location = BlobLocation {
         blob: receipt.blob,

@@ -194,7 +194,7 @@ pub fn vary(headers: &mut HeaderMap) {
 /// A list. Its names were checked when the rule was put.
 fn put<'n>(headers: &mut HeaderMap, header: HeaderName, names: impl Iterator<Item = &'n str>) {
     let list: Vec<&str> = names.collect();
-    if let Ok(value) = HeaderValue::from_str(&list.join(", ")) {
+    if let Ok(value) = HeaderValue::from_bytes(list.join(", ").as_bytes()) {
         headers.insert(header, value);
     }
 }

@@ -445,7 +445,7 @@ impl S3Error {
     /// Adds a header if its text can be one. What can't be one is left out, not garbled.
     #[must_use]
     pub fn with_text_header(self, name: HeaderName, text: &str) -> Self {
-        match HeaderValue::from_str(text) {
+        match HeaderValue::from_bytes(text.as_bytes()) {
             Ok(value) => self.with_header(name, value),
             Err(_) => self,
         }

@@ -184,7 +184,7 @@ fn facts(kind: OperationKind, question: &Question<'_>) -> Facts {
     for (key, value) in question.conditions {
         let key = key.to_ascii_lowercase();
         let name = key.strip_prefix("s3:").map(str::parse::<HeaderName>);
-        if let (Some(Ok(name)), Ok(value)) = (name, HeaderValue::from_str(value)) {
+        if let (Some(Ok(name)), Ok(value)) = (name, HeaderValue::from_bytes(value.as_bytes())) {
             headers.insert(name, value);
         }
     }

@@ -102,12 +102,12 @@ fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     }
     // Processes of one machine may share the file.
     file.lock()?;
-    let (len, mut last) = (file.metadata()?.len(), [b'\n']);
+    let (len, mut last) = (file.metadata()?.len(), *b"\n");
     if len > 0 {
         file.read_exact_at(&mut last, len - 1)?;
     }
     // A crash may have left a part of a line.
-    let start: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
+    let start: &[u8] = if last == *b"\n" { b"" } else { b"\n" };
     if let Err(error) = file.write_all(start).and_then(|()| file.write_all(lines)) {
         // If this fails too, the next write begins a new line.
         let _ = file.set_len(len);

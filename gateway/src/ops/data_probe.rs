@@ -3,7 +3,6 @@
 //! The metadata never learns of the blob, so it is in no listing, quota, event or journal. If the process crashes
 //! before the deletion, the inventory finds the fragments like those of any interrupted write.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -91,7 +90,7 @@ impl DataProbe {
     }
 
     async fn write_and_read(&self, spec: PutSpec) -> (Option<Unpublished>, Result<(), DataFault>) {
-        let body = stream::iter([Ok::<_, Infallible>(Bytes::from_static(CONTENT))]);
+        let body = stream::iter([Ok::<_, !>(Bytes::from_static(CONTENT))]);
         match self.blobs.put(spec, body).await {
             Ok(receipt) => (
                 Some(Unpublished::of(&receipt)),

@@ -290,7 +290,7 @@ impl Pipeline {
         plan.finish(&mut response).await;
         // Of a bucket below `localhost` too that is not there: strangers learn of none whether it is.
         if (bucket.is_some() || self.addressing.below_localhost(head).is_some())
-            && let Ok(region) = HeaderValue::from_str(&self.region)
+            && let Ok(region) = HeaderValue::from_bytes(self.region.as_bytes())
         {
             // Clients that were told no region sign for it after this, of errors too.
             response.headers_mut().insert(header::BUCKET_REGION, region);
@@ -400,7 +400,7 @@ impl Pipeline {
 
     fn identify(&self, response: &mut Response<ResponseBody>, id: &str) {
         for (name, text) in [(header::REQUEST_ID, id), (header::HOST_ID, &self.host_id)] {
-            if let Ok(value) = HeaderValue::from_str(text) {
+            if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
                 response.headers_mut().insert(name, value);
             }
         }

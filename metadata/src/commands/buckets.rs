@@ -186,7 +186,7 @@ pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region
         }
     }
     let names = copies::names(&regions);
-    let names = Some(names.as_str()).filter(|_| !regions.is_empty());
+    let names = (!regions.is_empty()).then_some(names.as_str());
     tx.execute(
         "UPDATE buckets SET regions = $2 WHERE bucket_id = $1",
         values![bucket.id.0, names],

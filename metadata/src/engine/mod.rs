@@ -21,7 +21,6 @@ pub(crate) mod sole_server;
 mod sqlite;
 mod writer;
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -357,14 +356,16 @@ impl Bounds {
     }
 
     /// Fails when a query has to be given up. It is not generic, so that its timers are compiled once.
-    async fn expire(&self) -> Result<Infallible> {
+    async fn expire(&self) -> Result<!> {
         match self {
             Self::None => pending().await,
             Self::Replica(replica) => replica.during(pending()).await,
             // The server itself gives up on a statement after one such time.
-            Self::Leader(leader, silent) => Ok(leader
-                .during_loan(silent, Instant::now() + 2 * DEADLINE, pending())
-                .await?),
+            Self::Leader(leader, silent) => {
+                let deadline = Instant::now() + 2 * DEADLINE;
+                let lapse = leader.during_loan(silent, deadline, pending()).await;
+                lapse.map_err(Into::into)
+            }
         }
     }
 }

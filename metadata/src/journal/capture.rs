@@ -48,7 +48,7 @@ impl Capture {
         }
         let noted = Arc::<Mutex<Captured>>::default();
         let shared = Arc::clone(&noted);
-        let note = move |call: &Context<'_>| shared.lock().note(call).map(|()| Null);
+        let note = move |call: &mut Context<'_>| shared.lock().note(call).map(|()| Null);
         connection.with(|connection| {
             connection.create_scalar_function(
                 "journal_row",

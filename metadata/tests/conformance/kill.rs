@@ -99,7 +99,7 @@ fn the_child_that_is_killed() {
         for writer in 0..16_u64 {
             let (world, round) = (Arc::clone(&world), round.to_owned());
             tokio::spawn(async move {
-                for n in 0.. {
+                for n in 0..u64::MAX {
                     let (key, len) = (format!("{round}-{writer}-{n}"), writer * 1000 + n);
                     world.put("b", &key, len, "e").await;
                     let mut out = std::io::stdout().lock();

@@ -36,7 +36,8 @@ pub(super) fn sign(head: &mut Parts, key: &NodeKey, node: &str, stamp: &Stamp) {
         nonce,
     } = stamp;
     let value = format!("{SCHEME}{from}/{time_ms}/{nonce:016x}/{signature}");
-    let mut value = HeaderValue::try_from(value).expect("names of peers can stand in a header");
+    let mut value =
+        HeaderValue::from_bytes(value.as_bytes()).expect("names of peers can stand in a header");
     value.set_sensitive(true);
     head.headers.insert(AUTHORIZATION, value);
 }

@@ -265,7 +265,7 @@ async fn drive<S: HttpService>(
             let answer = answer(request, client, has_place, &shared, &activity, exchange)
                 .instrument(span)
                 .await;
-            Ok::<_, std::convert::Infallible>(answer)
+            Ok::<_, !>(answer)
         }
     });
     let builder = builder(&shared.limits);

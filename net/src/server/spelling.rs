@@ -5,7 +5,6 @@
 //! hyper's parser creates that extension, so it parses a template request here. Its option
 //! `title_case_headers` would write `Etag`, and change the names of user metadata.
 
-use std::convert::Infallible;
 use std::future::pending;
 
 use futures::FutureExt;
@@ -79,7 +78,7 @@ fn parse_template(lines: &str) -> Extensions {
     let parsed = Mutex::new(Extensions::new());
     let service = service_fn(|request: Request<Incoming>| {
         *parsed.lock() = request.into_parts().0.extensions;
-        pending::<Result<Response<Empty<Bytes>>, Infallible>>()
+        pending::<Result<Response<Empty<Bytes>>, !>>()
     });
     let stream = TokioIo::new(tokio::io::join(head.as_bytes(), Vec::new()));
     // The whole head is in memory, so the first poll calls the service.

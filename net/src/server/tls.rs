@@ -16,7 +16,6 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use parking_lot::{Mutex, RwLock};
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
@@ -285,7 +284,7 @@ pub(crate) fn provider() -> CryptoProvider {
         CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
         CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
     ];
-    let mut provider = ring::default_provider();
+    let mut provider = crate::wire::crypto_provider();
     let suites = &mut provider.cipher_suites;
     suites.sort_by_key(|it| !PREFERRED.contains(&it.suite()));
     provider

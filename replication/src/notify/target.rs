@@ -58,7 +58,7 @@ impl HttpTarget {
         let authorization = webhook
             .token
             .as_ref()
-            .map(|token| HeaderValue::from_str(&format!("Bearer {token}")))
+            .map(|token| HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()))
             .transpose()
             .map_err(|_| "its token is not a valid header value".to_owned())?;
         let wire = if url.is_tls() {

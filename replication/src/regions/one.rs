@@ -3,7 +3,6 @@
 //! Recording the drives takes five round trips to the database, so a large blob is read ahead meanwhile. Nothing is
 //! written before they are recorded.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -239,7 +238,7 @@ impl Copying {
         }
     }
 
-    async fn keep_reserved(&self, blob: BlobId, generation: Generation) -> Infallible {
+    async fn keep_reserved(&self, blob: BlobId, generation: Generation) -> ! {
         let mut renewed_ms = self.metadata.now_ms();
         loop {
             sleep(CHECK_EVERY).await;

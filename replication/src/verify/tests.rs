@@ -1,8 +1,6 @@
 //! A sound store is told to be sound; each damage that is planted in its rows or on its drives is
 //! told as the invariant that it breaks, and as no other.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use futures::stream;
 use holdfast_erasure::PutSpec;
@@ -61,7 +59,7 @@ async fn write(world: &World, bytes: &[u8]) -> NewBlob {
         protect: FailureDomain::Drive,
         quorum: None,
     };
-    let body = stream::iter([Ok::<Bytes, Infallible>(Bytes::copy_from_slice(bytes))]);
+    let body = stream::iter([Ok::<Bytes, !>(Bytes::copy_from_slice(bytes))]);
     let receipt = world.blobs.put(spec, body).await.unwrap();
     NewBlob {
         id: receipt.blob,

@@ -2,7 +2,6 @@
 //! only if freeing takes no more.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -89,7 +88,7 @@ async fn put(metadata: &Metadata, blobs: &Blobs, number: usize) {
         protect: FailureDomain::Drive,
         quorum: None,
     };
-    let body = stream::iter([Ok::<_, Infallible>(Bytes::from(vec![7; 100]))]);
+    let body = stream::iter([Ok::<_, !>(Bytes::from(vec![7; 100]))]);
     let receipt = blobs.put(spec, body).await.unwrap();
     let debts = receipt.debts.iter().map(|debt| (debt.index, debt.drive));
     let put = PutObject {

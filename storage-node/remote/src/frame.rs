@@ -104,7 +104,6 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use futures::stream;
     use http_body::Frame;
@@ -113,10 +112,7 @@ mod tests {
     use super::*;
 
     /// A body that comes in pieces of `piece` bytes.
-    fn in_pieces(
-        bytes: &[u8],
-        piece: usize,
-    ) -> impl Body<Data = Bytes, Error = Infallible> + Unpin {
+    fn in_pieces(bytes: &[u8], piece: usize) -> impl Body<Data = Bytes, Error = !> + Unpin {
         let pieces: Vec<_> = bytes
             .chunks(piece)
             .map(|part| Ok(Frame::data(Bytes::copy_from_slice(part))))

@@ -54,7 +54,7 @@ impl Spindle {
         };
         let _at_a_limit = self
             .score
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 
     pub(super) fn is_hard_disk(&self) -> bool {

@@ -37,7 +37,7 @@ impl SeekTime {
         };
         let _at_zero = self
             .score
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 
     fn is_flash(&self) -> bool {

@@ -102,7 +102,7 @@ impl ShortReads {
         };
         let _at_zero = self
             .slowness
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 }
 

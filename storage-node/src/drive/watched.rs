@@ -212,7 +212,7 @@ impl DiskFile for WatchedFile {
         let left = |unsynced: u64| Some(unsynced.saturating_sub(synced_bytes));
         let before = self
             .unsynced_bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, left)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, left)
             .unwrap_or(0);
         self.calls.forget_unsynced(before.min(synced_bytes));
         synced

@@ -36,7 +36,7 @@ fn entry(link: LinkView) -> anyhow::Result<Entry> {
         )
         .with(
             "access_key",
-            Some(link.access_key).filter(|_| !link.is_temporary),
+            (!link.is_temporary).then_some(link.access_key),
         )
         .with("addressing", link.virtual_hosted.then_some("virtual"))
         .with("ca", link.ca_pem)

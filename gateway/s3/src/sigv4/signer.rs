@@ -68,7 +68,7 @@ impl Signer<'_> {
             names.join(";"),
             self.signature(self.secret, &canonical)
         );
-        headers.insert(AUTHORIZATION, authorization.try_into()?);
+        headers.insert(AUTHORIZATION, authorization.into_bytes().try_into()?);
         Ok(())
     }
 

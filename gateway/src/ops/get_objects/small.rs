@@ -1,6 +1,5 @@
 //! Small objects of GetObjects: their blobs are read together, then decrypted and verified as GetObject does.
 
-use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -72,7 +71,7 @@ impl Handler {
             None => vec![cut(range)?],
             Some(seal) => {
                 let key = self.unseal(slice.blob.blob, seal, None).ok()?;
-                let sealed = |range| stream::iter(cut(range).map(Ok::<_, Infallible>));
+                let sealed = |range| stream::iter(cut(range).map(Ok::<_, !>));
                 let open = Open::range(&key, seal.content_len, &range, sealed)?;
                 open.try_collect().await.ok()?
             }

@@ -263,6 +263,6 @@ fn no_body() -> InternalBody {
     Empty::<Bytes>::new().map_err(no_error).boxed_unsync()
 }
 
-const fn no_error(never: std::convert::Infallible) -> BodyError {
+const fn no_error(never: !) -> BodyError {
     match never {}
 }

@@ -331,7 +331,7 @@ impl Hosts {
 
     async fn ask(&self, host: usize) -> Result<Found, NoLeader> {
         let options = &self.each[host];
-        let connecting = timeout(PATIENCE, options.connect()).await;
+        let connecting = timeout(PATIENCE, postgres_url::connect(options)).await;
         let mut connection = connecting.map_err(|_| NoLeader::Silent)??;
         let leads = match who(&mut connection, true).await {
             // A server with storage of its own kind may have no log positions, and a managed one may hide them.
@@ -375,7 +375,7 @@ impl Hosts {
 /// Asks one server again and again, over one connection as long as that lasts.
 async fn until_it_leads(options: PgConnectOptions, after: i64) {
     loop {
-        if let Ok(Ok(mut connection)) = timeout(PATIENCE, options.connect()).await {
+        if let Ok(Ok(mut connection)) = timeout(PATIENCE, postgres_url::connect(&options)).await {
             while let Ok(leads) = who(&mut connection, true).await {
                 if leads.is_some_and(|leads| leads.timeline >= after) {
                     return;
@@ -391,7 +391,7 @@ async fn until_it_leads(options: PgConnectOptions, after: i64) {
 async fn until_the_name_moves(options: PgConnectOptions, ours: i64) {
     loop {
         sleep(EVERY).await;
-        if let Ok(Ok(mut connection)) = timeout(PATIENCE, options.connect()).await {
+        if let Ok(Ok(mut connection)) = timeout(PATIENCE, postgres_url::connect(&options)).await {
             let leads = who(&mut connection, true).await;
             if matches!(leads, Ok(Some(leads)) if leads.timeline > ours) {
                 return;

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use sqlx::Connection as _;
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, Connection as _};
 use tokio::time::{sleep, timeout};
 
 use super::hosts::{Hosts, PATIENCE};
 use super::leader::Seen;
+use crate::postgres_url;
 
 pub(super) const CUT_OFF: &str =
     "most PostgreSQL servers can't be reached: this region seems to be cut off";
@@ -46,7 +47,7 @@ async fn is_majority_silent(servers: &[PgConnectOptions]) -> bool {
 }
 
 async fn responds(server: &PgConnectOptions) -> bool {
-    match timeout(PATIENCE, server.connect()).await {
+    match timeout(PATIENCE, postgres_url::connect(server)).await {
         Ok(Ok(connection)) => {
             let _ = timeout(CHECK_EVERY, connection.close()).await;
             true

@@ -8,15 +8,14 @@
 //! tell how stale the server is.
 
 use std::collections::{HashMap, VecDeque};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_model::read_mode::{self, ReadMode};
 use holdfast_model::session::{LogPosition, SessionToken};
 use parking_lot::Mutex;
+use sqlx::PgConnection;
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, PgConnection};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -25,6 +24,7 @@ use super::hosts::PATIENCE;
 use super::progress::Progress;
 use super::replica::{Replica, ReplicaState};
 use crate::engine::requester::Requester;
+use crate::postgres_url;
 use crate::schema;
 
 /// See the module.
@@ -193,12 +193,8 @@ impl LocalReads {
         }
     }
 
-    async fn follow(
-        &self,
-        name: &str,
-        options: &PgConnectOptions,
-    ) -> Result<Infallible, sqlx::Error> {
-        let mut monitor = in_time(options.connect()).await?;
+    async fn follow(&self, name: &str, options: &PgConnectOptions) -> Result<!, sqlx::Error> {
+        let mut monitor = in_time(postgres_url::connect(options)).await?;
         in_time(self.check_schema(&mut monitor)).await?;
         let opening = Replica::open(
             &mut monitor,

@@ -14,7 +14,7 @@ use futures::future::{BoxFuture, join_all};
 use holdfast_runtime::Backoff;
 use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
+use sqlx::{Connection as _, PgConnection};
 use tokio::runtime::Handle;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
@@ -26,6 +26,7 @@ use super::hosts::PATIENCE;
 use super::loans::{self, Backend, Loans, Orphan, Silence};
 use super::queues::QueuePlace;
 use crate::engine::DEADLINE;
+use crate::postgres_url;
 use crate::sql::buffer::PreparedWrites;
 
 /// Checks and prepares a new connection. After an error another one is opened.
@@ -146,7 +147,8 @@ impl Pool {
     /// `None` if another attempt may succeed. Boxed, because a TLS handshake would add 57 kB to each query's future.
     fn connect(&self) -> BoxFuture<'_, Result<Option<Open>, sqlx::Error>> {
         Box::pin(async move {
-            let mut connection = match timeout(CONNECT_TIMEOUT, self.options.connect()).await {
+            let connecting = postgres_url::connect(&self.options);
+            let mut connection = match timeout(CONNECT_TIMEOUT, connecting).await {
                 Ok(Ok(connection)) => connection,
                 Ok(Err(error)) if !is_transient(&error) => return Err(error),
                 Ok(Err(_)) | Err(_) => return Ok(None),

@@ -4,7 +4,9 @@
 //! servers could use one database, and commits could skip the wait for a standby.
 
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Row as _};
+use sqlx::{Connection as _, PgConnection, Row as _};
+
+use crate::postgres_url;
 
 pub(super) const UNSUPPORTED: &str = "the URL leads to a connection pooler such as PgBouncer. Holdfast needs its \
      own sessions and startup options, so PgBouncer's transaction mode can't work: connect to PostgreSQL \
@@ -30,7 +32,7 @@ pub(super) async fn shares_backends(
         return Ok(false);
     }
     // It hands out the backend that was used last, or each in turn.
-    let mut other = options.connect().await?;
+    let mut other = postgres_url::connect(options).await?;
     let first = text(BACKEND, connection).await?;
     let is_shared =
         text(BACKEND, &mut other).await? == first || text(BACKEND, connection).await? != first;

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, Connection as _, Row as _};
+use sqlx::{Connection as _, Row as _};
 use tokio::time::timeout;
 
 use super::{standby_rule, vitals};
+use crate::postgres_url;
 use crate::servers::{
     ConnectFailure, DatabaseProbe, DatabaseServer, ServerProbe, ServerState, address_of,
 };
@@ -91,7 +92,7 @@ pub(super) async fn probe(
 
 /// Fills in what the server reports.
 async fn query(options: &PgConnectOptions, probe: &mut ServerProbe) -> Result<(), sqlx::Error> {
-    let mut connection = options.connect().await?;
+    let mut connection = postgres_url::connect(options).await?;
     let (is_standby, is_streaming, setting, standbys, single_site, monitor_report): Role =
         sqlx::query_as(ROLE).fetch_one(&mut connection).await?;
     // A server with storage of its own kind may have no log positions, and a managed one may hide them.

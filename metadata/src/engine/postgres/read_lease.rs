@@ -8,18 +8,18 @@
 //! A commit succeeds without a warning if `synchronous_standby_names` is empty, or is emptied while it waits. So a barrier
 //! counts only if the setting required another region both before and after it.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sqlx::PgConnection;
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, PgConnection};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::barrier;
 use super::leader::{SHARE, Seen, pin};
 use super::settings::Look;
 use super::standby_rule::StandbyRule;
+use crate::postgres_url;
 
 const TERM: Duration = Duration::from_secs(12);
 const RENEW_EVERY: Duration = Duration::from_secs(1);
@@ -61,7 +61,7 @@ async fn connect(
     marker: i64,
     slot: i64,
 ) -> Result<Option<PgConnection>, sqlx::Error> {
-    let mut connection = options.connect().await?;
+    let mut connection = postgres_url::connect(options).await?;
     for (sql, number) in [(SHARE, marker), (TAKE_SLOT, slot)] {
         let is_taken: bool = sqlx::query_scalar(sql)
             .bind(number)
@@ -80,7 +80,7 @@ async fn renew(
     connection: &mut PgConnection,
     rule: &StandbyRule,
     extend: impl Fn(Instant),
-) -> Option<Infallible> {
+) -> Option<!> {
     let mut was_safe = is_setting_safe(connection, rule).await?;
     loop {
         let until = commit_barrier(connection).await?;

@@ -230,7 +230,7 @@ pub(super) async fn apply(members: &mut [Entry], tx: &mut Tx<'_>) -> Result<()> 
     let mut result = Ok(());
     for (index, dropout) in set::run(tx, members, |it, tx| it.job.apply(tx)).await? {
         // With unverified counts, the whole set runs again.
-        members[index].dropout = Some(dropout).filter(|_| !tx.has_unverified_counts());
+        members[index].dropout = (!tx.has_unverified_counts()).then_some(dropout);
         result = Err(MetadataError::conflict("a write of the set failed"));
     }
     result

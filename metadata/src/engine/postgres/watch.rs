@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use holdfast_types::mutant::{self, Mutant};
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
+use sqlx::{Connection as _, PgConnection};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -30,6 +30,7 @@ use super::{barrier, imported, read_lease, warnings};
 use crate::engine::Surroundings;
 use crate::engine::sole_server::{Claim, Sharing, SoleServer};
 use crate::error::OpenError;
+use crate::postgres_url;
 
 /// How often the leader is looked at.
 const EVERY: Duration = Duration::from_secs(1);
@@ -319,7 +320,7 @@ async fn released(claim: Option<&Claim>) {
 }
 
 async fn look_afresh(options: &PgConnectOptions) -> Result<Look, sqlx::Error> {
-    let mut connection = options.connect().await?;
+    let mut connection = postgres_url::connect(options).await?;
     let look = Look::at(&mut connection).await?;
     connection.close().await?;
     Ok(look)
@@ -371,7 +372,7 @@ async fn confirm(
     hosts: &Hosts,
     memory: Option<(&Acknowledged, &Surroundings)>,
 ) -> Result<(), String> {
-    let connecting = timeout(PATIENCE, options.connect()).await;
+    let connecting = timeout(PATIENCE, postgres_url::connect(options)).await;
     let mut connection = connecting
         .map_err(|_| "no response".to_owned())?
         .map_err(said)?;

@@ -62,15 +62,15 @@ impl Stalls {
     pub(super) fn record(&self, took: Duration, rows: usize) {
         let stall = took.saturating_sub(QUICK + PER_ROW * rows as u32);
         let stall_us = u32::try_from(stall.as_micros()).unwrap_or(u32::MAX);
-        let _unchanged =
-            self.level_us
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |level| {
-                    let next = level
-                        .saturating_add(stall_us)
-                        .saturating_sub(TOLERATED_US)
-                        .min(2 * LIMIT_US);
-                    (next != level).then_some(next)
-                });
+        let _unchanged = self
+            .level_us
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |level| {
+                let next = level
+                    .saturating_add(stall_us)
+                    .saturating_sub(TOLERATED_US)
+                    .min(2 * LIMIT_US);
+                (next != level).then_some(next)
+            });
     }
 }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 use rustls::ClientConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::time::{sleep, timeout};
@@ -75,7 +74,7 @@ impl Cluster {
     /// Connects to a node as somebody who shows this, or nothing, whatever our own clients would do.
     async fn stranger(&self, node: &str, at: SocketAddr, shows: Option<&Issued>) -> Connection {
         let trust = Trust::of_file(&self.files(node).cert).unwrap();
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(crate::wire::crypto_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .dangerous()

@@ -1,6 +1,5 @@
 //! Each request that is refused or cut off is reported once, with its reason.
 
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -82,7 +81,7 @@ async fn a_body_of_unknown_length_is_complete_only_at_its_end() {
             Level::DEBUG,
             Box::new(move |_, reason| report.send(reason).unwrap()),
         );
-        let frames = ["a", "b"].map(|text| Ok::<_, Infallible>(Frame::data(Bytes::from(text))));
+        let frames = ["a", "b"].map(|text| Ok::<_, !>(Frame::data(Bytes::from(text))));
         let response = Response::new(StreamBody::new(futures::stream::iter(frames)));
         exchange.answered(&response);
         let mut body = ResponseBody::new(response.into_body(), exchange);

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use rustls::crypto::ring;
 use rustls::sign::CertifiedKey;
 use sha2::{Digest, Sha256};
 use webpki::EndEntityCert;
@@ -58,7 +57,7 @@ impl TlsPair {
     }
 
     pub(super) fn new(contents: &Contents, files: &TlsFiles) -> Result<Self, TlsError> {
-        let certified = Arc::new(contents.pair(files, &ring::default_provider())?);
+        let certified = Arc::new(contents.pair(files, &crate::wire::crypto_provider())?);
         let unusable = |reason: String| TlsError::Unusable {
             path: files.cert.clone(),
             what: "certificate",

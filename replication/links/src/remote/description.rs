@@ -139,7 +139,7 @@ fn in_utf8(headers: &HeaderMap) -> HeaderMap {
     for value in headers.values_mut() {
         if str::from_utf8(value.as_bytes()).is_err() {
             let text: String = value.as_bytes().iter().copied().map(char::from).collect();
-            *value = HeaderValue::try_from(text)
+            *value = HeaderValue::from_bytes(text.as_bytes())
                 .expect("only bytes above 127 have changed, into such bytes");
         }
     }

@@ -50,7 +50,7 @@ impl JournalStore for Files {
 
     async fn write(&self, drive: DriveId, name: &str, content: Bytes) -> io::Result<()> {
         self.writes_left
-            .fetch_update(SeqCst, SeqCst, |it| it.checked_sub(1))
+            .try_update(SeqCst, SeqCst, |it| it.checked_sub(1))
             .map_err(|_| io::ErrorKind::StorageFull)?;
         self.all.lock().insert((drive, name.to_owned()), content);
         Ok(())

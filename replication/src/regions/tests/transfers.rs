@@ -3,8 +3,6 @@
 mod points;
 mod sharing;
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use holdfast_digest::Hasher;
 use holdfast_erasure::PutSpec;
@@ -84,7 +82,7 @@ async fn put_damaged(world: &World, regions: &[&str], uploaded: &[u8], stored: &
             protect: FailureDomain::Drive,
             quorum: None,
         };
-        let body = futures::stream::iter([Ok::<_, Infallible>(stored.clone())]);
+        let body = futures::stream::iter([Ok::<_, !>(stored.clone())]);
         let placement = world.blobs.put(spec, body).await.unwrap().placement;
         copies.push(NewCopy {
             placement,

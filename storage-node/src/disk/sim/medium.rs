@@ -55,7 +55,7 @@ impl Fuse {
     fn take(&self) -> bool {
         let taken = self
             .left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
                 left.checked_sub(1)
             });
         taken.is_ok_and(|before| before > 1)

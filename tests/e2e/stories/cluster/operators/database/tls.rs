@@ -4,6 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use crate::support::postgres::{self, as_user, new_folder};
 use crate::support::server::{Server, free_address};
@@ -60,7 +61,7 @@ fn f92_tls_is_verified_as_libpq_does_or_the_url_is_refused() {
     make_certificates(folder.path());
     let file = |name: &str| folder.path().join(name).display().to_string();
     let (right, wrong) = (file("right.crt"), file("wrong.crt"));
-    let (_database, url) = start(folder.path(), "v3.crt");
+    let (database, url) = start(folder.path(), "v3.crt");
     let untrusted = Some("no trusted authority has signed it");
     let mut server = Server::prepare("postgres-tls").on_sqlite();
     for (query, system, refusal) in [
@@ -97,6 +98,31 @@ fn f92_tls_is_verified_as_libpq_does_or_the_url_is_refused() {
             assert!(server.stop(), "it stops well");
         }
     }
+
+    // A running server reads the file again for each connection.
+    let replaced = file("replaced.crt");
+    fs::copy(&right, &replaced).unwrap();
+    server = server.on_database(&format!("{url}?sslmode=verify-ca&sslrootcert={replaced}"));
+    server.restart();
+    let refusals = |server: &Server| server.log().matches("no trusted authority").count();
+    let earlier = refusals(&server);
+    fs::copy(&wrong, &replaced).unwrap();
+    let disconnect =
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE client_addr IS NOT NULL";
+    assert!(database.run("psql", &["-d", "postgres", "-c", disconnect]));
+    let deadline = Duration::from_secs(20);
+    server.wait_until("it refuses the certificate", deadline, |it| {
+        refusals(it) > earlier
+    });
+    fs::copy(&right, &replaced).unwrap();
+    server.wait_until("it serves again", deadline, Server::is_ready);
+    assert!(server.stop(), "it stops well");
+
+    let mut server = server.on_database("postgres://holdfast@127.0.0.1:1,127.0.0.1:2/postgres");
+    server.set_variable("PGHOSTADDR", "127.0.0.1");
+    let said = server.start_refused();
+    assert!(said.contains("PGHOSTADDR names one address"), "{said}");
+    server.set_variable("PGHOSTADDR", "");
 
     // OpenSSL 3.2 and newer write version 3 even without extensions.
     if openssl(folder.path(), "x509 -in v1.crt -text").contains("Version: 1") {
