@@ -106,6 +106,7 @@ where
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::pin::pin;
 
     use futures::stream::unfold;
@@ -123,6 +124,6 @@ mod tests {
         let first = stripes.next().await.unwrap().unwrap();
         assert_eq!(first[0].as_ptr(), block.as_ptr());
         let second = stripes.next().await;
-        assert!(matches!(second, Err(BodyError::Length { found: 4096 })));
+        assert_matches!(second, Err(BodyError::Length { found: 4096 }));
     }
 }

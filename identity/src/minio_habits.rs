@@ -177,20 +177,16 @@ pub fn translate_lifecycle(document: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
     fn a_protection_needs_treatment_only_while_it_is_on() {
         let of = |name, value| variable(name, value).0;
-        assert!(matches!(
-            of("MINIO_AUDIT_WEBHOOK_ENABLE_splunk", "True"),
-            Refused(_)
-        ));
-        assert!(matches!(of("MINIO_BROWSER", "off"), Protection(_)));
-        assert!(matches!(
-            of("MINIO_API_ROOT_ACCESS", "nonsense"),
-            Refused(_)
-        ));
+        assert_matches!(of("MINIO_AUDIT_WEBHOOK_ENABLE_splunk", "True"), Refused(_));
+        assert_matches!(of("MINIO_BROWSER", "off"), Protection(_));
+        assert_matches!(of("MINIO_API_ROOT_ACCESS", "nonsense"), Refused(_));
         assert_eq!(of("MINIO_AUDIT_WEBHOOK_ENABLE", "false"), Translated);
         assert_eq!(of("MINIO_API_CORS_ALLOW_ORIGIN", "*"), Translated);
         assert_eq!(

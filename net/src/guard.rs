@@ -191,6 +191,7 @@ const MOST_ADDRESSES: usize = 4;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Mutex;
 
     use super::*;
@@ -295,9 +296,9 @@ mod tests {
     async fn who_has_no_address_is_said_so() {
         let net = Script::new(&[&[]]);
         let empty = dial(&net, "nowhere.example", 80, NOTHING).await;
-        assert!(matches!(empty.err(), Some(DialError::Resolve { .. })));
+        assert_matches!(empty.err(), Some(DialError::Resolve { .. }));
         let unknown = dial(&net, "nowhere.example", 80, NOTHING).await;
-        assert!(matches!(unknown.err(), Some(DialError::Resolve { .. })));
+        assert_matches!(unknown.err(), Some(DialError::Resolve { .. }));
     }
 
     #[tokio::test]

@@ -179,6 +179,8 @@ fn authorization(file: &Path) -> anyhow::Result<HeaderValue> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::config::Config;
 
@@ -196,10 +198,10 @@ mod tests {
             parse("a.jsonl"),
             Ok(Some(Destination::File("a.jsonl".into())))
         );
-        assert!(matches!(
+        assert_matches!(
             parse("https://siem.example/in"),
             Ok(Some(Destination::Webhook(_)))
-        ));
+        );
     }
 
     #[test]

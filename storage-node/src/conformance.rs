@@ -3,6 +3,8 @@
 //! [`all`] takes a store with at least one online drive (two, to see that drives are apart) and
 //! panics where it does not hold. It leaves nothing behind but what it says it leaves.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_types::{
@@ -213,7 +215,7 @@ async fn an_identity_is_written_once(store: &dyn FragmentStore, drive: DriveId) 
         let second = Sample::of(first.header.id.blob, "copies:2", len, 32);
         let id = &first.header.id;
         let refused = |again: Result<(), StoreError>| {
-            assert!(matches!(again, Err(StoreError::Exists { id: found, .. }) if found == *id));
+            assert_matches!(again, Err(StoreError::Exists { id: found, .. }) if found == *id);
         };
         // Whoever comes first to the drive, which a store far from it can't tell.
         let writer = begin(store, drive, &first, first.blocks.len()).await;
@@ -239,10 +241,10 @@ async fn a_dropped_writer_leaves_nothing(store: &dyn FragmentStore, drive: Drive
         let id = &sample.header.id;
         for written in 0..=sample.blocks.len() {
             drop(begin(store, drive, &sample, written).await);
-            assert!(matches!(
+            assert_matches!(
                 store.stat(drive, id).await,
                 Err(StoreError::NotFound { .. })
-            ));
+            );
         }
         // And the identity is free again.
         put_when_free(store, drive, &sample).await;
@@ -347,10 +349,10 @@ async fn wrong_use_is_refused(store: &dyn FragmentStore, drive: DriveId) {
             "a block too many"
         );
         drop(writer);
-        assert!(matches!(
+        assert_matches!(
             store.stat(drive, id).await,
             Err(StoreError::NotFound { .. })
-        ));
+        );
 
         put_when_free(store, drive, &sample).await;
         let blocks = sample.header.blocks();
@@ -426,14 +428,14 @@ async fn what_was_deleted_is_gone(store: &dyn FragmentStore, drive: DriveId) {
             store.delete(drive, id).await.expect("the drive is well"),
             Deleted::Absent
         );
-        assert!(matches!(
+        assert_matches!(
             store.stat(drive, id).await,
             Err(StoreError::NotFound { .. })
-        ));
-        assert!(matches!(
+        );
+        assert_matches!(
             sample.read(store, drive).await,
             Err(StoreError::NotFound { .. })
-        ));
+        );
         assert!(!list_all(store, drive).await.contains(id));
         // The same identity may be written again, with other contents.
         let again = Sample::of(id.blob, "copies:2", len, 82);
@@ -531,10 +533,10 @@ async fn many_at_once_do_not_mix(store: &dyn FragmentStore, drive: DriveId) {
         assert_eq!(read.expect("it is there"), sample.whole());
     }
     for sample in gone {
-        assert!(matches!(
+        assert_matches!(
             sample.read(store, drive).await,
             Err(StoreError::NotFound { .. })
-        ));
+        );
     }
     for sample in kept {
         sample.remove(store, drive).await;
@@ -545,19 +547,19 @@ async fn an_unknown_drive_is_unavailable(store: &dyn FragmentStore) {
     let sample = Sample::new("copies:1", 10, 91);
     let nowhere = DriveId::generate();
     let refused = sample.put(store, nowhere).await;
-    assert!(matches!(refused, Err(StoreError::Unavailable { drive, .. }) if drive == nowhere));
+    assert_matches!(refused, Err(StoreError::Unavailable { drive, .. }) if drive == nowhere);
     let refused = store.list(nowhere, None, 1).await;
-    assert!(matches!(refused, Err(StoreError::Unavailable { drive, .. }) if drive == nowhere));
+    assert_matches!(refused, Err(StoreError::Unavailable { drive, .. }) if drive == nowhere);
 }
 
 async fn drives_are_apart(store: &dyn FragmentStore, one: DriveId, other: DriveId) {
     let first = Sample::new("copies:2", 1000, 95);
     let second = Sample::of(first.header.id.blob, "copies:2", 1000, 96);
     first.put(store, one).await.expect("the drive is well");
-    assert!(matches!(
+    assert_matches!(
         second.read(store, other).await,
         Err(StoreError::NotFound { .. })
-    ));
+    );
     second.put(store, other).await.expect("the drive is well");
     assert_eq!(
         first.read(store, one).await.expect("it is there"),

@@ -373,6 +373,8 @@ mod v1 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn identity() -> DriveIdentity {
@@ -421,16 +423,14 @@ mod tests {
     fn formatting_is_explicit_and_only_once() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("deep/drive");
-        assert!(matches!(
-            read_identity(&path),
-            Err(IdentityError::NoFolder { .. })
-        ));
+        assert_matches!(read_identity(&path), Err(IdentityError::NoFolder { .. }));
         let wanted = identity();
         format_drive(&path, wanted.cluster, wanted.drive).unwrap();
         assert_eq!(read_identity(&path).unwrap(), wanted);
         let again = format_drive(&path, wanted.cluster, DriveId::generate());
-        assert!(
-            matches!(again, Err(FormatError::AlreadyFormatted { identity, .. }) if identity == wanted)
+        assert_matches!(
+            again,
+            Err(FormatError::AlreadyFormatted { identity, .. }) if identity == wanted
         );
         assert_eq!(read_identity(&path).unwrap(), wanted);
     }
@@ -441,19 +441,15 @@ mod tests {
         let path = folder.path();
         std::fs::create_dir(path.join(FRAGMENTS)).unwrap();
         std::fs::write(path.join(FRAGMENTS).join("a"), "x").unwrap();
-        assert!(matches!(
-            read_identity(path),
-            Err(IdentityError::NotFormatted { .. })
-        ));
+        assert_matches!(read_identity(path), Err(IdentityError::NotFormatted { .. }));
         let refused = format_drive(path, ClusterId::generate(), DriveId::generate());
-        assert!(
-            matches!(refused, Err(FormatError::NotEmpty { found, .. }) if found == "fragments/a")
+        assert_matches!(
+            refused,
+            Err(FormatError::NotEmpty { found, .. }) if found == "fragments/a"
         );
         std::fs::remove_file(path.join(FRAGMENTS).join("a")).unwrap();
         std::fs::write(path.join("notes.txt"), "x").unwrap();
         let refused = format_drive(path, ClusterId::generate(), DriveId::generate());
-        assert!(
-            matches!(refused, Err(FormatError::NotEmpty { found, .. }) if found == "notes.txt")
-        );
+        assert_matches!(refused, Err(FormatError::NotEmpty { found, .. }) if found == "notes.txt");
     }
 }

@@ -587,6 +587,8 @@ impl FragmentStore for MemoryStore {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::conformance::{self, Sample};
 
@@ -608,22 +610,17 @@ mod tests {
 
         store.fault(drive, MemoryFault::Write(2));
         let other = Sample::new("1+0/4096", 10_000, 2);
-        assert!(matches!(
-            other.put(&store, drive).await,
-            Err(StoreError::Io { .. })
-        ));
+        assert_matches!(other.put(&store, drive).await, Err(StoreError::Io { .. }));
         store.heal();
         store.fault(drive, MemoryFault::LostReply);
-        assert!(matches!(
-            other.put(&store, drive).await,
-            Err(StoreError::Io { .. })
-        ));
+        assert_matches!(other.put(&store, drive).await, Err(StoreError::Io { .. }));
         assert_eq!(other.read(&store, drive).await.unwrap(), other.whole());
 
         store.set_state(drive, DriveState::Faulty, "gone mad");
         let refused = other.read(&store, drive).await;
-        assert!(
-            matches!(refused, Err(StoreError::Unavailable { reason, .. }) if reason == "gone mad")
+        assert_matches!(
+            refused,
+            Err(StoreError::Unavailable { reason, .. }) if reason == "gone mad"
         );
     }
 }

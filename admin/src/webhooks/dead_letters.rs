@@ -131,6 +131,8 @@ const MAX_PAGE: usize = 1000;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -161,7 +163,7 @@ mod tests {
         let which = |body: &str| serde_json::from_str(body).ok().map(|asked| which(&asked));
         assert_eq!(which(r#"{"all": true}"#), Some(Ok(Letters::After(start))));
         let one = which(r#"{"letters": ["0-1"]}"#);
-        assert!(matches!(one, Some(Ok(Letters::These(these))) if these.len() == 1));
+        assert_matches!(one, Some(Ok(Letters::These(these))) if these.len() == 1);
         let many = format!("{{\"letters\": [{}\"0-1\"]}}", "\"0-1\",".repeat(MAX_PAGE));
         for bad in [
             "",

@@ -1,5 +1,6 @@
 //! A fragment is good only if all of it is, and a new place for one shares no drive with another.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ async fn a_fragment_is_good_only_if_every_block_is() {
     assert!(lab.store.lose(fragments[1].0, &fragments[1].1));
     assert_eq!(check(1).await, FragmentCheck::Missing);
     lab.store.fault(fragments[2].0, Fault::Read);
-    assert!(matches!(check(2).await, FragmentCheck::Unreadable(_)));
+    assert_matches!(check(2).await, FragmentCheck::Unreadable(_));
     assert_eq!(lab.blobs.memory_use().reads_bytes, 0);
 }
 

@@ -1,6 +1,7 @@
 //! Drives that go while others return, and more gone than there is parity: at each moment enough are
 //! there, or it is an error and never a panic.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -88,7 +89,7 @@ async fn what_follows_other_bytes_waits_from_its_first_byte_on() {
     };
     let returned = return_later();
     let first = lab.get(&receipt).await.unwrap_err();
-    assert!(matches!(first, GetError::Unavailable { need: 4, .. }));
+    assert_matches!(first, GetError::Unavailable { need: 4, .. });
     returned.await.unwrap();
     let returned = return_later();
     let later = read(lab.blobs.get_on(location(&receipt), 0..receipt.len)).await;

@@ -1,5 +1,6 @@
 //! Gets: ranges, what is read for them, slow and failing drives.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
@@ -84,7 +85,7 @@ async fn what_cannot_be_a_range_or_a_placement_is_refused() {
     let error = read(lab.blobs.get(location(&receipt), 50..40))
         .await
         .unwrap_err();
-    assert!(matches!(error, GetError::Range { .. }));
+    assert_matches!(error, GetError::Range { .. });
     assert_eq!(
         read(lab.blobs.get(location(&receipt), 100..100))
             .await

@@ -1,5 +1,6 @@
 //! Puts: bad bodies, drives that fail at each step, stalls, stragglers, clients that leave.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -71,7 +72,7 @@ async fn a_body_of_another_length_is_refused_and_leaves_nothing() {
         .put(spec(LAYOUT, 0), body(&Bytes::new(), 64))
         .await
         .unwrap_err();
-    assert!(matches!(error, PutError::Empty));
+    assert_matches!(error, PutError::Empty);
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! Rebuilds give the very same fragments, and deletes say what is gone.
 
+use std::assert_matches;
+
 use holdfast_storage_node::memory::{MemoryFault as Fault, MemoryStore};
 use holdfast_types::{
     BlobLocation, DriveId, FragmentId, FragmentIndex, FragmentStore as _, Layout,
@@ -88,7 +90,7 @@ async fn a_target_that_fails_does_not_stop_the_other() {
         .await
         .unwrap();
     assert_eq!(outcome[0], Rebuilt::Written);
-    assert!(matches!(&outcome[1], Rebuilt::Failed(reason) if reason.contains("switched on")));
+    assert_matches!(&outcome[1], Rebuilt::Failed(reason) if reason.contains("switched on"));
     assert!(!lab.store.has(fragments[5].0, &fragments[5].1));
     assert_eq!(lab.store.open_writers(), 0);
 }
@@ -151,7 +153,7 @@ async fn what_is_not_a_fragment_of_the_blob_is_refused() {
             .rebuild(location(&receipt), &targets)
             .await
             .unwrap_err();
-        assert!(matches!(error, RebuildError::NoSuchFragment(_)));
+        assert_matches!(error, RebuildError::NoSuchFragment(_));
     }
     let empty = BlobLocation {
         len: 0,

@@ -1,5 +1,6 @@
 //! Puts that lose more drives on the way than the write rule allows, and end well on others.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -224,7 +225,7 @@ async fn a_put_on_given_drives_writes_on_no_others() {
         lab.store.fault(*drive, Fault::Write(5));
     }
     let error = lab.blobs.put_on(spec, &drives, body(&data, 5000)).await;
-    assert!(matches!(error, Err(PutError::Quorum(_))));
+    assert_matches!(error, Err(PutError::Quorum(_)));
     assert_eq!(lab.store.fragment_count(), 0);
 }
 

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 const OLD: &str = "films:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAE=";
@@ -39,7 +41,7 @@ async fn a_key_is_cached_for_the_stated_time_and_old_lines_keep_unwrapping() {
         [Ok(true), Ok(true)]
     );
     expire().await;
-    assert!(matches!(unwrap(&old).await, Err(KmsError::Rejected(_))));
+    assert_matches!(unwrap(&old).await, Err(KmsError::Rejected(_)));
 }
 
 struct Hanging;

@@ -8,6 +8,7 @@
 mod store;
 
 use std::alloc::System;
+use std::assert_matches;
 use std::fmt::Write as _;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -81,7 +82,7 @@ async fn the_counters_count(store: &Store) {
         tokio::task::spawn_blocking(|| ()).await
     })
     .await;
-    assert!(matches!(counted, [(1..), 1, 0, 0]), "{counted:?}");
+    assert_matches!(counted, [(1..), 1, 0, 0]);
 }
 
 async fn of_codec(store: &Store) -> Counts {

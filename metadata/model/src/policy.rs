@@ -439,6 +439,8 @@ fn check_quorum(layout: Layout, found: u8) -> Result<(), PolicyError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn layout(text: &str) -> Layout {
@@ -570,7 +572,7 @@ mod tests {
         }
         let mut policy = policy("4+2");
         policy.rules = vec![rule("", 9, Some(9), "4+2")];
-        assert!(matches!(policy.check(), Err(PolicyError::NoSize { .. })));
+        assert_matches!(policy.check(), Err(PolicyError::NoSize { .. }));
         policy.rules = vec![rule(&"x".repeat(1025), 0, None, "4+2")];
         assert_eq!(policy.check(), Err(PolicyError::Prefix));
         policy.rules = vec![rule("", 0, None, "4+2"); 33];

@@ -357,6 +357,8 @@ fn compare(stored: &[StoredPart], listed: &[(u32, Uuid)]) -> Result<(u64, Vec<(u
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -372,13 +374,13 @@ mod tests {
             compare(&stored, &[listed(0), listed(4), listed(6)]).unwrap(),
             (21, vec![(2, 5), (10, 10), (12, 12)])
         );
-        assert!(matches!(
+        assert_matches!(
             compare(&stored, &[(1, uids[1])]),
             Err(MetadataError::SourceChanged)
-        ));
-        assert!(matches!(
+        );
+        assert_matches!(
             compare(&stored, &[(4, uids[1])]),
             Err(MetadataError::SourceChanged)
-        ));
+        );
     }
 }

@@ -49,6 +49,8 @@ pub(super) async fn outcome<T>(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     async fn command(verdict: Option<Result<()>>) -> Result<()> {
@@ -63,7 +65,7 @@ mod tests {
         assert!(!watch_commits(rolled_back()).await.1);
 
         let (unknown, may_have_committed) = watch_commits(command(None)).await;
-        assert!(matches!(unknown, Err(MetadataError::OutcomeUnknown(None))));
+        assert_matches!(unknown, Err(MetadataError::OutcomeUnknown(None)));
         assert!(may_have_committed);
 
         let second_fails = async { command(Some(Ok(()))).await.and(rolled_back().await) };

@@ -403,6 +403,8 @@ fn read_frame(source: &mut dyn Read, number: u64, at: u64) -> Result<(u8, Vec<u8
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::super::tables::Table;
     use super::*;
 
@@ -495,6 +497,6 @@ mod tests {
     fn a_newer_format_says_so() {
         let mut newer = image();
         newer[8] = 2;
-        assert!(matches!(verify(&newer), Err(ImageError::Newer(2))));
+        assert_matches!(verify(&newer), Err(ImageError::Newer(2)));
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The tests' build of this library has one step more than a release.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -234,10 +235,7 @@ async fn a_journal_leads_through_the_steps_of_the_schema() {
         permission: Permission::Careful,
     };
     let recovered = recover(recovery).await.unwrap();
-    assert!(
-        matches!(recovered, Recovered::Restored { groups: 2, .. }),
-        "{recovered:?}"
-    );
+    assert_matches!(recovered, Recovered::Restored { groups: 2, .. });
     assert_eq!(settings(&folder.path().join("anew.db")).await, expected);
 }
 

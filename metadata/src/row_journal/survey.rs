@@ -309,6 +309,8 @@ impl Survey {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// A segment of one file, whose id and time are its stamp.
@@ -352,7 +354,7 @@ mod tests {
         ];
         assert_eq!(planned(&names, 9).unwrap(), [5, 4]);
         assert_eq!(planned(&names, 4).unwrap(), [4, 2, 1]);
-        assert!(matches!(planned(&names, 1), Err(JournalError::Incomplete)));
+        assert_matches!(planned(&names, 1), Err(JournalError::Incomplete));
     }
 
     #[test]

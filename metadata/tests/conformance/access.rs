@@ -1,5 +1,6 @@
 //! Access settings of buckets and objects, and the generation of request contexts.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,19 +105,13 @@ async fn the_block_and_the_ownership_controls_guard_changes(world: World) {
         block: PublicAccessBlock::NONE,
     };
     set(expect(Some(PUBLIC))).await.unwrap();
-    assert!(matches!(
-        set(expect(None)).await,
-        Err(MetadataError::IamConflict)
-    ));
+    assert_matches!(set(expect(None)).await, Err(MetadataError::IamConflict));
     let enforce = Change::Ownership(Some(ObjectOwnership::BucketOwnerEnforced));
     assert_eq!(refusal(set(enforce).await), AccessRefusal::AclGrantsOthers);
 
     world.metadata.delete_bucket("b").await.unwrap();
     world.bucket("b").await;
-    assert!(matches!(
-        set(allow_acls()).await,
-        Err(MetadataError::NoSuchBucket)
-    ));
+    assert_matches!(set(allow_acls()).await, Err(MetadataError::NoSuchBucket));
     assert_eq!(context(&world, "b").await.access, new.access);
 }
 
@@ -157,10 +152,10 @@ async fn a_bucket_belongs_to_its_account(world: World) {
         owner: second.id,
         ..NewBucketAccess::default()
     };
-    assert!(matches!(
+    assert_matches!(
         create(&world, access.clone()).await,
         Err(MetadataError::NotFound("account"))
-    ));
+    );
     change(&world, vec![IamChange::PutAccount(second.clone())])
         .await
         .unwrap();
@@ -251,10 +246,10 @@ async fn an_acl_changes_nothing_else_of_a_version(world: World) {
         None
     );
     world.put("b", "k", 10, "newer").await;
-    assert!(matches!(
+    assert_matches!(
         metadata.set_object_acl(set).await,
         Err(MetadataError::SourceChanged)
-    ));
+    );
 }
 
 async fn only_changes_of_a_context_replace_the_generation(world: World) {

@@ -1,6 +1,7 @@
 //! Backups: what one knows is not destroyed while it may be needed, it becomes a database of either
 //! kind again, row by row, and what was before a restore does not come back.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -46,7 +47,7 @@ async fn what_a_backup_knows_is_not_swept_before_it_expires(world: World) {
     let garbage = due().await;
     assert_eq!(garbage.len(), 1, "it has expired");
     let swept = world.metadata.begin_sweep(garbage[0].blob, &region()).await;
-    assert!(matches!(swept.unwrap(), SweepOutcome::Dead(_)));
+    assert_matches!(swept.unwrap(), SweepOutcome::Dead(_));
 }
 
 async fn garbage_from_before_a_backup_is_swept(world: World) {
@@ -200,7 +201,7 @@ fn a_backup_goes_from_sqlite_to_postgres_and_back_row_by_row() {
             .await
             .unwrap();
         let again = restored(&file, RestoreInto::Postgres(url.clone())).await;
-        assert!(matches!(again, Err(RestoreError::NotEmpty)));
+        assert_matches!(again, Err(RestoreError::NotEmpty));
         let metadata = opened(url).await;
         assert_eq!(rows(&metadata).await, before);
         // The database's own numbering goes on where it was.
@@ -270,19 +271,13 @@ fn a_damaged_backup_or_one_of_another_cluster_changes_nothing() {
             cluster: Some(ClusterId::from_bytes([9; 16])),
             now_ms: 1,
         });
-        assert!(matches!(
-            other.await,
-            Err(RestoreError::OtherCluster { .. })
-        ));
+        assert_matches!(other.await, Err(RestoreError::OtherCluster { .. }));
         let mut bytes = fs::read(&file).unwrap();
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
         fs::write(&file, bytes).unwrap();
         let damaged = restored(&file, RestoreInto::Sqlite(target.clone())).await;
-        assert!(
-            matches!(damaged, Err(RestoreError::Image(_))),
-            "{damaged:?}"
-        );
+        assert_matches!(damaged, Err(RestoreError::Image(_)));
         assert_eq!(fs::read(&target).unwrap(), b"kept");
     });
 }

@@ -1,6 +1,7 @@
 //! No transaction removes more rows than a few steps' worth, however large what is removed: on SQLite
 //! every other write waits for it. Rows are counted, not time.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -131,7 +132,7 @@ async fn an_aborted_upload_goes_in_steps(world: World) {
     assert_eq!(left, []);
     let late = world.part_of("b", &upload, 1, 1);
     let late = world.metadata.put_part(late).await;
-    assert!(matches!(late, Err(MetadataError::NoSuchUpload)));
+    assert_matches!(late, Err(MetadataError::NoSuchUpload));
     world.put("b", "other", u64::from(PARTS), "e").await;
     // A restart between two steps forgets nothing.
     let (world, rows) = counted(world).await;

@@ -1,5 +1,7 @@
 //! Buckets, settings, policies, keys and drives.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{AccessKey, UploadState, Usage, Versioning};
 use holdfast_types::{Drive, DriveClass, DriveId, DriveState};
@@ -31,12 +33,12 @@ async fn a_bucket_is_made_once(world: World) {
     assert_eq!(world.metadata.bucket("b").await.unwrap(), made);
     assert_eq!(made.location.as_deref(), Some("eu"));
     let again = world.metadata.create_bucket("b", "standard", None).await;
-    assert!(matches!(again, Err(MetadataError::BucketExists)));
+    assert_matches!(again, Err(MetadataError::BucketExists));
     assert_eq!(world.metadata.bucket("b").await.unwrap(), made);
-    assert!(matches!(
+    assert_matches!(
         world.metadata.bucket("B").await,
         Err(MetadataError::NoSuchBucket)
-    ));
+    );
 }
 
 async fn a_bucket_follows_a_policy_that_is_there(world: World) {
@@ -45,18 +47,18 @@ async fn a_bucket_follows_a_policy_that_is_there(world: World) {
         .create_bucket("b", "absent", None)
         .await
         .unwrap_err();
-    assert!(matches!(error, MetadataError::NotFound("policy")));
-    assert!(matches!(
+    assert_matches!(error, MetadataError::NotFound("policy"));
+    assert_matches!(
         world.metadata.bucket("b").await,
         Err(MetadataError::NoSuchBucket)
-    ));
+    );
 }
 
 async fn only_an_empty_bucket_is_deleted(world: World) {
     let bucket = world.bucket("b").await;
     world.put("b", "k", 1, "e").await;
     let full = world.metadata.delete_bucket("b").await;
-    assert!(matches!(full, Err(MetadataError::BucketNotEmpty)));
+    assert_matches!(full, Err(MetadataError::BucketNotEmpty));
     world
         .metadata
         .set_versioning("b", Versioning::Enabled)
@@ -75,12 +77,12 @@ async fn only_an_empty_bucket_is_deleted(world: World) {
     let upload = world.upload("b", "k").await;
     world.part("b", &upload, 1, 10).await;
     world.metadata.delete_bucket("b").await.unwrap();
-    assert!(matches!(
+    assert_matches!(
         world.metadata.bucket("b").await,
         Err(MetadataError::NoSuchBucket)
-    ));
+    );
     let again = world.metadata.delete_bucket("b").await;
-    assert!(matches!(again, Err(MetadataError::NoSuchBucket)));
+    assert_matches!(again, Err(MetadataError::NoSuchBucket));
     let aborted = world
         .metadata
         .upload(bucket.id, b"k", upload.id)
@@ -99,7 +101,7 @@ async fn only_an_empty_bucket_is_deleted(world: World) {
         .metadata
         .put_object(world.put_of("b", "k", 1, "e"))
         .await;
-    assert!(matches!(put, Err(MetadataError::NoSuchBucket)));
+    assert_matches!(put, Err(MetadataError::NoSuchBucket));
 }
 
 async fn a_bucket_name_is_used_again_as_another_bucket(world: World) {
@@ -167,7 +169,7 @@ async fn keys_come_and_go(world: World) {
     };
     world.metadata.create_key(key.clone()).await.unwrap();
     let again = world.metadata.create_key(key.clone()).await;
-    assert!(matches!(again, Err(MetadataError::Exists("access key"))));
+    assert_matches!(again, Err(MetadataError::Exists("access key")));
     assert_eq!(world.metadata.key("HF1").await.unwrap(), Some(key.clone()));
     assert_eq!(world.metadata.key("hf1").await.unwrap(), None);
     let limited = AccessKey {
@@ -182,7 +184,7 @@ async fn keys_come_and_go(world: World) {
     world.metadata.delete_key("HF1").await.unwrap();
     assert!(world.metadata.keys().await.unwrap().is_empty());
     let gone = world.metadata.delete_key("HF1").await;
-    assert!(matches!(gone, Err(MetadataError::NotFound("access key"))));
+    assert_matches!(gone, Err(MetadataError::NotFound("access key")));
 }
 
 async fn drives_are_remembered(world: World) {

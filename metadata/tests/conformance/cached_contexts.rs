@@ -1,5 +1,6 @@
 //! Handles that take request contexts from the cache. Only PostgreSQL has them.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -24,10 +25,7 @@ async fn assuming(world: &World) -> Metadata {
 
 #[track_caller]
 fn assert_stale<T: std::fmt::Debug>(result: Result<T, MetadataError>) {
-    assert!(
-        matches!(result, Err(MetadataError::StaleContext)),
-        "{result:?}"
-    );
+    assert_matches!(result, Err(MetadataError::StaleContext));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Parts of bytes that other objects have, tags, and settings of buckets.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -146,7 +147,7 @@ async fn copied_bytes_outlive_their_source(world: World) {
         .unwrap();
     world.clock.advance_ms(2 * HOUR_MS);
     let swept = world.metadata.begin_sweep(blob, &region()).await.unwrap();
-    assert!(matches!(swept, SweepOutcome::Dead(_)), "{swept:?}");
+    assert_matches!(swept, SweepOutcome::Dead(_));
 }
 
 async fn a_copied_part_is_replaced_by_its_number(world: World) {
@@ -175,23 +176,20 @@ async fn a_part_of_what_is_gone_fails(world: World) {
     let upload = world.upload("b", "k").await;
     let past = copied(&source, 50..101, &upload, 1);
     let past = world.metadata.copy_part(past).await;
-    assert!(
-        matches!(past, Err(MetadataError::SourceChanged)),
-        "{past:?}"
-    );
+    assert_matches!(past, Err(MetadataError::SourceChanged));
     let mut elsewhere = copied(&source, 0..1, &upload, 1);
     elsewhere.key = b"other".to_vec();
     let elsewhere = world.metadata.copy_part(elsewhere).await;
-    assert!(matches!(elsewhere, Err(MetadataError::NoSuchUpload)));
+    assert_matches!(elsewhere, Err(MetadataError::NoSuchUpload));
     let mut unknown = copied(&source, 0..1, &upload, 1);
     unknown.upload = nobody();
     let unknown = world.metadata.copy_part(unknown).await;
-    assert!(matches!(unknown, Err(MetadataError::NoSuchUpload)));
+    assert_matches!(unknown, Err(MetadataError::NoSuchUpload));
     world.put("b", "source", 100, "other").await;
     for range in [0..10, 0..0] {
         let replaced = copied(&source, range, &upload, 1);
         let replaced = world.metadata.copy_part(replaced).await;
-        assert!(matches!(replaced, Err(MetadataError::SourceChanged)));
+        assert_matches!(replaced, Err(MetadataError::SourceChanged));
     }
     let listed = world.metadata.parts(upload.id, 0, 10).await.unwrap();
     assert!(listed.is_empty(), "{listed:?}");
@@ -259,12 +257,12 @@ async fn tags_change_in_place(world: World) {
         .metadata
         .put_tags(put_tags("k", VersionSelector::Current, &new))
         .await;
-    assert!(matches!(of_marker, Err(MetadataError::NoSuchKey)));
+    assert_matches!(of_marker, Err(MetadataError::NoSuchKey));
     let absent = world
         .metadata
         .put_tags(put_tags("absent", VersionSelector::Current, &new))
         .await;
-    assert!(matches!(absent, Err(MetadataError::NoSuchKey)));
+    assert_matches!(absent, Err(MetadataError::NoSuchKey));
 }
 
 async fn settings_go_with_their_bucket(world: World) {
@@ -295,7 +293,7 @@ async fn settings_go_with_their_bucket(world: World) {
     assert_eq!(value(again.id, "tags").await, None);
     world.metadata.delete_bucket("b").await.unwrap();
     let gone = set("cors", Some("1")).await;
-    assert!(matches!(gone, Err(MetadataError::NoSuchBucket)));
+    assert_matches!(gone, Err(MetadataError::NoSuchBucket));
 }
 
 async fn an_object_may_be_less_than_its_blob(world: World) {

@@ -5,6 +5,7 @@ mod early;
 mod pins;
 mod reports;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
@@ -372,7 +373,7 @@ fn a_bucket_goes_on_without_a_region_only_while_that_is_down() {
         let (metadata, west) = (&world.metadata, west());
         let go_on = || metadata.set_outage("b", &west, Outage::Continue);
         let replication = async || metadata.bucket("b").await.unwrap().replication;
-        assert!(matches!(go_on().await, Err(MetadataError::SourceChanged)));
+        assert_matches!(go_on().await, Err(MetadataError::SourceChanged));
         metadata.region_down(&west).await.unwrap();
         go_on().await.unwrap();
         set_rules(&world, vec![rule("", None, None)]).await.unwrap();
@@ -407,10 +408,7 @@ fn rules_are_refused_while_a_gateway_runs_that_would_ignore_them() {
         };
         world.metadata.announce(older).await.unwrap();
         let set = || set_rules(&world, vec![rule("", None, None)]);
-        assert!(matches!(
-            set().await,
-            Err(MetadataError::OlderProcess { .. })
-        ));
+        assert_matches!(set().await, Err(MetadataError::OlderProcess { .. }));
         world.clock.advance_ms(2 * MINUTE_MS);
         set().await.unwrap();
     });

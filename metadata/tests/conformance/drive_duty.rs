@@ -1,6 +1,8 @@
 //! What operators want of drives and workers: a drive that is drained or removed gets nothing new,
 //! nobody settles on one that was removed meanwhile, and orders outlive the process.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
@@ -132,10 +134,7 @@ async fn a_drive_that_is_drained_gets_nothing_new(world: World) {
         "nobody can delete there"
     );
     let nobody = set(DriveId::generate(), &ALL, DriveDuty::Draining).await;
-    assert!(
-        matches!(nobody, Err(MetadataError::NotFound(_))),
-        "{nobody:?}"
-    );
+    assert_matches!(nobody, Err(MetadataError::NotFound(_)));
     invariants::check(&world).await;
 }
 

@@ -1,6 +1,7 @@
 //! PostgreSQL with a synchronous standby: what becomes of commands and queries when one of the two goes,
 //! and that nothing is ever told that a failover takes back.
 
+use std::assert_matches;
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -206,10 +207,10 @@ fn f30_without_its_standby_a_commit_waits_and_is_not_answered() {
         stage.pair.stop_standby();
         let put = stage.put("late");
         stage.until_a_commit_waits().await;
-        assert!(matches!(
+        assert_matches!(
             stage.get("late").await.unwrap(),
             Err(MetadataError::NoSuchKey)
-        ));
+        );
         assert!(!put.is_finished());
         stage.pair.start_standby();
         put.await.unwrap().unwrap();
@@ -307,7 +308,7 @@ fn f32_a_commit_whose_wait_was_cancelled_is_not_done() {
         let lost = put.await.unwrap().unwrap_err();
         assert!(is_not_done(&lost), "{lost}");
         let shown = stage.answer(get, "cancelled").await;
-        assert!(matches!(shown, Err(MetadataError::NoSuchKey)), "{shown:?}");
+        assert_matches!(shown, Err(MetadataError::NoSuchKey));
         stage.check();
     });
 }
@@ -353,7 +354,7 @@ fn f33_nobody_sees_what_a_crash_exposed_and_a_failover_takes_back() {
         stage.pair.promote();
         stage.pair.copy_leader();
         let shown = stage.answer(get, "exposed").await;
-        assert!(matches!(shown, Err(MetadataError::NoSuchKey)), "{shown:?}");
+        assert_matches!(shown, Err(MetadataError::NoSuchKey));
         let lost = put.await.unwrap().unwrap_err();
         assert!(is_not_done(&lost), "{lost}");
     });

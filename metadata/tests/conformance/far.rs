@@ -1,5 +1,6 @@
 //! A process in another region than the leader, whose clients' writes are sent with their COMMIT.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -167,7 +168,7 @@ fn a_write_with_other_counts_than_expected_runs_again() {
         let result = metadata
             .put_object(world.put_of("b", "lost", 10, "e"))
             .await;
-        assert!(matches!(result, Err(MetadataError::DrivesRemoved)));
+        assert_matches!(result, Err(MetadataError::DrivesRemoved));
         assert_eq!(world.list(query(&bucket, 10)).await.0, ["renamed"]);
     });
 }

@@ -1,5 +1,6 @@
 //! Lost commits, callers that leave, neighbours that fail, and databases that must not be opened.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -36,10 +37,10 @@ async fn a_commit_that_never_arrived_did_not_happen(world: World) {
         hook.lose(Loss::Request);
         let error = world.metadata.put_object(put.clone()).await.unwrap_err();
         assert!(matches!(error, MetadataError::Unavailable(_)), "{error}");
-        assert!(matches!(
+        assert_matches!(
             world.current(&bucket, "k").await,
             Err(MetadataError::NoSuchKey)
-        ));
+        );
         assert_eq!(world.metadata.healthy(), Ok(()));
         assert_eq!(
             world.metadata.resolve(put.op).await.unwrap(),
@@ -194,7 +195,7 @@ async fn what_was_committed_is_there_after_a_restart(world: World) {
         .metadata
         .put_object(world.put_of("b", "late", 1, "e"))
         .await;
-    assert!(matches!(closed, Err(MetadataError::Unavailable(_))));
+    assert_matches!(closed, Err(MetadataError::Unavailable(_)));
     let again = world.handle("again", None).await;
     let selector = holdfast_metadata::model::VersionSelector::Current;
     assert_eq!(
@@ -289,7 +290,7 @@ fn sqlite_stays_unknown_until_the_file_can_be_read() {
             .put_object(world.put_of("b", "x", 1, "e"))
             .await
             .unwrap_err();
-        assert!(matches!(refused, MetadataError::Unavailable(_)));
+        assert_matches!(refused, MetadataError::Unavailable(_));
         assert!(
             world.current(&bucket, "k").await.is_err(),
             "nobody is let in"
@@ -339,7 +340,7 @@ fn sqlite_is_served_by_one_process() {
         let error = Metadata::open(&config, region(), world.clock.clone())
             .await
             .unwrap_err();
-        assert!(matches!(&error, OpenError::Unsafe(text) if text.contains("another process")));
+        assert_matches!(&error, OpenError::Unsafe(text) if text.contains("another process"));
         world.metadata.clone().close().await;
         Metadata::open(&config, region(), world.clock.clone())
             .await

@@ -1,5 +1,6 @@
 //! Atomic groups: all writes or none, whoever else writes, reads, aborts or loses a reply.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -201,7 +202,7 @@ async fn a_full_group_is_refused_whole_by_its_last_condition_and_commits_in_few_
     };
     world.put("b", "last", 1, "read").await;
     metadata.stage_put(group, last("read")).await.unwrap();
-    assert!(matches!(stage(0).await, Err(MetadataError::GroupFull)));
+    assert_matches!(stage(0).await, Err(MetadataError::GroupFull));
 
     world.put("b", "last", 1, "changed").await;
     let Err(MetadataError::GroupWrite { key, cause }) = commit(metadata, "b", group).await else {
@@ -215,7 +216,7 @@ async fn a_full_group_is_refused_whole_by_its_last_condition_and_commits_in_few_
     commit(metadata, "b", group).await.unwrap();
     assert!(!world.is_postgres() || watch.statements().len() <= 24);
     assert_eq!(etags(&world, &bucket).await, ["new"; 1000]);
-    assert!(matches!(stage(1).await, Err(MetadataError::NoSuchGroup)));
+    assert_matches!(stage(1).await, Err(MetadataError::NoSuchGroup));
     clean_up(&world).await;
 }
 
@@ -287,20 +288,20 @@ async fn the_quota_and_the_version_ids_hold_at_the_commit(world: World) {
     let third = metadata
         .stage_put(group, world.put_of("b", "c", 10, "e"))
         .await;
-    assert!(matches!(third, Err(MetadataError::OverQuota(_))));
-    assert!(matches!(
+    assert_matches!(third, Err(MetadataError::OverQuota(_)));
+    assert_matches!(
         commit(metadata, "b", group).await,
         Err(MetadataError::OverQuota(_))
-    ));
+    );
     metadata.set_quota("b", Quota::default()).await.unwrap();
     metadata
         .set_versioning("b", Versioning::Enabled)
         .await
         .unwrap();
-    assert!(matches!(
+    assert_matches!(
         commit(metadata, "b", group).await,
         Err(MetadataError::GroupWrite { .. })
-    ));
+    );
     assert!(etags(&world, &bucket).await.is_empty());
 }
 
@@ -321,10 +322,10 @@ async fn a_commit_that_waited_for_regions_publishes_no_other_write(world: World)
         .stage_put(group, world.put_of("b", "a", 1, "late"))
         .await
         .unwrap();
-    assert!(matches!(
+    assert_matches!(
         metadata.commit_group(overtaken).await,
         Err(MetadataError::SourceChanged)
-    ));
+    );
     metadata.commit_group(as_it_is().await).await.unwrap();
     assert_eq!(etags(&world, &bucket).await, ["late"]);
 }

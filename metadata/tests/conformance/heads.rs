@@ -1,5 +1,6 @@
 //! The heads of deleted keys are reclaimed, and nothing that they guarded goes back.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,10 +127,7 @@ async fn a_head_stays_while_an_upload_or_the_log_needs_it(world: World) {
     let mut complete = complete_of("b", &upload, &[&part]);
     complete.condition = if_none_match("*");
     let refused = world.metadata.complete_upload(complete).await;
-    assert!(
-        matches!(refused, Err(MetadataError::ChangedMeanwhile)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(MetadataError::ChangedMeanwhile));
     sql(&world, "UPDATE uploads SET state = 'aborted', since_ms = 0").await;
     sql(&world, "UPDATE heads SET last_transaction = 1000000000000").await;
     begin_round(&world).await;

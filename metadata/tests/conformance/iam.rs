@@ -1,5 +1,6 @@
 //! Accounts, users, groups, policies and keys, and the identities that requests get from them.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -211,10 +212,7 @@ async fn a_change_is_refused_whole(world: World) {
         .unwrap();
     let ann = IamChange::PutUser(user("U", "ann"));
     let refused = metadata.change_iam(stale, vec![ann.clone()]).await;
-    assert!(
-        matches!(refused, Err(MetadataError::IamConflict)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(MetadataError::IamConflict));
 
     let second = second_account();
     let foreign = AccessKey {
@@ -307,7 +305,7 @@ async fn only_root_keys_of_the_first_account_are_root_keys(world: World) {
         second.account()
     );
     let limit = identity(&world, "USER").await.unwrap().key_limit.clone();
-    assert!(matches!(limit, Some(KeyLimit::Policy(_))));
+    assert_matches!(limit, Some(KeyLimit::Policy(_)));
 
     assert!(identity(&world, "EXPIRING").await.is_some());
     world.clock.advance_ms(1000);

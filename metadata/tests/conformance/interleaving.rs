@@ -4,6 +4,7 @@
 //!
 //! The sweeper's clock is far ahead, so that no grace protects the blob: only the locks do.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 
 use holdfast_metadata::command::{CompleteUpload, SweepOutcome};
@@ -165,7 +166,7 @@ async fn drain(world: &World, scene: &Scene) {
                 .begin_sweep(garbage.blob, &region())
                 .await
                 .unwrap();
-            assert!(matches!(swept, SweepOutcome::Dead(_)), "{swept:?}");
+            assert_matches!(swept, SweepOutcome::Dead(_));
             world.metadata.finish_sweep(garbage).await.unwrap();
         }
     }

@@ -1,6 +1,7 @@
 //! The journal: what the drives have is what the database has, after every story there is, and
 //! through every way to lose one of them.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -291,7 +292,7 @@ pub(crate) async fn check_restorable(folder: &Path, shelves: &[Arc<FolderShelf>]
     let found = info(&metadata).await;
     row_checks::check(&metadata).await;
     metadata.close().await;
-    assert!(matches!(recovered, Recovered::Restored { .. }));
+    assert_matches!(recovered, Recovered::Restored { .. });
     let last_group = |info: &ImageInfo| {
         let meta = info.tables.iter().find(|table| table.0 == "meta");
         meta.cloned().unwrap()
@@ -613,10 +614,7 @@ fn a_group_that_the_drives_have_and_the_database_lacks_is_done_again() {
         store.stop().await;
         fs::write(store.database(), before_last).unwrap();
         let recovered = store.start().await.unwrap();
-        assert!(
-            matches!(recovered, Recovered::RolledForward { .. }),
-            "{recovered:?}"
-        );
+        assert_matches!(recovered, Recovered::RolledForward { .. });
         assert_eq!(store.content().await, after);
     });
 }

@@ -1,5 +1,6 @@
 //! Journals whose holders fail in the middle of a group, and databases that are away for a while.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -63,10 +64,7 @@ fn a_damaged_image_is_done_without() {
         assert_eq!(joined.unwrap().damage_images(), 1);
         store.lose_database();
         let recovered = store.start().await.unwrap();
-        assert!(
-            matches!(recovered, Recovered::Restored { groups, .. } if groups > 2),
-            "{recovered:?}"
-        );
+        assert_matches!(recovered, Recovered::Restored { groups, .. } if groups > 2);
         assert_eq!(store.content().await, content);
     });
 }

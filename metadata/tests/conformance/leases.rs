@@ -1,5 +1,6 @@
 //! Leases: one holder at a time, by the database's clock, and whoever lost one changes nothing more.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use holdfast_metadata::drives::{OrdersChange, WorkerOrders};
@@ -135,11 +136,8 @@ async fn it_ends_by_the_clock_and_not_before(world: World) {
     let renewed = metadata.renew_leases(first, TERM_MS).await.unwrap();
     assert_eq!(renewed, []);
     let again = metadata.take_lease(take(first, Some(1))).await.unwrap();
-    assert!(
-        matches!(&again, LeaseAnswer::Theirs { holder_name, left_ms: TERM_MS, .. }
-            if holder_name == "process 2"),
-        "{again:?}"
-    );
+    assert_matches!(&again, LeaseAnswer::Theirs { holder_name, left_ms: TERM_MS, .. }
+            if holder_name == "process 2");
     // What is given up is free at once, and does not come back by a renewal that was under way.
     metadata.end_leases(second).await.unwrap();
     assert_eq!(metadata.renew_leases(second, TERM_MS).await.unwrap(), []);
@@ -166,7 +164,7 @@ async fn who_was_overtaken_changes_nothing(world: World) {
     // Before its first lease a worker can change nothing either.
     let before = metadata.under(&Fence::new("sweep"));
     let refused = before.put_worker_orders(orders("never")).await;
-    assert!(matches!(refused, Err(MetadataError::LeaseLost(name)) if name == "sweep"));
+    assert_matches!(refused, Err(MetadataError::LeaseLost(name)) if name == "sweep");
 
     assert_eq!(taken(metadata, first).await, Some(1));
     let held = under(metadata, 1);
@@ -190,7 +188,7 @@ async fn who_was_overtaken_changes_nothing(world: World) {
         under(metadata, 3),
     ] {
         let refused = stranger.put_worker_orders(orders("strange")).await;
-        assert!(matches!(refused, Err(MetadataError::LeaseLost(_))));
+        assert_matches!(refused, Err(MetadataError::LeaseLost(_)));
     }
     under(metadata, 2)
         .put_worker_orders(orders("theirs"))
@@ -201,7 +199,7 @@ async fn who_was_overtaken_changes_nothing(world: World) {
     assert_eq!(named, ["mine", "mine too", "theirs"]);
     assert!(world.current(&bucket, "k").await.is_ok());
     let late = world.current(&bucket, "late").await;
-    assert!(matches!(late, Err(MetadataError::NoSuchKey)));
+    assert_matches!(late, Err(MetadataError::NoSuchKey));
     // Who asks is not who changes: a stale holder may read.
     assert_eq!(held.worker_leases().await.unwrap().len(), 1);
     invariants::check(&world).await;
@@ -338,7 +336,7 @@ async fn a_lease_never_has_a_generation_that_drives_have_seen(world: World) {
     );
     metadata.raise_lease("sweep", 20).await.unwrap();
     let late = under(metadata, 8).put_worker_orders(orders("late")).await;
-    assert!(matches!(late, Err(MetadataError::LeaseLost(_))), "{late:?}");
+    assert_matches!(late, Err(MetadataError::LeaseLost(_)));
     assert_eq!(taken(metadata, other).await, Some(21));
 }
 

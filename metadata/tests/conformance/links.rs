@@ -1,5 +1,6 @@
 //! The ordering rules of imports and links.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use holdfast_metadata::MetadataError;
@@ -179,10 +180,7 @@ async fn replicas_have_one_order_however_they_arrive(world: World) {
                 )
             };
             send().await.unwrap();
-            assert!(matches!(
-                send().await,
-                Err(MetadataError::PreconditionFailed { .. })
-            ));
+            assert_matches!(send().await, Err(MetadataError::PreconditionFailed { .. }));
         }
         assert!(world.put("b", key, 1, "later").await.last_modified_ms > ahead);
         assert_eq!(
@@ -364,7 +362,7 @@ async fn a_key_in_flight_is_not_read_after_the_end_of_its_route(world: World) {
     let queued = due(&world, &mirror).await.remove(0);
     stop_import(&world).await;
     let state = world.metadata.queued_key_state(mirror.bucket, &queued);
-    assert!(matches!(state.await, Err(MetadataError::SourceChanged)));
+    assert_matches!(state.await, Err(MetadataError::SourceChanged));
 }
 
 async fn lifecycle_keeps_a_version_until_it_is_sent(world: World) {

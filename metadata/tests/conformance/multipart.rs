@@ -1,5 +1,7 @@
 //! Multipart uploads: parts, Complete, Abort, expiry, and reads of what came of them.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::UploadEntry;
 use holdfast_metadata::command::{COMPLETED_UPLOAD_KEPT, UPLOAD_EXPIRY, WriteCondition};
@@ -146,16 +148,16 @@ async fn a_completed_upload_remembers_what_it_became(world: World) {
     assert!(published.version_id.is_some());
     let again = complete_of("b", &upload, &[&part]);
     let error = world.metadata.complete_upload(again).await.unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchUpload));
+    assert_matches!(error, MetadataError::NoSuchUpload);
     let error = world
         .metadata
         .abort_upload(bucket.id, b"k", upload.id)
         .await
         .unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchUpload));
+    assert_matches!(error, MetadataError::NoSuchUpload);
     let late = world.part_of("b", &upload, 2, 10);
     let error = world.metadata.put_part(late).await.unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchUpload));
+    assert_matches!(error, MetadataError::NoSuchUpload);
     world
         .clock
         .advance_ms(COMPLETED_UPLOAD_KEPT.as_millis() as u64 - 1);
@@ -163,7 +165,7 @@ async fn a_completed_upload_remembers_what_it_became(world: World) {
     world.clock.advance_ms(1);
     assert_eq!(world.metadata.expire_uploads(10).await.unwrap(), 1);
     let gone = world.metadata.upload(bucket.id, b"k", upload.id).await;
-    assert!(matches!(gone, Err(MetadataError::NoSuchUpload)));
+    assert_matches!(gone, Err(MetadataError::NoSuchUpload));
     assert!(world.current(&bucket, "k").await.is_ok());
 }
 
@@ -226,11 +228,11 @@ async fn a_changed_part_stops_complete(world: World) {
     let second = world.part("b", &upload, 1, 20).await;
     let stale = complete_of("b", &upload, &[&first]);
     let error = world.metadata.complete_upload(stale).await.unwrap_err();
-    assert!(matches!(error, MetadataError::SourceChanged));
+    assert_matches!(error, MetadataError::SourceChanged);
     let mut missing = complete_of("b", &upload, &[&second]);
     missing.parts.push((2, nobody()));
     let error = world.metadata.complete_upload(missing).await.unwrap_err();
-    assert!(matches!(error, MetadataError::SourceChanged));
+    assert_matches!(error, MetadataError::SourceChanged);
     assert!(world.current(&bucket, "k").await.is_err());
     world
         .metadata
@@ -252,12 +254,12 @@ async fn a_failed_condition_leaves_the_upload_open(world: World) {
         .complete_upload(complete.clone())
         .await
         .unwrap_err();
-    assert!(matches!(
+    assert_matches!(
         error,
         MetadataError::PreconditionFailed {
             condition: "If-None-Match"
         }
-    ));
+    );
     let found = world
         .metadata
         .upload(bucket.id, b"k", upload.id)
@@ -366,13 +368,13 @@ async fn an_aborted_upload_is_garbage(world: World) {
     assert_eq!(totals.open_uploads, 0);
     let late = complete_of("b", &upload, &[&part]);
     let error = world.metadata.complete_upload(late).await.unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchUpload));
+    assert_matches!(error, MetadataError::NoSuchUpload);
     let error = world
         .metadata
         .put_part(world.part_of("b", &upload, 3, 1))
         .await
         .unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchUpload));
+    assert_matches!(error, MetadataError::NoSuchUpload);
     assert_eq!(
         world.metadata.totals().await.unwrap(),
         totals,
@@ -388,24 +390,24 @@ async fn uploads_are_bound_to_their_key(world: World) {
             .metadata
             .upload(bucket, key.as_bytes(), upload.id)
             .await;
-        assert!(matches!(found, Err(MetadataError::NoSuchUpload)));
+        assert_matches!(found, Err(MetadataError::NoSuchUpload));
         let aborted = world
             .metadata
             .abort_upload(bucket, key.as_bytes(), upload.id)
             .await;
-        assert!(matches!(aborted, Err(MetadataError::NoSuchUpload)));
+        assert_matches!(aborted, Err(MetadataError::NoSuchUpload));
     }
     let mut part = world.part_of("other", &upload, 1, 10);
     let error = world.metadata.put_part(part.clone()).await.unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchUpload));
+    assert_matches!(error, MetadataError::NoSuchUpload);
     part.bucket = "nowhere".to_owned();
     let error = world.metadata.put_part(part).await.unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchBucket));
+    assert_matches!(error, MetadataError::NoSuchBucket);
     let error = world
         .metadata
         .complete_upload(complete_of("other", &upload, &[]))
         .await;
-    assert!(matches!(error, Err(MetadataError::NoSuchUpload)));
+    assert_matches!(error, Err(MetadataError::NoSuchUpload));
 }
 
 async fn a_range_read_takes_only_the_rows_it_needs(world: World) {

@@ -1,6 +1,7 @@
 //! Who is told of changes: which rules a change is under, what order a reader finds, and what of the
 //! change log may go.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -107,7 +108,7 @@ async fn a_webhook_is_made_once_and_not_removed_while_a_bucket_needs_it(world: W
     make(&world, "zeta").await;
     let alpha = make(&world, "alpha").await;
     let again = metadata.create_webhook(webhook("alpha")).await;
-    assert!(matches!(again, Err(MetadataError::Exists(_))), "{again:?}");
+    assert_matches!(again, Err(MetadataError::Exists(_)));
     let all = metadata.webhooks().await.unwrap();
     let names: Vec<&str> = all.iter().map(|one| one.name.as_str()).collect();
     assert_eq!(names, ["alpha", "zeta"]);
@@ -130,7 +131,7 @@ async fn a_webhook_is_made_once_and_not_removed_while_a_bucket_needs_it(world: W
     assert_eq!(refused.as_deref(), Some("b"));
     assert_eq!(metadata.delete_webhook("zeta").await.unwrap(), None);
     let absent = metadata.delete_webhook("zeta").await;
-    assert!(matches!(absent, Err(MetadataError::NotFound(_))));
+    assert_matches!(absent, Err(MetadataError::NotFound(_)));
 
     set(&world, "b", Vec::new()).await;
     assert_eq!(metadata.delete_webhook("alpha").await.unwrap(), None);
@@ -143,7 +144,7 @@ async fn a_webhook_is_made_once_and_not_removed_while_a_bucket_needs_it(world: W
     metadata.delete_bucket("b").await.unwrap();
     assert_eq!(metadata.delete_webhook("alpha").await.unwrap(), None);
     let gone = metadata.set_notifications("b", Vec::new(), None).await;
-    assert!(matches!(gone, Err(MetadataError::NoSuchBucket)));
+    assert_matches!(gone, Err(MetadataError::NoSuchBucket));
 }
 
 async fn a_change_is_under_the_rules_that_held_when_it_was_committed(world: World) {
@@ -439,7 +440,7 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
         metadata.retry_dead_letters(&hook, these).await
     };
     let missing = ask(&[1, 9]).await;
-    assert!(matches!(missing, Err(MetadataError::NotFound(_))));
+    assert_matches!(missing, Err(MetadataError::NotFound(_)));
     let none = metadata
         .retry_dead_letters(&other, Letters::These(vec![place(1)]))
         .await;
@@ -512,7 +513,7 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
     let gone = metadata
         .discard_dead_letters(&hook, Letters::These(vec![place(3)]))
         .await;
-    assert!(matches!(gone, Err(MetadataError::NotFound(_))));
+    assert_matches!(gone, Err(MetadataError::NotFound(_)));
     assert_eq!(letters(&world, &hook).await, (3, 1));
 }
 

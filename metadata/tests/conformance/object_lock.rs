@@ -1,5 +1,6 @@
 //! Object lock: no path removes a locked version, and what can't be read is locked.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -113,7 +114,7 @@ fn retention_of(version: &Version) -> Option<Retention> {
 }
 
 fn is_locked<T: std::fmt::Debug>(outcome: Result<T, MetadataError>) {
-    assert!(matches!(outcome, Err(MetadataError::Locked)), "{outcome:?}");
+    assert_matches!(outcome, Err(MetadataError::Locked));
 }
 
 /// Changes rows behind the metadata's back.
@@ -170,7 +171,7 @@ async fn only_a_versioned_bucket_gets_object_lock(world: World) {
                 .unwrap();
         }
         let refused = set(Some(default)).await.unwrap_err();
-        assert!(matches!(refused, MetadataError::VersioningNotEnabled));
+        assert_matches!(refused, MetadataError::VersioningNotEnabled);
     }
     let locked = PutRetention {
         bucket: "b".to_owned(),
@@ -181,11 +182,11 @@ async fn only_a_versioned_bucket_gets_object_lock(world: World) {
         origin: Origin::default(),
     };
     let refused = world.metadata.put_retention(locked.clone()).await;
-    assert!(matches!(refused, Err(MetadataError::NoObjectLock)));
+    assert_matches!(refused, Err(MetadataError::NoObjectLock));
     let mut asking = world.put_of("b", "k", 1, "e");
     asking.lock.legal_hold = Some(false);
     let refused = world.metadata.put_object(asking).await;
-    assert!(matches!(refused, Err(MetadataError::NoObjectLock)));
+    assert_matches!(refused, Err(MetadataError::NoObjectLock));
 
     world
         .metadata
@@ -206,7 +207,7 @@ async fn only_a_versioned_bucket_gets_object_lock(world: World) {
     let bucket = world.metadata.bucket("b").await.unwrap();
     assert_eq!(bucket.object_lock, BucketLock::On(None));
     let missing = world.metadata.set_object_lock("nowhere", None).await;
-    assert!(matches!(missing, Err(MetadataError::NoSuchBucket)));
+    assert_matches!(missing, Err(MetadataError::NoSuchBucket));
 }
 
 async fn new_versions_get_what_they_ask_for_or_the_default(world: World) {
@@ -286,7 +287,7 @@ async fn a_locked_version_goes_on_no_path(world: World) {
     };
     is_locked(world.metadata.delete_object(expire).await);
     let not_empty = world.metadata.delete_bucket("b").await;
-    assert!(matches!(not_empty, Err(MetadataError::BucketNotEmpty)));
+    assert_matches!(not_empty, Err(MetadataError::BucketNotEmpty));
     // A marker may be laid on it, and be removed, and it may become an old version.
     let marker = world.delete("b", "k").await.version_id.unwrap();
     remove(&world, "k", &marker, Bypass::No).await.unwrap();
@@ -381,11 +382,11 @@ async fn a_retention_only_grows(world: World) {
     let stranger = VersionId("0".repeat(32));
     for key in ["k", "never"] {
         let missing = retain(&world, key, &stranger, at(governance, 9), Bypass::No).await;
-        assert!(matches!(missing, Err(MetadataError::NoSuchVersion)));
+        assert_matches!(missing, Err(MetadataError::NoSuchVersion));
     }
     let marker = world.delete("b", "k").await.version_id.unwrap();
     let on_marker = hold(&world, "k", &marker, true).await;
-    assert!(matches!(on_marker, Err(MetadataError::NoSuchVersion)));
+    assert_matches!(on_marker, Err(MetadataError::NoSuchVersion));
 }
 
 async fn a_legal_hold_is_independent(world: World) {
@@ -455,14 +456,14 @@ async fn what_can_not_be_read_is_locked(world: World) {
         .metadata
         .put_object(world.put_of("b", "k", 1, "e"))
         .await;
-    assert!(matches!(refused, Err(MetadataError::Corrupt(_))));
+    assert_matches!(refused, Err(MetadataError::Corrupt(_)));
     let refused = world.metadata.set_object_lock("b", None).await;
-    assert!(matches!(refused, Err(MetadataError::Corrupt(_))));
+    assert_matches!(refused, Err(MetadataError::Corrupt(_)));
     let refused = world
         .metadata
         .set_versioning("b", Versioning::Suspended)
         .await;
-    assert!(matches!(refused, Err(MetadataError::HasObjectLock)));
+    assert_matches!(refused, Err(MetadataError::HasObjectLock));
     assert_eq!(world.exact(&bucket, "k", &id).await.unwrap().etag, "e");
 }
 

@@ -3,6 +3,7 @@
 //!
 //! `HOLDFAST_SEED` says which seed is tried first.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use holdfast_metadata::MetadataError;
@@ -150,7 +151,7 @@ async fn one_step(world: &World, bucket: &Bucket, model: &mut Model, random: &mu
                 outcome.unwrap();
                 model.versions.get_mut(&(key, id)).unwrap().retention = new;
             } else {
-                assert!(matches!(outcome, Err(MetadataError::Locked)), "{outcome:?}");
+                assert_matches!(outcome, Err(MetadataError::Locked));
             }
         }
         (7, Some((key, _))) => {
@@ -163,7 +164,7 @@ async fn one_step(world: &World, bucket: &Bucket, model: &mut Model, random: &mu
             let is_held = model.holds(&model.versions[&(key.clone(), id.clone())], bypass);
             let outcome = remove(world, &key, &id, bypass).await;
             if is_held {
-                assert!(matches!(outcome, Err(MetadataError::Locked)), "{outcome:?}");
+                assert_matches!(outcome, Err(MetadataError::Locked));
                 let version = world.exact(bucket, &key, &id).await.unwrap();
                 assert_eq!(world.slices(&version).await.len(), 1);
             } else {

@@ -1,5 +1,7 @@
 //! Objects without versioning: put, replace, delete, copy, and conditions on all of them.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::WriteCondition;
 use holdfast_metadata::model::{Attributes, ChangeKind, Usage, VersionId};
@@ -111,22 +113,22 @@ async fn a_delete_leaves_nothing_and_repeats_harmlessly(world: World) {
     for _ in 0..2 {
         let outcome = world.delete("b", "k").await;
         assert_eq!((outcome.version_id, outcome.delete_marker), (None, false));
-        assert!(matches!(
+        assert_matches!(
             world.current(&bucket, "k").await,
             Err(MetadataError::NoSuchKey)
-        ));
+        );
     }
     let gone = delete_of("nowhere", "k", None);
     let error = world.metadata.delete_object(gone).await.unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchBucket));
+    assert_matches!(error, MetadataError::NoSuchBucket);
     let published = world.put("b", "k", 10, "e").await;
     assert!(published.sequence > 2, "a key's sequence outlives the key");
     let removed = world.delete_version("b", "k", &VersionId::null()).await;
     assert_eq!(removed.version_id, Some(VersionId::null()));
-    assert!(matches!(
+    assert_matches!(
         world.current(&bucket, "k").await,
         Err(MetadataError::NoSuchKey)
-    ));
+    );
 }
 
 async fn last_modified_never_goes_back(world: World) {
@@ -205,12 +207,12 @@ async fn conditions_decide_puts(world: World) {
     let mut copy = copy_of(&version, "b", "k");
     copy.condition = if_none_match("*");
     let error = world.metadata.copy_object(copy).await.unwrap_err();
-    assert!(matches!(
+    assert_matches!(
         error,
         MetadataError::PreconditionFailed {
             condition: "If-None-Match"
         }
-    ));
+    );
     world
         .metadata
         .set_versioning("b", holdfast_metadata::model::Versioning::Enabled)
@@ -269,11 +271,11 @@ async fn conditions_decide_deletes(world: World) {
         .unwrap();
     assert!(world.current(&bucket, "k").await.is_err());
     let error = world.metadata.delete_object(with(all)).await.unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchKey));
+    assert_matches!(error, MetadataError::NoSuchKey);
     let mut never = delete_of("b", "never", None);
     never.condition = if_match("*");
     let error = world.metadata.delete_object(never).await.unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchKey));
+    assert_matches!(error, MetadataError::NoSuchKey);
 }
 
 async fn a_copy_shares_bytes_and_survives_its_source(world: World) {
@@ -331,14 +333,14 @@ async fn a_copy_of_what_is_gone_fails(world: World) {
     let source = world.current(&bucket, "k").await.unwrap();
     world.put("b", "k", 100, "e").await;
     let error = world.copy(&source, "b", "copy").await.unwrap_err();
-    assert!(matches!(error, MetadataError::SourceChanged));
-    assert!(matches!(
+    assert_matches!(error, MetadataError::SourceChanged);
+    assert_matches!(
         world.current(&bucket, "copy").await,
         Err(MetadataError::NoSuchKey)
-    ));
+    );
     let live = world.current(&bucket, "k").await.unwrap();
     let error = world.copy(&live, "nowhere", "copy").await.unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchBucket));
+    assert_matches!(error, MetadataError::NoSuchBucket);
 }
 
 async fn keys_are_bytes(world: World) {
@@ -421,10 +423,10 @@ async fn one_attempt_publishes_once(world: World) {
         let put = world.put_of("b", "k", len, "e");
         world.metadata.put_object(put.clone()).await.unwrap();
         let again = world.metadata.put_object(put).await.unwrap_err();
-        assert!(matches!(again, MetadataError::Fenced));
+        assert_matches!(again, MetadataError::Fenced);
     }
     let delete = delete_of("b", "k", None);
     world.metadata.delete_object(delete.clone()).await.unwrap();
     let again = world.metadata.delete_object(delete).await.unwrap_err();
-    assert!(matches!(again, MetadataError::Fenced));
+    assert_matches!(again, MetadataError::Fenced);
 }

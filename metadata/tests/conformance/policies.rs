@@ -1,5 +1,6 @@
 //! Policies: made once, changed one after another, kept while something follows them.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use holdfast_metadata::MetadataError;
@@ -32,7 +33,7 @@ async fn a_policy_is_made_once_and_changed_in_order(world: World) {
         Some(video.clone())
     );
     let again = world.metadata.create_policy(video.clone()).await;
-    assert!(matches!(again, Err(MetadataError::Exists("policy"))));
+    assert_matches!(again, Err(MetadataError::Exists("policy")));
 
     let mut changed = video.clone();
     changed.generation = 2;
@@ -45,7 +46,7 @@ async fn a_policy_is_made_once_and_changed_in_order(world: World) {
     );
     assert_eq!(world.metadata.policy("video").await.unwrap(), Some(changed));
     let unknown = world.metadata.update_policy(policy("no")).await;
-    assert!(matches!(unknown, Err(MetadataError::NotFound("policy"))));
+    assert_matches!(unknown, Err(MetadataError::NotFound("policy")));
 }
 
 async fn a_change_is_seen_from_its_commit_on(world: World) {
@@ -88,7 +89,7 @@ async fn a_policy_that_a_bucket_follows_is_kept(world: World) {
     assert_eq!(delete().await.unwrap(), PolicyUse::None);
     assert_eq!(world.metadata.policy("video").await.unwrap(), None);
     let gone = delete().await;
-    assert!(matches!(gone, Err(MetadataError::NotFound("policy"))));
+    assert_matches!(gone, Err(MetadataError::NotFound("policy")));
 }
 
 async fn a_policy_that_an_open_upload_names_is_kept(world: World) {
@@ -125,7 +126,7 @@ async fn a_policy_that_an_open_upload_names_is_kept(world: World) {
 async fn a_bucket_is_given_only_a_policy_that_is_there(world: World) {
     world.bucket("b").await;
     let none = world.metadata.set_bucket_policy("b", "video").await;
-    assert!(matches!(none, Err(MetadataError::NotFound("policy"))));
+    assert_matches!(none, Err(MetadataError::NotFound("policy")));
     world.metadata.create_policy(policy("video")).await.unwrap();
     world
         .metadata
@@ -134,5 +135,5 @@ async fn a_bucket_is_given_only_a_policy_that_is_there(world: World) {
         .unwrap();
     assert_eq!(world.metadata.bucket("b").await.unwrap().policy, "video");
     let nowhere = world.metadata.set_bucket_policy("c", "video").await;
-    assert!(matches!(nowhere, Err(MetadataError::NoSuchBucket)));
+    assert_matches!(nowhere, Err(MetadataError::NoSuchBucket));
 }

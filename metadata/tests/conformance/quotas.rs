@@ -1,5 +1,6 @@
 //! Quotas: what counts, what is refused, and how far writers at once may overshoot.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,10 +72,10 @@ async fn a_quota_refuses_what_would_exceed_it(world: World) {
     );
     assert_eq!(stored(&world, &bucket).await, (3, 100));
     // A refused write leaves nothing.
-    assert!(matches!(
+    assert_matches!(
         world.current(&bucket, "one more").await,
         Err(MetadataError::NoSuchKey)
-    ));
+    );
     // What goes makes room, and an overwrite counts by the difference.
     put(&world, "a", 30).await.unwrap();
     is_over(put(&world, "b", 31).await, "bytes", 100);
@@ -88,7 +89,7 @@ async fn a_quota_refuses_what_would_exceed_it(world: World) {
     set(&world, None, None).await;
     put(&world, "d", 1_000_000).await.unwrap();
     let nowhere = world.metadata.set_quota("nowhere", Quota::default()).await;
-    assert!(matches!(nowhere, Err(MetadataError::NoSuchBucket)));
+    assert_matches!(nowhere, Err(MetadataError::NoSuchBucket));
 }
 
 async fn objects_are_counted_and_markers_are_not(world: World) {
@@ -371,5 +372,5 @@ async fn limits_belong_to_one_account_and_go_with_it(world: World) {
         .unwrap();
     assert_eq!(metadata.all_rate_limits().await.unwrap(), limits[1..]);
     let gone = metadata.set_account_quota(second.id, nothing).await;
-    assert!(matches!(gone, Err(MetadataError::NotFound("account"))));
+    assert_matches!(gone, Err(MetadataError::NotFound("account")));
 }

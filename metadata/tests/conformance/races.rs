@@ -1,5 +1,6 @@
 //! Commands at once: exactly one wins where one must, and nothing is lost or kept in between.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -113,7 +114,7 @@ async fn complete_or_abort_wins(world: World) {
         match (complete, abort) {
             (Ok(_), Err(MetadataError::NoSuchUpload)) => {
                 completed += 1;
-                assert!(matches!(state, UploadState::Completed(_)));
+                assert_matches!(state, UploadState::Completed(_));
             }
             (Err(MetadataError::NoSuchUpload), Ok(())) => assert_eq!(state, UploadState::Aborted),
             outcome => panic!("{outcome:?}"),

@@ -1,5 +1,7 @@
 //! Rate limits: set, changed, listed in pages, and gone with what they are of.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{AccessKey, NamedRateLimit, RateLimit, RateLimited};
 
@@ -80,15 +82,15 @@ async fn a_limit_needs_what_it_is_of(world: World) {
     key(&world, "k").await;
     for asked in [limit(1, 1), NONE] {
         let bucket = named(RateLimited::Bucket, "k", asked);
-        assert!(matches!(
+        assert_matches!(
             world.metadata.set_rate_limit(bucket).await,
             Err(MetadataError::NoSuchBucket)
-        ));
+        );
         let key = named(RateLimited::Key, "b", asked);
-        assert!(matches!(
+        assert_matches!(
             world.metadata.set_rate_limit(key).await,
             Err(MetadataError::NotFound("access key"))
-        ));
+        );
     }
     assert_eq!(all(&world).await, []);
 }
@@ -156,11 +158,8 @@ async fn a_limit_set_while_its_bucket_is_deleted_does_not_outlive_it(world: Worl
         );
         deleted_bucket.unwrap();
         deleted_key.unwrap();
-        assert!(matches!(
-            set_bucket,
-            Ok(()) | Err(MetadataError::NoSuchBucket)
-        ));
-        assert!(matches!(set_key, Ok(()) | Err(MetadataError::NotFound(_))));
+        assert_matches!(set_bucket, Ok(()) | Err(MetadataError::NoSuchBucket));
+        assert_matches!(set_key, Ok(()) | Err(MetadataError::NotFound(_)));
         assert_eq!(all(&world).await, []);
     }
 }

@@ -1,6 +1,7 @@
 //! A leader in the east and its standby in the west: when the standby may answer, and which standbys
 //! commits must wait for.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -130,10 +131,10 @@ fn a_bucket_keeps_its_default_mode_and_sqlite_reads_are_strong() {
             assert!(metadata.local_view(mode, None).await.is_none());
         }
         metadata.delete_bucket("b").await.unwrap();
-        assert!(matches!(
+        assert_matches!(
             metadata.read_mode("b").await,
             Err(MetadataError::NoSuchBucket)
-        ));
+        );
         world.bucket("b").await;
         assert_eq!(metadata.read_mode("b").await.unwrap(), ReadMode::Strong);
     });
@@ -191,10 +192,10 @@ fn a_lagging_standby_serves_only_the_modes_that_it_meets() {
         pair.start_standby();
         let again = view(&west, HOUR, Some(second)).await;
         assert_eq!(read(&again.metadata).await, "2");
-        assert!(matches!(
+        assert_matches!(
             fresh.metadata.bucket("b").await,
             Err(MetadataError::Unavailable(_))
-        ));
+        );
     });
 }
 
@@ -255,10 +256,10 @@ fn after_a_failover_a_higher_lsn_on_the_old_timeline_satisfies_nobody() {
 
         pair.usurp();
         let new = write(&world, "2").await;
-        assert!(matches!(
+        assert_matches!(
             left_behind.catch_up(new).await,
             Err(MetadataError::Unavailable(_))
-        ));
+        );
         west.catch_up(old).await.unwrap();
         until("the promoted server is read as the leader", async || {
             (!is_local(&west, old).await).then_some(())
@@ -326,7 +327,7 @@ fn no_write_is_acknowledged_that_the_leaders_region_could_confirm_alone() {
         let mut racing = tokio::spawn(async move { writer.put_object(put).await });
         let reason = until("writes are refused", async || west.writable().err()).await;
         let refused = west.put_object(world.put_of("b", "k", 10, "2")).await;
-        assert!(matches!(refused, Err(MetadataError::Unavailable(why)) if why == reason));
+        assert_matches!(refused, Err(MetadataError::Unavailable(why)) if why == reason);
         west.bucket("b").await.unwrap();
         assert!(timeout(A_WHILE, &mut racing).await.is_err());
 

@@ -2,6 +2,8 @@
 //! switched to only where the old one is still what it was. How all of this meets deletes, copies,
 //! repairs and sweeps is in `reencode_races.rs`.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
 use holdfast_metadata::inventory::{FoundFragment, FoundVerdict, NoteFound};
@@ -447,7 +449,7 @@ async fn a_bucket_has_one_job_at_a_time(world: World) {
     let start = |kind| world.metadata.start_reencode("b", b"logs/", kind);
     let tell = |state| world.metadata.tell_reencode("b", state);
     let none = tell(JobState::Paused).await;
-    assert!(matches!(none, Err(MetadataError::NotFound(_))), "{none:?}");
+    assert_matches!(none, Err(MetadataError::NotFound(_)));
     let first = start(JobKind::DryRun).await.unwrap();
     assert_eq!(
         (
@@ -462,10 +464,7 @@ async fn a_bucket_has_one_job_at_a_time(world: World) {
         (JobKind::DryRun, JobState::Running)
     );
     let second = start(JobKind::Reencode).await;
-    assert!(
-        matches!(second, Err(MetadataError::Exists(_))),
-        "{second:?}"
-    );
+    assert_matches!(second, Err(MetadataError::Exists(_)));
     assert_eq!(
         tell(JobState::Paused).await.unwrap().state,
         JobState::Paused
@@ -479,10 +478,7 @@ async fn a_bucket_has_one_job_at_a_time(world: World) {
     assert_eq!(ended.state, JobState::Cancelled);
     assert!(ended.ended_ms.is_some());
     let again = tell(JobState::Running).await;
-    assert!(
-        matches!(again, Err(MetadataError::NotFound(_))),
-        "{again:?}"
-    );
+    assert_matches!(again, Err(MetadataError::NotFound(_)));
 
     let second = start(JobKind::Reencode).await.unwrap();
     assert!(second.number > first.number);
@@ -502,7 +498,7 @@ async fn a_bucket_has_one_job_at_a_time(world: World) {
         .metadata
         .start_reencode("b", b"", JobKind::Reencode)
         .await;
-    assert!(matches!(nowhere, Err(MetadataError::NoSuchBucket)));
+    assert_matches!(nowhere, Err(MetadataError::NoSuchBucket));
 }
 
 async fn a_job_is_one_workers_until_its_lease_ends(world: World) {

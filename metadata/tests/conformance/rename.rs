@@ -1,5 +1,7 @@
 //! Renames: atomic, without new bytes, and safe to repeat with a client token.
 
+use std::assert_matches;
+
 use futures::future::join_all;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{ClientToken, ExpectedObject, RenameObject, SweepOutcome};
@@ -134,10 +136,7 @@ async fn a_key_that_changed_since_it_was_read_refuses_the_rename(world: World) {
             ..rename_of(source, "b")
         };
         let refused = world.metadata.rename_object(rename).await;
-        assert!(
-            matches!(refused, Err(MetadataError::SourceChanged)),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Err(MetadataError::SourceChanged));
     }
     assert_eq!(world.current(&bucket, "a").await.unwrap().etag, "2");
     assert_eq!(world.current(&bucket, "b").await.unwrap().etag, "3");
@@ -167,12 +166,9 @@ async fn a_token_makes_a_rename_happen_once(world: World) {
         request: OpId::generate(),
         ..token
     };
-    assert!(matches!(
-        rename(reused).await,
-        Err(MetadataError::TokenReused)
-    ));
+    assert_matches!(rename(reused).await, Err(MetadataError::TokenReused));
     let asked = metadata.was_renamed(&reused).await;
-    assert!(matches!(asked, Err(MetadataError::TokenReused)));
+    assert_matches!(asked, Err(MetadataError::TokenReused));
     assert_eq!(world.current(&bucket, "a").await.unwrap().etag, "second");
     assert_eq!(world.current(&bucket, "b").await.unwrap().etag, "first");
 }

@@ -4,6 +4,8 @@
 //! [`check`] is also what each story of this suite ends with, so whatever command a story plays is
 //! held to it, and on SQLite what comes back out of the journal as well.
 
+use std::assert_matches;
+
 use holdfast_metadata::command::PutTags;
 use holdfast_metadata::model::{
     Attributes, Bypass, LockState, Origin, RetentionMode, StoredChecksum, VersionId,
@@ -214,15 +216,9 @@ async fn an_altered_row_is_made_right_by_nobody(world: World) {
     sql(&world, "UPDATE versions SET etag = 'f'").await;
     let put = tagged("k", VersionSelector::Current, Some("x"));
     let refused = world.metadata.put_tags(put).await;
-    assert!(
-        matches!(refused, Err(MetadataError::Corrupt(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(MetadataError::Corrupt(_)));
     let refused = world.copy(&source, "b", "copy").await;
-    assert!(
-        matches!(refused, Err(MetadataError::Corrupt(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(MetadataError::Corrupt(_)));
     // Nor does lifecycle believe how old it is.
     set_rules(&world.metadata, "b", vec![expires(1)]).await;
     sql(&world, "UPDATE versions SET last_modified_ms = 1").await;
@@ -303,5 +299,5 @@ async fn an_altered_slice_or_part_is_an_error(world: World) {
     let whole = world.current(&bucket, "whole").await.unwrap();
     sql(&world, "UPDATE slices SET blob_offset = 1 WHERE len = 100").await;
     let found = world.metadata.slices(whole.uid, 5..6).await;
-    assert!(matches!(found, Err(MetadataError::Corrupt(_))), "{found:?}");
+    assert_matches!(found, Err(MetadataError::Corrupt(_)));
 }

@@ -1,5 +1,6 @@
 //! The journal of PostgreSQL: whatever happens between its segments, the rebuilt tables equal the database.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io::{self, Seek as _};
 use std::sync::Arc;
@@ -176,10 +177,7 @@ fn rows_that_change_during_a_walk_are_rebuilt() {
         }
         let (mut chain, mut steps) = (Chain::new(&world.metadata, "west"), 0);
         while !chain.step(11).await {
-            assert!(matches!(
-                chain.rebuilt(u64::MAX).await,
-                Err(JournalError::Incomplete)
-            ));
+            assert_matches!(chain.rebuilt(u64::MAX).await, Err(JournalError::Incomplete));
             steps += 1;
             world
                 .put("b", &(steps * 5 % 12).to_string(), 10, "new")

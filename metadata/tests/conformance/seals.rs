@@ -1,5 +1,7 @@
 //! Sealed blobs: slices count content, keys are wrapped anew and retired, and go with their blob.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{NewBlob, PutObject, SweepOutcome};
 use holdfast_metadata::model::{Attributes, Encryption, Rewrapped, Seal, WrappedRow};
@@ -74,10 +76,7 @@ async fn slices_of_sealed_blobs_count_content(world: World) {
     assert_eq!(world.slices(&plain).await[0].seal, None);
     let unknown = sealed_put(&world, "unknown", seal(Some("00000000000000cc"), 5));
     let refused = world.metadata.put_object(unknown).await;
-    assert!(
-        matches!(refused, Err(MetadataError::KeyRetired)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(MetadataError::KeyRetired));
 }
 
 async fn data_keys_move_from_key_to_key(world: World) {
@@ -125,18 +124,12 @@ async fn a_retired_key_wraps_nothing_ever_again(world: World) {
     admit(&world).await;
     let late = sealed_put(&world, "late", seal(Some(OLD), 10));
     let refused = metadata.put_object(late).await;
-    assert!(
-        matches!(refused, Err(MetadataError::KeyRetired)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(MetadataError::KeyRetired));
     let row = metadata.wrapped_by(NEW, None, 1).await.unwrap().remove(0);
     let back = metadata.rewrap(OLD, vec![rewrapped(&row)]).await;
-    assert!(matches!(back, Err(MetadataError::KeyRetired)), "{back:?}");
+    assert_matches!(back, Err(MetadataError::KeyRetired));
     let unknown = metadata.retire_master_key("00000000000000cc").await;
-    assert!(
-        matches!(unknown, Err(MetadataError::NotFound(_))),
-        "{unknown:?}"
-    );
+    assert_matches!(unknown, Err(MetadataError::NotFound(_)));
 }
 
 async fn a_dead_blob_loses_its_key(world: World) {
@@ -150,7 +143,7 @@ async fn a_dead_blob_loses_its_key(world: World) {
     assert!(!world.metadata.retire_master_key(OLD).await.unwrap());
     world.clock.advance_ms(2 * HOUR_MS);
     let swept = world.metadata.begin_sweep(blob, &region()).await.unwrap();
-    assert!(matches!(swept, SweepOutcome::Dead(_)), "{swept:?}");
+    assert_matches!(swept, SweepOutcome::Dead(_));
     assert!(world.metadata.retire_master_key(OLD).await.unwrap());
 }
 
@@ -166,5 +159,5 @@ async fn a_buckets_default_encryption_is_kept_and_taken_away(world: World) {
         assert_eq!(metadata.bucket("b").await.unwrap().encryption, value);
     }
     let missing = metadata.set_default_encryption("nobody", None).await;
-    assert!(matches!(missing, Err(MetadataError::NoSuchBucket)));
+    assert_matches!(missing, Err(MetadataError::NoSuchBucket));
 }

@@ -1,5 +1,7 @@
 //! The secrets of access keys under master keys.
 
+use std::assert_matches;
+
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::identity::{IamChange, PlainReason, SecretFault};
 use holdfast_metadata::model::AccessKey;
@@ -96,12 +98,9 @@ async fn plain_secrets_are_encrypted_and_follow_the_master_key(world: World) {
     assert!(error.to_string().contains(&new), "{error}");
     assert_eq!(metadata.secrets_report().await.unwrap().unreadable.len(), 4);
     let refused = metadata.create_key(key("LATE", "")).await;
-    assert!(
-        matches!(
-            refused,
-            Err(MetadataError::Secret(SecretFault::NoMasterKey(_)))
-        ),
-        "{refused:?}"
+    assert_matches!(
+        refused,
+        Err(MetadataError::Secret(SecretFault::NoMasterKey(_)))
     );
 }
 
@@ -124,12 +123,9 @@ async fn the_root_key_needs_no_master_key(world: World) {
     let next = AccessKey::root("ROOT", "the next secret", "root", 2);
     assert!(metadata.set_root_key(next, false).await.unwrap());
     let refused = secret(metadata, "ROOT").await;
-    assert!(
-        matches!(
-            refused,
-            Err(MetadataError::Secret(SecretFault::RootNotShared(_)))
-        ),
-        "{refused:?}"
+    assert_matches!(
+        refused,
+        Err(MetadataError::Secret(SecretFault::RootNotShared(_)))
     );
     assert!(!metadata.set_root_key(root.clone(), false).await.unwrap());
 

@@ -3,6 +3,7 @@
 mod effects;
 mod reads;
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -310,7 +311,7 @@ fn an_unknown_commit_is_resolved_for_each_member() {
             assert_eq!(deleted.is_ok(), expected == "ok");
             assert_eq!(put_all(world, all).await, ["Fenced"; 2]);
             let again = world.metadata.delete_object(delete).await;
-            assert!(matches!(again, Err(MetadataError::Fenced)));
+            assert_matches!(again, Err(MetadataError::Fenced));
             assert_eq!(keys(world).await, stored);
         }
     });

@@ -1,6 +1,7 @@
 //! What requests for different keys share, on PostgreSQL: whoever changes it comes before or after each
 //! request that relies on it, and requests leave nothing in the rows that they share.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -142,7 +143,7 @@ fn a_write_that_waits_for_a_change_of_its_bucket_sees_it() {
         let change = async move { change.set_quota("b", quota).await };
         let (changed, written) = meeting.of(change, put("too large")).await;
         changed.unwrap();
-        assert!(matches!(written, Err(MetadataError::OverQuota(_))));
+        assert_matches!(written, Err(MetadataError::OverQuota(_)));
 
         world.bucket("gone").await;
         let put = world.put_of("gone", "k", 10, "e");
@@ -152,7 +153,7 @@ fn a_write_that_waits_for_a_change_of_its_bucket_sees_it() {
                 async move { second.put_object(put).await },
             )
             .await;
-        assert!(matches!(written, Err(MetadataError::NoSuchBucket)));
+        assert_matches!(written, Err(MetadataError::NoSuchBucket));
         invariants::check(&world).await;
     });
 }
@@ -171,7 +172,7 @@ fn a_change_of_a_bucket_waits_for_the_writes_before_it() {
             })
             .await;
         written.unwrap();
-        assert!(matches!(deleted, Err(MetadataError::BucketNotEmpty)));
+        assert_matches!(deleted, Err(MetadataError::BucketNotEmpty));
 
         let (first, put) = (meeting.first.clone(), world.put_of("b", "k", 20, "e"));
         let (written, changed) = meeting
@@ -228,7 +229,7 @@ fn a_part_comes_before_the_end_of_its_upload_or_not_at_all() {
             )
             .await;
         completed.unwrap();
-        assert!(matches!(late, Err(MetadataError::NoSuchUpload)));
+        assert_matches!(late, Err(MetadataError::NoSuchUpload));
 
         let upload = world.upload("b", "k").await;
         let part = world.part("b", &upload, 1, 10).await;
@@ -241,7 +242,7 @@ fn a_part_comes_before_the_end_of_its_upload_or_not_at_all() {
             })
             .await;
         replaced.unwrap();
-        assert!(matches!(completed, Err(MetadataError::SourceChanged)));
+        assert_matches!(completed, Err(MetadataError::SourceChanged));
 
         let (id, late) = (upload.id, world.part_of("b", &upload, 2, 10));
         let (aborted, late) = meeting
@@ -251,7 +252,7 @@ fn a_part_comes_before_the_end_of_its_upload_or_not_at_all() {
             )
             .await;
         aborted.unwrap();
-        assert!(matches!(late, Err(MetadataError::NoSuchUpload)));
+        assert_matches!(late, Err(MetadataError::NoSuchUpload));
         invariants::check(&world).await;
     });
 }
@@ -282,7 +283,7 @@ fn a_master_key_is_retired_before_a_write_or_after_it() {
             )
             .await;
         assert!(retired.unwrap());
-        assert!(matches!(written, Err(MetadataError::KeyRetired)));
+        assert_matches!(written, Err(MetadataError::KeyRetired));
         invariants::check(&world).await;
     });
 }
@@ -363,7 +364,7 @@ fn a_sweeper_that_stands_still_delays_no_copy_and_the_next_one_deletes_no_copied
             () = until_it_waits(&mut meeting.monitor, "third") => panic!("a copy waits"),
         }
         meeting.gate.set(true);
-        assert!(matches!(swept.await.unwrap(), Ok(SweepOutcome::Dead(_))));
+        assert_matches!(swept.await.unwrap(), Ok(SweepOutcome::Dead(_)));
 
         // The copy stands before its COMMIT, without the lock that it did not get.
         world.delete("b", &keys[1]).await;
@@ -403,7 +404,7 @@ fn a_policy_is_deleted_before_a_bucket_follows_it_or_not_at_all() {
             )
             .await;
         assert_eq!(deleted.unwrap(), PolicyUse::None);
-        assert!(matches!(given, Err(MetadataError::NotFound("policy"))));
+        assert_matches!(given, Err(MetadataError::NotFound("policy")));
     });
 }
 
@@ -442,7 +443,7 @@ fn a_policy_is_deleted_before_an_upload_names_it_or_not_at_all() {
             )
             .await;
         assert_eq!(deleted.unwrap(), PolicyUse::None);
-        assert!(matches!(begun, Err(MetadataError::NotFound("policy"))));
+        assert_matches!(begun, Err(MetadataError::NotFound("policy")));
     });
 }
 

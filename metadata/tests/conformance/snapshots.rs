@@ -5,6 +5,7 @@ mod ordering;
 mod regions;
 mod safe_points;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -181,10 +182,10 @@ async fn a_window_has_each_second_until_it_has_passed(world: World) {
         assert_eq!(shown(metadata, "b", Some(&at(second))).await, expected);
     }
     let before = Point::Moment(START_MS / 1000 - 1);
-    assert!(matches!(
+    assert_matches!(
         refusal(etags(metadata, "b", Some(&before)).await),
         HistoryError::OutsideWindow(_)
-    ));
+    );
     assert_eq!(
         metadata.history(&bucket).await.unwrap().kept,
         Kept {
@@ -204,10 +205,10 @@ async fn a_window_has_each_second_until_it_has_passed(world: World) {
             ..window.clone()
         },
     ] {
-        assert!(matches!(
+        assert_matches!(
             refusal(metadata.set_history("b", weaker, None).await),
             HistoryError::Locked { .. }
-        ));
+        );
     }
     pass(&world, 42_000).await;
     assert_eq!(shown(metadata, "b", Some(&at(2))).await, "k=2");
@@ -224,10 +225,10 @@ async fn a_window_has_each_second_until_it_has_passed(world: World) {
         )
         .await
         .unwrap();
-    assert!(matches!(
+    assert_matches!(
         refusal(etags(metadata, "b", Some(&at(1))).await),
         HistoryError::OutsideWindow(_)
-    ));
+    );
     assert_eq!(
         metadata.history(&bucket).await.unwrap().window_from_ms,
         Some(START_MS + 2000)
@@ -251,21 +252,21 @@ async fn a_schedule_keeps_its_newest_snapshots_and_the_locked_ones(world: World)
     let first = name("1m-20270115t080000z");
     let lock = |until_ms| metadata.protect_snapshot("b", first.clone(), Some(until_ms), Vec::new());
     lock(START_MS + 200_000).await.unwrap();
-    assert!(matches!(
+    assert_matches!(
         refusal(lock(START_MS + 199_000).await),
         HistoryError::Locked { .. }
-    ));
+    );
     take(metadata, "b", "by-hand").await;
     let next = new_snapshot(&["b"], "1m-20270115t080300z");
-    assert!(matches!(
+    assert_matches!(
         refusal(metadata.create_snapshot(next).await),
         HistoryError::Invalid(_)
-    ));
+    );
     let both = vec![name("by-hand"), first.clone()];
-    assert!(matches!(
+    assert_matches!(
         refusal(metadata.delete_snapshots("b", both).await),
         HistoryError::Locked { .. }
-    ));
+    );
     for _ in 0..6 {
         pass(&world, 30_000).await;
     }
@@ -349,10 +350,10 @@ async fn a_restore_skips_keys_that_are_written_meanwhile_and_can_be_undone(world
         ..restore_of("b", point("v1"))
     };
     metadata.start_restore(request.clone()).await.unwrap();
-    assert!(matches!(
+    assert_matches!(
         metadata.start_restore(request).await,
         Err(MetadataError::Conflict(_))
-    ));
+    );
     world.put("b", "a/raced", 1, "client").await;
     // The job holds its cuts.
     metadata
@@ -464,10 +465,10 @@ async fn a_bucket_stays_while_its_history_or_a_fork_needs_it(world: World) {
             .to_string()
             .contains("detach")
     );
-    assert!(matches!(
+    assert_matches!(
         metadata.delete_bucket("fork").await,
         Err(MetadataError::BucketNotEmpty)
-    ));
+    );
 
     let fork = metadata.bucket("fork").await.unwrap();
     let found = metadata
@@ -628,10 +629,10 @@ async fn a_feed_has_the_changes_of_its_bucket_until_they_expire(world: World) {
         world.bucket("other").await,
         &world.metadata,
     );
-    assert!(matches!(
+    assert_matches!(
         metadata.feed(&bucket, None, 10).await,
         Err(MetadataError::Conflict(_))
-    ));
+    );
     for name in ["b", "other"] {
         let settings = HistorySettings {
             feed_seconds: Some(60),
@@ -652,10 +653,10 @@ async fn a_feed_has_the_changes_of_its_bucket_until_they_expire(world: World) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(seen, ["1", "2", "3"]);
-    assert!(matches!(
+    assert_matches!(
         refusal(metadata.feed(&other, Some(cursor), 10).await),
         HistoryError::Invalid(_)
-    ));
+    );
     pass(&world, 50_000).await;
     assert_eq!(
         metadata

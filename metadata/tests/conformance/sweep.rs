@@ -1,5 +1,6 @@
 //! Garbage, the sweeper, condemned ids, lost replies, debts, placements.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use holdfast_metadata::MetadataError;
@@ -96,7 +97,7 @@ async fn a_shared_blob_is_swept_after_its_last_reference(world: World) {
     assert_eq!(world.slices(&copy).await[0].blob.blob, blob);
     world.delete("b", "copy").await;
     world.clock.advance_ms(GRACE_MS);
-    assert!(matches!(sweep(&world, blob).await, SweepOutcome::Dead(_)));
+    assert_matches!(sweep(&world, blob).await, SweepOutcome::Dead(_));
 }
 
 async fn the_grace_begins_with_the_last_reference(world: World) {
@@ -113,7 +114,7 @@ async fn the_grace_begins_with_the_last_reference(world: World) {
     world.clock.advance_ms(GRACE_MS - 1);
     assert_eq!(sweep(&world, blob).await, SweepOutcome::Referenced);
     world.clock.advance_ms(1);
-    assert!(matches!(sweep(&world, blob).await, SweepOutcome::Dead(_)));
+    assert_matches!(sweep(&world, blob).await, SweepOutcome::Dead(_));
 }
 
 async fn a_dead_blob_never_lives_again(world: World) {
@@ -123,13 +124,13 @@ async fn a_dead_blob_never_lives_again(world: World) {
     world.metadata.put_object(put.clone()).await.unwrap();
     world.delete("b", "k").await;
     world.clock.advance_ms(GRACE_MS);
-    assert!(matches!(sweep(&world, blob).await, SweepOutcome::Dead(_)));
+    assert_matches!(sweep(&world, blob).await, SweepOutcome::Dead(_));
     assert_eq!(
         world.metadata.condemn(blob).await.unwrap(),
         CondemnOutcome::Known
     );
     let again = world.metadata.put_object(put).await.unwrap_err();
-    assert!(matches!(again, MetadataError::Fenced));
+    assert_matches!(again, MetadataError::Fenced);
     let row = garbage(&world).await.remove(0);
     world.metadata.finish_sweep(row).await.unwrap();
     let stray = world.metadata.condemn(blob).await.unwrap();
@@ -153,11 +154,11 @@ async fn condemned_ids_are_never_published(world: World) {
         );
     }
     let fenced = world.metadata.put_object(put).await.unwrap_err();
-    assert!(matches!(fenced, MetadataError::Fenced));
-    assert!(matches!(
+    assert_matches!(fenced, MetadataError::Fenced);
+    assert_matches!(
         world.current(&bucket, "k").await,
         Err(MetadataError::NoSuchKey)
-    ));
+    );
     assert_eq!(sweep(&world, blob).await, SweepOutcome::Unknown);
     let upload = world.upload("b", "k").await;
     let part = world.part_of("b", &upload, 1, 10);
@@ -167,7 +168,7 @@ async fn condemned_ids_are_never_published(world: World) {
         .await
         .unwrap();
     let fenced = world.metadata.put_part(part).await.unwrap_err();
-    assert!(matches!(fenced, MetadataError::Fenced));
+    assert_matches!(fenced, MetadataError::Fenced);
     assert!(
         world
             .metadata
@@ -197,7 +198,7 @@ async fn a_lost_reply_is_resolved_once_and_for_all(world: World) {
         assert_eq!(resolve(never.op).await, Resolved::Never);
         assert_eq!(resolve(never.op).await, Resolved::Never);
         let fenced = world.metadata.put_object(never).await.unwrap_err();
-        assert!(matches!(fenced, MetadataError::Fenced));
+        assert_matches!(fenced, MetadataError::Fenced);
     }
     let delete = delete_of("b", "k", None);
     world.metadata.delete_object(delete.clone()).await.unwrap();
@@ -366,6 +367,6 @@ fn a_walk_passes_placements_that_cannot_be_read_and_says_so() {
         assert_eq!((hidden, walk.unreadable()), (behind, 4));
         // Whether a drive is empty can't be known.
         let counted = world.metadata.placed_on(world.drives[0]).await;
-        assert!(matches!(counted, Err(MetadataError::Corrupt(_))));
+        assert_matches!(counted, Err(MetadataError::Corrupt(_)));
     });
 }

@@ -1,6 +1,7 @@
 //! The metadata moves from one kind of database to the other and back: every row is there, and whoever
 //! reads the change log goes on where it was.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -134,7 +135,7 @@ fn it_moves_to_postgres_and_back_row_by_row_and_no_reader_loses_its_place() {
         assert_eq!(rows(&there.metadata, &ELSEWHERE).await, before);
         assert!(there.metadata.admit_copy().await.unwrap());
         let refused = into_postgres(&here.metadata, &url, &transfer(4)).await;
-        assert!(matches!(refused, Err(TransferError::NotEmpty)), "{refused:?}");
+        assert_matches!(refused, Err(TransferError::NotEmpty));
         assert_eq!(lease(&there.metadata).await, generation + 1);
         assert_eq!(ahead(&there, &reader, 7).await[..6], unseen);
 
@@ -187,10 +188,7 @@ async fn leave(url: &str, file: &Path) {
     };
     sql(url, "INSERT INTO settings VALUES ('cluster', 'ours')").await;
     let newer = set_aside(url, left(5, "ours")).await;
-    assert!(
-        matches!(newer, Err(TransferError::Newer { .. })),
-        "{newer:?}"
-    );
+    assert_matches!(newer, Err(TransferError::Newer { .. }));
     assert_eq!(set_aside(url, left(6, "theirs")).await.unwrap(), None);
     sql(url, "CREATE SCHEMA holdfast_left_5").await;
     let name = set_aside(url, left(6, "ours")).await.unwrap();

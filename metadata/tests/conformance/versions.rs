@@ -1,5 +1,7 @@
 //! Versions: enabled and suspended buckets, markers, what becomes current.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{Usage, VersionId, Versioning};
 
@@ -87,7 +89,7 @@ async fn markers_hide_and_are_removed_again(world: World) {
     let mut conditional = delete_of("b", "k", None);
     conditional.condition = if_match("*");
     let error = world.metadata.delete_object(conditional).await.unwrap_err();
-    assert!(matches!(error, MetadataError::NoSuchKey));
+    assert_matches!(error, MetadataError::NoSuchKey);
     for id in [again.version_id.unwrap(), marker] {
         let removed = world.delete_version("b", "k", &id).await;
         assert_eq!(
@@ -123,10 +125,10 @@ async fn deleting_the_current_version_brings_back_the_one_before(world: World) {
     assert_eq!(world.current(&bucket, "k").await.unwrap().etag, "one");
     assert_eq!(world.list(query(&bucket, 10)).await.0, ["k"]);
     world.delete_version("b", "k", &first).await;
-    assert!(matches!(
+    assert_matches!(
         world.current(&bucket, "k").await,
         Err(MetadataError::NoSuchKey)
-    ));
+    );
     assert!(world.list_versions(query(&bucket, 10)).await.0.is_empty());
     assert_eq!(world.metadata.totals().await.unwrap().garbage.versions, 3);
 }
@@ -219,7 +221,7 @@ async fn deleting_a_version_that_is_not_there_changes_nothing(world: World) {
         assert_eq!(outcome.version_id, Some(stranger.clone()));
         assert!(!outcome.delete_marker);
         let error = world.exact(&bucket, key, &stranger).await.unwrap_err();
-        assert!(matches!(error, MetadataError::NoSuchVersion));
+        assert_matches!(error, MetadataError::NoSuchVersion);
     }
     assert_eq!(world.list_versions(query(&bucket, 10)).await.0, ["k"]);
 }
@@ -230,7 +232,7 @@ async fn versioning_is_never_undone(world: World) {
     set(Versioning::Unversioned).await.unwrap();
     set(Versioning::Enabled).await.unwrap();
     let error = set(Versioning::Unversioned).await.unwrap_err();
-    assert!(matches!(error, MetadataError::PreconditionFailed { .. }));
+    assert_matches!(error, MetadataError::PreconditionFailed { .. });
     assert_eq!(
         world.metadata.bucket("b").await.unwrap().versioning,
         Versioning::Enabled
@@ -239,5 +241,5 @@ async fn versioning_is_never_undone(world: World) {
         .metadata
         .set_versioning("nowhere", Versioning::Enabled)
         .await;
-    assert!(matches!(nowhere, Err(MetadataError::NoSuchBucket)));
+    assert_matches!(nowhere, Err(MetadataError::NoSuchBucket));
 }

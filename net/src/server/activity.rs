@@ -201,6 +201,8 @@ const H2_FIRST_BYTES: &[u8] = b"PRI";
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tokio::time::advance;
 
     use super::*;
@@ -218,6 +220,6 @@ mod tests {
         advance(limits.head_timeout / 2).await;
         assert_eq!(activity.verdict(&limits), Verdict::GoOn);
         advance(limits.head_timeout).await;
-        assert!(matches!(activity.verdict(&limits), Verdict::Stuck(_)));
+        assert_matches!(activity.verdict(&limits), Verdict::Stuck(_));
     }
 }

@@ -1,5 +1,6 @@
 //! A holder and a helper over one database and the same drives.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use holdfast_metadata::Metadata;
@@ -126,7 +127,7 @@ async fn a_frozen_helper_changes_nothing_once_its_task_is_taken_back_or_the_leas
         let frozen = mover(&world, world.metadata.under(&claimed.fence));
         let task = serde_json::from_str(&claimed.jobs).unwrap();
         let late = frozen.run(&task, Role::Helper).await;
-        assert!(matches!(late, Err(MetadataError::LeaseLost(_))), "{late:?}");
+        assert_matches!(late, Err(MetadataError::LeaseLost(_)));
         assert_eq!(debts(&world).await, 4);
     }
 }

@@ -1,5 +1,6 @@
 //! Stories of drives and placements that do not agree, and of both changing while they are compared.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -176,7 +177,7 @@ async fn fragments_of_a_put_that_died_are_condemned_then_kept_then_deleted() {
     let report = run(&mut inventory).await;
     assert_eq!((report.noted, report.in_quarantine), (6, 0));
     let late = world.publish(receipt, "too late").await;
-    assert!(matches!(late, Err(MetadataError::Fenced)), "{late:?}");
+    assert_matches!(late, Err(MetadataError::Fenced));
     assert_eq!(world.fragments(blob).await, 6, "nothing is deleted yet");
 
     world.clock.advance_ms(7 * 24 * HOUR_MS - 1000);
@@ -209,7 +210,7 @@ async fn a_condemned_id_that_was_forgotten_is_condemned_again_before_anything_is
     let verdict = world.metadata.judge_stray(due[0].clone()).await.unwrap();
     assert_eq!(verdict, StrayVerdict::Doomed);
     let late = world.publish(receipt, "far too late").await;
-    assert!(matches!(late, Err(MetadataError::Fenced)), "{late:?}");
+    assert_matches!(late, Err(MetadataError::Fenced));
 }
 
 #[tokio::test]
@@ -236,7 +237,7 @@ async fn a_publish_that_comes_after_the_first_fragment_was_judged_loses_whole() 
     assert_eq!(inventory.work().await.unwrap(), Progress::Busy);
     assert_eq!(strays(&world).await, 1);
     let late = world.publish(receipt, "too late").await;
-    assert!(matches!(late, Err(MetadataError::Fenced)), "{late:?}");
+    assert_matches!(late, Err(MetadataError::Fenced));
     assert_eq!(run(&mut inventory).await.noted, 6);
 }
 
@@ -377,10 +378,7 @@ async fn a_dead_blob_is_the_sweepers_while_its_placement_stands() {
         .begin_sweep(blob, &world.region)
         .await
         .unwrap();
-    assert!(matches!(
-        swept,
-        holdfast_metadata::command::SweepOutcome::Dead(_)
-    ));
+    assert_matches!(swept, holdfast_metadata::command::SweepOutcome::Dead(_));
     let report = run(&mut inventory(&world)).await;
     assert_eq!((report.noted, report.missing, report.expected), (0, 0, 0));
     assert_eq!(strays(&world).await, 0);

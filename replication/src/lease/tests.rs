@@ -1,6 +1,7 @@
 //! Two sets of workers over one database: one works, the other waits its turn; and what one does
 //! that was frozen, and overtaken, comes to nothing.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
@@ -248,8 +249,8 @@ async fn a_restart_over_the_embedded_database_waits_for_nobody() {
     let killed = Leases::new(world.metadata.clone(), "killed");
     let lease = killed.of("marker");
     let standing = killed.settle(&lease).await.unwrap();
-    assert!(matches!(standing, Standing::Ours { generation: 1, .. }));
+    assert_matches!(standing, Standing::Ours { generation: 1, .. });
     let next = Leases::new(world.metadata.clone(), "next");
     let standing = next.settle(&next.of("marker")).await.unwrap();
-    assert!(matches!(standing, Standing::Ours { generation: 2, .. }));
+    assert_matches!(standing, Standing::Ours { generation: 2, .. });
 }

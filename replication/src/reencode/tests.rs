@@ -1,6 +1,7 @@
 //! Re-encodes over real metadata and drives in memory: who is moved, who is not, what makes a job
 //! wait, and what is left when it dies anywhere.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -368,7 +369,7 @@ async fn what_is_refused_at_the_end_leaves_the_old_generation_whole() {
         job: 1,
     };
     let outcome = one.switch(&before, receipt).await.unwrap();
-    assert!(matches!(outcome, Outcome::Blocked(_)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Blocked(_));
     assert_eq!(placed(&world, blob).await, before);
     let location = before.clone();
     for (drive, id) in location.fragments() {

@@ -3,6 +3,7 @@
 mod demand;
 mod transfers;
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use futures::TryStreamExt as _;
@@ -477,7 +478,7 @@ async fn a_bucket_s_bytes_stay_in_its_regions() {
     rounds(&mut copier(&world)).await;
     assert_eq!(owed_blobs(&world).await, 0);
     let refused = confine(&west()).await.unwrap_err();
-    assert!(matches!(refused, MetadataError::BucketNotEmpty));
+    assert_matches!(refused, MetadataError::BucketNotEmpty);
     let both = vec![west(), world.region.clone()];
     metadata.confine_bucket("films", both).await.unwrap();
     rounds(&mut copier(&world)).await;
@@ -492,7 +493,7 @@ async fn a_bucket_s_bytes_stay_in_its_regions() {
     confine(&west()).await.unwrap();
     let receipt = world.write(BlobId::generate()).await;
     let refused = world.publish(receipt, "elsewhere").await.unwrap_err();
-    assert!(matches!(refused, MetadataError::Confined));
+    assert_matches!(refused, MetadataError::Confined);
 }
 
 /// A key that is written again and again, each time before the last version has reached the other region.

@@ -1,5 +1,7 @@
 //! A rotation, finished by the worker: every row, whatever comes in between.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{MasterKeyUse, Seal, VersionSelector};
 use holdfast_sealing::{DataKey, MasterKey};
@@ -118,12 +120,9 @@ async fn nothing_is_published_under_a_retired_key() {
         content_len: 1,
     };
     let refused = world.publish_sealed(receipt, "late", Some(seal)).await;
-    assert!(
-        matches!(refused, Err(MetadataError::KeyRetired)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(MetadataError::KeyRetired));
     let unknown = world.metadata.retire_master_key("0000000000000000").await;
-    assert!(matches!(unknown, Err(MetadataError::NotFound(_))));
+    assert_matches!(unknown, Err(MetadataError::NotFound(_)));
 }
 
 #[tokio::test]

@@ -1,6 +1,8 @@
 //! A sound store is told to be sound; each damage that is planted in its rows or on its drives is
 //! told as the invariant that it breaks, and as no other.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use futures::stream;
 use holdfast_erasure::PutSpec;
@@ -682,5 +684,5 @@ async fn it_stops_when_it_is_told_to() {
     let stop = CancellationToken::new();
     stop.cancel();
     let stopped = verifier.run(Depth::Quick, &Watch::new(), &stop).await;
-    assert!(matches!(stopped, Err(VerifyError::Stopped)));
+    assert_matches!(stopped, Err(VerifyError::Stopped));
 }

@@ -1,5 +1,6 @@
 //! First starts that are cut after each step, and later starts on folders that changed meanwhile.
 
+use std::assert_matches;
 use std::fs;
 use std::sync::Arc;
 
@@ -210,14 +211,14 @@ async fn an_emptied_drive_is_missing_and_never_formatted_again() {
         sorted(first.clone()),
         "each keeps its id and folder"
     );
-    assert!(matches!(
+    assert_matches!(
         read_identity(&first[0].path),
         Err(IdentityError::NotFormatted { .. })
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         read_identity(&first[1].path),
         Err(IdentityError::NoFolder { .. })
-    ));
+    );
     store.close().await;
 }
 

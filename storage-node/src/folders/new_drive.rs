@@ -228,6 +228,7 @@ fn refuse_shared(path: &Path, data: Option<&Path>, others: &[Drive]) -> Result<(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
 
     use super::*;
@@ -247,16 +248,13 @@ mod tests {
             may_share_disk: true,
         };
         let refused = |new: NewDrive| new.make().unwrap_err();
-        assert!(matches!(
-            refused(new.clone()),
-            NewDriveError::NoFolder { .. }
-        ));
+        assert_matches!(refused(new.clone()), NewDriveError::NoFolder { .. });
         fs::create_dir_all(&folder).unwrap();
         let shared = refused(NewDrive {
             may_share_disk: false,
             ..new.clone()
         });
-        assert!(matches!(shared, NewDriveError::SharedDisk { with, .. } if with == data));
+        assert_matches!(shared, NewDriveError::SharedDisk { with, .. } if with == data);
         for (asked, why) in [
             ("drives/07".into(), "not an absolute path"),
             (data.clone(), "overlap"),
@@ -290,10 +288,11 @@ mod tests {
             cluster: ClusterId::generate(),
             ..new.clone()
         });
-        assert!(
-            matches!(other, NewDriveError::OtherCluster { cluster, .. } if cluster == new.cluster)
+        assert_matches!(
+            other,
+            NewDriveError::OtherCluster { cluster, .. } if cluster == new.cluster
         );
         fs::write(folder.join("fragments").join("one"), "bytes").unwrap();
-        assert!(matches!(refused(new), NewDriveError::Unknown { .. }));
+        assert_matches!(refused(new), NewDriveError::Unknown { .. });
     }
 }

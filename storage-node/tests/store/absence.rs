@@ -1,6 +1,7 @@
 //! Drives that are not there, not ours, or not readable: each is a state with a name, nothing is
 //! written where it must not be, and a drive that comes back is used again.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -124,10 +125,10 @@ fn a_drive_that_is_pulled_out_is_missing_and_comes_back() {
         for sample in [&packed, &file] {
             assert_eq!(sample.read(&store, lab.id).await.unwrap(), sample.whole());
         }
-        assert!(matches!(
+        assert_matches!(
             doomed.read(&store, lab.id).await,
             Err(StoreError::NotFound { .. })
-        ));
+        );
         lab.put(&store, &doomed).await.unwrap();
         assert_eq!(store.list(lab.id, None, 100).await.unwrap().len(), 3);
     });

@@ -1,6 +1,7 @@
 //! The set of drives of an open store: one more, one less, one that takes nothing new, one that is
 //! in another folder now. Real folders.
 
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -124,10 +125,10 @@ fn a_drive_is_added_and_removed_while_the_store_is_open() {
             let read = sample.read(&other, second.id).await.unwrap();
             assert_eq!(read, sample.whole());
         }
-        assert!(matches!(
+        assert_matches!(
             doomed.read(&other, second.id).await,
             Err(StoreError::NotFound { .. })
-        ));
+        );
     });
 }
 

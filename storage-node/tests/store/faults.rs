@@ -1,5 +1,6 @@
 //! Disks that fail, fill or rot: each is a state with a name, and no byte that is returned is wrong.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use crate::common::{Lab, assert_state, drive, is_refused, large, run, small};
@@ -117,10 +118,10 @@ fn after_a_failed_sync_and_a_restart_the_cache_is_not_believed() {
         drop(store);
         lab.disk.kill();
         let store = lab.open().await;
-        assert!(matches!(
+        assert_matches!(
             lost.read(&store, lab.id).await,
             Err(StoreError::NotFound { .. })
-        ));
+        );
         lab.put(&store, &lost).await.unwrap();
         drop(store);
         lab.disk.power_cycle(Survival::Nothing);
@@ -436,15 +437,15 @@ fn a_cut_file_gives_what_is_left_of_it() {
             );
         }
         lab.disk.poke(&path, &vec![0; good.len()]);
-        assert!(matches!(
+        assert_matches!(
             sample.read(&store, lab.id).await,
             Err(StoreError::Corrupt { .. })
-        ));
+        );
         lab.disk.erase(&path);
-        assert!(matches!(
+        assert_matches!(
             sample.read(&store, lab.id).await,
             Err(StoreError::NotFound { .. })
-        ));
+        );
         assert_state(&store, DriveState::Online, "");
     });
 }
@@ -473,9 +474,9 @@ fn swapped_fragments_are_not_answered_for_each_other() {
         lab.disk.poke(&paths[1], &contents[0]);
         for sample in &samples {
             let read = sample.read(&store, lab.id).await;
-            assert!(matches!(read, Err(StoreError::Corrupt { .. })), "{read:?}");
+            assert_matches!(read, Err(StoreError::Corrupt { .. }));
             let stat = store.stat(lab.id, &sample.header.id).await;
-            assert!(matches!(stat, Err(StoreError::Corrupt { .. })), "{stat:?}");
+            assert_matches!(stat, Err(StoreError::Corrupt { .. }));
         }
         // Blocks that landed in the other file, under the right header, do not verify either.
         let mut mixed = contents[0].clone();
@@ -517,7 +518,7 @@ fn damage_in_a_segment_costs_what_it_hits_and_is_reported() {
         for (number, sample) in samples.iter().enumerate() {
             let read = sample.read(&store, lab.id).await;
             if number == 2 {
-                assert!(matches!(read, Err(StoreError::NotFound { .. })), "{read:?}");
+                assert_matches!(read, Err(StoreError::NotFound { .. }));
             } else {
                 assert_eq!(read.unwrap(), sample.whole(), "{number}");
             }

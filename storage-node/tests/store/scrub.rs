@@ -1,5 +1,6 @@
 //! The scrub: reads everything within its period, finds what nobody reads, goes on where it was.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -392,6 +393,6 @@ fn it_is_paced_by_what_is_left_and_rests_longer_than_it_works() {
         .await;
         assert!(refused.is_err_and(|error| error.to_string().contains("scrub_period_seconds")));
         let unknown = store.stat(lab.id, &small(9).header.id).await.unwrap_err();
-        assert!(matches!(unknown, StoreError::NotFound { .. }));
+        assert_matches!(unknown, StoreError::NotFound { .. });
     });
 }

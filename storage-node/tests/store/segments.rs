@@ -1,6 +1,7 @@
 //! Segments over a long time: they are merged, emptied and removed, tombstones do not pile up, and
 //! what was removed does not come back; readers never notice.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::common::{Lab, drive, large, run};
@@ -112,7 +113,7 @@ fn what_was_removed_does_not_come_back_when_its_tombstones_segment_goes() {
             let store = lab.open().await;
             for sample in gone {
                 let read = sample.read(&store, lab.id).await;
-                assert!(matches!(read, Err(StoreError::NotFound { .. })), "{read:?}");
+                assert_matches!(read, Err(StoreError::NotFound { .. }));
             }
             assert_eq!(
                 store.list(lab.id, None, 1000).await.unwrap().len(),
@@ -266,7 +267,7 @@ fn a_full_segment_is_opened_by_its_summary_and_scanned_if_that_is_damaged() {
         bad_head.disk.flip_bit(&path, 4096 + 50, 0);
         let store = bad_head.open().await;
         let read = samples[0].read(&store, lab.id).await;
-        assert!(matches!(read, Err(StoreError::Corrupt { .. })), "{read:?}");
+        assert_matches!(read, Err(StoreError::Corrupt { .. }));
 
         for damaged in [bytes.len() - 4096 + 50, bytes.len() - 20] {
             let lab = lab.fork();

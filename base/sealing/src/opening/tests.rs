@@ -1,5 +1,7 @@
 //! The chunk format: what is sealed opens again, in every part; what was changed never does.
 
+use std::assert_matches;
+
 use futures::executor::block_on_stream;
 use futures::stream;
 use proptest::prelude::{ProptestConfig, any, prop_assert_eq, prop_oneof, proptest};
@@ -172,7 +174,7 @@ fn a_source_that_fails_ends_the_read() {
     let got: Vec<_> = block_on_stream(open.unwrap()).collect();
     assert_eq!(got.len(), 2);
     assert_eq!(got[0].as_ref().unwrap(), &bytes[..CHUNK]);
-    assert!(matches!(got[1], Err(OpenError::Source("a drive"))));
+    assert_matches!(got[1], Err(OpenError::Source("a drive")));
 }
 
 /// What was once written must stay readable: the format never changes. Another implementation of

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::sync::Arc;
 
 use holdfast_codec::Reference;
@@ -114,14 +115,11 @@ async fn a_body_that_breaks_or_is_short_is_to_blame_itself() {
     let mut broken = body(LEN);
     broken[20] = Err("the client left");
     let failed = blobs.put_together(specs(), stream::iter(broken)).await;
-    assert!(matches!(
-        failed.unwrap_err().error,
-        PutError::Body("the client left")
-    ));
+    assert_matches!(failed.unwrap_err().error, PutError::Body("the client left"));
     let short = blobs.put_together(specs(), stream::iter(body(LEN - 9)));
-    assert!(matches!(
+    assert_matches!(
         short.await.unwrap_err().error,
         PutError::LengthMismatch { .. }
-    ));
+    );
     assert_eq!(store.fragment_count(), 0);
 }

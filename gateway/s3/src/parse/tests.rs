@@ -1,5 +1,7 @@
 //! Requests as clients send them, and what operations they become.
 
+use std::assert_matches;
+
 use holdfast_model::timestamp::Timestamp;
 
 use super::*;
@@ -94,7 +96,7 @@ fn a_put_carries_what_its_headers_say() {
         input.claims.checksum.algorithm(),
         Some(ChecksumAlgorithm::Crc32c)
     );
-    assert!(matches!(input.claims.checksum, ChecksumClaim::Value(_)));
+    assert_matches!(input.claims.checksum, ChecksumClaim::Value(_));
 }
 
 #[test]
@@ -259,7 +261,7 @@ fn a_read_selects_bytes() {
     assert_eq!(select("/buc/k", &[("range", "bytes=0-1,3-4")]), Select::All);
     let conditional = [("range", "bytes=1-5"), ("if-range", "\"aa\"")];
     assert_eq!(select("/buc/k", &conditional), Select::Range(range));
-    assert!(matches!(select("/buc/k?partNumber=7", &[]), Select::Part(part) if part.get() == 7));
+    assert_matches!(select("/buc/k?partNumber=7", &[]), Select::Part(part) if part.get() == 7);
     let both = refused("GET", "/buc/k?partNumber=7", &[("range", "bytes=0-1")]);
     assert_eq!(both, ErrorCode::InvalidRequest);
     for part in ["0", "10001", "x", ""] {
@@ -689,7 +691,7 @@ fn a_copy_takes_the_tags_of_its_source_unless_told() {
         }
     };
     assert_eq!(copy("COPY").tagging, TaggingDirective::Copy);
-    assert!(matches!(copy("REPLACE").tagging, TaggingDirective::Replace(tags) if tags.len() == 1));
+    assert_matches!(copy("REPLACE").tagging, TaggingDirective::Replace(tags) if tags.len() == 1);
     let headers = [
         ("x-amz-copy-source", "/src/k"),
         ("x-amz-tagging-directive", "MERGE"),

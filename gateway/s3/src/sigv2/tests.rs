@@ -1,5 +1,7 @@
 //! AWS's documented examples, URLs and a form signed by botocore 1.43, and changed requests.
 
+use std::assert_matches;
+
 use http::Request;
 use http::request::Parts;
 
@@ -291,20 +293,20 @@ fn the_form_of_botocore_is_accepted() {
     let credential = credential();
     assert_eq!(form.access_key().as_deref(), Some(ACCESS_KEY));
     on.verify_form(form, Some(&credential)).unwrap();
-    assert!(matches!(
+    assert_matches!(
         off.verify_form(form, Some(&credential)),
         Err(AuthError::SignatureV2)
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         on.verify_form(form, None),
         Err(AuthError::UnknownAccessKey { .. })
-    ));
+    );
     let changed = PolicyClaim {
         policy: Some("e30="),
         ..form
     };
-    assert!(matches!(
+    assert_matches!(
         on.verify_form(changed, Some(&credential)),
         Err(AuthError::SignatureMismatch { .. })
-    ));
+    );
 }

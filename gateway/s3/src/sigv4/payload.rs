@@ -117,15 +117,14 @@ impl PayloadMode {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
     fn only_what_aws_defines_is_a_mode() {
         let hash = "44ce7dd67c959e0d3524ffac1771dfbba87d2b6b4b4e99e42034a8b803f8b072";
-        assert!(matches!(
-            PayloadMode::parse(hash),
-            Ok(PayloadMode::Signed(_))
-        ));
+        assert_matches!(PayloadMode::parse(hash), Ok(PayloadMode::Signed(_)));
         assert!(
             PayloadMode::parse("STREAMING-UNSIGNED-PAYLOAD-TRAILER")
                 .unwrap()

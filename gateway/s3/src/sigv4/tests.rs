@@ -6,6 +6,7 @@ mod presigned;
 mod refusals;
 mod vectors;
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -97,9 +98,9 @@ async fn an_iam_request_signs_its_body_for_any_region() {
     );
     iam.authenticate_body(&head, body).await.unwrap();
     let changed = iam.authenticate_body(&head, b"Action=ListGroups").await;
-    assert!(matches!(changed, Err(AuthError::SignatureMismatch { .. })));
+    assert_matches!(changed, Err(AuthError::SignatureMismatch { .. }));
     let at_s3 = verifier_at(date_ms()).authenticate_body(&head, body).await;
-    assert!(matches!(at_s3, Err(AuthError::HeaderMalformed { .. })));
+    assert_matches!(at_s3, Err(AuthError::HeaderMalformed { .. }));
 }
 
 #[test]
@@ -107,10 +108,7 @@ fn an_unsigned_request_has_no_signed_chunks() {
     let payload = |hash| {
         Payload::unsigned(&head(request("PUT", "/").header("x-amz-content-sha256", hash)).headers)
     };
-    assert!(matches!(
-        payload(EMPTY_SHA256).unwrap().mode,
-        PayloadMode::Signed(_)
-    ));
+    assert_matches!(payload(EMPTY_SHA256).unwrap().mode, PayloadMode::Signed(_));
     let chunks = payload("STREAMING-AWS4-HMAC-SHA256-PAYLOAD");
-    assert!(matches!(chunks, Err(AuthError::ChunksNeedVersion4)));
+    assert_matches!(chunks, Err(AuthError::ChunksNeedVersion4));
 }

@@ -9,6 +9,7 @@ mod pages;
 mod rates;
 mod store;
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -325,7 +326,7 @@ async fn a_presigned_put_can_not_be_made_a_copy() {
         .send(signed(location, "PUT", "/bucket/k", &[], b"hello"))
         .await;
     assert_eq!(honest.status, 200, "{}", honest.body);
-    assert!(matches!(bench.store.last(), Operation::PutObject(_)));
+    assert_matches!(bench.store.last(), Operation::PutObject(_));
 }
 
 #[tokio::test]

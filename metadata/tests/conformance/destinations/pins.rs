@@ -1,5 +1,7 @@
 //! A pinned copy stays until its last pin has ended.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::Versioning;
 use holdfast_metadata::regions::pins::{PinKey, PinState, PinStatus};
@@ -59,10 +61,7 @@ fn a_pin_is_ready_when_all_has_arrived_and_keeps_its_copies_until_the_last_pin_e
     on_postgres(|world| async move {
         let other = demanded_bucket(&world).await;
         let refused = other.0.create_pin(key("set/", ""), 60).await;
-        assert!(
-            matches!(refused, Err(MetadataError::Conflict(_))),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Err(MetadataError::Conflict(_)));
         world.metadata.finish_upgrade().await.unwrap();
         for key in ["se", "set/1", "set/2", "set0"] {
             world.put("b", key, 100, "e").await;

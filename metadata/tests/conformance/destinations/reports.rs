@@ -1,5 +1,7 @@
 //! What is reported and decided about copies in regions, compared with what the regions hold.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::drives::DriveDuty;
@@ -236,9 +238,9 @@ fn a_copy_with_fewer_than_k_fragments_counts_nowhere() {
             1
         );
         let read = copies.0.find("b", b"k", &VersionSelector::Current, Some(0));
-        assert!(matches!(read.await, Err(MetadataError::Lost)));
+        assert_matches!(read.await, Err(MetadataError::Lost));
         let awaited = copies.0.unkept(vec![promise.clone()]).await;
-        assert!(matches!(awaited, Err(MetadataError::Lost)));
+        assert_matches!(awaited, Err(MetadataError::Lost));
 
         // One of the fragments turns up again.
         let found = SettleDebts {
@@ -295,17 +297,14 @@ fn a_write_is_refused_if_removed_drives_leave_it_below_its_quorum() {
         remove(late).await;
         put("k", "safe").await.unwrap();
         remove(world.drives[0]).await;
-        assert!(matches!(
-            put("k", "unsafe").await,
-            Err(MetadataError::DrivesRemoved)
-        ));
+        assert_matches!(put("k", "unsafe").await, Err(MetadataError::DrivesRemoved));
         let bucket = world.metadata.bucket("b").await.unwrap();
         assert_eq!(world.current(&bucket, "k").await.unwrap().etag, "safe");
 
         remove(world.drives[1]).await;
         let upload = world.upload("b", "parts").await;
         let part = world.metadata.put_part(world.part_of("b", &upload, 1, 1));
-        assert!(matches!(part.await, Err(MetadataError::DrivesRemoved)));
+        assert_matches!(part.await, Err(MetadataError::DrivesRemoved));
     });
 }
 

@@ -2,6 +2,7 @@
 //!
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORY_SEEDS` their number.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_metadata::MetadataError;
@@ -467,10 +468,10 @@ impl Run<'_> {
                 deleted.unwrap();
                 self.buckets.remove(&name);
                 settle(self.world).await;
-                assert!(matches!(
+                assert_matches!(
                     metadata.bucket(&name).await,
                     Err(MetadataError::NoSuchBucket)
-                ));
+                );
             }
         }
     }

@@ -1,5 +1,7 @@
 //! Snapshots in regions, and history beside the other things that regions do with a version's bytes.
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{Bucket, Detail};
 use holdfast_metadata::snapshots::{NewSnapshot, Point};
@@ -93,7 +95,7 @@ fn a_snapshot_is_complete_in_a_region_when_all_its_bytes_are_and_is_restored_fro
             .0
             .find_at(&bucket, Some(&undo), b"c", Some(0), Detail::Plain)
             .await;
-        assert!(matches!(lost, Err(MetadataError::Lost)), "{lost:?}");
+        assert_matches!(lost, Err(MetadataError::Lost));
     });
 }
 

@@ -2,6 +2,8 @@
 
 mod losses;
 
+use std::assert_matches;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{Bucket, Detail, Versioning};
 use holdfast_metadata::regions::destinations::ObjectFilter;
@@ -296,10 +298,7 @@ fn a_point_outlives_its_rules_while_a_region_is_offline() {
             .metadata
             .name_safe_point("b", west(), name("x"))
             .await;
-        assert!(
-            matches!(refused, Err(MetadataError::Conflict(_))),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Err(MetadataError::Conflict(_)));
         assert!(
             !lab.world
                 .metadata

@@ -1,5 +1,6 @@
 //! Requests that are signed with the cluster's secret.
 
+use std::assert_matches;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -262,5 +263,5 @@ fn a_process_without_its_secret_does_not_start() {
     assert!(cluster.load(PeerRole::Gateway, "g1", "").is_err());
     let file = Path::new("/nowhere/secret").to_owned();
     let missing = PeerIdentity::load(&PeersConfig::Secret { file }, peer(PeerRole::Gateway, "g1"));
-    assert!(matches!(missing, Err(PeerError::Unreadable { .. })));
+    assert_matches!(missing, Err(PeerError::Unreadable { .. }));
 }

@@ -2,6 +2,7 @@
 
 mod renewal;
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -228,10 +229,7 @@ async fn a_revoked_peer_is_refused_on_the_connection_that_it_has() {
     // A list that can't be read changes nothing, and neither does a bad certificate keep one from being
     // heard.
     cluster.revoke("node/n1", "gateway/g1 and others\n");
-    assert!(matches!(
-        node.reload(),
-        Err(PeerError::Revoked { line: 1, .. })
-    ));
+    assert_matches!(node.reload(), Err(PeerError::Revoked { line: 1, .. }));
     assert_eq!(connection.send(put()).await.0, 200);
     cluster.revoke("node/n1", "gateway/g1\n");
     std::fs::write(cluster.files("node/n1").cert, "nothing").unwrap();

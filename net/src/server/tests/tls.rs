@@ -1,5 +1,6 @@
 //! HTTPS: both versions of HTTP, certificates that change, and clients that do not get to the point.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -259,10 +260,7 @@ async fn a_new_pair_is_used_for_new_connections_and_a_bad_one_never() {
         assert!(ask(&mut client, "/").await.starts_with("HTTP/1.1 200"));
     }
     std::fs::remove_file(&files.key).unwrap();
-    assert!(matches!(
-        tls.reload().unwrap_err(),
-        TlsError::Unreadable { .. }
-    ));
+    assert_matches!(tls.reload().unwrap_err(), TlsError::Unreadable { .. });
     assert!(connect(&server, &second, &[]).await.is_ok());
     write(&files.cert, &good_cert);
     write(&files.key, &good_key);

@@ -1,5 +1,7 @@
 //! The examples of "Authenticating Requests (AWS Signature Version 4)" in the S3 API reference.
 
+use std::assert_matches;
+
 use http::request::Builder;
 
 use super::{DATE, EMPTY_SHA256, SCOPE, authenticate, request};
@@ -35,7 +37,7 @@ async fn get_object() {
     let authenticated = authenticate(request).await.unwrap();
     assert_eq!(authenticated.access_key, super::ACCESS_KEY);
     assert_eq!(authenticated.method, AuthMethod::Header);
-    assert!(matches!(authenticated.payload, PayloadMode::Signed(_)));
+    assert_matches!(authenticated.payload, PayloadMode::Signed(_));
 }
 
 #[tokio::test]

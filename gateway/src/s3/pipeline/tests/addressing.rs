@@ -1,5 +1,7 @@
 //! Buckets in the host's name although no domain is configured, and headers in a signed query.
 
+use std::assert_matches;
+
 use holdfast_s3::op::WriteCondition;
 
 use super::store::THERE;
@@ -24,15 +26,15 @@ async fn a_bucket_that_is_there_is_found_below_localhost() {
     assert_eq!(input.bucket.as_str(), THERE);
     assert_eq!(input.key.as_str(), "empty.flag");
     ask(&bench, "DELETE", &host, "/archive").await;
-    assert!(matches!(bench.store.last(), Operation::DeleteObject(_)));
+    assert_matches!(bench.store.last(), Operation::DeleteObject(_));
     ask(&bench, "GET", &host, "/").await;
-    assert!(matches!(bench.store.last(), Operation::ListObjects(_)));
+    assert_matches!(bench.store.last(), Operation::ListObjects(_));
 
     // No such bucket: the host is a name of the server's, and the path names the bucket.
     ask(&bench, "DELETE", "s3.localhost:9000", "/archive").await;
-    assert!(matches!(bench.store.last(), Operation::DeleteBucket(_)));
+    assert_matches!(bench.store.last(), Operation::DeleteBucket(_));
     ask(&bench, "GET", "s3.localhost:9000", "/").await;
-    assert!(matches!(bench.store.last(), Operation::ListBuckets(_)));
+    assert_matches!(bench.store.last(), Operation::ListBuckets(_));
     // But for what can't be meant by a path.
     ask(&bench, "PUT", "new-one.localhost:9000", "/").await;
     let Operation::CreateBucket(input) = bench.store.last() else {
@@ -56,12 +58,12 @@ async fn what_may_be_an_object_is_not_made_deleted_or_listed_as_a_bucket() {
     }
     assert!(bench.store.asked().is_empty());
     ask(&bench, "GET", &host, "/archive?list-type=2").await;
-    assert!(matches!(bench.store.last(), Operation::ListObjectsV2(_)));
+    assert_matches!(bench.store.last(), Operation::ListObjectsV2(_));
     // Every other host is path style.
     ask(&bench, "DELETE", &host, "/bucket/key").await;
-    assert!(matches!(bench.store.last(), Operation::DeleteObject(_)));
+    assert_matches!(bench.store.last(), Operation::DeleteObject(_));
     ask(&bench, "DELETE", "store.example.com", "/archive").await;
-    assert!(matches!(bench.store.last(), Operation::DeleteBucket(_)));
+    assert_matches!(bench.store.last(), Operation::DeleteBucket(_));
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! A customer's key: over what it may come, and how encryption reads in an operation.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 
 use holdfast_s3::op::WriteEncryption;
@@ -44,7 +45,7 @@ async fn a_customers_key_comes_over_https_or_from_here() {
         let Operation::PutObject(put) = bench.store.last() else {
             panic!("a PUT is a PUT");
         };
-        assert!(matches!(put.encryption, WriteEncryption::CustomerKey(_)));
+        assert_matches!(put.encryption, WriteEncryption::CustomerKey(_));
         assert!(!format!("{put:?}").contains(KEY));
     }
     for (client, scheme) in [(far, Some(Scheme::Http)), (far, None), (None, None)] {

@@ -1,5 +1,7 @@
 //! A lease holder whose lane is full, and a helper.
 
+use std::assert_matches;
+
 use holdfast_metadata::move_tasks::CLAIM_MS;
 
 use super::*;
@@ -147,9 +149,6 @@ async fn a_new_term_fences_the_helpers_and_removes_the_old_tasks() {
         .under(&task.term)
         .settle_copies(Vec::new())
         .await;
-    assert!(
-        matches!(refused, Err(MetadataError::LeaseLost(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(MetadataError::LeaseLost(_)));
     assert_eq!(finish(&world, next, &blobs).await, [1; 4]);
 }
