@@ -20,6 +20,9 @@ use super::certificate::{
 };
 use super::{Peer, PeerRole};
 
+/// Of every key in a cluster. A renewal relies on it, so it must not follow rcgen's default.
+static ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
+
 /// Issues certificates.
 pub struct Authority {
     certificate: PeerCertificate,
@@ -67,7 +70,7 @@ impl Authority {
     /// # Errors
     /// If `cluster` can't stand in a certificate.
     pub fn create(cluster: &str) -> Result<Zeroizing<String>, AuthorityError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(ALGORITHM)?;
         let life = life_or("HOLDFAST_TEST_AUTHORITY_SECONDS", AUTHORITY_LIFE);
         let params = authority_params(cluster, ROOT, life)?;
         let key_pem = Zeroizing::new(key.serialize_pem());
@@ -145,7 +148,7 @@ impl Authority {
     }
 
     fn delegate(&self, kind: &str) -> Result<Zeroizing<String>, AuthorityError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(ALGORITHM)?;
         let mut params = authority_params(&self.certificate.cluster, kind, AUTHORITY_LIFE)?;
         // A renewal is valid from the start of its original, which may be older than the renewer.
         params.not_before = moment(self.certificate.begins);
@@ -166,7 +169,7 @@ impl Authority {
     }
 
     pub(super) fn issue_for(&self, peer: &Peer, life: Duration) -> Result<Issued, AuthorityError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(ALGORITHM)?;
         let params = peer_params(&self.certificate.cluster, peer, life)?;
         Ok(Issued {
             certificate: self.sign(params, &key)?,
@@ -207,7 +210,7 @@ impl Authority {
     }
 }
 
-/// The public half of a key from [`KeyPair::generate`].
+/// The public half of a key for [`ALGORITHM`].
 struct PublicKey<'a>(&'a [u8]);
 
 impl PublicKeyData for PublicKey<'_> {
@@ -216,7 +219,7 @@ impl PublicKeyData for PublicKey<'_> {
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
-        &PKCS_ECDSA_P256_SHA256
+        ALGORITHM
     }
 }
 

@@ -252,14 +252,14 @@ fn new_secrets(plan: &Plan) -> anyhow::Result<BTreeMap<String, String>> {
 }
 
 fn certificates(servers: &[&Machine]) -> anyhow::Result<BTreeMap<String, String>> {
-    let key = rcgen::KeyPair::generate()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let mut authority = certificate_params(&format!("Holdfast database {}", Uuid::new_v4()));
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let mut files = BTreeMap::from([(AUTHORITY.to_owned(), authority.self_signed(&key)?.pem())]);
     let issuer = Issuer::new(authority, key);
     for machine in servers {
-        let key = rcgen::KeyPair::generate()?;
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = certificate_params(&machine.name);
         params.subject_alt_names = vec![SanType::IpAddress(machine.address)];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
