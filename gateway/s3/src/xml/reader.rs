@@ -222,7 +222,7 @@ fn shortened(text: &str) -> String {
 /// Why a document is not XML that this reader accepts.
 #[derive(Debug, thiserror::Error)]
 enum SyntaxError {
-    #[error("{0}")]
+    #[error("{}", with_causes(.0))]
     Xml(#[from] quick_xml::Error),
     #[error("DTDs and processing instructions are not allowed")]
     Unsupported,
@@ -240,6 +240,13 @@ enum SyntaxError {
     Unclosed,
     #[error("the document is empty")]
     Empty,
+}
+
+/// quick-xml's own message names only the kind of mistake.
+fn with_causes(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(Some(error), |it| it.source());
+    let texts: Vec<String> = causes.map(ToString::to_string).collect();
+    texts.join(": ")
 }
 
 fn build(document: &str, root: &str) -> Result<Element, S3Error> {

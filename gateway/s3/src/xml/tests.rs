@@ -31,6 +31,14 @@ fn mistakes_in_the_structure_name_the_element() {
             "Delete/Object/Key can't be parsed at line 1: the entity &nbsp; is unknown",
         ),
         (
+            "<Delete><Object></Objekt></Delete>",
+            "Delete/Object can't be parsed at line 1: ill-formed XML: expected `</Object>`, but `</Objekt>` was found",
+        ),
+        (
+            "<Delete><Object><Key>a & b</Key></Object></Delete>",
+            "Delete/Object/Key can't be parsed at line 1: ill-formed XML: entity or character reference not closed: `;` not found before end of input",
+        ),
+        (
             "<Delete><Objects/></Delete>",
             "Delete/Objects is not allowed here",
         ),
