@@ -96,18 +96,23 @@ async fn never_late<T>(reads: impl Future<Output = T>) -> T {
     result
 }
 
-#[tokio::test]
-async fn a_slow_download_reads_windows_that_grow_and_end_with_its_range() {
-    let (disks, data) = (Disks::new().await, bytes(24 * MIB, 1));
-    let location = disks.put(&data).await;
-    disks.cool();
-    assert!(never_late(disks.play(&location, 0..16 * MIB)).await == data[..16 * MIB]);
-    assert!(disks.blobs.counters().reads > 60, "it was read in pieces");
-    for transfers in disks.data_transfers(&location) {
-        // 1, 1 and 2 MiB, the first with the head.
-        assert_eq!(transfers.reads, 3);
-        assert_eq!(transfers.read_bytes as usize, 4 * MIB + 8 * KIB);
-    }
+#[test]
+fn a_slow_download_reads_windows_that_grow_and_end_with_its_range() {
+    // The first two windows are requested together. On another thread, the second could read the head first.
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.max_blocking_threads(1).enable_all().build();
+    runtime.unwrap().block_on(async {
+        let (disks, data) = (Disks::new().await, bytes(24 * MIB, 1));
+        let location = disks.put(&data).await;
+        disks.cool();
+        assert!(never_late(disks.play(&location, 0..16 * MIB)).await == data[..16 * MIB]);
+        assert!(disks.blobs.counters().reads > 60, "it was read in pieces");
+        for transfers in disks.data_transfers(&location) {
+            // 1, 1 and 2 MiB, the first with the head.
+            assert_eq!(transfers.reads, 3);
+            assert_eq!(transfers.read_bytes as usize, 4 * MIB + 8 * KIB);
+        }
+    });
 }
 
 #[tokio::test]
