@@ -1,7 +1,6 @@
 """Ways in which a test run could pass without showing anything."""
 
 import json
-import os
 import re
 import subprocess
 import sys
