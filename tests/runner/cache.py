@@ -69,6 +69,7 @@ def build_inputs() -> list[object]:
 
 def copy_units(source: Path, destination: Path) -> None:
     """Copies the third-party units that `destination` lacks, with their times."""
+    destination.mkdir(parents=True, exist_ok=True)
     partial = destination / "partial"
     for unit in source.glob("build/*/*"):
         copy = destination / unit.relative_to(source)
