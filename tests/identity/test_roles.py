@@ -23,6 +23,7 @@ LIST_KEYS = """import time, boto3
 session = boto3.Session(profile_name="job")
 for _ in range(2):
     print(session.client("s3").list_objects_v2(Bucket="{bucket}")["KeyCount"], session.get_credentials().access_key)
+    session.get_credentials()._advisory_refresh_timeout = 900
     time.sleep(1.1)"""
 
 
@@ -40,7 +41,7 @@ def assume(store, key, name, **options):
 
 def test_boto3_and_the_cli_assume_a_role_from_a_profile_and_renew_it(store, bucket):
     key = create_role(store, bucket, "s3:ListBucket")
-    # SDKs renew in the last 15 minutes, so they renew these sessions after a second.
+    # The CLI renews in the last 15 minutes, so after a second. The script makes boto3 do the same: it would wait for the last 5.
     (store.folder / bucket).write_text(f"""[profile me]
 aws_access_key_id = {key[0]}
 aws_secret_access_key = {key[1]}
