@@ -144,7 +144,6 @@ async fn add(admin: &Admin, call: &Call<api::AddRegion>) -> Reply<DoneView> {
             )));
         }
     }
-    let could_downgrade = !admin.metadata.oldest_release().await?.is_upgrade_finished();
     let added = match is_first {
         true => admin.metadata.add_first_region_again(&region).await,
         false => admin.metadata.add_region(region).await,
@@ -156,15 +155,10 @@ async fn add(admin: &Admin, call: &Call<api::AddRegion>) -> Reply<DoneView> {
         Err(error) => Err(error.into()),
         Ok(()) => {
             tracing::info!(region = name, "added a region");
-            let oldest = admin.metadata.oldest_release().await?;
-            let effect = match could_downgrade && oldest.is_upgrade_finished() {
-                true => ". Safe points and pins are on now, so releases before 0.22.0 can't start",
-                false => "",
-            };
             Ok(DoneView {
                 done: format!(
                     "added region {name}: set `[cluster] region` on its gateways and workers and \
-                     `[storage_node] region` on its nodes, then add the nodes through an endpoint there{effect}"
+                     `[storage_node] region` on its nodes, then add the nodes through an endpoint there"
                 ),
             })
         }

@@ -123,7 +123,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
             .collect(),
         last_backup_ms: last_backup.map(|backup| backup.taken_ms),
         version: admin.facts.version.to_owned(),
-        oldest_release: Some(admin.metadata.oldest_release().await?.0),
+        oldest_release: Some(admin.metadata.oldest_release().await?),
         cluster: admin.facts.cluster.to_string(),
         region: admin.facts.region.as_str().to_owned(),
         layout: facts.writability.layout.to_string(),

@@ -170,13 +170,6 @@ impl AccessPolicy {
         possible.map(|(index, _)| index).collect()
     }
 
-    /// Whether it names an action that begins with `holdfast:`. Releases before 0.9.0 can't read such a bucket policy.
-    #[must_use]
-    pub fn names_history_actions(&self) -> bool {
-        let mut actions = self.statements.iter().flat_map(|it| &it.actions.patterns);
-        actions.any(|it| crate::evaluate::is_of_service(it.text(), "holdfast"))
-    }
-
     /// The `Resource` patterns of its Allow statements, as they were written.
     pub fn allowed_resources(&self) -> impl Iterator<Item = &str> {
         let allows = self.with_effect(Effect::Allow).map(|(_, it)| &it.resources);

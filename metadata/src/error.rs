@@ -90,16 +90,6 @@ pub enum MetadataError {
     /// Read and validate again, then retry: an account, IAM record or key has changed since it was read.
     #[error("another IAM change was made at the same time: try again")]
     IamConflict,
-    /// Tell the operator: a rolling upgrade must be finished first.
-    #[error(
-        "this needs release {needs} or newer on all gateways and workers: finish the upgrade first. {detail}"
-    )]
-    OlderProcess {
-        /// The first release that has the feature.
-        needs: &'static str,
-        /// Which process is older, and what to do about it.
-        detail: String,
-    },
     /// Tell the operator: no such policy, key or drive.
     #[error("no such {0}")]
     NotFound(&'static str),
@@ -180,7 +170,7 @@ pub enum ErrorKind {
 pub enum OpenError {
     /// Its schema is newer than this binary can read.
     #[error(
-        "the metadata has schema version {found}, which needs at least Holdfast {needs}; \
+        "the metadata (schema version {found}) needs at least Holdfast {needs}; \
          this is {ours}: start a newer binary"
     )]
     TooNew {
@@ -217,7 +207,8 @@ pub enum OpenError {
     /// Its schema has to be made newer, which those that use it now would not survive.
     #[error(
         "the metadata schema needs a migration, but processes of an older release are using it: \
-         {0}. Stop them all, and start this one first"
+         {0}. Only a cluster of 0.23.0 or newer upgrades one process at a time. Stop them all, storage nodes too, \
+         and then start this release"
     )]
     OlderProcesses(String),
     /// Its servers have no leader that can be used.
@@ -286,7 +277,6 @@ impl MetadataError {
             | Self::BucketExists
             | Self::Confined
             | Self::Refused(_)
-            | Self::OlderProcess { .. }
             | Self::BucketNotEmpty => ErrorKind::Conflict,
             Self::PreconditionFailed { .. }
             | Self::ChangedMeanwhile
@@ -335,13 +325,6 @@ impl MetadataError {
         Self::Conflict(message.into())
     }
 
-    /// A feature is off, because turning it on ends the downgrade.
-    pub(crate) fn upgrade_unfinished(feature: &str) -> Self {
-        Self::Conflict(format!(
-            "{feature} are off until the upgrade of this cluster is finished: see `holdfast admin finish-upgrade`"
-        ))
-    }
-
     pub(crate) fn is_lock_timeout(&self) -> bool {
         matches!(self, Self::Unavailable(why) if why == LOCK_TIMEOUT)
     }
@@ -377,12 +360,4 @@ impl From<sqlx::Error> for MetadataError {
             _ => Self::Database(Arc::new(error)),
         }
     }
-}
-
-/// The message for clients about [`MetadataError::OlderProcess`]. It names no process.
-#[must_use]
-pub fn needs_upgrade(release: &str) -> String {
-    format!(
-        "This request needs Holdfast {release} or newer on all servers. Ask the operator to finish the upgrade."
-    )
 }

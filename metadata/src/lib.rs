@@ -62,7 +62,6 @@ mod versions;
 pub mod vitals;
 pub mod walk;
 
-pub use commands::oldest_binary::OldestRelease;
 pub use config::{Failover, MetadataConfig};
 pub use context_cache::{CacheUse, ContextStatus};
 pub use engine::commits::{MAY_HAVE_TAKEN_EFFECT, may_have_committed, watch_commits};

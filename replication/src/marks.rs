@@ -91,12 +91,9 @@ impl Marks {
         self.store.session(drive)
     }
 
-    /// A drive's mark; `None` if it has none, or its node runs a release without marks.
+    /// A drive's mark; `None` if it has none.
     pub(crate) async fn of(&self, drive: DriveId) -> io::Result<Option<Mark>> {
-        match self.store.read(drive).await {
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(None),
-            mark => mark,
-        }
+        self.store.read(drive).await
     }
 
     /// Those of `drives` that are behind now, whether or not the marker has recorded it yet.

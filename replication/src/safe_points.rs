@@ -266,9 +266,6 @@ impl Worker for SafePoints {
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let (due, seen) = (self.metadata.due_safe_points().await?, self.seen());
         self.arriving = due.arriving.len() + due.to_cut.len();
-        if !due.are_on {
-            return Ok(Progress::Idle);
-        }
         // A bucket that is locked for long, or damaged, must not stop the other steps.
         let aligned = self.align(&due.settings_token, &seen).await;
         let begun = match due.to_cut.is_empty() {

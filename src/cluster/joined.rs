@@ -255,6 +255,7 @@ impl Joined {
             folder: FolderUse::begin(&data.lock_metadata()?),
             peers: peers.clone(),
             master_keys: Arc::clone(&master_keys),
+            is_upgraded: false,
         };
         // Nothing is encrypted before it is known by which key.
         let announced = presence.announce().await;
@@ -402,9 +403,21 @@ struct Presence {
     folder: FolderUse,
     peers: PeerIdentity,
     master_keys: Arc<MasterKeys>,
+    is_upgraded: bool,
 }
 
 impl Presence {
+    /// Locks older releases out as soon as no gateway, worker or node is known to run one.
+    async fn finish_upgrade(&mut self) {
+        if self.is_upgraded || self.nodes.has_older_node() {
+            return;
+        }
+        match self.metadata.finish_upgrade().await {
+            Ok(is_upgraded) => self.is_upgraded = is_upgraded,
+            Err(error) => tracing::debug!(%error, "can't finish the upgrade yet"),
+        }
+    }
+
     async fn announce(&mut self) -> Result<(), MetadataError> {
         let seen = self.nodes.nodes().into_iter();
         let reached = seen.filter(|(_, view)| view.is_ok());
@@ -433,6 +446,7 @@ impl Presence {
                 self.metadata.report_reads(row.id, report).await?;
             }
         }
+        self.finish_upgrade().await;
         Ok(())
     }
 

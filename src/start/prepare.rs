@@ -82,6 +82,10 @@ pub(crate) async fn prepare(
     drive_links::add_known(&data, &drives);
     drive_folders::warn_of_differences(&listed, &drives);
     first_start::default_policy(&metadata, &fixed).await?;
+    // The start must also work on a full disk.
+    if let Err(error) = metadata.finish_upgrade().await {
+        tracing::warn!(%error, "can't finish the upgrade before the next start");
+    }
     let copies_on = if settings.copies_master_keys {
         drives.clone()
     } else {
@@ -90,7 +94,6 @@ pub(crate) async fn prepare(
     let derived = settings.minio_kms_key.as_ref().map(master_key_of);
     let master_keys =
         MasterKeys::find_or_make(data.master_keys(), copies_on, derived, &metadata, &clock).await?;
-    // A single server is not downgraded. The start must also work on a full disk.
     if let Err(error) = metadata.enable_secret_encryption().await {
         tracing::warn!(%error, "the secrets of access keys are not encrypted yet");
     }

@@ -67,7 +67,6 @@ pub enum Code {
     SnapshotCopyBehind,
     SafePointBehind,
     SafePointDropped,
-    UpgradeUnfinished,
     ReadsFailing,
     WritesFailing,
     AddressUnreachable,

@@ -174,9 +174,6 @@ pub struct ReplicationView {
     /// The budgets for copies on demand and their use. These copies are not part of the backlog.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_demand: Vec<DemandUsageView>,
-    /// Whether safe points and pins are off until the upgrade is finished.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_upgrade_unfinished: bool,
     /// The safe points of replicated buckets, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub safe_points: Vec<SafePointView>,

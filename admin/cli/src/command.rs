@@ -41,8 +41,6 @@ pub enum StoreCommand {
     Ready(ReadyArgs),
     /// Check a running store for damage, and queue bad fragments for repair.
     Verify(AdminVerifyArgs),
-    /// Turn on the features that older releases would mishandle: safe points, pins and faster writes from other regions. This ends the downgrade.
-    FinishUpgrade(FinishUpgradeArgs),
 }
 
 #[derive(Debug, Subcommand)]
@@ -107,13 +105,6 @@ pub enum TopicCommand {
     /// Manage the master keys that protect the keys of encrypted objects.
     #[command(subcommand)]
     MasterKey(MasterKeyCommand),
-}
-
-#[derive(Debug, Args)]
-pub struct FinishUpgradeArgs {
-    /// Confirm that you won't downgrade.
-    #[arg(long)]
-    yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -196,12 +187,6 @@ impl StoreCommand {
             Self::Space(args) => admin()?.space(&args).await,
             Self::Ready(args) => ready(connection, &args).await,
             Self::Verify(args) => admin()?.verify(&args).await,
-            Self::FinishUpgrade(FinishUpgradeArgs { yes: true }) => {
-                admin()?.show(api::FinishUpgrade, done).await
-            }
-            Self::FinishUpgrade(_) => anyhow::bail!(
-                "nothing was changed: releases before 0.22.0 can't start afterwards. To go ahead, repeat the command with --yes"
-            ),
         }
     }
 }

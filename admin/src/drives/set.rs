@@ -465,7 +465,6 @@ impl DriveSet {
 
 pub(super) fn not_recorded(error: MetadataError) -> NotDone {
     match error {
-        MetadataError::OlderProcess { .. } => NotDone::Conflict(error.to_string()),
         MetadataError::Conflict(text) => NotDone::Conflict(text),
         _ => failed(error),
     }

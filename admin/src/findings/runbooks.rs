@@ -16,7 +16,6 @@ pub(super) fn runbook(code: Code) -> &'static str {
         }
         Code::RegionOffline | Code::SingleSite | Code::VersionsLost => "docs/runbooks/lost-site.md",
         Code::MixedVersions => "docs/runbooks/upgrade.md",
-        Code::UpgradeUnfinished => "docs/upgrading.md#finish-the-upgrade",
         Code::ProcessRestarting => "docs/troubleshooting.md#a-process-keeps-restarting",
         Code::ProcessCutOff => "docs/troubleshooting.md#a-machine-is-cut-off",
         Code::ReadsFailing | Code::WritesFailing => "docs/troubleshooting.md#a-request-fails",

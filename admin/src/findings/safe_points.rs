@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_admin_api::findings::Severity::{Info, Warning};
+use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_admin_api::units::duration;
-use holdfast_metadata::{Metadata, MetadataError, OldestRelease};
+use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 
 use super::facts::Facts;
@@ -17,8 +17,6 @@ const LATE_MS: u64 = 3_600_000;
 /// The ages of the points, and those that need attention.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PointFacts {
-    /// The cluster has several regions, and has not finished its upgrade.
-    pub(crate) unfinished: Option<OldestRelease>,
     /// Bucket, region and age in milliseconds, of each point that exists.
     pub(crate) ages: Vec<(String, Region, u64)>,
     /// The same of the late ones.
@@ -40,8 +38,6 @@ pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError
             facts.partly_forgotten.push(region);
         }
     }
-    facts.unfinished =
-        Some(metadata.oldest_release().await?).filter(|it| !it.is_upgrade_finished());
     let now_ms = metadata.clock_status().shown_ms;
     for point in metadata.safe_points().await? {
         let age_ms = point.as_of_ms.map(|it| now_ms.saturating_sub(it));
@@ -60,8 +56,7 @@ pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError
 }
 
 pub(super) fn findings(points: &PointFacts, facts: &Facts) -> Vec<Finding> {
-    let mut findings = Vec::from_iter(points.unfinished.iter().map(unfinished));
-    findings.extend(dropped(points));
+    let mut findings = Vec::from_iter(dropped(points));
     findings.extend(points.partly_forgotten.iter().map(partly_forgotten));
     // An offline region's own finding covers the points that wait for it, there or elsewhere.
     let regions = facts.regions();
@@ -73,29 +68,6 @@ pub(super) fn findings(points: &PointFacts, facts: &Facts) -> Vec<Finding> {
         );
     }
     findings
-}
-
-fn unfinished(oldest: &OldestRelease) -> Finding {
-    let (features, risk) = match oldest.has_safe_points() {
-        true => (
-            "faster writes from other regions",
-            "Each write from a region without the database's leader takes one more round trip.",
-        ),
-        false => (
-            "safe points, pins and faster writes from other regions",
-            "If a region is lost, an object that was deleted before its successor was copied is gone too.",
-        ),
-    };
-    Finding::new(
-        Info,
-        Code::UpgradeUnfinished,
-        format!(
-            "{features} are off until the upgrade is finished: release {} can still start",
-            oldest.0
-        ),
-        risk,
-        "Once every process runs this release and you won't downgrade, run `holdfast admin finish-upgrade`, which asks for confirmation.",
-    )
 }
 
 fn partly_forgotten(region: &Region) -> Finding {

@@ -19,10 +19,6 @@ pub(crate) fn warnings(report: &SecretsReport) -> Vec<String> {
 
 pub(super) fn plain(count: u64, reason: PlainReason) -> String {
     let advice = match reason {
-        PlainReason::OlderRelease => {
-            "releases before 0.6.0 could not read them. When you no longer need to downgrade, run \
-             `holdfast admin master-key encrypt-secrets`"
-        }
         PlainReason::MasterKeyNotShared => {
             "not all gateways and workers have the master key. `holdfast admin master-key list` \
              shows which lack it"

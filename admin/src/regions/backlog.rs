@@ -63,11 +63,7 @@ pub(super) async fn replication(
     }
     let on_demand = admin.metadata.demand_usage().await?.into_iter();
     let (metadata, mut filter) = (&admin.metadata, call.caller()?.key_filter(&admin.metadata));
-    let (mut pins, oldest, regions) = tokio::try_join!(
-        metadata.pins(None),
-        metadata.oldest_release(),
-        metadata.regions()
-    )?;
+    let mut pins = metadata.pins(None).await?;
     for pin in &mut pins {
         filter.hide(&pin.bucket, [&mut pin.prefix]).await?;
     }
@@ -78,7 +74,6 @@ pub(super) async fn replication(
         point_views::loss_views(metadata)
     )?;
     let mut view = ReplicationView {
-        is_upgrade_unfinished: !oldest.has_safe_points() && !regions.is_empty(),
         safe_points,
         loss_points,
         pins,

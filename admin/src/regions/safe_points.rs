@@ -12,13 +12,7 @@ use crate::catalog::Catalog;
 use crate::route::{Call, Reply, done, handlers};
 use crate::snapshots::{find_bucket, named};
 
-handlers!(Catalog: finish_upgrade, set, name, recover);
-
-async fn finish_upgrade(catalog: &Catalog, _: &Call<api::FinishUpgrade>) -> Reply<DoneView> {
-    catalog.metadata.finish_upgrade().await?;
-    tracing::info!("finished the upgrade");
-    done("the upgrade is finished: safe points, pins and faster writes from other regions are on, and releases before 0.22.0 can't start".to_owned())
-}
+handlers!(Catalog: set, name, recover);
 
 async fn set(catalog: &Catalog, call: &Call<api::SetBucketSafePoints>) -> Reply<DoneView> {
     let (bucket, enabled) = (

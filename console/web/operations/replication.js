@@ -130,8 +130,6 @@ function warnings(view) {
         } lost with a region`,
         prose("list them with `holdfast admin replication lost`."),
       ),
-    view.is_upgrade_unfinished &&
-      notice("info", "Safe points and pins are off", prose("see `holdfast admin finish-upgrade`.")),
     (view.loss_points ?? []).map((it) =>
       notice(
         "info",

@@ -57,8 +57,6 @@ impl Handler {
         let chosen = self
             .encryption_of_write(&bucket, &input.encryption, &target)
             .await?;
-        self.check_algorithm(input.checksum_algorithm, target)
-            .await?;
         // At AWS a bucket's default encryption counts as a change, even for an encrypted object.
         let changes_nothing = input.changes_nothing() && chosen == Chosen::Plain;
         for _ in 0..ATTEMPTS {

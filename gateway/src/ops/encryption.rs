@@ -286,7 +286,6 @@ impl Handler {
     ) -> Result<(), S3Error> {
         if let Some(default) = &input.encryption.kms {
             self.kms_key(default.key_id.as_deref())?;
-            self.require_kms_release().await?;
         }
         let value = serde_json::to_string(&input.encryption).map_err(corrupt)?;
         let name = &input.bucket;

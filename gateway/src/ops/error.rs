@@ -6,7 +6,6 @@
 use std::error::Error as StdError;
 
 use holdfast_erasure::{GetError, PutError};
-use holdfast_metadata::error::needs_upgrade;
 use holdfast_metadata::groups::MAX_GROUP_WRITES;
 use holdfast_metadata::model::OverQuota;
 use holdfast_metadata::snapshots::HistoryError;
@@ -102,9 +101,6 @@ impl<'a> Target<'a> {
                 ErrorCode::AccessDenied,
                 "This bucket is confined to other regions.",
             ),
-            MetadataError::OlderProcess { needs, .. } => {
-                S3Error::message(ErrorCode::NotImplemented, needs_upgrade(needs)).because(error)
-            }
             MetadataError::BucketExists => self.of_bucket(ErrorCode::BucketAlreadyOwnedByYou),
             MetadataError::BucketNotEmpty => self.of_bucket(ErrorCode::BucketNotEmpty),
             MetadataError::PreconditionFailed { condition } => {
@@ -372,17 +368,6 @@ pub(super) fn unavailable_in(regions: &[Region]) -> S3Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_unfinished_upgrade_names_the_host_only_in_the_cause() {
-        let bucket = BucketName::parse("films").unwrap();
-        let error = Target::bucket(&bucket).error(MetadataError::OlderProcess {
-            needs: "0.6.0",
-            detail: "Release 0.5.0 still runs as gateway on host7".to_owned(),
-        });
-        assert!(error.text().contains("0.6.0") && !error.text().contains("host7"));
-        assert!(error.cause().unwrap().to_string().contains("host7"));
-    }
 
     #[test]
     fn a_write_that_is_refused_says_what_is_missing() {

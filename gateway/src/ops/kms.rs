@@ -2,13 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use holdfast_metadata::MetadataError;
-use holdfast_metadata::error::needs_upgrade;
 use holdfast_metadata::model::{KmsEncryption, Version};
 use holdfast_s3::error::S3Error;
 use holdfast_s3::header;
@@ -17,12 +14,9 @@ use holdfast_sealing::CustomerKey;
 
 use super::Handler;
 use super::encryption::Chosen;
-use super::error::{Target, metadata_failure, unavailable};
+use super::error::{Target, unavailable};
 use crate::access::{KeyUse, authorize_key_use, has_key_rights_by_object};
 use crate::kms::{Kms, KmsError, KmsKeyName};
-
-/// Older releases can't read a version with SSE-KMS, and would use a master key for a bucket with that default.
-const FIRST_RELEASE: &str = "0.10.0";
 
 /// How long the status reports a failure. A later success says nothing about other keys and key versions.
 const FAILURE_SHOWN: Duration = Duration::from_secs(300);
@@ -48,21 +42,6 @@ impl Handler {
             S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), "")
         })?;
         Ok((kms, key_id.to_owned(), key_name(key_id)?))
-    }
-
-    /// Keeps older releases out before the first use.
-    pub(super) async fn require_kms_release(&self) -> Result<(), S3Error> {
-        if !self.has_kms_release.load(Ordering::Relaxed) {
-            let required = self.metadata.require_release(FIRST_RELEASE).await;
-            required.map_err(|error| match error {
-                MetadataError::OlderProcess { needs, .. } => {
-                    S3Error::invalid_request(needs_upgrade(needs)).because(error)
-                }
-                other => metadata_failure(other),
-            })?;
-            self.has_kms_release.store(true, Ordering::Relaxed);
-        }
-        Ok(())
     }
 
     /// The encryption of a new object or upload.
@@ -92,7 +71,6 @@ impl Handler {
                 }
                 other => self.key_failed(&name, other),
             })?;
-        self.require_kms_release().await?;
         let plain = key.plain.for_context(&context_json(&asked.context));
         let stored = KmsEncryption {
             key_id,

@@ -66,7 +66,6 @@ mod write;
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use async_recursion::async_recursion as boxed;
 use holdfast_erasure::Blobs;
@@ -110,7 +109,6 @@ pub struct GatewayState {
     keyring: Keyring,
     kms: Option<Arc<Kms>>,
     kms_failure: RecentFailure,
-    has_kms_release: Arc<AtomicBool>,
     tasks: TaskTracker,
     import_source: Option<Arc<dyn import::ImportSource>>,
     batch_memory: Arc<get_objects::BatchMemory>,
@@ -171,7 +169,6 @@ impl Gateway {
             keyring: parts.keyring,
             kms: None,
             kms_failure: RecentFailure::default(),
-            has_kms_release: Arc::default(),
             tasks: TaskTracker::new(),
             import_source: None,
             batch_memory: Arc::default(),

@@ -55,8 +55,6 @@ impl Handler {
             .await?;
         let is_asked = !upload.lock.is_empty();
         self.check_digest(&bucket, is_asked, &input.claims, Carrier::Part)?;
-        self.check_algorithm(input.claims.checksum.algorithm(), target)
-            .await?;
         let adds = Adds::Part(upload.id, input.part_number.get().into());
         self.check_quota(&bucket, body.len, adds, target).await?;
         let plan = self

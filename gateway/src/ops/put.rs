@@ -10,7 +10,7 @@ use holdfast_metadata::regions::destinations::Candidate;
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::ObjectKey;
 use holdfast_s3::op::{
-    ChecksumAlgorithm, ObjectBody, ObjectChecksum, PutObjectInput, PutObjectOutput, WriteCondition,
+    ObjectBody, ObjectChecksum, PutObjectInput, PutObjectOutput, WriteCondition,
 };
 
 use super::Handler;
@@ -69,8 +69,6 @@ impl Handler {
             self.check_early(bucket, &input.key, &input.condition, target)
                 .await?;
         }
-        self.check_algorithm(input.claims.checksum.algorithm(), target)
-            .await?;
         self.check_group(bucket)
             .await
             .map_err(|e| target.error(e))?;
@@ -122,27 +120,6 @@ impl Handler {
             checksum: Some(checksum),
             encryption: chosen.shown(),
         })
-    }
-
-    /// Makes sure that every process can read a row with a checksum by this algorithm. Release 0.4.0 answers
-    /// 500 for an algorithm that it does not know, to listings of the object too.
-    pub(super) async fn check_algorithm(
-        &self,
-        algorithm: Option<ChecksumAlgorithm>,
-        target: Target<'_>,
-    ) -> Result<(), S3Error> {
-        match algorithm {
-            None | Some(ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256) => Ok(()),
-            Some(algorithm) if algorithm.is_crc() => Ok(()),
-            Some(algorithm) => {
-                let required = self.metadata.require_release("0.5.0").await;
-                required.map_err(|e| {
-                    target
-                        .error(e)
-                        .with("ChecksumAlgorithm", algorithm.as_str())
-                })
-            }
-        }
     }
 
     /// Fails if the condition does not hold now. That it holds now means nothing yet.

@@ -58,8 +58,6 @@ impl Handler {
         };
         self.plan(policy, &bucket, &object)?;
         let target = Target::object(&input.bucket, &input.key, None);
-        let algorithm = input.checksum.map(|(algorithm, _)| algorithm);
-        self.check_algorithm(algorithm, target).await?;
         let begun = self.metadata.create_upload(command).await;
         let begun = begun.map_err(|error| match (error, class) {
             // It was deleted since it was looked at.

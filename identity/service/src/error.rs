@@ -1,7 +1,6 @@
 //! Why an IAM call failed. The variants are the error codes of AWS IAM.
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::error::needs_upgrade;
 use http::StatusCode;
 
 use super::pair::KeyRuleBroken;
@@ -72,9 +71,7 @@ impl IamError {
                 ("MalformedPolicyDocument", StatusCode::BAD_REQUEST)
             }
             Self::Validation(_) => ("ValidationError", StatusCode::BAD_REQUEST),
-            Self::InvalidInput(_) | Self::Metadata(MetadataError::OlderProcess { .. }) => {
-                ("InvalidInput", StatusCode::BAD_REQUEST)
-            }
+            Self::InvalidInput(_) => ("InvalidInput", StatusCode::BAD_REQUEST),
             Self::UnmodifiableEntity(_) => ("UnmodifiableEntity", StatusCode::BAD_REQUEST),
             Self::ConcurrentModification => ("ConcurrentModification", StatusCode::CONFLICT),
             Self::WebIdentity(error) => {
@@ -93,7 +90,6 @@ impl IamError {
     #[must_use]
     pub fn public_message(&self) -> Option<String> {
         match self {
-            Self::Metadata(MetadataError::OlderProcess { needs, .. }) => Some(needs_upgrade(needs)),
             Self::WebIdentity(OidcError::Unreachable(_)) => Some(
                 "The identity provider can't be reached, or its response can't be used. The server's log has the cause."
                     .to_owned(),

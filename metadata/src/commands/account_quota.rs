@@ -6,10 +6,9 @@
 use async_trait::async_trait;
 use holdfast_identity::AccountId;
 
-use crate::commands::{Apply, oldest_binary};
+use crate::commands::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{AccountRoom, AccountUsage, Quota, Usage};
-use crate::schema::OLDEST_WITH_IDENTITY;
 use crate::sql::{Row, Tx, values};
 
 /// An SQL expression: the sum of `$amount` in `$table` over the buckets of the row `accounts`.
@@ -125,9 +124,6 @@ impl Apply for SetAccountQuota {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (id, quota) = (self.account.to_string(), self.quota);
-        if !quota.is_none() {
-            oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
-        }
         let sql = "UPDATE accounts SET quota_bytes = $2, quota_objects = $3 WHERE account_id = $1";
         match tx
             .execute(sql, values![&id, quota.bytes, quota.objects])

@@ -2,18 +2,13 @@
 
 use holdfast_types::{Drive, DriveClass, DriveId};
 
-use crate::commands::oldest_binary;
 use crate::error::{MetadataError, Result};
-use crate::schema::OLDEST_WITH_CLASSES;
 use crate::sql::{Tx, values};
 
 /// Records how drives are. Only a new drive gets its class here: the caller's view of the others may be out of date.
 pub(crate) async fn upsert_drives(tx: &mut Tx<'_>, drives: Vec<Drive>) -> Result<()> {
     let mut drives: Vec<&Drive> = drives.iter().collect();
     drives.sort_by_key(|drive| drive.id);
-    if drives.iter().any(|drive| !drive.class.is_default()) {
-        oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
-    }
     for drive in drives {
         let detail = super::json(&Drive {
             class: DriveClass::DEFAULT,
@@ -40,7 +35,6 @@ pub(crate) async fn set_drive_class(
     drive: DriveId,
     class: DriveClass,
 ) -> Result<()> {
-    oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
     let changed = tx
         .execute(
             "UPDATE drives SET class = NULLIF($2, 'default') WHERE drive_id = $1",

@@ -7,15 +7,14 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use crate::command::{CreateUpload, Published};
+use crate::commands::Apply;
 use crate::commands::locks;
 use crate::commands::multipart::{self, BeginUpload};
 use crate::commands::open::BucketRead;
-use crate::commands::{Apply, oldest_binary};
 use crate::error::{MetadataError, Result};
 use crate::groups::{GROUP_KEY, GroupState, GroupWrite, MAX_GROUP_WRITES};
 use crate::model::{Attributes, Bucket, ChangeEvent, LockState, Part, VersionId, Versioning};
 use crate::regions::tables::copies::Policies;
-use crate::schema::OLDEST_WITH_GROUPS;
 use crate::sql::{Counts, Fetched, Reads, RowsHandle, Statement, Tx, Writes};
 use crate::tables::group_writes;
 use crate::versions::write;
@@ -47,8 +46,8 @@ impl Apply for OpenGroup {
             create,
         }
         .apply(tx)
-        .await?;
-        oldest_binary::require(tx, OLDEST_WITH_GROUPS).await
+        .await
+        .map(drop)
     }
 }
 

@@ -31,7 +31,6 @@ pub(crate) mod multipart;
 pub(crate) mod note_stray;
 pub(crate) mod notifications;
 pub(crate) mod object_lock;
-pub(crate) mod oldest_binary;
 pub(crate) mod open;
 pub(crate) mod outcomes;
 pub(crate) mod policies;
@@ -51,6 +50,7 @@ pub(crate) mod strays;
 pub(crate) mod sweep;
 pub(crate) mod tags;
 pub(crate) mod transfer;
+pub(crate) mod upgrade;
 pub(crate) mod wrapping_key;
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};

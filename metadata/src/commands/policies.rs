@@ -8,18 +8,16 @@ use std::collections::BTreeSet;
 use async_trait::async_trait;
 use holdfast_types::Region;
 
+use crate::commands::Apply;
 use crate::commands::locks::{self, Lock};
-use crate::commands::{Apply, oldest_binary};
 use crate::error::{MetadataError, Result};
 use crate::model::{Policy, PolicyUse};
-use crate::regions::demand::DemandRule;
 use crate::regions::tables::searches;
-use crate::schema::{OLDEST_WITH_CLASSES, OLDEST_WITH_RULES};
 use crate::sql::{Statement, Tx, values};
 
 /// Makes a policy.
 pub(crate) async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
-    let detail = stored(tx, &policy).await?;
+    let detail = super::json(&policy)?;
     let made = tx
         .execute(
             "INSERT INTO policies (name, detail) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
@@ -49,7 +47,7 @@ impl Apply for UpdatePolicy {
         if now.generation + 1 != self.0.generation {
             return Err(MetadataError::SourceChanged);
         }
-        let detail = stored(tx, &self.0).await?;
+        let detail = super::json(&self.0)?;
         tx.execute(
             "UPDATE policies SET detail = $2 WHERE name = $1",
             values![&self.0.name, &detail],
@@ -98,25 +96,6 @@ pub(crate) async fn delete_policy(tx: &mut Tx<'_>, name: String) -> Result<Polic
     // Objects that have its name as their storage class follow their buckets' policies now.
     searches::begin_anew(tx).await?;
     Ok(PolicyUse::None)
-}
-
-/// A policy as JSON. Older releases would ignore its filters, objective and drive classes, and drop them with their next change.
-async fn stored(tx: &mut Tx<'_>, policy: &Policy) -> Result<String> {
-    if !policy.filters.is_empty() || policy.objective_seconds.is_some() {
-        oldest_binary::require(tx, OLDEST_WITH_RULES).await?;
-    }
-    if policy.names_a_class() || !policy.on_demand.is_empty() {
-        oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
-    }
-    if policy
-        .on_demand
-        .iter()
-        .any(|it| it.reads == DemandRule::NEVER)
-        && !oldest_binary::oldest_release(tx).await?.has_safe_points()
-    {
-        return Err(MetadataError::upgrade_unfinished("pins"));
-    }
-    super::json(policy)
 }
 
 /// Reads a policy, as JSON.

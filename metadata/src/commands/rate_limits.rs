@@ -2,10 +2,8 @@
 //! its name later does not have them.
 
 use super::buckets::lock_for_publish;
-use crate::commands::oldest_binary;
 use crate::error::{MetadataError, Result};
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
-use crate::schema::OLDEST_WITH_IDENTITY;
 use crate::sql::{Tx, values};
 
 /// Gives an account, a bucket or a key a limit in place of the one it has; one without limits takes it away.
@@ -36,9 +34,6 @@ pub(crate) async fn set_rate_limit(tx: &mut Tx<'_>, limit: NamedRateLimit) -> Re
 
 /// An account's limit is in its own row: see schema 13.
 async fn set_for_account(tx: &mut Tx<'_>, id: &str, limit: RateLimit) -> Result<()> {
-    if !limit.is_none() {
-        oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
-    }
     let sql =
         "UPDATE accounts SET requests_per_second = $2, bytes_per_second = $3 WHERE account_id = $1";
     let (requests, bytes) = (limit.requests_per_second, limit.bytes_per_second);

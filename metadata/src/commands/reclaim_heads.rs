@@ -6,12 +6,10 @@
 
 use async_trait::async_trait;
 
-use crate::commands::{Apply, oldest_binary};
+use crate::commands::Apply;
 use crate::error::Result;
 use crate::model::Reclaimed;
-use crate::queries::cluster;
-use crate::schema::at_least;
-use crate::sql::{Reads, Tx, values};
+use crate::sql::{Reads, Tx};
 use crate::tables::heads::{self, Floor};
 
 /// Far longer than a statement may run (30 s), and than a clock is expected to go back.
@@ -20,12 +18,6 @@ const WAIT_MS: u64 = 3_600_000;
 /// How much a round raises the floor. A key with more changes needs more rounds. At one round an hour, a sequence of
 /// 63 bits lasts for millions of years.
 const FLOOR_STEP: u64 = 1 << 24;
-
-/// Older releases queue no keys, and begin a new head at 1.
-const OLDEST_WITH_FLOOR: &str = "0.7.0";
-
-/// How long a store with webhooks keeps its heads so that an operator can go back to an older release.
-const ROLLBACK_MS: u64 = 7 * 24 * 3_600_000;
 
 /// One step, on up to `limit` keys of the queue and as many of the backfill.
 pub(crate) struct ReclaimHeads {
@@ -38,11 +30,6 @@ impl Apply for ReclaimHeads {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
-        let mut processes = cluster::processes(tx).await?.into_iter();
-        if processes.any(|it| it.may_serve() && !at_least(&it.process.version, OLDEST_WITH_FLOOR)) {
-            heads::restart_backfill(tx).await?;
-            return Ok(Reclaimed::default());
-        }
         let backfilled = heads::backfill(tx, self.limit).await?;
         let mut reclaimed = self.work_off_queue(tx).await?;
         reclaimed.examined += backfilled;
@@ -60,9 +47,7 @@ impl ReclaimHeads {
         let was_clock_ahead = floor.raised_ms > now_ms + WAIT_MS;
         if is_round_over || was_clock_ahead {
             heads::raise_floor(tx, FLOOR_STEP).await?;
-        } else if floor.raised_ms + WAIT_MS <= tx.trusted_ms().min(now_ms)
-            && protect_sequencers(tx, oldest_ms).await?
-        {
+        } else if floor.raised_ms + WAIT_MS <= tx.trusted_ms().min(now_ms) {
             return self.delete(tx, floor).await;
         }
         Ok(Reclaimed::default())
@@ -86,20 +71,4 @@ impl ReclaimHeads {
             heads: deletes.into_iter().filter_map(|it| rows.row(it)).count() as u64,
         })
     }
-}
-
-/// Returns whether heads may be deleted. Only a webhook's `sequencer` shows that an older release began a reclaimed key
-/// at 1 again, so only a store with webhooks has to lock those releases out.
-async fn protect_sequencers(tx: &mut Tx<'_>, oldest_ms: u64) -> Result<bool> {
-    let sql = "SELECT 1 FROM webhooks LIMIT 1";
-    if !tx.exists(sql, values![]).await?
-        || at_least(&oldest_binary::current(tx).await?, OLDEST_WITH_FLOOR)
-    {
-        return Ok(true);
-    }
-    if tx.trusted_ms() < oldest_ms + ROLLBACK_MS {
-        return Ok(false);
-    }
-    oldest_binary::require(tx, OLDEST_WITH_FLOOR).await?;
-    Ok(true)
 }

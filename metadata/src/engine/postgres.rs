@@ -37,7 +37,6 @@ mod warnings;
 mod watch;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use holdfast_model::session::LogPosition;
@@ -115,8 +114,6 @@ struct Shared {
     keys: KeyQueues,
     sets: Sets,
     read_sets: ReadSets,
-    /// See [`Shared::await_finished_upgrade`].
-    allows_buffering: AtomicBool,
     /// When the condition of a write last failed.
     last_refusal: parking_lot::Mutex<Option<Instant>>,
     ledger: Arc<Ledger>,
@@ -189,10 +186,6 @@ impl PostgresEngine {
             tokio::spawn(closed.clone().run_until_cancelled_owned(watching));
         }
         engine.first_connection().await?;
-        if engine.has_servers() {
-            let waiting = Arc::clone(&engine.shared).await_finished_upgrade();
-            tokio::spawn(engine.closed.clone().run_until_cancelled_owned(waiting));
-        }
         if config.local_reads {
             engine.start_local_reads(region, None);
         }
@@ -229,7 +222,6 @@ impl PostgresEngine {
                 keys: KeyQueues::default(),
                 sets: Sets::default(),
                 read_sets: ReadSets::default(),
-                allows_buffering: AtomicBool::new(false),
                 last_refusal: parking_lot::Mutex::default(),
                 ledger: Arc::default(),
                 surroundings,

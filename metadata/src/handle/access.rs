@@ -60,7 +60,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, also if another bucket has its name by now; `Refused` if the block or the ownership controls
-    /// forbid the change; `OlderProcess` during an upgrade; `Unavailable`, `Database`, `Corrupt`.
+    /// forbid the change; `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn change_bucket_access(
         &self,

@@ -24,7 +24,7 @@ impl Metadata {
     /// Replaces a bucket's replication rules, and the document that they were read from.
     ///
     /// # Errors
-    /// See above; `NoSuchBucket`, `OlderProcess`.
+    /// See above; `NoSuchBucket`.
     #[boxed]
     pub async fn set_replication_rules(
         &self,

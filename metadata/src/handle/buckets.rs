@@ -43,8 +43,7 @@ impl Metadata {
     /// Makes a bucket.
     ///
     /// # Errors
-    /// As `create_bucket`; `Refused` if the access settings contradict each other; `NotFound` without the account;
-    /// `OlderProcess`.
+    /// As `create_bucket`; `Refused` if the access settings contradict each other; `NotFound` without the account.
     #[boxed]
     pub async fn make_bucket(&self, create: CreateBucket) -> Result<Bucket> {
         self.run(create).await
@@ -132,7 +131,7 @@ impl Metadata {
     /// Replaces the quota of an account, which holds for all its buckets together.
     ///
     /// # Errors
-    /// `NotFound`; `OlderProcess` during an upgrade; `Unavailable`, `Database`.
+    /// `NotFound`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn set_account_quota(&self, account: AccountId, quota: Quota) -> Result<()> {
         self.run(SetAccountQuota { account, quota }).await

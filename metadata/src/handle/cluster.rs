@@ -8,10 +8,9 @@ use crate::cluster::{
     ClusterProcess, GatewayReads, MasterKeysInUse, ReadsReport, SeenProcess, StorageNode,
 };
 use crate::commands::cluster::{ReportReads, announce, leave, probe_write, put_node, remove_node};
-use crate::commands::oldest_binary::{self, require};
+use crate::commands::upgrade::{self, finish_upgrade};
 use crate::commands::wrapping_key::decide_wrapping_key;
 use crate::queries::cluster;
-use crate::schema::at_least;
 
 /// Storage nodes and processes.
 impl Metadata {
@@ -42,18 +41,31 @@ impl Metadata {
         command!(self, remove_node(name))
     }
 
-    /// Keeps binaries older than `release` from starting. Call it before storing a row that they can't read.
-    /// Costs one query once it has succeeded.
+    /// The oldest release that can start with this store.
     ///
     /// # Errors
-    /// `OlderProcess` while such a binary runs; `Unavailable`, `Database`.
+    /// `Unavailable`, `Database`.
     #[boxed]
-    pub async fn require_release(&self, release: &'static str) -> Result<()> {
-        let oldest = query!(self.reader, oldest_binary::current())?;
-        if at_least(&oldest, release) {
-            return Ok(());
-        }
-        self.run_fn(move |tx| Box::pin(require(tx, release))).await
+    pub async fn oldest_release(&self) -> Result<String> {
+        query!(self.reader, upgrade::oldest_release())
+    }
+
+    /// Whether older releases are locked out. Whatever they would mishandle waits for this.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn is_upgraded(&self) -> Result<bool> {
+        query!(self.reader, upgrade::is_finished())
+    }
+
+    /// Locks older releases out, unless one of their gateways or workers may still run. Returns [`Self::is_upgraded`].
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn finish_upgrade(&self) -> Result<bool> {
+        Ok(self.is_upgraded().await? || command!(self, finish_upgrade())?)
     }
 
     /// Says that a process runs, and which master keys it has; which are in use. To be called every few

@@ -18,7 +18,7 @@ impl Metadata {
     /// Opens a group, and returns its id.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `OlderProcess`.
+    /// `NoSuchBucket`.
     #[boxed]
     pub async fn open_group(&self, bucket: &str) -> Result<Uuid> {
         let (bucket, group) = (bucket.to_owned(), Uuid::now_v7());

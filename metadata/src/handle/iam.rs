@@ -32,7 +32,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `IamConflict` if an account, IAM record or key has changed since `expected`; `Exists`, `NotFound`, `Refused`
-    /// (see [`IamChange`]); `OlderProcess` during an upgrade; `Unavailable`, `Database`.
+    /// (see [`IamChange`]); `Unavailable`, `Database`.
     #[boxed]
     pub async fn change_iam(&self, expected: IamVersion, changes: Vec<IamChange>) -> Result<()> {
         let expected = Some(expected);

@@ -13,7 +13,7 @@ impl Metadata {
     /// away. It goes with the bucket or key.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `NotFound` (no such key or account); `OlderProcess` for an account during an upgrade;
+    /// `NoSuchBucket`, `NotFound` (no such key or account);
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn set_rate_limit(&self, limit: NamedRateLimit) -> Result<()> {

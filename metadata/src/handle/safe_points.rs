@@ -4,7 +4,6 @@ use async_recursion::async_recursion as boxed;
 use holdfast_types::Region;
 
 use super::{Metadata, Result};
-use crate::commands::oldest_binary::{self, OldestRelease, finish_upgrade};
 use crate::model::{Bucket, BucketId};
 use crate::regions::commands::bucket_replication::set_safe_points;
 use crate::snapshots::safe_points::advance::{self, BeginPoints};
@@ -18,24 +17,6 @@ use crate::snapshots::{
 const ALIGNED_AT_ONCE: usize = 50;
 
 impl Metadata {
-    /// The oldest release that can start with this store.
-    ///
-    /// # Errors
-    /// If the database fails.
-    #[boxed]
-    pub async fn oldest_release(&self) -> Result<OldestRelease> {
-        query!(self.reader, oldest_binary::oldest_release())
-    }
-
-    /// Turns on safe points, pins and buffered far writes. Releases that lack them can't start from now on.
-    ///
-    /// # Errors
-    /// `OlderProcess`.
-    #[boxed]
-    pub async fn finish_upgrade(&self) -> Result<()> {
-        command!(self, finish_upgrade())
-    }
-
     /// Opts a bucket out of safe points, which drops them, or in again.
     ///
     /// # Errors

@@ -11,7 +11,6 @@ use crate::identity::resealing::{self, reseal};
 use crate::identity::{SecretsReport, keys};
 use crate::links::registry;
 use crate::model::AccessKey;
-use crate::schema::OLDEST_WITH_IDENTITY;
 
 /// Secrets of access keys.
 impl Metadata {
@@ -26,15 +25,13 @@ impl Metadata {
         self.inner.secrets.own_root.get_or_init(|| root);
     }
 
-    /// Locks out release 0.5, which can't read encrypted secrets. New secrets are encrypted from then on, and
-    /// [`Metadata::reseal_secrets`] encrypts the existing ones. Stopped gateways and workers are taken to have the
-    /// master key.
+    /// Takes stopped gateways and workers to have the master key. New secrets are encrypted from then on, and
+    /// [`Metadata::reseal_secrets`] encrypts the existing ones.
     ///
     /// # Errors
-    /// `OlderProcess` while such a process runs; `Unavailable`, `Database`.
+    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn enable_secret_encryption(&self) -> Result<()> {
-        self.require_release(OLDEST_WITH_IDENTITY).await?;
         if query!(self.reader, wrapping_key::was_unshared())? {
             command!(self, confirm_shared())?;
         }

@@ -12,7 +12,7 @@ impl Metadata {
     /// Stores a session. Returns false, without a change, if its source has too many.
     ///
     /// # Errors
-    /// `NotFound` if the key or session that it was obtained with has been revoked; `OlderProcess` during an upgrade.
+    /// `NotFound` if the key or session that it was obtained with has been revoked.
     #[boxed]
     pub async fn create_session(&self, session: SessionRecord, salt: SessionSalt) -> Result<bool> {
         self.run(CreateSession(session, salt)).await

@@ -86,7 +86,7 @@ impl Metadata {
     /// Adds an access key.
     ///
     /// # Errors
-    /// `Exists`; `NotFound` without its account or user; `OlderProcess`; `Unavailable`, `Database`.
+    /// `Exists`; `NotFound` without its account or user; `Unavailable`, `Database`.
     #[boxed]
     pub async fn create_key(&self, key: AccessKey) -> Result<()> {
         self.change_key(IamChange::CreateKey(key)).await
@@ -145,7 +145,7 @@ impl Metadata {
     /// Records how drives are. Those that were recorded before keep their class.
     ///
     /// # Errors
-    /// `OlderProcess` at the first use of a class; `Unavailable`, `Database`.
+    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn upsert_drives(&self, drives: Vec<Drive>) -> Result<()> {
         command!(self, upsert_drives(drives))?;
@@ -155,7 +155,7 @@ impl Metadata {
     /// Changes a drive's class. It moves no fragment.
     ///
     /// # Errors
-    /// `NotFound`, `OlderProcess`; `Unavailable`, `Database`.
+    /// `NotFound`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn set_drive_class(&self, drive: DriveId, class: DriveClass) -> Result<()> {
         command!(self, set_drive_class(drive, class))

@@ -73,7 +73,7 @@ impl Metadata {
     /// Chooses whether the Denies of a fork's base hold in it.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `History`, `OlderProcess`.
+    /// `NoSuchBucket`, `History`.
     #[boxed]
     pub async fn set_base_denies(&self, name: &str, denies: BaseDenies) -> Result<()> {
         let name = name.to_owned();

@@ -29,7 +29,7 @@ impl Metadata {
     /// that began after its return. No writer waits for it, except once when a bucket's history is switched on.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `History`, `OlderProcess`. After `Unavailable` the snapshot may still appear.
+    /// `NoSuchBucket`, `History`. After `Unavailable` the snapshot may still appear.
     #[boxed]
     pub async fn create_snapshot(&self, new: NewSnapshot) -> Result<()> {
         if !(1..=NewSnapshot::MAX_BUCKETS).contains(&new.buckets.len()) {
@@ -215,7 +215,7 @@ impl Metadata {
     /// leaves its snapshots. With `expected`, it refuses to replace any other settings than those.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `History`, `OlderProcess`.
+    /// `NoSuchBucket`, `History`.
     #[boxed]
     pub async fn set_history(
         &self,

@@ -14,10 +14,9 @@ use serde::de::DeserializeOwned;
 
 use super::reads::{self, AccountBy};
 use super::{AccessRefusal, BucketAccessChange, NewBucketAccess};
-use crate::commands::{Apply, buckets, json, oldest_binary};
+use crate::commands::{Apply, buckets, json};
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
-use crate::schema::{OLDEST_WITH_HISTORY, OLDEST_WITH_IDENTITY};
 use crate::sql::{Tx, values};
 
 pub(crate) const POLICY: &str = "bucket_policy";
@@ -204,19 +203,7 @@ pub(crate) async fn of_new_bucket(
             return Err(AccessRefusal::AclGrantsOthers.into());
         }
     }
-    if !settings.0.is_empty() {
-        oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
-    }
     Ok(settings.0)
-}
-
-/// The oldest release that can read a setting.
-fn oldest_reader(name: &str, value: &str) -> &'static str {
-    let policy = (name == POLICY).then(|| AccessPolicy::parse(value, PolicyKind::Bucket));
-    match policy {
-        Some(Ok(policy)) if policy.names_history_actions() => OLDEST_WITH_HISTORY,
-        _ => OLDEST_WITH_IDENTITY,
-    }
 }
 
 /// Checks an object's new ACL against the settings of its bucket, whose lock the caller holds.
@@ -246,7 +233,6 @@ impl Apply for ChangeBucketAccess {
         }
         for (name, value) in &after.0 {
             if before.0.get(name) != Some(value) {
-                oldest_binary::require(tx, oldest_reader(name, value)).await?;
                 let sql = "INSERT INTO bucket_settings (bucket_id, name, value) VALUES ($1, $2, $3) \
                            ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value";
                 tx.execute(sql, values![bucket.id.0, name, value]).await?;

@@ -1,7 +1,6 @@
 //! The rows of access keys, and their last use.
 //!
-//! A key that release 0.5 can represent is stored as that release stores it. Any other is stored so that older
-//! releases take it for disabled: see schema 13.
+//! Keys of releases before 0.24 may have no `status`. Their `disabled` and `policy` count instead: see schema 13.
 
 use std::collections::HashMap;
 
@@ -12,10 +11,9 @@ use parking_lot::RwLock;
 use super::reads::account_id;
 use super::secrets::StoredSecret;
 use super::{KEY_USE_INTERVAL, KeyUse, sessions};
-use crate::commands::{Apply, oldest_binary, rate_limits};
+use crate::commands::{Apply, rate_limits};
 use crate::error::{MetadataError, Result};
 use crate::model::{AccessKey, RateLimited};
-use crate::schema::OLDEST_WITH_IDENTITY;
 use crate::sql::{Row, Tx, values};
 
 /// An SQL condition: the row of `access_keys` is enabled. A row with `policy` has 1 in `disabled`: see schema 2.
@@ -150,33 +148,24 @@ async fn insert_row(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecret) -> 
     let policy = key.policy.as_ref().map(|text| format!("{mark}{text}"));
     let policy = policy.as_deref();
     let (plain, sealed, root_fingerprint) = secret.columns();
-    let is_released_form = sealed.is_none()
-        && key.has_root_owner()
-        && !key.has_iam_limit
-        && !(key.disabled && policy.is_some());
-    if !is_released_form {
-        oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
-    }
     let status = if key.disabled { "inactive" } else { "active" };
     let account = key.account.to_string();
     let inserted = tx
         .execute(
             "INSERT INTO access_keys (access_key, secret_key, description, created_ms, disabled, \
              policy, status, account_id, user_id, expires_ms, key_limit, sealed_secret, root_fingerprint) \
-             VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13) \
+             VALUES ($1, $2, $3, $4, 1, NULL, $5, $6, $7, $8, $9, $10, $11) \
              ON CONFLICT (access_key) DO NOTHING",
             values![
                 &key.access_key,
                 plain,
                 &key.description,
                 key.created_ms,
-                !(is_released_form && key.is_unlimited_root()),
-                policy.filter(|_| is_released_form),
-                (!is_released_form).then_some(status),
-                (!is_released_form).then_some(account.as_str()),
+                status,
+                &account,
                 key.user.as_deref(),
                 key.expires_ms,
-                policy.filter(|_| !is_released_form),
+                policy,
                 sealed,
                 root_fingerprint
             ],
@@ -191,9 +180,9 @@ async fn insert_row(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecret) -> 
 pub(crate) async fn set_disabled(tx: &mut Tx<'_>, access_key: &str, disabled: bool) -> Result<()> {
     let key = one(tx, access_key).await?;
     let KeyRow { key, secret } = key.ok_or(MetadataError::NotFound("access key"))?;
-    // The row may need the other form now.
+    // This also converts a row without a `status`.
     delete_row(tx, access_key).await?;
-    // Also when it is enabled again: an older release, or a request in flight, may have left some.
+    // Also when it is enabled again: a request in flight may have left some.
     if disabled || key.disabled {
         sessions::end_of_key(tx, access_key).await?;
     }

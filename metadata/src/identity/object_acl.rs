@@ -5,11 +5,10 @@
 use async_trait::async_trait;
 
 use super::{SetObjectAcl, bucket_access};
-use crate::commands::{Apply, buckets, oldest_binary};
+use crate::commands::{Apply, buckets};
 use crate::error::{MetadataError, Result};
 use crate::model::VersionSelector;
 use crate::queries::versions;
-use crate::schema::OLDEST_WITH_IDENTITY;
 use crate::sql::{Tx, values};
 use crate::versions::write::{Writing, read_head};
 use crate::versions::{Edit, KeyChange, Kind};
@@ -33,7 +32,6 @@ impl Apply for SetObjectAcl {
         if self.access.owner.id != bucket.owner || !self.access.acl.is_private(bucket.owner) {
             bucket_access::check_object_acl(tx, self.bucket, &self.access.acl).await?;
         }
-        oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
         let lock = "SELECT last_sequence, last_modified_ms, last_transaction FROM heads \
                     WHERE bucket_id = $1 AND key = $2 FOR UPDATE";
         let head = tx

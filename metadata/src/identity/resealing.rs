@@ -56,7 +56,6 @@ pub(crate) async fn reseal(
         let (id, secret) = (&key.access_key, &key.secret);
         let text = to.seal_secret(id, secret);
         let fingerprint = key.is_root.then(|| secret_fingerprint(id, secret));
-        // The row takes the form that older releases refuse: they would accept the empty secret.
         let sql = concat!(
             "UPDATE access_keys SET secret_key = '', sealed_secret = $2, root_fingerprint = $3, \
              status = CASE WHEN ",

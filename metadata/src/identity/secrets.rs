@@ -8,11 +8,10 @@ use std::sync::{Arc, OnceLock};
 use holdfast_sealing::{Keyring, MasterKey, NoWrappingKey, SecretError, secret_fingerprint};
 
 use crate::cluster::{ProcessRole, SeenProcess};
-use crate::commands::{oldest_binary, sealing, wrapping_key};
+use crate::commands::{sealing, wrapping_key};
 use crate::error::{MetadataError, Result};
 use crate::model::AccessKey;
 use crate::queries::cluster;
-use crate::schema::{OLDEST_WITH_IDENTITY, at_least};
 use crate::sql::{Row, Tx, values};
 
 /// Why the secret of an access key can't be read or stored. The message holds no secret.
@@ -34,8 +33,6 @@ pub enum SecretFault {
 /// Why secrets are stored without encryption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlainReason {
-    /// Release 0.5, which can't read encrypted secrets, may still be started on this metadata.
-    OlderRelease,
     /// No secret needs a master key yet, and some gateway or worker lacks the one in use.
     MasterKeyNotShared,
     /// All running processes have the master key, but one that ran earlier lacked it and may come back.
@@ -141,9 +138,6 @@ impl Secrets {
 
     /// `None` if secrets must be encrypted.
     pub(crate) async fn plain_reason(&self, tx: &mut Tx<'_>) -> Result<Option<PlainReason>> {
-        if !at_least(&oldest_binary::current(tx).await?, OLDEST_WITH_IDENTITY) {
-            return Ok(Some(PlainReason::OlderRelease));
-        }
         // After the first such secret a process without the master key is not ready, and must not weaken the others.
         let sql = "SELECT 1 FROM access_keys WHERE sealed_secret IS NOT NULL AND root_fingerprint IS NULL LIMIT 1";
         if tx.exists(sql, values![]).await? {
@@ -191,9 +185,7 @@ impl Secrets {
         root: &AccessKey,
     ) -> Result<StoredSecret> {
         // Processes that are stopped don't matter here: each is started with its own copy of the root key.
-        if let Some(PlainReason::OlderRelease | PlainReason::MasterKeyNotShared) =
-            self.plain_reason(tx).await?
-        {
+        if let Some(PlainReason::MasterKeyNotShared) = self.plain_reason(tx).await? {
             return Ok(StoredSecret::Plain(root.secret_key.clone()));
         }
         let text = match self.seal(tx, root).await {

@@ -14,13 +14,9 @@ use uuid::Uuid;
 
 use super::keys::key_is_enabled;
 use super::{console_credentials, writes};
-use crate::commands::{Apply, json, oldest_binary};
+use crate::commands::{Apply, json};
 use crate::error::{MetadataError, Result};
-use crate::schema::{OLDEST_WITH_CLAIMS, OLDEST_WITH_SESSIONS};
 use crate::sql::{Tx, Value, values};
-
-/// Older releases can't read [`SessionRights::KeyWithin`].
-const OLDEST_WITH_KEY_POLICIES: &str = "0.16.0";
 
 /// The start of every session's access key, as at AWS. An imported permanent key may have it too.
 pub const SESSION_KEY_PREFIX: &str = "ASIA";
@@ -210,15 +206,6 @@ impl Apply for CreateSession {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let (Self(new, salt), now_ms) = (self, tx.now_ms());
         let source = new.source.text();
-        oldest_binary::require(tx, OLDEST_WITH_SESSIONS).await?;
-        if matches!(new.rights, SessionRights::KeyWithin(_)) {
-            oldest_binary::require(tx, OLDEST_WITH_KEY_POLICIES).await?;
-        }
-        // An older gateway accepts the same token without its tags, so refusing it here would protect nothing.
-        let is_from_token = new.attributes.claims.is_some() && new.parent_session.is_none();
-        if !new.attributes.tags.is_empty() && !is_from_token {
-            oldest_binary::require(tx, OLDEST_WITH_CLAIMS).await?;
-        }
         let excess =
             "SELECT 1 FROM iam_sessions WHERE source = $1 AND ends_ms > $2 LIMIT 1 OFFSET $3";
         let is_full = values![&source, now_ms, MAX_SESSIONS_PER_SOURCE - 1];

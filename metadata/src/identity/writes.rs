@@ -14,10 +14,9 @@ use super::{
     AccessRefusal, AccountRecord, IamChange, IamEntity, IamGroup, IamRole, IamUser, IamVersion,
     InlinePolicy, ManagedPolicy, OidcProvider, PolicyVersion, keys, sessions,
 };
-use crate::commands::{json, oldest_binary};
+use crate::commands::json;
 use crate::error::{MetadataError, Result};
 use crate::model::AccessKey;
-use crate::schema::{OLDEST_WITH_CLAIMS, OLDEST_WITH_IDENTITY, OLDEST_WITH_SESSIONS};
 use crate::sql::{Tx, Value, values};
 
 /// Applies changes in order, all or none.
@@ -29,9 +28,6 @@ pub(crate) async fn change_iam(
     secrets: Arc<Secrets>,
 ) -> Result<()> {
     replace_version(tx, expected.as_ref()).await?;
-    if changes.iter().any(creates_record) {
-        oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
-    }
     for change in &changes {
         apply(tx, change, &secrets).await?;
     }
@@ -57,17 +53,6 @@ pub(crate) async fn replace_version(tx: &mut Tx<'_>, expected: Option<&IamVersio
     }
 }
 
-/// All other changes need one of these records, or concern keys, whose rows decide for themselves.
-const fn creates_record(change: &IamChange) -> bool {
-    matches!(
-        change,
-        IamChange::PutAccount(_)
-            | IamChange::PutUser(_)
-            | IamChange::PutGroup(_)
-            | IamChange::PutPolicy(_)
-    )
-}
-
 async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result<()> {
     match change {
         IamChange::PutAccount(account) => put_account(tx, account).await,
@@ -81,7 +66,6 @@ async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result
             row.put(tx).await
         }
         IamChange::PutRole(role) => {
-            oldest_binary::require(tx, OLDEST_WITH_SESSIONS).await?;
             let row = EntityRow::new(role, &role.id, role.account, &role.name, &role.path)?;
             row.put(tx).await
         }
@@ -313,10 +297,6 @@ impl<'e> EntityRow<'e> {
 
 /// The attachments put the documents into the contexts of its sessions, and keep the policies from being deleted.
 async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result<()> {
-    oldest_binary::require(tx, OLDEST_WITH_SESSIONS).await?;
-    if provider.settings.userinfo || !provider.settings.subject_claims.is_empty() {
-        oldest_binary::require(tx, OLDEST_WITH_CLAIMS).await?;
-    }
     let id = &provider.id;
     let row = EntityRow::new(provider, id, provider.account, &provider.name, "/")?;
     row.put(tx).await?;
@@ -407,10 +387,6 @@ async fn create_key(tx: &mut Tx<'_>, key: &AccessKey, secrets: &Secrets) -> Resu
     match &key.user {
         Some(user_id) => require_user(tx, key.account, user_id).await?,
         None => require_account(tx, key.account).await?,
-    }
-    // The first key that expires locks release 0.5 out, so its secret can be encrypted already.
-    if !key.has_root_owner() {
-        oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
     }
     let secret = secrets.store(tx, key).await?;
     keys::insert(tx, key, &secret).await

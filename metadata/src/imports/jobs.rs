@@ -6,12 +6,11 @@ use super::place::RESERVED_SEQUENCES;
 use super::{Import, ImportJob, ImportPhase, SeenSettings, at_finish, seen};
 use crate::bucket_mode::HistoryMode;
 use crate::bucket_mode::{BaseMode, Capability};
-use crate::commands::{Apply, buckets, json, oldest_binary};
+use crate::commands::{Apply, buckets, json};
 use crate::error::{MetadataError, Result};
 use crate::links::{Destination, RoutePlan, registry, routes};
 use crate::links::{Pair, differences};
 use crate::model::{Bucket, BucketId, Retention, RetentionMode};
-use crate::schema::OLDEST_WITH_DIFFERENCES;
 use crate::snapshots::{histories, safe_points};
 use crate::sql::{Row, Tx, values};
 use crate::tables::heads;
@@ -87,7 +86,6 @@ impl Apply for StartImport {
     const SHAPES_NEW_BYTES: bool = true;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        oldest_binary::require(tx, OLDEST_WITH_DIFFERENCES).await?;
         let mut bucket = buckets::lock_alone(tx, &self.bucket).await?;
         // First, because it takes the lock that a new snapshot needs.
         safe_points::give_way(tx, bucket.id).await?;

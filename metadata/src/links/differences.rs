@@ -11,10 +11,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::queue;
-use crate::commands::{Apply, json, oldest_binary};
-use crate::error::{MetadataError, Result};
+use crate::commands::{Apply, json};
+use crate::error::Result;
 use crate::model::{BucketId, MOST_COUNTED};
-use crate::schema::OLDEST_WITH_DIFFERENCES;
 use crate::sql::{Column, ListSql, Row, Tx, list, values};
 
 /// A bucket, and the bucket that it is compared with.
@@ -191,13 +190,6 @@ impl Apply for RecordDifference {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<Choice>> {
         let Self(pair, found) = self;
-        if found.kind == DifferenceKind::Conflict {
-            match oldest_binary::require(tx, OLDEST_WITH_DIFFERENCES).await {
-                // During an upgrade the conflict must still be reported.
-                Err(MetadataError::OlderProcess { .. }) => {}
-                raised => raised?,
-            }
-        }
         let sql = "INSERT INTO link_differences (route_id, bucket_id, subject, kind, reason, fingerprint, choice, at_ms) \
                    SELECT $1, $2, $3, $4, $5, $6, 'null', $7 \
                    WHERE EXISTS (SELECT 1 FROM link_routes WHERE route_id = $1 AND bucket_id = $2) \
@@ -261,7 +253,6 @@ impl Apply for Choose {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
         let Self(pair, differences, choice) = self;
-        oldest_binary::require(tx, OLDEST_WITH_DIFFERENCES).await?;
         let sql = "UPDATE link_differences SET choice = $5 \
                    WHERE route_id = $1 AND bucket_id = $2 AND subject = $3 AND fingerprint = $4";
         let (route, choice) = (pair.route_id(), json(choice)?);

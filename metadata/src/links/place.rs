@@ -10,12 +10,10 @@ use uuid::Uuid;
 
 use crate::bucket_mode::Capability;
 use crate::commands::insert_foreign::Slot;
-use crate::commands::oldest_binary;
 use crate::error::{MetadataError, Result};
 use crate::foreign::Foreign;
 use crate::model::{BucketId, Version, Versioning};
 use crate::queries::versions;
-use crate::schema::OLDEST_WITH_LINKS;
 use crate::sql::{Tx, values};
 use crate::versions::write::{self, Writing};
 use crate::versions::{KeyChange, Kind};
@@ -118,7 +116,6 @@ pub(crate) async fn find(
 
 async fn check(tx: &mut Tx<'_>, writing: &Writing<'_>, replica: &Foreign) -> Result<()> {
     let bucket = writing.bucket;
-    oldest_binary::require(tx, OLDEST_WITH_LINKS).await?;
     bucket.check_allows(Capability::ReceiveReplicas)?;
     if bucket.versioning != Versioning::Enabled {
         return Err(MetadataError::conflict(format!(

@@ -6,11 +6,10 @@ use holdfast_sealing::MasterKey;
 
 use super::routes::{self, RouteChange};
 use super::{Comparison, Link, LinkSettings};
-use crate::commands::{Apply, json, oldest_binary, sealing};
+use crate::commands::{Apply, json, sealing};
 use crate::error::{MetadataError, Result};
 use crate::identity::PlainReason;
 use crate::identity::secrets::Secrets;
-use crate::schema::{OLDEST_WITH_DIFFERENCES, OLDEST_WITH_LINKS};
 use crate::sql::{Row, Tx, values};
 
 /// All links, or the one of a name.
@@ -94,10 +93,6 @@ pub(crate) async fn put_link(
     secret: String,
     secrets: Arc<Secrets>,
 ) -> Result<()> {
-    oldest_binary::require(tx, OLDEST_WITH_LINKS).await?;
-    if settings.is_temporary || settings.is_virtual_hosted {
-        oldest_binary::require(tx, OLDEST_WITH_DIFFERENCES).await?;
-    }
     let is_shared = secrets.plain_reason(tx).await? != Some(PlainReason::MasterKeyNotShared);
     let master = secrets.wrapping().ok().filter(|_| is_shared).ok_or_else(|| {
         MetadataError::conflict("the secret of a link is encrypted: first give all gateways and workers the same master key")

@@ -6,10 +6,9 @@ use uuid::Uuid;
 use super::queue::CONSUMER;
 use super::{Comparison, Route, RoutePlan, registry, starts};
 use crate::bucket_mode::Capability;
-use crate::commands::{Apply, json, notifications, oldest_binary};
+use crate::commands::{Apply, json, notifications};
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId, Versioning};
-use crate::schema::OLDEST_WITH_LINKS;
 use crate::sql::{Row, Tx, values};
 
 /// How long a conflict is listed.
@@ -98,7 +97,6 @@ pub(crate) async fn replace(
 }
 
 async fn check(tx: &mut Tx<'_>, bucket: &Bucket, plan: &RoutePlan) -> Result<()> {
-    oldest_binary::require(tx, OLDEST_WITH_LINKS).await?;
     if let Some(link) = &plan.destination.link {
         registry::hold(tx, link).await?;
     }

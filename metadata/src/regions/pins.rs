@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::steps::{PinJob, PinWindow};
-use crate::commands::{Apply, buckets, json, oldest_binary};
+use crate::commands::{Apply, buckets, json};
 use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 use crate::queries::buckets::of_id;
@@ -104,9 +104,6 @@ impl Apply for CreatePin {
             ..
         } = &self.key;
         let bucket = buckets::lock_for_publish(tx, &self.key.bucket).await?;
-        if !oldest_binary::oldest_release(tx).await?.has_safe_points() {
-            return Err(MetadataError::upgrade_unfinished("pins"));
-        }
         let refuse = |reason: String| {
             Err(MetadataError::Conflict(format!(
                 "bucket {} {reason}",

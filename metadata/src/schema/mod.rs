@@ -10,8 +10,10 @@ pub(crate) mod journal_triggers;
 pub(crate) mod own_tables;
 pub(crate) mod vacuum;
 
+use holdfast_types::release::{OLDEST_PEER, OURS, at_least};
 use sqlx::AssertSqlSafe;
 
+use crate::commands::upgrade::SILENT_COUNTS_MS;
 use crate::engine::sole_server::exclude_all;
 use crate::error::OpenError;
 use crate::image::schema_of_postgres;
@@ -166,68 +168,41 @@ const STEPS: &[Step] = &[
         only_adds: true,
         sql: include_str!("0021_far_regions.sql"),
     },
+    Step {
+        version: 22,
+        oldest_binary: "0.23.0",
+        only_adds: true,
+        sql: include_str!("0022_upgrade.sql"),
+    },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 22,
+        version: 23,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 23,
+        version: 24,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",
     },
 ];
 
-/// The oldest binary that a store of several regions can do with: others would owe a region nothing.
-pub(crate) const OLDEST_WITH_REGIONS: &str = "0.3.0";
-
-/// The oldest binary that knows replication rules, filters and objectives: others would not copy by them.
-pub(crate) const OLDEST_WITH_RULES: &str = "0.4.0";
-
-/// The oldest binary that knows atomic groups: others would list them as multipart uploads.
-pub(crate) const OLDEST_WITH_GROUPS: &str = "0.4.0";
-
-/// The oldest binary that knows lifecycle transitions: others would take versions out of the queue without them.
-pub(crate) const OLDEST_WITH_TRANSITIONS: &str = "0.5.0";
-
-/// The oldest binary that knows accounts, users, bucket policies and ACLs: others would ignore a Deny or an owner.
-pub(crate) const OLDEST_WITH_IDENTITY: &str = "0.6.0";
-
-/// The oldest binary that knows drive classes and copies on demand: others would write to drives of any class, and
-/// take such a copy for a full one.
-pub(crate) const OLDEST_WITH_CLASSES: &str = "0.7.0";
-
-/// The oldest binary that knows snapshots and forks: others would change a snapshot, and free its bytes.
-pub(crate) const OLDEST_WITH_HISTORY: &str = "0.9.0";
-
-/// The oldest binary that knows roles and sessions: others would refuse a session, and leave it valid when they disable its key.
-pub(crate) const OLDEST_WITH_SESSIONS: &str = "0.10.0";
-
-/// The oldest binary that applies a base's Denies to its fork.
-pub(crate) const OLDEST_WITH_BASE_DENIES: &str = "0.13.0";
-
-/// The oldest binary that knows imports and links: others would not see objects that have not arrived.
-pub(crate) const OLDEST_WITH_LINKS: &str = "0.11.0";
-
-/// The oldest binary that knows recorded differences: others would overwrite one side of a conflict.
-pub(crate) const OLDEST_WITH_DIFFERENCES: &str = "0.13.0";
-
-/// The oldest binary that knows session tags and a provider's settings about claims: others would miss a Deny on them.
-pub(crate) const OLDEST_WITH_CLAIMS: &str = "0.13.0";
-
-/// The oldest binary that knows safe points and pins: others would free the bytes of a point, and drop pinned copies.
-pub(crate) const OLDEST_WITH_SAFE_POINTS: &str = "0.19.0";
-
-/// The oldest binary whose session reads find a COMMIT behind buffered writes: others could return an older state.
-pub(crate) const OLDEST_WITH_BUFFERED_WRITES: &str = "0.22.0";
-
-/// This binary's version.
-pub(crate) const OURS: &str = env!("CARGO_PKG_VERSION");
+/// A process of 0.23 checks `oldest_binary` when it connects, and registers before it serves. This refuses one that
+/// connected just before the upgrade was finished.
+const REFUSE_OLDER: &str = "\
+    CREATE OR REPLACE FUNCTION holdfast_refuse_older() RETURNS trigger LANGUAGE plpgsql AS $body$ \
+    BEGIN \
+    IF EXISTS (SELECT 1 FROM meta WHERE name = 'oldest_binary' AND value <> '0.23.0') THEN \
+    RAISE EXCEPTION 'the cluster has been upgraded, and Holdfast 0.23 can not join it: start a newer binary'; \
+    END IF; \
+    RETURN NEW; \
+    END $body$; \
+    CREATE TRIGGER refuse_older BEFORE INSERT ON processes FOR EACH ROW \
+    WHEN (CAST(NEW.detail AS JSON) ->> 'version' = '0.23.0') EXECUTE FUNCTION holdfast_refuse_older()";
 
 /// The lock under which PostgreSQL's schema is looked at and changed, by one start at a time.
 pub(crate) const ADVISORY_LOCK: &str = "SELECT pg_advisory_xact_lock(7524248894083756916)";
@@ -423,7 +398,7 @@ async fn has_no_others(_: &mut sqlx::SqliteConnection, _: bool) -> Result<(), Op
 /// Makes sure that nobody is harmed by the steps that follow. Those that only add need a table for a
 /// moment: while they wait for it, all others wait behind them, so they do not wait for long.
 async fn make_way(connection: &mut sqlx::PgConnection, only_add: bool) -> Result<(), OpenError> {
-    if !only_add {
+    if !only_add || !is_rolling_upgrade(connection).await? {
         return exclude_all(connection).await;
     }
     // Writers of objects lock their bucket first. With that table locked, none is between two of the other tables.
@@ -431,6 +406,15 @@ async fn make_way(connection: &mut sqlx::PgConnection, only_add: bool) -> Result
         .execute(connection)
         .await?;
     Ok(())
+}
+
+/// Whether processes of a cluster may still run, and all of them can work beside this release.
+async fn is_rolling_upgrade(connection: &mut sqlx::PgConnection) -> Result<bool, sqlx::Error> {
+    let sql = "SELECT COALESCE(CAST(detail AS JSON) ->> 'version', '') FROM processes \
+               WHERE seen_ms > date_part('epoch', now()) * 1000 - $1";
+    let query = sqlx::query_scalar(sql).bind(SILENT_COUNTS_MS.cast_signed());
+    let releases: Vec<String> = query.fetch_all(connection).await?;
+    Ok(!releases.is_empty() && releases.iter().all(|it| at_least(it, OLDEST_PEER)))
 }
 
 /// A step's statements in a database's own words.
@@ -449,6 +433,7 @@ fn text(step: &Step, dialect: Dialect) -> String {
     (step.sql.to_owned() + &journal)
         .replace("{GENERATION}", &generation::statements(dialect))
         .replace("{INDEX_TRIGGERS}", &index_triggers::statements(dialect))
+        .replace("{REFUSE_OLDER}", dialect.pick("SELECT 1", REFUSE_OLDER))
         .replace("{IDENTITY}", identity)
         .replace("{BYTES}", dialect.pick("BLOB", "BYTEA"))
         .replace("{CLUSTERED}", dialect.pick(" WITHOUT ROWID", ""))
@@ -496,7 +481,7 @@ fn check(version: Option<&str>, oldest: Option<&str>, ours: &str) -> Result<u64,
         .map_err(|_| OpenError::Unsafe(format!("schema_version is `{version}`")))?;
     let newest = STEPS.last().map_or(0, |step| step.version);
     let needs = oldest.unwrap_or("a newer version");
-    if found > newest && !at_least(ours, needs) {
+    if (found > newest || oldest.is_some()) && !at_least(ours, needs) {
         return Err(OpenError::TooNew {
             found,
             needs: needs.to_owned(),
@@ -506,21 +491,11 @@ fn check(version: Option<&str>, oldest: Option<&str>, ours: &str) -> Result<u64,
     Ok(found)
 }
 
-/// The oldest binary after a step: a store of several regions needs a newer one than its schema.
+/// The oldest binary after a step. A finished upgrade needs a newer one than the schema does.
 fn newer<'o>(found: Option<&'o str>, by_step: &'o str) -> &'o str {
     found
         .filter(|found| at_least(found, by_step))
         .unwrap_or(by_step)
-}
-
-/// Whether version `ours` is `needed` or newer; never where either can't be read.
-pub(crate) fn at_least(ours: &str, needed: &str) -> bool {
-    let numbers = |text: &str| -> Option<[u64; 3]> {
-        let mut fields = text.split('.').map(|field| field.parse().ok());
-        let numbers = [fields.next()??, fields.next()??, fields.next()??];
-        fields.next().is_none().then_some(numbers)
-    };
-    matches!((numbers(ours), numbers(needed)), (Some(ours), Some(needed)) if ours >= needed)
 }
 
 #[cfg(test)]
@@ -559,7 +534,8 @@ mod tests {
                         });
                 assert!(
                     statement.starts_with("CREATE TABLE")
-                        || ["{GENERATION}", "{INDEX_TRIGGERS}"].contains(&statement)
+                        || ["{GENERATION}", "{INDEX_TRIGGERS}", "{REFUSE_OLDER}"]
+                            .contains(&statement)
                         || fills_new
                         || adds_column && is_optional,
                     "{}: {statement}",
@@ -573,7 +549,7 @@ mod tests {
     fn a_step_lets_no_binary_in_that_was_refused_before() {
         assert_eq!(newer(None, "0.2.0"), "0.2.0");
         assert_eq!(newer(Some("0.1.0"), "0.2.0"), "0.2.0");
-        assert_eq!(newer(Some(OLDEST_WITH_REGIONS), "0.2.0"), "0.3.0");
+        assert_eq!(newer(Some("0.3.0"), "0.2.0"), "0.3.0");
     }
 
     #[test]
@@ -585,9 +561,10 @@ mod tests {
         let refused = check(Some("99"), Some("0.2.0"), "0.1.9").unwrap_err();
         assert_eq!(
             refused.to_string(),
-            "the metadata has schema version 99, which needs at least Holdfast 0.2.0; \
+            "the metadata (schema version 99) needs at least Holdfast 0.2.0; \
              this is 0.1.9: start a newer binary"
         );
+        assert!(check(Some("1"), Some("0.2.0"), "0.1.9").is_err());
         assert!(check(Some("99"), None, "0.1.0").is_err());
         assert!(check(Some("x"), None, "0.1.0").is_err());
     }

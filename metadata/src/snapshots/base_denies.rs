@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::commands::{buckets, json, oldest_binary};
+use crate::commands::{buckets, json};
 use crate::error::{MetadataError, Result};
 use crate::identity::bucket_access::Settings;
 use crate::model::BucketId;
-use crate::schema::OLDEST_WITH_BASE_DENIES;
 use crate::sql::{Tx, values};
 
 pub(crate) const SETTING: &str = "base_denies";
@@ -102,7 +101,6 @@ pub(super) async fn set(tx: &mut Tx<'_>, fork: BucketId, denies: BaseDenies) -> 
     if denies == BaseDenies::Drop {
         return Stored::Dropped.write(tx, fork).await;
     }
-    oldest_binary::require(tx, OLDEST_WITH_BASE_DENIES).await?;
     Stored::Followed.write(tx, fork).await
 }
 

@@ -8,10 +8,9 @@ use holdfast_model::history_settings::check_lock_end;
 
 use super::{History, HistoryError, HistorySettings, Kept, cuts, feed, forks, named, safe_points};
 use crate::bucket_mode::{BucketMode, Capability, HistoryMode};
-use crate::commands::{Apply, buckets, json, oldest_binary};
+use crate::commands::{Apply, buckets, json};
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
-use crate::schema::OLDEST_WITH_HISTORY;
 use crate::sql::{Row, Tx, values};
 
 /// A row of `histories`.
@@ -163,7 +162,6 @@ pub(super) async fn request_review(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
 pub(super) async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow)> {
     let mut bucket = buckets::lock_alone(tx, name).await?;
     bucket.check_allows(Capability::History)?;
-    oldest_binary::require(tx, OLDEST_WITH_HISTORY).await?;
     let history = bucket.mode.history.max(HistoryMode::On);
     bucket.mode = bucket.set_mode(tx, |it| it.history = history).await?;
     // The review switches it off again if no cut follows.

@@ -223,8 +223,3 @@ pub(crate) async fn backfill(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
     tx.fetch_in_turn(&writes).await?;
     Ok(rows.len() as u64)
 }
-
-pub(crate) async fn restart_backfill(tx: &mut Tx<'_>) -> Result<()> {
-    let sql = "DELETE FROM head_backfill WHERE one = 1";
-    tx.execute(sql, values![]).await.map(drop)
-}

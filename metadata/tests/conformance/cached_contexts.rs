@@ -80,7 +80,7 @@ fn a_stale_context_reads_and_commits_nothing() {
         let put = world.put_of("b", "k", 2, "e");
         let blob = put.blob.as_ref().unwrap().id;
         assert_stale(writer.put_object(put).await);
-        assert_stale(other_writer.require_release("0.5.0").await);
+        assert_stale(other_writer.finish_upgrade().await);
         assert_stale(refuser.confirm_context().await);
         assert_eq!(world.current(&bucket, "k").await.unwrap().size, 1);
 

@@ -8,7 +8,6 @@ mod reports;
 use std::assert_matches;
 use std::time::Duration;
 
-use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::command::PutTags;
 use holdfast_metadata::model::{Origin, Policy, PolicyRegion, VersionSelector};
 use holdfast_metadata::reencode::{Begun, Switched};
@@ -382,34 +381,5 @@ fn a_bucket_goes_on_without_a_region_only_while_that_is_down() {
         assert_eq!(replication().await.waived, []);
         assert!(replication().await.names(&west));
         assert_eq!(metadata.regions_down().await.unwrap(), []);
-    });
-}
-
-#[test]
-fn rules_are_refused_while_a_gateway_runs_that_would_ignore_them() {
-    on_postgres(|world| async move {
-        world.bucket("b").await;
-        let older = ClusterProcess {
-            id: uuid::Uuid::now_v7(),
-            role: ProcessRole::Gateway,
-            name: "g1".to_owned(),
-            version: "0.3.0".to_owned(),
-            admin_address: String::new(),
-            region: None,
-            reaches: Vec::new(),
-            storage: Default::default(),
-            audit_failure: None,
-            kms_failure: None,
-            provider_failures: Vec::new(),
-            slow_database: None,
-            service: Default::default(),
-            https: None,
-            master_keys: None,
-        };
-        world.metadata.announce(older).await.unwrap();
-        let set = || set_rules(&world, vec![rule("", None, None)]);
-        assert_matches!(set().await, Err(MetadataError::OlderProcess { .. }));
-        world.clock.advance_ms(2 * MINUTE_MS);
-        set().await.unwrap();
     });
 }

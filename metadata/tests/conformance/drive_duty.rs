@@ -4,7 +4,6 @@
 use std::assert_matches;
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
 use holdfast_metadata::drives::{DriveDuty, OrdersChange, PlacedOn, WorkerOrders};
 use holdfast_metadata::membership::Membership;
@@ -240,7 +239,7 @@ async fn a_drive_keeps_its_class_whoever_reports_its_state(world: World) {
     let (metadata, id) = (&world.metadata, DriveId::generate());
     let nvme: DriveClass = "nvme".parse().unwrap();
     let fast = Drive {
-        class: nvme.clone(),
+        class: nvme,
         ..described(id)
     };
     let recorded = async || {
@@ -249,36 +248,6 @@ async fn a_drive_keeps_its_class_whoever_reports_its_state(world: World) {
         assert!(metadata.drives().await.unwrap().contains(&drive));
         drive
     };
-
-    let older = ClusterProcess {
-        id: uuid::Uuid::now_v7(),
-        role: ProcessRole::Gateway,
-        name: "g1".to_owned(),
-        version: "0.6.0".to_owned(),
-        admin_address: String::new(),
-        region: None,
-        reaches: Vec::new(),
-        storage: Default::default(),
-        audit_failure: None,
-        kms_failure: None,
-        provider_failures: Vec::new(),
-        slow_database: None,
-        service: Default::default(),
-        https: None,
-        master_keys: None,
-    };
-    metadata.announce(older).await.unwrap();
-    let mut on_flash = policy("flash");
-    on_flash.class = nvme.clone();
-    for first_use in [
-        metadata.upsert_drives(vec![fast.clone()]).await,
-        metadata.set_drive_class(id, nvme).await,
-        metadata.create_policy(on_flash).await,
-    ] {
-        let is_refused = matches!(first_use, Err(MetadataError::OlderProcess { .. }));
-        assert!(is_refused, "{first_use:?}");
-    }
-    world.clock.advance_ms(120_000);
 
     metadata.upsert_drives(vec![fast.clone()]).await.unwrap();
     metadata.upsert_drives(vec![described(id)]).await.unwrap();

@@ -45,8 +45,7 @@ async fn open_far(mut world: World, hook: Arc<dyn StatementHook>) -> World {
     world
 }
 
-pub(crate) async fn finish_upgrade(metadata: &Metadata) {
-    metadata.finish_upgrade().await.unwrap();
+pub(crate) async fn until_far(metadata: &Metadata) {
     let began = Instant::now();
     while !metadata.is_far_and_writes_alone() {
         assert!(began.elapsed().as_secs() < 60, "no write is buffered");
@@ -55,9 +54,8 @@ pub(crate) async fn finish_upgrade(metadata: &Metadata) {
 }
 
 pub(crate) async fn reopened_far(world: World, hook: Arc<dyn StatementHook>) -> World {
-    world.metadata.finish_upgrade().await.unwrap();
     let world = open_far(world, hook).await;
-    finish_upgrade(&world.metadata).await;
+    until_far(&world.metadata).await;
     world
 }
 
@@ -68,16 +66,13 @@ async fn messages<T>(watch: &Watch, operation: impl Future<Output = T>) -> usize
 }
 
 #[test]
-fn writes_take_two_round_trips_once_older_releases_are_locked_out() {
+fn writes_take_two_round_trips() {
     on_postgres(|world| async move {
         let bucket = world.bucket("b").await;
         world.versioned_bucket("versioned").await;
         let watch = Arc::new(Watch::default());
-        let world = open_far(world, watch.clone()).await;
+        let world = reopened_far(world, watch.clone()).await;
         world.put("b", "k", 10, "e").await;
-        assert_eq!(messages(&watch, world.put("b", "k", 10, "e")).await, 3);
-
-        finish_upgrade(&world.metadata).await;
         for has_history in [false, true] {
             if has_history {
                 snapshots::take(&world.metadata, "b", "first").await;

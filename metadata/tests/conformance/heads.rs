@@ -5,15 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::groups::CommitGroup;
 use holdfast_metadata::model::{OpId, Origin};
 use holdfast_metadata::notification::LogBounds;
 use sqlx::Connection as _;
-use uuid::Uuid;
 
 use super::hooks::Gate;
-use super::notifications::webhook;
 use super::object_lock::sql;
 use super::world::{HOUR_MS, Place, World, complete_of, delete_of, if_none_match, on_postgres};
 use super::{invariants, postgres_server};
@@ -21,8 +18,7 @@ use super::{invariants, postgres_server};
 super::on_both! {
     a_reclaimed_key_continues_above_its_last_sequence,
     a_head_stays_while_an_upload_or_the_log_needs_it,
-    keys_that_an_older_release_deleted_are_found_when_it_has_left,
-    a_store_with_webhooks_waits_a_week_and_locks_older_releases_out,
+    keys_that_an_older_release_deleted_are_found,
 }
 
 /// Runs the chore until it is idle; how many heads it reclaimed.
@@ -140,29 +136,8 @@ async fn a_head_stays_while_an_upload_or_the_log_needs_it(world: World) {
     assert_eq!(round(&world).await, 1);
 }
 
-fn older_gateway() -> ClusterProcess {
-    ClusterProcess {
-        id: Uuid::from_u128(1),
-        role: ProcessRole::Gateway,
-        name: "older".to_owned(),
-        version: "0.6.0".to_owned(),
-        admin_address: String::new(),
-        region: None,
-        reaches: Vec::new(),
-        storage: Default::default(),
-        audit_failure: None,
-        kms_failure: None,
-        provider_failures: Vec::new(),
-        slow_database: None,
-        service: Default::default(),
-        https: None,
-        master_keys: None,
-    }
-}
-
-async fn keys_that_an_older_release_deleted_are_found_when_it_has_left(world: World) {
+async fn keys_that_an_older_release_deleted_are_found(world: World) {
     world.bucket("b").await;
-    assert_eq!(work(&world).await, 0);
     world.put("b", "stays", 1, "e").await;
     for key in ["a", "b", "c", "x", "y"] {
         put_and_delete(&world, key).await;
@@ -170,31 +145,8 @@ async fn keys_that_an_older_release_deleted_are_found_when_it_has_left(world: Wo
     sql(&world, "DELETE FROM deleted_keys").await;
     put_and_delete(&world, "z").await;
     trim_log(&world).await;
-    for _ in 0..2 {
-        world.metadata.announce(older_gateway()).await.unwrap();
-        assert_eq!(work(&world).await, 0);
-        world.clock.advance_ms(HOUR_MS);
-    }
-    world.metadata.leave(older_gateway().id).await.unwrap();
     assert_eq!(round(&world).await, 6);
     invariants::check(&world).await;
-}
-
-async fn a_store_with_webhooks_waits_a_week_and_locks_older_releases_out(world: World) {
-    world.bucket("b").await;
-    world
-        .metadata
-        .create_webhook(webhook("hook"))
-        .await
-        .unwrap();
-    put_and_delete(&world, "k").await;
-    assert_eq!(round(&world).await, 0);
-    let unchanged =
-        "UPDATE meta SET value = value WHERE name = 'oldest_binary' AND value < '0.7.0'";
-    sql(&world, unchanged).await;
-    world.clock.advance_ms(7 * 24 * HOUR_MS);
-    assert_eq!(work(&world).await, 1);
-    sql(&world, &unchanged.replace('<', "=")).await;
 }
 
 #[test]

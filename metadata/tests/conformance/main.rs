@@ -94,4 +94,5 @@ mod sweep;
 mod together;
 mod transfer;
 mod transitions;
+mod upgrade;
 mod versions;

@@ -207,7 +207,7 @@ fn a_session_waits_at_the_leader_for_a_commit_that_it_saw_on_a_standby() {
 #[test]
 fn a_session_also_waits_for_a_commit_behind_buffered_writes() {
     a_session_waits_for_a_commit(async |west| {
-        far::finish_upgrade(west).await;
+        far::until_far(west).await;
         west.for_clients()
     });
 }

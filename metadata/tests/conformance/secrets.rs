@@ -16,7 +16,6 @@ super::on_both! {
     plain_secrets_are_encrypted_and_follow_the_master_key,
     the_root_key_needs_no_master_key,
     a_stopped_process_without_the_master_key_keeps_secrets_plain,
-    a_silent_older_process_counts_for_an_hour,
 }
 
 const READ_ONLY: &str = r#"{"read_only":true}"#;
@@ -45,7 +44,6 @@ async fn secret(metadata: &Metadata, id: &str) -> Result<Option<String>, Metadat
 async fn plain_secrets_are_encrypted_and_follow_the_master_key(world: World) {
     let (metadata, keyring) = (&world.metadata, Keyring::shared([]));
     metadata.use_keyring(keyring.clone());
-    let old = rotate(metadata, &keyring).await;
     let limited = AccessKey {
         policy: Some(READ_ONLY.to_owned()),
         ..key("LIMITED", "")
@@ -58,13 +56,13 @@ async fn plain_secrets_are_encrypted_and_follow_the_master_key(world: World) {
     for key in before.clone() {
         metadata.create_key(key).await.unwrap();
     }
-    // Release 0.5 may still be started.
+    // There is no master key yet.
     assert_eq!(metadata.reseal_secrets().await.unwrap(), 0);
     assert_eq!(metadata.keys().await.unwrap(), before);
     let report = metadata.secrets_report().await.unwrap();
-    assert_eq!(report.plain, Some((3, PlainReason::OlderRelease)));
+    assert_eq!(report.plain, Some((3, PlainReason::MasterKeyNotShared)));
 
-    metadata.enable_secret_encryption().await.unwrap();
+    let old = rotate(metadata, &keyring).await;
     assert_eq!(metadata.reseal_secrets().await.unwrap(), 3);
     let after = before.map(|key| AccessKey {
         secret_key: String::new(),
@@ -137,7 +135,7 @@ async fn the_root_key_needs_no_master_key(world: World) {
     assert_eq!(secret(metadata, "ROOT").await.unwrap(), own);
 }
 
-fn process(number: u128, role: ProcessRole, keys: &[&str]) -> ClusterProcess {
+pub(crate) fn process(number: u128, role: ProcessRole, keys: &[&str]) -> ClusterProcess {
     ClusterProcess {
         id: Uuid::from_u128(number),
         role,
@@ -186,17 +184,4 @@ async fn a_stopped_process_without_the_master_key_keeps_secrets_plain(world: Wor
 
     metadata.enable_secret_encryption().await.unwrap();
     assert_eq!(metadata.reseal_secrets().await.unwrap(), 1);
-}
-
-async fn a_silent_older_process_counts_for_an_hour(world: World) {
-    let older = ClusterProcess {
-        version: "0.5.0".to_owned(),
-        ..process(1, ProcessRole::Gateway, &[])
-    };
-    world.metadata.announce(older).await.unwrap();
-    world.clock.advance_ms(10 * 60_000);
-    let refused = world.metadata.require_release("0.6.0").await.unwrap_err();
-    assert!(refused.to_string().contains("as p1,"), "{refused}");
-    world.clock.advance_ms(51 * 60_000);
-    world.metadata.require_release("0.6.0").await.unwrap();
 }

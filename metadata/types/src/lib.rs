@@ -14,6 +14,7 @@ pub mod location;
 pub mod mark;
 pub mod mutant;
 pub mod pool;
+pub mod release;
 pub mod shelf;
 mod shell;
 pub mod spool;

@@ -51,7 +51,7 @@ pub trait MarkStore: Send + Sync + 'static {
     /// Reads a drive's mark from its disk; `None` if it was never marked. Returns within seconds.
     ///
     /// # Errors
-    /// `Unsupported` if the drive's node runs a release without marks.
+    /// If the drive or its node fails, or is offline.
     async fn read(&self, drive: DriveId) -> io::Result<Option<Mark>>;
 
     /// Durably replaces the mark `from` with `to`. Returns within seconds.

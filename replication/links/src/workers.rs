@@ -56,15 +56,6 @@ fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// The first comparison after an upgrade waits for all workers, because an older one would overwrite conflicts.
-async fn is_upgraded(metadata: &Metadata) -> Result<bool, MetadataError> {
-    let processes = metadata.processes().await?;
-    let mut workers = processes
-        .iter()
-        .filter(|it| it.may_serve() && it.process.role == ProcessRole::Worker);
-    Ok(workers.all(|it| it.process.version == env!("CARGO_PKG_VERSION")))
-}
-
 async fn pause(is_in_use: bool) {
     tokio::time::sleep(Duration::from_millis(if is_in_use { 200 } else { 1000 })).await;
 }
@@ -266,7 +257,7 @@ impl Worker for LinkWorker {
             if !route.is_comparing
                 && !route.plan.is_mirror()
                 && (route.compared_ms.abs_diff(now_ms) > COMPARE_EVERY_MS
-                    || route.first_compared_ms.is_none() && is_upgraded(&self.metadata).await?)
+                    || route.first_compared_ms.is_none())
             {
                 self.metadata
                     .compare_route(route.id, Comparison::Own)

@@ -4,7 +4,6 @@
 //! one process. So marks continue while any gateway or worker runs.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -140,7 +139,7 @@ impl Marker {
             return Ok(false);
         }
         self.marks.store.use_epoch(records.epoch);
-        let (found, _) = self.read(|_| true).await;
+        let found = self.read(|_| true).await;
         Ok(superseded(&records, &found).is_none())
     }
 
@@ -200,7 +199,7 @@ impl Marker {
             let due_ms = if is_own(drive) { own_ms } else { 2 * PERIOD_MS };
             round == Round::Check || age_ms(drive) >= due_ms
         };
-        let (found, _) = self.read(is_due).await;
+        let found = self.read(is_due).await;
         if let Some(why) = superseded(records, &found) {
             return self.refuse(records, &why).await;
         }
@@ -274,8 +273,8 @@ impl Marker {
 
     /// Grants or refuses a claim, or lets it wait.
     async fn claim(&mut self, records: &MarkRecords) -> Result<Claim, MetadataError> {
-        let (found, has_answer) = self.read(|_| true).await;
-        if !has_answer && !self.marks.fragments.drives().is_empty() {
+        let found = self.read(|_| true).await;
+        if found.is_empty() && !self.marks.fragments.drives().is_empty() {
             self.observation = None;
             return Ok(records.claim);
         }
@@ -313,7 +312,7 @@ impl Marker {
         }
         // At once: the nodes refuse the former database from the first mark on.
         self.marks.store.use_epoch(records.epoch);
-        let (mut found, _) = self.read(|_| true).await;
+        let mut found = self.read(|_| true).await;
         found.retain(|_, mark| mark.is_none_or(|it| it.epoch.number < records.epoch.number));
         self.mark(&records, &found).await?;
         Ok(Claim::Held)
@@ -355,25 +354,18 @@ impl Marker {
         Ok(self.marks.records().await?.claim)
     }
 
-    /// The marks of some readable drives, and whether any answered, if only that it keeps no marks.
-    async fn read(&self, is_wanted: impl Fn(&Drive) -> bool) -> (Found, bool) {
+    /// The marks of some readable drives.
+    async fn read(&self, is_wanted: impl Fn(&Drive) -> bool) -> Found {
         let known = self.marks.fragments.known_drives();
         let drives = known
             .iter()
             .filter(|drive| drive.state.readable() && is_wanted(drive))
             .map(|drive| drive.id)
             .collect();
-        let (mut found, mut has_answer) = (Found::new(), false);
-        for (drive, mark) in self.marks.store.read_all(drives).await {
-            match mark {
-                Ok(mark) => {
-                    found.insert(drive, mark);
-                    has_answer = true;
-                }
-                Err(error) => has_answer |= error.kind() == io::ErrorKind::Unsupported,
-            }
-        }
-        (found, has_answer)
+        let marks = self.marks.store.read_all(drives).await.into_iter();
+        marks
+            .filter_map(|(drive, mark)| Some((drive, mark.ok()?)))
+            .collect()
     }
 }
 

@@ -23,15 +23,15 @@ struct Memory {
     session: u64,
     loses_requests: bool,
     loses_replies: bool,
-    is_older_release: bool,
+    fails_reads: bool,
 }
 
 #[async_trait]
 impl MarkStore for MemoryMarks {
     async fn read(&self, drive: DriveId) -> io::Result<Option<Mark>> {
         let memory = self.0.lock();
-        if memory.is_older_release {
-            return Err(io::ErrorKind::Unsupported.into());
+        if memory.fails_reads {
+            return Err(io::Error::other("no response"));
         }
         Ok(memory.marks.get(&drive).copied())
     }
@@ -171,14 +171,14 @@ impl Marked {
 }
 
 #[tokio::test]
-async fn lost_messages_offline_drives_and_older_nodes_raise_no_alarm() {
+async fn lost_messages_and_offline_drives_raise_no_alarm() {
     let mut marked = Marked::new().await;
     let (before, drive) = (marked.records().await, marked.world.drive(0));
     for step in 0..24 {
         marked.change(|memory| {
             memory.loses_replies = step % 3 == 0;
             memory.loses_requests = step % 5 == 0;
-            memory.is_older_release = step % 7 == 0;
+            memory.fails_reads = step % 7 == 0;
         });
         let state = match step {
             4..12 => DriveState::Missing,

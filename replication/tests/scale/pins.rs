@@ -67,7 +67,6 @@ impl Store {
         self.region = region.clone();
         let metadata = self.database.open(region.clone()).await;
         metadata.upsert_drives(self.nodes.drives()).await.unwrap();
-        metadata.finish_upgrade().await.unwrap();
         let mut policy = metadata.policy("default").await.unwrap().unwrap();
         policy.generation += 1;
         policy.on_demand = vec![DemandRule {

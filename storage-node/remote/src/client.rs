@@ -27,6 +27,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_net::peers::PeerIdentity;
+use holdfast_types::release::{OURS, at_least};
 use holdfast_types::spool::Spool;
 use holdfast_types::{
     ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
@@ -262,6 +263,14 @@ impl RemoteStore {
         conflicts
     }
 
+    /// Whether a node of any region ran an older release when it last responded.
+    #[must_use]
+    pub fn has_older_node(&self) -> bool {
+        let links = self.shared.links.read();
+        let mut views = links.values().filter_map(|link| link.last_view());
+        views.any(|view| !at_least(&view.version, OURS))
+    }
+
     /// Each node as it described itself last, by name; `None`, and why, if it does not answer.
     #[must_use]
     pub fn nodes(&self) -> Vec<(Member, Result<NodeView, String>)> {
@@ -450,7 +459,6 @@ impl FragmentStore for RemoteStore {
         Ok(ReadBlocks { blocks })
     }
 
-    /// A node before 0.23 ignores `prefetch`, and reads no blocks.
     async fn prefetch(
         &self,
         drive: DriveId,
@@ -474,7 +482,6 @@ impl FragmentStore for RemoteStore {
         })
     }
 
-    /// A node before 0.12 ignores `verify`. It sends the same header, and the blocks too.
     async fn first_bad_block(
         &self,
         drive: DriveId,
@@ -510,8 +517,6 @@ impl FragmentStore for RemoteStore {
         let asked = link.ask(Method::POST, &path, |_| {}, Sent::Whole(sent.into()));
         let answer = match asked.await {
             Ok(answer) => answer,
-            // A node of release 0.4.0 does not know the request.
-            Err(AskError::Failed(Failure::Invalid { .. })) => return Ok(vec![None; headers.len()]),
             Err(AskError::Failed(failure)) => return Err(io_error(drive, format!("{failure:?}"))),
             Err(AskError::Unreached(error)) => return Err(io_error(drive, error)),
         };

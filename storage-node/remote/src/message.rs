@@ -109,7 +109,7 @@ pub struct SpoolUsage {
     pub miss_bytes: u64,
 }
 
-/// The query of a poll by a release whose workers send an [`Assessment`].
+/// The query of a poll. Without it, a node of 0.23 expects no [`Assessment`], and can report itself intact.
 pub(crate) const ASSESSES: &str = "assesses=";
 
 /// Tells a node whether it is whole.

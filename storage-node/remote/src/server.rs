@@ -30,7 +30,7 @@ use tracing::Level;
 
 use self::answer::Answer;
 use self::marks::Marks;
-use crate::message::{ASSESSES, Failure, PROTOCOL, SLOW_WRITE, SLOW_WRITE_PAUSE, TakeFolders};
+use crate::message::{Failure, PROTOCOL, SLOW_WRITE, SLOW_WRITE_PAUSE, TakeFolders};
 
 pub use self::findings::BadFragment;
 pub(crate) use self::marks::{AdvanceMark, EPOCH};
@@ -92,7 +92,7 @@ impl NodeApi {
 
     fn health(&self, query: Option<&str>) -> Response<Answer> {
         let asks_whole = query.is_some_and(|it| it.trim_end_matches('=') == "whole");
-        if !asks_whole || self.node.readiness.probe(self.node.store().is_some()) {
+        if !asks_whole || self.node.readiness.probe() {
             return Response::new(Answer::text("ok\n"));
         }
         let text = "not intact, or not assessed by a worker yet: see this node's log\n";
@@ -182,9 +182,6 @@ impl NodeApi {
                 Ok(Answer::json(&()))
             }
             (&Method::GET, ["node"]) => {
-                if head.uri.query() != Some(ASSESSES) {
-                    self.node.readiness.note_older_poll();
-                }
                 let mut view = self.node.view();
                 if let Some(certificate) = self.peers.certificate_status() {
                     view.certificate_seconds = Some(certificate.seconds_left);

@@ -145,7 +145,6 @@ fn a_gateway_in_another_region_saves_a_round_trip_of_each_write() {
         "#,
     );
     server.restart();
-    server.admin_does(&["finish-upgrade", "--yes"]);
     let gateway = server.cluster().process("g1");
     assert!(gateway.stop());
     gateway.set_variable("HOLDFAST_METADATA_URL", &url(&link));

@@ -9,9 +9,6 @@ use crate::snapshots::restores::SkippedKeyView;
 use crate::status::CountView;
 
 endpoints! {
-    /// Turns on safe points and pins in an upgraded cluster. Older releases can't start afterwards.
-    FinishUpgrade: POST "/admin/v1/finish-upgrade",
-        () => DoneView;
     /// Opts a bucket out of safe points, which drops them, or in again.
     SetBucketSafePoints(bucket): PUT "/admin/v1/buckets/{bucket}/safe-points",
         SafePointsChoice => DoneView;

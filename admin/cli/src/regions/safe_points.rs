@@ -14,9 +14,6 @@ const SHOWN: usize = 20;
 /// The last part of `replication status`.
 pub(super) fn describe(view: &ReplicationView) -> String {
     let mut text = kept(&view.loss_points);
-    if view.is_upgrade_unfinished {
-        text += "safe points and pins are off: see `holdfast admin finish-upgrade`\n";
-    }
     if !view.safe_points.is_empty() {
         text += &format!(
             "\nautomatic snapshots (safe points):\n{}",

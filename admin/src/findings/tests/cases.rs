@@ -1,6 +1,5 @@
 //! The tables of cases. They are not formatted, to keep each case on a few lines.
 
-use holdfast_metadata::OldestRelease;
 use holdfast_metadata::clock_guard::ClockDoubt;
 use holdfast_metadata::cluster::ProcessRole::{Gateway, Worker};
 use holdfast_metadata::cluster::{AuditFailure, ServiceReport, SlowDatabase};
@@ -259,8 +258,6 @@ fn one_machine() {
         }, &["warning history-full"], &["history set films --max-size"]),
         ("late cuts", |it| it.work().history.due_cuts = vec![("films".to_owned(), 120_000), ("notes".to_owned(), 900)],
          &["warning history-late"], &["2 min late for bucket films", "!notes"]),
-        ("unfinished upgrade", |it| it.work().history.points.unfinished = Some(OldestRelease("0.9.0".to_owned())),
-         &["info upgrade-unfinished"], &["safe points, pins and", "admin finish-upgrade"]),
         ("two crashes", |it| it.direct_reports = crashed(2), &[], &[]),
         ("three crashes", |it| it.direct_reports = crashed(3), &["warning process-restarting"], &["the server on m1 has restarted 3 times"]),
         ("dropped point", |it| it.work().history.points.dropped = vec!["films".to_owned()],

@@ -8,10 +8,9 @@ use async_trait::async_trait;
 
 use crate::bucket_mode::Capability;
 use crate::commands::Apply;
-use crate::commands::{buckets, oldest_binary};
+use crate::commands::buckets;
 use crate::error::Result;
 use crate::lifecycle::{LifecycleChange, LifecycleRules};
-use crate::schema::OLDEST_WITH_TRANSITIONS;
 use crate::sql::{Tx, values};
 
 /// The setting that holds the rules as the edge wrote them.
@@ -77,9 +76,6 @@ impl Apply for SetLifecycle {
 
 impl SetLifecycle {
     async fn put_rules(&self, tx: &mut Tx<'_>, bucket: i64, rules: &LifecycleRules) -> Result<()> {
-        if rules.have_transitions() {
-            oldest_binary::require(tx, OLDEST_WITH_TRANSITIONS).await?;
-        }
         let day_ms = tx.rules().day().as_ms();
         let json = crate::commands::json(rules)?;
         let walk = if rules.look_at_versions() {

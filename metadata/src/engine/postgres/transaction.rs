@@ -1,7 +1,6 @@
 //! One attempt of a command or a set on a borrowed connection, from BEGIN to its outcome.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_types::mutant::{self, Mutant};
@@ -10,9 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::leader::Lapse;
 use super::notices::hearing;
 use super::{Attempt, Leader, Need, Pooled, Shared, Silence, late, sets, sql_state};
-use crate::commands::oldest_binary::{self, OldestRelease};
 use crate::commands::quota::Reservations;
-use crate::engine::DEADLINE;
 use crate::engine::job::Job;
 use crate::engine::requester::Requester;
 use crate::error::MetadataError;
@@ -39,8 +36,6 @@ const BLOCKED_PAUSE: Duration = Duration::from_secs(1);
 /// its writes, which may wait again, on their own.
 const MIN_TIME_TO_BUFFER: Duration = Duration::from_secs(20);
 
-const CHECK_UPGRADE_EVERY: Duration = Duration::from_secs(2);
-
 /// The content of a transaction.
 pub(super) enum Work<'w> {
     One(&'w mut dyn Job),
@@ -59,31 +54,8 @@ impl Work<'_> {
 impl Shared {
     /// Whether writes travel with their COMMIT. Beside the leader, bound statements are cheaper.
     pub(super) fn buffers_writes(&self) -> bool {
-        self.allows_buffering.load(Ordering::Relaxed) && self.is_far()
-    }
-
-    fn is_far(&self) -> bool {
         let leader_region = self.seen.leader_region();
         leader_region.is_some_and(|it| it != self.surroundings.region)
-    }
-
-    /// Allows buffering as soon as no process can run that would overlook a COMMIT behind buffered writes.
-    pub(super) async fn await_finished_upgrade(self: Arc<Self>) {
-        let is_finished = |it: OldestRelease| it.is_upgrade_finished();
-        while !(self.is_far() && self.oldest_release().await.is_some_and(is_finished)) {
-            sleep(CHECK_UPGRADE_EVERY).await;
-        }
-        self.allows_buffering.store(true, Ordering::Relaxed);
-    }
-
-    async fn oldest_release(&self) -> Option<OldestRelease> {
-        let (leader, mut connection) = self.connection(&Requester::Process).await.ok()?;
-        let silent = connection.silent();
-        let query = sqlx::query_scalar(oldest_binary::CURRENT).fetch_one(&mut *connection);
-        let oldest = leader.during_loan(&silent, Instant::now() + DEADLINE, query);
-        let oldest: String = oldest.await.ok()?.ok()?;
-        connection.give_back();
-        Some(OldestRelease(oldest))
     }
 
     pub(super) async fn transact(

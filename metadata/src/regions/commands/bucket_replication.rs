@@ -6,14 +6,13 @@ use async_trait::async_trait;
 use holdfast_types::Region;
 
 use crate::commands::bucket_settings::SetBucketSetting;
-use crate::commands::{Apply, buckets, oldest_binary};
+use crate::commands::{Apply, buckets};
 use crate::error::{MetadataError, Result};
 use crate::links::{RoutePlan, routes};
 use crate::model::Bucket;
 use crate::regions::destinations::{BucketReplication, ReplicationRule};
 use crate::regions::tables::searches;
 use crate::regions::{Outage, RegionState};
-use crate::schema::OLDEST_WITH_RULES;
 use crate::snapshots::safe_points;
 use crate::sql::{Tx, values};
 
@@ -35,9 +34,6 @@ impl Apply for SetReplicationRules {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let mut bucket = buckets::lock_alone(tx, &self.document.bucket).await?;
-        if !self.rules.is_empty() {
-            oldest_binary::require(tx, OLDEST_WITH_RULES).await?;
-        }
         self.document.apply(tx).await?;
         routes::replace(tx, &bucket, &self.routes, |it| !it.is_mirror()).await?;
         let before = std::mem::replace(&mut bucket.replication.rules, self.rules.clone());

@@ -3,20 +3,17 @@
 use async_trait::async_trait;
 use holdfast_types::{BlobId, Region};
 
-use crate::commands::{Apply, locks, oldest_binary};
+use crate::commands::{Apply, locks};
 use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
-use crate::queries::{access, buckets, cluster, duty as duty_queries};
+use crate::queries::{access, buckets, duty as duty_queries};
 use crate::regions::tables::copies::{self, Owed};
 use crate::regions::tables::{attempts, demand, searches};
 use crate::regions::{BytesOf, Turn};
-use crate::schema::{OLDEST_WITH_REGIONS, at_least};
 use crate::snapshots::safe_points;
 use crate::sql::{Tx, values};
 use crate::tables::{blob_list, blobs};
 
-/// Adds a region. Binaries that know nothing of regions can't open the metadata from now on. A cluster's second
-/// region also turns on safe points and pins, unless an older process may still run.
 pub(crate) async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
     let now_ms = tx.now_ms();
     let added = tx
@@ -28,15 +25,7 @@ pub(crate) async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
     if added == 0 {
         return Err(MetadataError::Exists("region"));
     }
-    oldest_binary::require(tx, OLDEST_WITH_REGIONS).await?;
-    let sql = "SELECT 1 FROM regions WHERE name <> $1 LIMIT 1";
-    if tx.exists(sql, values![region.as_str()]).await? {
-        return Ok(());
-    }
-    match oldest_binary::finish_upgrade(tx).await {
-        Err(MetadataError::OlderProcess { .. }) => Ok(()),
-        finished => finished,
-    }
+    Ok(())
 }
 
 /// Forgets a region; whether there was one. That it has nothing is the caller's care.
@@ -113,25 +102,20 @@ pub(crate) async fn note_searches(tx: &mut Tx<'_>, region: Region) -> Result<()>
 
 async fn search_again_after_upgrade(tx: &mut Tx<'_>) -> Result<()> {
     // Before 0.5.0 an object with a storage class was not sent to the regions of its bucket's policy.
-    if is_due_once(tx, "searched_for_classes", "0.5.0").await? {
+    if is_due_once(tx, "searched_for_classes").await? {
         searches::begin_anew(tx).await?;
     }
     // Up to 0.22.0 a bucket's storage classes were not recorded.
-    if is_due_once(tx, "searched_for_copied_classes", env!("CARGO_PKG_VERSION")).await? {
+    if is_due_once(tx, "searched_for_copied_classes").await? {
         searches::begin_anew_without_points(tx).await?;
     }
     Ok(())
 }
 
-/// True in one transaction, after the last process older than `version` has gone.
-async fn is_due_once(tx: &mut Tx<'_>, setting: &str, version: &str) -> Result<bool> {
+/// True in one transaction only.
+async fn is_due_once(tx: &mut Tx<'_>, setting: &str) -> Result<bool> {
     if access::setting(tx, setting).await?.is_some() {
         return Ok(false);
-    }
-    for seen in cluster::processes(tx).await? {
-        if seen.may_serve() && !at_least(&seen.process.version, version) {
-            return Ok(false);
-        }
     }
     let sql = "INSERT INTO settings (name, value) VALUES ($1, 'yes') ON CONFLICT (name) DO NOTHING";
     Ok(tx.execute(sql, values![setting]).await? > 0)

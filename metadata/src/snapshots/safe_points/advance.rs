@@ -18,7 +18,6 @@ use crate::regions::tables::classes;
 use crate::regions::tables::copies::Policies;
 use crate::regions::tables::demand::has_full_copy;
 use crate::regions::tables::intact::{has_source, is_complete};
-use crate::schema::{OLDEST_WITH_SAFE_POINTS, at_least};
 use crate::snapshots::cuts::Cut;
 use crate::snapshots::histories::{HistoryRow, request_review};
 use crate::snapshots::{DiffCursor, copies};
@@ -45,8 +44,6 @@ pub(super) struct Progress {
 /// The work of the worker `safe-points`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DuePoints {
-    /// Whether the cluster has turned safe points on.
-    pub are_on: bool,
     /// Changes whenever a bucket or a policy does.
     pub settings_token: String,
     /// The buckets that need a cut.
@@ -84,7 +81,7 @@ macro_rules! needs_cut {
 pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<DuePoints> {
     let mut reads = Reads::new();
     let meta = reads.add(Statement::new(
-        "SELECT name, value FROM meta WHERE name IN ('oldest_binary', 'context_generation')",
+        "SELECT value FROM meta WHERE name = 'context_generation'",
         values![],
     ));
     let points = reads.add(Statement::new(
@@ -98,10 +95,7 @@ pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<DuePoints> {
     ));
     let (mut rows, mut due) = (tx.fetch_batch(&reads).await?, DuePoints::default());
     for row in rows.take(meta) {
-        match row.str(0)? {
-            "oldest_binary" => due.are_on = at_least(row.str(1)?, OLDEST_WITH_SAFE_POINTS),
-            _ => due.settings_token = row.text(1)?,
-        }
+        due.settings_token = row.text(0)?;
     }
     for row in rows.take(points) {
         let bucket = BucketId(row.signed(0)?);

@@ -62,7 +62,6 @@ fn a_pin_is_ready_when_all_has_arrived_and_keeps_its_copies_until_the_last_pin_e
         let other = demanded_bucket(&world).await;
         let refused = other.0.create_pin(key("set/", ""), 60).await;
         assert_matches!(refused, Err(MetadataError::Conflict(_)));
-        world.metadata.finish_upgrade().await.unwrap();
         for key in ["se", "set/1", "set/2", "set0"] {
             world.put("b", key, 100, "e").await;
         }
@@ -101,7 +100,6 @@ fn a_pin_is_ready_when_all_has_arrived_and_keeps_its_copies_until_the_last_pin_e
 fn a_renewal_adds_newer_objects_and_a_release_cancels_pending_copies() {
     on_postgres(|world| async move {
         let other = demanded_bucket(&world).await;
-        world.metadata.finish_upgrade().await.unwrap();
         world.put("b", "1", 100, "e").await;
         other.0.create_pin(key("", ""), 60).await.unwrap();
         other.step_pins().await;
@@ -126,7 +124,6 @@ fn a_renewal_adds_newer_objects_and_a_release_cancels_pending_copies() {
 fn a_pin_ends_when_its_bucket_is_confined_to_other_regions() {
     on_postgres(|world| async move {
         let other = demanded_bucket(&world).await;
-        world.metadata.finish_upgrade().await.unwrap();
         other.0.create_pin(key("", ""), 60).await.unwrap();
         let earlier = other.0.pin_jobs().await.unwrap().remove(0);
         world
@@ -145,7 +142,6 @@ fn a_pin_ends_when_its_bucket_is_confined_to_other_regions() {
 fn a_pin_follows_an_overwrite_although_the_old_version_is_kept() {
     on_postgres(|world| async move {
         let other = demanded_bucket(&world).await;
-        world.metadata.finish_upgrade().await.unwrap();
         world
             .metadata
             .set_versioning("b", Versioning::Enabled)
@@ -167,7 +163,6 @@ fn a_pin_is_not_ready_while_a_copy_is_damaged() {
     for is_full_copy in [false, true] {
         on_postgres(move |world| async move {
             let other = demanded_bucket(&world).await;
-            world.metadata.finish_upgrade().await.unwrap();
             if is_full_copy {
                 copy_west(&world, Vec::new(), None).await;
             }

@@ -35,7 +35,6 @@ impl Lab {
     async fn new(world: World) -> Self {
         let (bucket, other) = (world.bucket("b").await, West::of(&world).await);
         copy_west(&world, Vec::new(), None).await;
-        world.metadata.finish_upgrade().await.unwrap();
         let reach = Reach {
             regions: [region(), west()].into(),
             ..Reach::default()
@@ -158,7 +157,7 @@ fn an_idle_bucket_gets_no_cut_and_its_point_ages_only_from_the_next_write() {
         let metadata = &lab.world.metadata;
         pass(&lab.world, 60_000).await;
         let due = metadata.due_safe_points().await.unwrap();
-        assert!(due.are_on && due.to_cut.is_empty() && due.arriving.is_empty());
+        assert!(due.to_cut.is_empty() && due.arriving.is_empty());
         let written_ms = metadata.now_ms();
         let is_just_before =
             |point: SafePoint| (written_ms - 3000..=written_ms).contains(&point.as_of_ms.unwrap());

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::link::Link;
 use super::sent::Sent;
 use super::{AskError, RemoteStore};
-use crate::message::{Failure, PROTOCOL, io_error};
+use crate::message::{PROTOCOL, io_error};
 
 /// An operator waits for this.
 const SCRUB_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,8 +21,8 @@ const SCRUB_TIMEOUT: Duration = Duration::from_secs(5);
 const STATS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RemoteStore {
-    /// The counters and scrub positions of the drives that this store shows. Nodes that do not respond in time, and
-    /// those before release 0.12, are left out.
+    /// The counters and scrub positions of the drives that this store shows. Nodes that do not respond in time are
+    /// left out.
     #[boxed]
     pub async fn drive_stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
         let mut links: Vec<Arc<Link>> = self.shared.links.read().values().cloned().collect();
@@ -70,10 +70,6 @@ impl RemoteStore {
         let link = self.link(drive)?;
         match link.ask(Method::POST, &path, |_| {}, Sent::nothing()).await {
             Ok(response) => Ok(response.status() != StatusCode::ACCEPTED),
-            // A node before release 0.12 can only list its index.
-            Err(AskError::Failed(Failure::Invalid { message })) if message.contains(&path) => {
-                Ok(true)
-            }
             Err(AskError::Failed(failure)) => Err(io_error(drive, format!("{failure:?}"))),
             Err(AskError::Unreached(error)) => Err(io_error(drive, error)),
         }

@@ -12,6 +12,7 @@ use holdfast_net::client::{Connector, DirectBody};
 pub use holdfast_net::node_address::{NodeAddress, NodeAddressError};
 use holdfast_net::peers::PeerIdentity;
 use holdfast_types::mark::Epoch;
+use holdfast_types::release::{OLDEST_PEER, OURS, at_least};
 use holdfast_types::{DriveId, RoundTrip, StoreError};
 use http::header::CONTENT_LENGTH;
 use http::request::Parts;
@@ -266,7 +267,12 @@ impl Link {
     pub(super) async fn ask_view(&self) -> Result<NodeView, Unreached> {
         let asked = timeout(LOOK_DEADLINE, self.read_json(&format!("node?{ASSESSES}"))).await;
         let view: NodeView = asked.map_err(|_| self.silent(LOOK_DEADLINE))??;
-        if view.node == self.member.name {
+        if !at_least(&view.version, OLDEST_PEER) {
+            Err(self.unreached(format!(
+                "runs release {}, which is older than {OLDEST_PEER}: restart it with release {OURS}",
+                view.version
+            )))
+        } else if view.node == self.member.name {
             Ok(view)
         } else {
             Err(self.unreached(format!(

@@ -148,12 +148,6 @@ fn in_words(error: AskError, node: &str) -> io::Error {
     match error {
         AskError::Failed(Failure::NotFound) => io::ErrorKind::NotFound.into(),
         AskError::Failed(Failure::Exists) => io::ErrorKind::AlreadyExists.into(),
-        // What a node says of a request that it does not know.
-        AskError::Failed(Failure::Invalid { message }) if message.starts_with("there is no ") => {
-            io::Error::other(format!(
-                "node {node} runs a release that can't store these files: upgrade it"
-            ))
-        }
         AskError::Failed(Failure::Invalid { message } | Failure::Io { message, .. }) => {
             io::Error::other(message)
         }

@@ -44,7 +44,7 @@ impl Served {
         limits: Limits,
     ) -> Self {
         let config = NodeConfig {
-            version: "0",
+            version: holdfast_types::release::OURS,
             region: Region::parse("local").unwrap(),
             folders: folders.iter().map(|it| machine.join(it)).collect(),
             may_share_disk: true,

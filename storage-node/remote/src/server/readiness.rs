@@ -25,8 +25,6 @@ struct State {
     problems: Vec<String>,
     logged: Vec<String>,
     logged_at: Option<Instant>,
-    /// When a process of a release without assessments last polled the node.
-    older_poll_at: Option<Instant>,
 }
 
 fn is_recent(at: Option<Instant>) -> bool {
@@ -34,22 +32,14 @@ fn is_recent(at: Option<Instant>) -> bool {
 }
 
 impl Readiness {
-    /// Beside an older release, a node that has drives counts as whole.
-    pub(super) fn probe(&self, has_drives: bool) -> bool {
+    pub(super) fn probe(&self) -> bool {
         let mut state = self.0.lock();
         state.probed_at = Some(Instant::now());
-        match is_recent(state.assessed_at) {
-            true => state.problems.is_empty(),
-            false => has_drives && is_recent(state.older_poll_at),
-        }
+        is_recent(state.assessed_at) && state.problems.is_empty()
     }
 
     pub(super) fn is_probed(&self) -> bool {
         is_recent(self.0.lock().probed_at)
-    }
-
-    pub(super) fn note_older_poll(&self) {
-        self.0.lock().older_poll_at = Some(Instant::now());
     }
 
     /// Ignores an assessment of an earlier start of the node.
@@ -84,21 +74,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_recent_assessment_of_this_start_counts() {
         let readiness = Readiness::default();
-        assert!(!readiness.is_probed() && !readiness.probe(true) && readiness.is_probed());
+        assert!(!readiness.is_probed() && !readiness.probe() && readiness.is_probed());
         readiness.record(assessment(1, &[]), 2);
-        assert!(!readiness.probe(true));
+        assert!(!readiness.probe());
         readiness.record(assessment(2, &[]), 2);
-        assert!(readiness.probe(true));
+        assert!(readiness.probe());
         tokio::time::advance(VALID_FOR).await;
-        assert!(!readiness.is_probed() && !readiness.probe(true));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn beside_an_older_release_drives_are_enough_until_a_worker_objects() {
-        let readiness = Readiness::default();
-        readiness.note_older_poll();
-        assert!(readiness.probe(true) && !readiness.probe(false));
-        readiness.record(assessment(2, &["a drive is missing"]), 2);
-        assert!(!readiness.probe(true));
+        assert!(!readiness.is_probed() && !readiness.probe());
     }
 }

@@ -37,7 +37,6 @@ async fn has_arrived(world: &World, bucket: BucketId) -> bool {
 async fn backlog() -> (World, BucketId, Vec<BlobId>) {
     let world = world().await;
     let metadata = &world.metadata;
-    metadata.finish_upgrade().await.unwrap();
     metadata
         .set_versioning("films", Versioning::Enabled)
         .await
