@@ -529,7 +529,7 @@ mod tests {
                         .skip_while(|word| !["ON", "INTO"].contains(word))
                         .nth(1)
                         .is_some_and(|table| {
-                            table == "access_keys"
+                            ["access_keys", "layout_checks", "settings"].contains(&table)
                                 || sql.contains(&format!("CREATE TABLE {table} "))
                         });
                 assert!(

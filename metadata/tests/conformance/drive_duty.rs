@@ -16,7 +16,7 @@ use holdfast_types::{
 };
 
 use super::invariants;
-use super::world::{World, policy, region};
+use super::world::{World, region};
 
 super::on_both! {
     a_drive_that_is_drained_gets_nothing_new,

@@ -68,6 +68,8 @@ fn who_was_overtaken_is_told_and_does_nothing_more() {
 
 const BACK_TO_SCHEMA_11: &str = "\
     DROP FUNCTION holdfast_refuse_older, holdfast_journal_row CASCADE; DROP TABLE journal_queue, journal_regions; \
+    ALTER TABLE heads DROP COLUMN last_arrived_ms; ALTER TABLE parts DROP COLUMN arrived_ms; \
+    DELETE FROM settings WHERE name = 'protection-scan'; \
     DROP TABLE safe_points, pins, pinned_blobs; ALTER TABLE parts DROP COLUMN default_checksum; \
     ALTER TABLE object_parts DROP COLUMN default_checksum, DROP COLUMN etag; \
     ALTER TABLE strays DROP COLUMN old_copy_bytes; \

@@ -16,6 +16,9 @@ super::on_both! {
 }
 
 const BACK_TO_SCHEMA_21: &str = "DROP FUNCTION holdfast_refuse_older CASCADE; \
+    ALTER TABLE heads DROP COLUMN last_arrived_ms; ALTER TABLE parts DROP COLUMN arrived_ms; \
+    ALTER TABLE layout_checks DROP COLUMN owner, DROP COLUMN is_underprotected; \
+    DELETE FROM settings WHERE name = 'protection-scan'; \
     UPDATE meta SET value = '21' WHERE name = 'schema_version'; \
     UPDATE meta SET value = '0.2.0' WHERE name = 'oldest_binary'";
 
