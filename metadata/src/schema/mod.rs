@@ -398,8 +398,11 @@ async fn has_no_others(_: &mut sqlx::SqliteConnection, _: bool) -> Result<(), Op
 /// Makes sure that nobody is harmed by the steps that follow. Those that only add need a table for a
 /// moment: while they wait for it, all others wait behind them, so they do not wait for long.
 async fn make_way(connection: &mut sqlx::PgConnection, only_add: bool) -> Result<(), OpenError> {
-    if !only_add || !is_rolling_upgrade(connection).await? {
+    if !only_add {
         return exclude_all(connection).await;
+    }
+    if !is_rolling_upgrade(connection).await? {
+        exclude_all(connection).await?;
     }
     // Writers of objects lock their bucket first. With that table locked, none is between two of the other tables.
     sqlx::raw_sql("SET LOCAL lock_timeout = '5s'; LOCK TABLE buckets")
