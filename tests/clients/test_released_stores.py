@@ -24,7 +24,7 @@ NEW = {"Bucket": "plain", "Key": "written-later"}
 pytestmark = needs_own_server
 
 
-STORES = [RELEASED / f"store-{it}.tar.xz" for it in ["1a8ea65", "07bf9d8", "c434d29", "8f9f6edb", "6f863fe8"]]
+STORES = [RELEASED / f"store-{it}.tar.xz" for it in ["1a8ea65", "07bf9d8", "c434d29", "8f9f6edb", "6f863fe8", "ba11d88e"]]
 BETWEEN_RELEASES = pytest.mark.parametrize("unpacked", sorted(set(RELEASED.glob("store-*.tar.xz")) - set(STORES)),
                                            indirect=True, ids=lambda packed: packed.name)
 # The halves of its drives were served apart, by a release whose starts could not tell which was newer.

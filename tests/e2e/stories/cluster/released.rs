@@ -26,6 +26,8 @@ use crate::support::xml::Element;
 const SCHEMA_10: &str = "tests/released/cluster-07bf9d8.tar.xz";
 const WITH_MARKS: &str = "tests/released/cluster-ebd0129.tar.xz";
 const WITH_PLACEMENT_SETS: &str = "tests/released/cluster-2e13cd5.tar.xz";
+/// Its upgrade was never finished, so it has no safe points.
+const UNFINISHED: &str = "tests/released/cluster-ba11d88e.tar.xz";
 const EAST: &str = "us-east-1";
 const BUCKETS: [&str; 3] = ["films", "sealed", "versions"];
 
@@ -85,6 +87,12 @@ fn a_cluster_with_placement_sets_opens_whole_and_finishes_its_copies() {
     opens_whole_and_finishes_its_copies(WITH_PLACEMENT_SETS);
 }
 
+#[test]
+#[ignore = "long: use tests/run"]
+fn a_cluster_whose_upgrade_was_never_finished_opens_whole() {
+    opens_whole_and_finishes_its_copies(UNFINISHED);
+}
+
 fn opens_whole_and_finishes_its_copies(fixture: &str) {
     let mut opened = open(fixture);
     let (server, expected) = (&mut opened.server, &opened.expected);
@@ -116,6 +124,11 @@ fn opens_whole_and_finishes_its_copies(fixture: &str) {
     in_both_regions(server, &["worker", "resume", "copy"]);
     is_all_there(server);
     in_both_regions(server, &["verify", "--deep"]);
+    server.wait_until("the upgrade finishes by itself", DEADLINE, |server| {
+        let points = &server.admin_json(&["replication", "status"])["safe_points"];
+        server.admin_json(&["status"])["oldest_release"] == env!("CARGO_PKG_VERSION")
+            && points[0].is_object()
+    });
 
     // Each region has everything without the other.
     for (is_west, survivor) in [(true, &east), (false, &west)] {
@@ -163,6 +176,10 @@ fn make_fixture() {
     server.cluster().in_two_regions();
     server.restart();
     server.cluster().add_region();
+    // As in a cluster that had its second region before 0.19.0.
+    let url = server.variable("HOLDFAST_METADATA_URL");
+    let unfinish = "UPDATE meta SET value = '0.6.0' WHERE name = 'oldest_binary'";
+    assert!(postgres().run("psql", &["-c", unfinish, &url]));
     server.wait_until("both regions are ready", DEADLINE, Server::is_ready);
     let expected = fill(&mut server);
     assert!(server.stop(), "{}", server.log_end());
@@ -171,7 +188,6 @@ fn make_fixture() {
     let json = serde_json::to_vec_pretty(&expected).unwrap();
     fs::write(folder.join("expected.json"), json).unwrap();
     let dump = folder.join("database.sql").display().to_string();
-    let url = server.variable("HOLDFAST_METADATA_URL");
     assert!(postgres().run("pg_dump", &["--no-owner", "-f", &dump, &url]));
     // The drives' paths are only shown, and would name a folder of this machine.
     let text = fs::read_to_string(&dump).unwrap();
