@@ -322,33 +322,15 @@ fn workers(
     processes
 }
 
-/// Forwards a request. An HTTPS listener is verified by its peer certificate. One that presents none, as before 0.14.0,
-/// needs an HTTPS certificate for its address.
+/// Forwards a request. An HTTPS listener is verified by its peer certificate.
 async fn ask(
     https: &Https,
     address: &str,
     head: &Parts,
     body: Bytes,
 ) -> Result<Response<Body>, Unanswered> {
-    let Some(wire) = address
-        .starts_with("https:")
-        .then(|| https.peer_wire())
-        .flatten()
-    else {
-        return ask_over(None, address, head, body).await;
-    };
-    match ask_over(Some(wire), address, head, body.clone()).await {
-        Err(Unanswered::NotAsked(first)) if first.contains("certificate") => {
-            let second = ask_over(None, address, head, body).await;
-            second.map_err(|error| match error {
-                Unanswered::NotAsked(why) => {
-                    Unanswered::NotAsked(format!("{first}; as an HTTPS client: {why}"))
-                }
-                asked @ Unanswered::Asked(_) => asked,
-            })
-        }
-        result => result,
-    }
+    let wire = address.starts_with("https:").then(|| https.peer_wire());
+    ask_over(wire.flatten(), address, head, body).await
 }
 
 #[async_trait]

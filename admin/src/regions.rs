@@ -73,8 +73,8 @@ async fn list(admin: &Admin, _: &Call<api::ListRegions>) -> Reply<RegionsView> {
         RegionView {
             down_since_ms: down.iter().find(|it| it.0 == name).map(|it| it.1),
             is_first: name == admin.facts.first_region,
-            state: Some(RegionState::of(&name, &seen)),
-            nodes: Some(folders_by_node(drives.clone())),
+            state: RegionState::of(&name, &seen),
+            nodes: folders_by_node(drives.clone()),
             drive_classes: classes_by_node(drives.clone()),
             drives: drives.count() as u64,
             policies: copies_there.map(|policy| policy.name.clone()).collect(),

@@ -25,7 +25,6 @@ use crate::findings::causes::grouped;
 use crate::findings::evaluate;
 use crate::findings::requests::observed;
 use crate::findings::write_stop::{with_write_stop, write_stop};
-use crate::master_keys::secrets;
 use crate::route::{Call, Reply, handlers};
 use crate::snapshots::history::kept_view;
 use crate::state::Admin;
@@ -89,16 +88,16 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     let readiness = with_write_stop(admin.readiness().await, stop);
     let readiness = observed(readiness, &findings, &facts.region);
     let mut status = StatusView {
-        drive_count: Some(DriveCount {
+        drive_count: DriveCount {
             total: drives.len() as u64,
             online: online.count() as u64,
-        }),
+        },
         inexact: inexact(
             &totals,
             lost_versions,
             lags.clone().any(|lag| lag.is_estimate),
         ),
-        verdict: Some(Verdict::of(&findings)),
+        verdict: Verdict::of(&findings),
         findings,
         unreadable: facts.availability().map(|it| it.unreadable.clone()),
         regions: facts.region_statuses(),
@@ -123,7 +122,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
             .collect(),
         last_backup_ms: last_backup.map(|backup| backup.taken_ms),
         version: admin.facts.version.to_owned(),
-        oldest_release: Some(admin.metadata.oldest_release().await?),
+        oldest_release: admin.metadata.oldest_release().await?,
         cluster: admin.facts.cluster.to_string(),
         region: admin.facts.region.as_str().to_owned(),
         layout: facts.writability.layout.to_string(),
@@ -142,10 +141,10 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
         blobs_with_debts: totals.blobs_at_risk,
         debts: totals.debts,
         garbage: usage_view(totals.garbage),
-        old_copies: Some(CountView {
+        old_copies: CountView {
             count: old_copies.fragments,
             bytes: old_copies.bytes,
-        }),
+        },
         history: facts
             .background
             .as_ref()
@@ -153,9 +152,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
             .map(kept_view),
         journal: admin.metadata.journal_status().map(journal_view),
         reconcile_pending_since_ms,
-        database_warnings: admin.metadata.database_warnings(),
-        secret_warnings: secrets::warnings(&admin.metadata.secrets_report().await?),
-        clock: Some(clock_view(admin.metadata.clock_status())),
+        clock: clock_view(admin.metadata.clock_status()),
         workers: admin.upkeep.workers(),
     };
     if old_copies.is_partial {

@@ -91,7 +91,7 @@ mod tests {
     async fn a_worker_that_has_begun_none_knows_of_none() {
         let answer = |state: &str| {
             let view = format!(
-                r#"{{"state": "{state}", "depth": "deep", "phase": "", "done": 0, "total": 0,
+                r#"{{"state": "{state}", "depth": "deep", "phase": "", "done": 0, "total": 0, "is_total_estimated": false,
                 "left_seconds": null, "broken": 0, "degraded": 0, "error": null, "report": null}}"#
             );
             Response::new(Body::from(view))

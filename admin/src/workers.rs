@@ -29,7 +29,7 @@ async fn list(admin: &Admin, _: &Call<api::ListWorkers>) -> Reply<WorkersView> {
         let pace = admin.upkeep.workers.orders(&worker.name).pace?;
         Some((worker.name.clone(), pace))
     });
-    let paces = Some(paces.collect());
+    let paces = paces.collect();
     Ok(WorkersView { workers, paces })
 }
 

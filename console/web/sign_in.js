@@ -42,7 +42,7 @@ async function finishAtProvider(returned) {
   return await api("POST", "session", { body: { ...body, code: returned.get("code") } });
 }
 
-/** A button for each provider. An older gateway has no such route, and keys work without it. */
+/** A button for each provider. If they fail to load, keys still work. */
 function providerButtons(onerror) {
   const box = h("div.stack", { hidden: true });
   const offer = (provider) => button(`Sign in with ${provider}`, () => goToProvider(provider).catch(onerror));

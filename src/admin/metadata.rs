@@ -52,8 +52,8 @@ pub(crate) enum MetadataCommand {
     /// also turn the store into a cluster.
     Move(MoveArgs),
     /// Assign the drives to a PostgreSQL database that they refuse because it is older or a
-    /// different one. Objects that only the other database knows become unreachable. Formerly `take-over`, which still works.
-    #[command(name = "claim-drives", alias = "take-over")]
+    /// different one. Objects that only the other database knows become unreachable.
+    #[command(name = "claim-drives")]
     TakeOver(TakeOverArgs),
     /// After a restore, compare the metadata with the drives. `--confirm` accepts the result.
     Reconcile(ReconcileArgs),

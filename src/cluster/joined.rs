@@ -193,10 +193,6 @@ impl Joined {
         warn_of_servers(&metadata, &config.servers).await?;
         let sharing = metadata.serve_together().await?;
         first_start::default_policy(&metadata, &fixed).await?;
-        if metadata.keys().await?.is_empty() {
-            // A new cluster has no earlier release to go back to.
-            metadata.enable_secret_encryption().await?;
-        }
         let master_keys = MasterKeys::in_cluster(data.master_keys(), &metadata, &clock).await?;
         let master_keys = Arc::new(master_keys);
         let saved =

@@ -66,10 +66,8 @@ pub struct BucketView {
     /// The usage that counts against its quota, including parts of open uploads; `null` without a quota.
     pub counted: Option<CountView>,
     /// Its rate limit.
-    #[serde(default)]
     pub rate_limit: RateLimitView,
     /// Requests that this limit has refused since the server started or the limit was set.
-    #[serde(default)]
     pub rate_refused: u64,
     /// The regions that it is confined to; absent if it is not confined.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -81,13 +79,11 @@ pub struct BucketView {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub streamed_uploads: bool,
     /// Whether its bucket policy or its ACL grants something to everyone.
-    #[serde(default)]
     pub public: bool,
     /// The bucket is not `public`, but object ACLs or a policy for some networks can admit anonymous requests.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub conditionally_public: bool,
     /// The name of the account that owns it; `null` while there is only one account.
-    #[serde(default)]
     pub owner: Option<String>,
 }
 

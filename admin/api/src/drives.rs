@@ -57,7 +57,6 @@ pub struct DriveView {
     /// Its folder on that node.
     pub path: String,
     /// Its class.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "String"))]
     pub class: DriveClass,
     /// Its state.
@@ -70,7 +69,6 @@ pub struct DriveView {
     /// Bytes that are free.
     pub free_bytes: u64,
     /// The progress of its drain, if it is draining.
-    #[serde(default)]
     pub draining: Option<DrainView>,
 }
 
@@ -181,7 +179,6 @@ pub struct RemovedView {
     /// The effect of losing the drive, if it was not drained.
     #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
     pub stake: Option<Stake>,
-    /// The loss of further drives that the store survives without it; `null` from an older server.
-    #[serde(default)]
+    /// The loss of further drives that the store survives without it; `null` if the metadata can't be read.
     pub promise: Option<ProtectionView>,
 }

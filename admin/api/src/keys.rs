@@ -1,6 +1,5 @@
 //! The API for access keys.
 
-use holdfast_identity::AccountId;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -45,28 +44,17 @@ pub struct KeyView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<serde_json::Value>,
     /// A short summary of that limit.
-    #[serde(default)]
     pub may: String,
     /// Its rate limit.
-    #[serde(default)]
     pub rate_limit: RateLimitView,
     /// Requests that this limit has refused since the server started or the limit was set.
-    #[serde(default)]
     pub rate_refused: u64,
     /// The id of its account.
-    #[serde(default = "first_account")]
     pub account: String,
     /// The name of its user; `null` for a key of the account itself.
-    #[serde(default)]
     pub user: Option<String>,
     /// When it expires, in milliseconds since 1970; `null` if it never does.
-    #[serde(default)]
     pub expires_ms: Option<u64>,
-}
-
-/// Older servers have only this account, and don't name it.
-fn first_account() -> String {
-    AccountId::FIRST.to_string()
 }
 
 /// The body of `POST /admin/v1/keys`. Give both `access_key` and `secret_key` to import a pair, or

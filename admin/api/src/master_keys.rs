@@ -15,8 +15,7 @@ endpoints! {
     /// Retires an unused master key, or with `lost=accept` a lost one.
     RetireMasterKey(id; lost): DELETE "/admin/v1/master-keys/{id}",
         () => DeletedView, all_rights();
-    /// Encrypts the secrets of access keys, and lists the master keys. Releases without this feature no longer start
-    /// afterwards.
+    /// Encrypts the secrets of access keys, and lists the master keys.
     EncryptSecrets: POST "/admin/v1/encrypt-secrets",
         () => MasterKeysView, all_rights();
 }
@@ -46,7 +45,6 @@ pub struct MasterKeyView {
     /// Whether `blobs` is only a lower bound.
     pub or_more: bool,
     /// How many secrets of access keys it encrypts.
-    #[serde(default)]
     pub secrets: u64,
     /// Whether objects of a restore point may need it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

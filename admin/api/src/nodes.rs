@@ -65,7 +65,6 @@ pub struct NodeView {
     /// The zone that it is in.
     pub zone: String,
     /// The region that it is in; `null` until the node has been reached.
-    #[serde(default)]
     pub region: Option<String>,
     /// Where other processes reach it; `null` with `serve`.
     pub address: Option<String>,
@@ -82,7 +81,6 @@ pub struct NodeView {
     /// The number of its drives that are draining.
     pub drives_draining: u64,
     /// The number of its drives that were drained and hold no fragments.
-    #[serde(default)]
     pub drives_empty: u64,
     /// Folders that could become drives.
     pub new_folders: Vec<String>,

@@ -62,39 +62,28 @@ pub struct PolicyView {
     #[cfg_attr(test, schemars(with = "String"))]
     pub protect: FailureDomain,
     /// The class of the drives that store its objects, unless a rule or a region names another.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "String"))]
     pub drive_class: DriveClass,
     /// Rises with each change.
     pub generation: u64,
     /// How many fragments must be durable before a write is acknowledged, where it is not as many
     /// as the layout says.
-    #[serde(default)]
     pub quorum: Option<u8>,
     /// Other layouts for some objects. The first matching rule applies.
-    #[serde(default)]
     pub rules: Vec<RuleView>,
     /// The regions that get copies of its objects.
-    #[serde(default)]
     pub regions: Vec<PolicyRegionView>,
     /// Which of them must have the bytes before a write is acknowledged: `async` (none), `semi-sync:N` or
     /// `sync` (all).
-    #[serde(default = "none_of_them")]
     pub commit: String,
     /// Only objects that pass one of these go to the regions; none: all do.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "Vec<crate::api::JsonObject>"))]
     pub filters: Vec<ObjectFilter>,
     /// How soon after its write an object should be in the regions.
-    #[serde(default)]
     pub objective_seconds: Option<u64>,
     /// The regions that get copies of the objects that are often read there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_demand: Vec<DemandRuleView>,
-}
-
-fn none_of_them() -> String {
-    CommitMode::Async.to_string()
 }
 
 /// A region that gets copies of a policy's objects.

@@ -58,7 +58,6 @@ endpoints! {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RegionsView {
     /// The objects that no region can serve; `null` while they are being counted.
-    #[serde(default)]
     pub unreadable: Option<UnreadableView>,
     /// The region of the responding worker. Drives and repair are managed per region.
     pub here: String,
@@ -79,14 +78,11 @@ pub struct RegionView {
     /// Policies that have their objects copied there.
     pub policies: Vec<String>,
     /// Since when it is declared down.
-    #[serde(default)]
     pub down_since_ms: Option<u64>,
     /// The state of its drives, as the responding worker sees them.
-    #[serde(default)]
-    pub state: Option<RegionState>,
+    pub state: RegionState,
     /// The folders of its drives by node, without drives that are being drained.
-    #[serde(default)]
-    pub nodes: Option<BTreeMap<String, Vec<String>>>,
+    pub nodes: BTreeMap<String, Vec<String>>,
     /// The classes of those drives by node and folder, without the class `default`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[cfg_attr(test, schemars(with = "BTreeMap<String, BTreeMap<String, String>>"))]
@@ -111,7 +107,6 @@ pub struct AloneView {
     /// Those of which no other region has all bytes.
     pub versions: Vec<AloneVersionView>,
     /// Drives of the other regions that can't be read now. The list assumes that they come back.
-    #[serde(default)]
     pub offline_drives: u64,
     /// The value of `after` for the next page; `null` at the bucket's end.
     pub next: Option<String>,
@@ -128,7 +123,6 @@ pub struct AloneVersionView {
     /// Its length.
     pub size: u64,
     /// Whether it can't be read even now: no region has enough fragments of some of its bytes.
-    #[serde(default)]
     pub is_lost: bool,
 }
 
@@ -152,7 +146,6 @@ pub struct ForgottenView {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReplicationView {
     /// The objects that no region can serve; `null` while they are being counted.
-    #[serde(default)]
     pub unreadable: Option<UnreadableView>,
     /// When it was counted. For a bucket in neither list, all earlier writes are fully replicated.
     pub as_of_ms: u64,
@@ -161,15 +154,12 @@ pub struct ReplicationView {
     /// Buckets of which it is not known yet what a region lacks, usually because a backfill is still scanning them.
     pub unsearched: Vec<UnsearchedView>,
     /// Where a recovery point objective was ever missed.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "Vec<crate::api::JsonObject>"))]
     pub missed: Vec<MissedObjective>,
     /// By region that is down: the buckets whose writes continue without it.
-    #[serde(default)]
     pub going_on_without: BTreeMap<String, Vec<String>>,
     /// Object versions that were lost with regions that were given up. No region is waiting for them. The count stops
     /// at 10,000.
-    #[serde(default)]
     pub lost_versions: u64,
     /// The budgets for copies on demand and their use. These copies are not part of the backlog.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -219,14 +209,11 @@ pub struct LagView {
     /// Everything that was acknowledged before is there; `null` while `older` ones are missing.
     pub complete_until_ms: Option<u64>,
     /// Since when the recovery point objective is missed, if it is now.
-    #[serde(default)]
     pub overdue_since_ms: Option<u64>,
     /// How far the copying of the `older` ones is.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
     pub backfill: Option<Backfill>,
     /// Whether the backlog is too long to count, so that its blobs and bytes are estimates.
-    #[serde(default)]
     pub is_estimate: bool,
 }
 
@@ -241,7 +228,6 @@ pub struct UnsearchedView {
     /// The number of versions scanned.
     pub versions: u64,
     /// Whether the cause is not a backfill, but that the region has too much damage to find every unreadable copy.
-    #[serde(default)]
     pub is_damaged: bool,
 }
 
@@ -281,7 +267,6 @@ pub struct RestoredView {
     /// The number of objects whose previous version was restored.
     pub restored: u64,
     /// Those previous versions.
-    #[serde(default)]
     pub objects: Vec<ReturnedObjectView>,
     /// The objects that could not be restored, with the reason.
     pub failed: Vec<String>,

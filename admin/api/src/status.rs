@@ -30,28 +30,23 @@ endpoints! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StatusView {
-    /// The state of the store in one word; `null` from an older server.
-    #[serde(default)]
-    pub verdict: Option<Verdict>,
+    /// The state of the store in one word.
+    pub verdict: Verdict,
     /// The problems in groups, the most urgent group first. Each begins with its likely cause.
-    #[serde(default)]
     pub findings: Vec<Finding>,
     /// The objects that no region can serve; `null` while they are being counted.
-    #[serde(default)]
     pub unreadable: Option<UnreadableView>,
     /// The server's version.
     pub version: String,
-    /// The oldest release that can start with this store; `null` from an older server.
-    #[serde(default)]
-    pub oldest_release: Option<String>,
+    /// The oldest release that can start with this store.
+    pub oldest_release: String,
     /// The cluster's id.
     pub cluster: String,
     /// This region.
     pub region: String,
     /// The default layout.
     pub layout: String,
-    /// The loss of drives that the store survives, for the default policy; `null` from an older server.
-    #[serde(default)]
+    /// The loss of drives that the store survives, for the default policy; `null` if the metadata can't be read.
     pub promise: Option<ProtectionView>,
     /// Seconds since the process started.
     pub uptime_seconds: u64,
@@ -59,16 +54,13 @@ pub struct StatusView {
     pub readiness: Readiness,
     /// The drives of this region.
     pub drives: Vec<DriveView>,
-    /// Their number, also with `brief`; `null` from an older server.
-    #[serde(default)]
-    pub drive_count: Option<DriveCount>,
+    /// Their number, also with `brief`.
+    pub drive_count: DriveCount,
     /// The space on the file systems of all readable drives.
     pub space: SpaceView,
     /// When the drives will be full; `null` for ten minutes after a start or a change of the drives.
-    #[serde(default)]
     pub space_forecast: Option<ForecastView>,
     /// How much more can be stored under each policy.
-    #[serde(default)]
     pub room: Vec<RoomView>,
     /// How many buckets.
     pub buckets: u64,
@@ -79,7 +71,6 @@ pub struct StatusView {
     /// Blobs in this region with missing or unreachable fragments; `null` while they are being counted.
     pub at_risk: Option<RiskView>,
     /// Object versions that were lost with regions that were given up.
-    #[serde(default)]
     pub lost_versions: u64,
     /// Blobs with at least one fragment that waits for repair.
     pub blobs_with_debts: u64,
@@ -87,61 +78,39 @@ pub struct StatusView {
     pub debts: u64,
     /// Blobs that were removed and whose bytes are still on the drives.
     pub garbage: CountView,
-    /// Old fragments of moved or re-encoded objects that wait to be deleted; `null` from an older server.
-    #[serde(default)]
-    pub old_copies: Option<CountView>,
+    /// Old fragments of moved or re-encoded objects that wait to be deleted.
+    pub old_copies: CountView,
     /// The versions that only snapshots, history windows and forks hold; `null` if no bucket has history.
-    #[serde(default)]
     pub history: Option<CountView>,
     /// The metadata's journal on the drives; `null` with PostgreSQL.
-    #[serde(default)]
     pub journal: Option<JournalView>,
     /// How much of PostgreSQL each region's drives can rebuild; empty with SQLite.
-    #[serde(default)]
     pub recovery_points: Vec<RecoveryPointView>,
     /// The recovery drills of each region that has drives.
-    #[serde(default)]
     pub drills: Vec<DrillView>,
     /// States that the database has lost. While there is one, it holds all of `garbage` and `old_copies` on the drives.
-    #[serde(default)]
     pub restore_points: Vec<RestorePointView>,
     /// When the metadata was restored, if it has not been reconciled since. No data is deleted until then.
-    #[serde(default)]
     pub reconcile_pending_since_ms: Option<u64>,
-    /// Settings of PostgreSQL that an operator should correct.
-    #[serde(default)]
-    pub database_warnings: Vec<String>,
-    /// Access keys whose secret is not encrypted, or can't be decrypted.
-    #[serde(default)]
-    pub secret_warnings: Vec<String>,
-    /// The clock; `null` from an older server.
-    #[serde(default)]
-    pub clock: Option<ClockView>,
+    /// The clock.
+    pub clock: ClockView,
     /// Background work.
     pub workers: Vec<WorkerView>,
     /// All regions.
-    #[serde(default)]
     pub regions: Vec<RegionStatus>,
     /// The storage nodes of all regions; empty for `serve`.
-    #[serde(default)]
     pub nodes: Vec<NodeStatus>,
     /// The gateways and workers of all regions; empty for `serve`.
-    #[serde(default)]
     pub processes: Vec<ProcessStatus>,
     /// The PostgreSQL servers; empty with SQLite.
-    #[serde(default)]
     pub database_servers: Vec<DatabaseStatus>,
     /// Blobs that wait to be copied, counted once for each region that lacks them.
-    #[serde(default)]
     pub replication_backlog: Option<CountView>,
     /// When the last complete metadata backup began, in milliseconds since 1970.
-    #[serde(default)]
     pub last_backup_ms: Option<u64>,
     /// The fields whose numbers are too large to count exactly. All others are exact.
-    #[serde(default)]
     pub inexact: BTreeMap<String, Inexact>,
     /// The ages of the parts that may come from an earlier query, such as `replication_backlog`.
-    #[serde(default)]
     pub sample_ages_seconds: BTreeMap<String, u64>,
 }
 
@@ -193,7 +162,6 @@ pub struct RiskView {
     /// Blobs at risk by how many more fragments they can lose.
     pub by_spares: BTreeMap<i16, u64>,
     /// Blobs that are in fewer zones or nodes than they could be with all drives online.
-    #[serde(default)]
     pub misplaced: u64,
 }
 
@@ -253,7 +221,6 @@ pub struct RoomView {
     /// Its layout.
     pub layout: String,
     /// The class of the drives. A policy is listed once for each class that it uses.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "String"))]
     pub drive_class: DriveClass,
     /// Bytes of objects that fit with full redundancy, until the fullest zone is full.

@@ -27,7 +27,6 @@ pub struct TrafficView {
     /// The number of gateways that did not respond, and are not counted. One that stopped cleanly is not missing.
     pub missing_gateways: u64,
     /// The upper bounds of the latency histogram, in microseconds.
-    #[serde(default)]
     pub latency_bounds_us: Vec<u64>,
 }
 
@@ -47,8 +46,7 @@ pub struct TrafficPeriod {
     pub received_bytes: u64,
     /// Bytes of object data to clients.
     pub sent_bytes: u64,
-    /// The responses that began within each of `latency_bounds_us`, and then all. Older gateways count none.
-    #[serde(default)]
+    /// The responses that began within each of `latency_bounds_us`, and then all.
     pub latency_counts: [u64; 15],
 }
 

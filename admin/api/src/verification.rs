@@ -61,7 +61,6 @@ pub struct VerifyView {
     /// Items of this phase in total.
     pub total: u64,
     /// Whether `total` is an estimate, as it is in a large store.
-    #[serde(default)]
     pub is_total_estimated: bool,
     /// Estimated seconds left in this phase, if known.
     pub left_seconds: Option<u64>,

@@ -34,7 +34,6 @@ pub struct WebhooksView {
     /// All webhooks, by name.
     pub webhooks: Vec<WebhookView>,
     /// The process that delivers the events and knows their status; `null` while none does.
-    #[serde(default)]
     pub delivered_by: Option<String>,
 }
 
@@ -73,7 +72,6 @@ pub struct WebhookStatusView {
     /// The newest dead letters, newest first.
     pub dead_letters: Vec<DeadLetterView>,
     /// See [`WebhooksView::delivered_by`].
-    #[serde(default)]
     pub delivered_by: Option<String>,
 }
 

@@ -35,8 +35,7 @@ pub struct WorkersView {
     /// All workers, in the order they were started.
     pub workers: Vec<WorkerView>,
     /// The paces that an operator has set, in percent, by worker.
-    #[serde(default)]
-    pub paces: Option<BTreeMap<String, u8>>,
+    pub paces: BTreeMap<String, u8>,
 }
 
 /// A background worker.
@@ -46,24 +45,20 @@ pub struct WorkerView {
     /// Its name.
     pub name: String,
     /// The item that it works on, if there is one worker for each of several items.
-    #[serde(default)]
     pub subject: Option<String>,
     /// `busy`, `idle`, `failing`, `standby` (another process runs it), `paused` or `stopped`.
     pub state: String,
     /// What it has done or is doing.
     pub doing: String,
     /// Its progress, if known.
-    #[serde(default)]
     pub progress: Option<ProgressView>,
     /// The share of the time that it may work, in percent.
-    #[serde(default)]
     pub pace_percent: u8,
     /// Steps that failed since the process began.
     pub errors: u64,
     /// The last failure, if the last step failed.
     pub last_error: Option<String>,
     /// Its lease, if only one process at a time may run it.
-    #[serde(default)]
     pub lease: Option<LeaseView>,
 }
 

@@ -156,12 +156,11 @@ impl Admin {
              refers to but the drives lack. Fragments that are unknown to the restored metadata \
              belong to newer or deleted objects, and are deleted some time after `--confirm`."
         );
-        // An older server has no restore points.
-        let points = self
-            .fetch(api::ListRestorePoints)
-            .await
-            .map(|it| it.restore_points)
-            .unwrap_or_default();
+        let response = self.client.send(api::ListRestorePoints.request()).await?;
+        let points = match response.is_forbidden() {
+            true => Vec::new(),
+            false => response.good()?.json()?.restore_points,
+        };
         for point in points.iter().filter(|it| it.expires_ms.is_none()) {
             eprintln!(
                 "! {}: the drives hold a state of {} that this database lacks. `recover-backup --point {name}` recovers it, and \

@@ -178,11 +178,6 @@ impl Client {
 }
 
 impl<V> Answer<V> {
-    /// Whether the key lacks the right for the route, or the server is too old to have it.
-    pub(super) fn is_denied_or_missing(&self) -> bool {
-        [StatusCode::FORBIDDEN, StatusCode::NOT_FOUND].contains(&self.status)
-    }
-
     /// The answer if it is no refusal; else what the server said of it.
     pub(super) fn good(self) -> anyhow::Result<Self> {
         if self.status.is_success() {

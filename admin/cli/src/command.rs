@@ -153,8 +153,7 @@ pub enum MasterKeyCommand {
         #[arg(long)]
         lost: bool,
     },
-    /// Encrypt the secrets of access keys after a cluster's upgrade. Releases before 0.6.0 no longer start
-    /// afterwards.
+    /// Encrypt the secrets of access keys, after all gateways and workers have been given the master key.
     EncryptSecrets,
 }
 

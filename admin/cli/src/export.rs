@@ -32,9 +32,6 @@ use super::snapshots::settings::exact;
 use super::{Admin, apply, out};
 use crate::progress::{Position, Progress};
 
-const OLD_SERVER: &str =
-    "the server is too old to report all its settings: upgrade all gateways and workers first";
-
 impl Admin {
     pub(super) async fn export(&self) -> anyhow::Result<()> {
         let mut file = Document::default();
@@ -46,7 +43,7 @@ impl Admin {
             file.push(policy(view)?);
         }
         let workers = self.fetch(api::ListWorkers).await?;
-        for (name, pace) in workers.paces.context(OLD_SERVER)? {
+        for (name, pace) in workers.paces {
             file.push(Entry::named("worker", &name).with("pace", Some(pace)));
         }
         self.export_links(&mut file).await?;
@@ -64,16 +61,14 @@ impl Admin {
         Ok(())
     }
 
-    /// Keys and servers from before 0.16.0 have no such action, and their exports must still work.
+    /// A key may lack this action, and its export must still work.
     async fn export_gateway(&self, file: &mut Document) -> anyhow::Result<()> {
         let response = self.client.send(api::GetGatewaySettings.request()).await?;
         if response.is_forbidden() {
             eprintln!(
                 "warning: the export has no [gateway], because this key lacks admin:GetGatewaySettings"
             );
-        } else if !response.is_not_found()
-            && self.fetch(api::GetGatewaySettings).await?.minio_compat
-        {
+        } else if response.good()?.json()?.minio_compat {
             file.push(Entry::new(GATEWAY).with("minio_compat", Some(true)));
         }
         Ok(())
@@ -109,7 +104,7 @@ impl Admin {
         Ok(())
     }
 
-    /// By bucket. Keys and servers from before 0.9.0 have no such action, and their exports must still work.
+    /// By bucket. A key may lack this action, and its export must still work.
     async fn history_settings(&self) -> anyhow::Result<BTreeMap<String, HistorySettingsView>> {
         let probe = api::ListHistories::new().limit(Some(1)).request();
         let response = self.client.send(probe).await?;
@@ -117,8 +112,6 @@ impl Admin {
             eprintln!(
                 "warning: the export has no history settings, because this key lacks admin:ListHistories"
             );
-        }
-        if response.is_forbidden() || response.is_not_found() {
             return Ok(BTreeMap::new());
         }
         let histories = self.all_histories().await?.into_iter();
@@ -148,8 +141,8 @@ impl Admin {
         let mode = self.fetch(api::GetBucketReadMode::new(name)).await?.mode;
         let access = self.fetch(api::GetBucketAccess::new(name)).await?;
         let retention = self.client.send(api::GetBucketRetention::new(name)).await?;
-        // Keys and servers from before 0.19.0 have no such action, and their exports must still work.
-        let (retention, gap) = match retention.is_denied_or_missing() {
+        // A key may lack this action, and its export must still work.
+        let (retention, gap) = match retention.is_forbidden() {
             true => (RetentionView::default(), Some(NO_RETENTION)),
             false => (retention.good()?.json()?, None),
         };
@@ -236,8 +229,7 @@ fn node(node: &NodeView, all: &RegionsView) -> anyhow::Result<Entry> {
         {
             classes.insert(folder.clone(), class.to_string());
         }
-        let nodes = candidate.nodes.as_ref().context(OLD_SERVER)?;
-        if let Some(folders) = nodes.get(&node.name) {
+        if let Some(folders) = candidate.nodes.get(&node.name) {
             (region, drives) = (Some(candidate.name.as_str()), folders.clone());
         }
     }

@@ -78,9 +78,9 @@ impl Admin {
                 .client
                 .send(api::ListLinkDifferences::new(bucket).after(after))
                 .await?;
-            if answer.is_denied_or_missing() {
+            if answer.is_forbidden() {
                 eprintln!(
-                    "warning: conflicts are not shown: that needs the right admin:ListLinkDifferences and a server of release 0.13 or later"
+                    "warning: conflicts are not shown: that needs the right admin:ListLinkDifferences"
                 );
                 return self.print_value(&replicas, replica_table);
             }
@@ -139,7 +139,7 @@ impl Admin {
                 .client
                 .send(api::ListLinkDifferences::new(bucket).after(after))
                 .await?;
-            if answer.is_denied_or_missing() {
+            if answer.is_forbidden() {
                 return Ok(None);
             }
             let page = answer.good()?.json()?;

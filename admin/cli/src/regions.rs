@@ -299,11 +299,9 @@ impl Admin {
                 None => break part.total_lost,
             }
         };
-        // An older worker counts only the losses of this run.
-        let is_total = total_lost.is_some();
         all.lost = all.lost.max(total_lost.unwrap_or(0));
         progress.stop();
-        if all.lost > 0 || !is_total {
+        if all.lost > 0 {
             // The region is gone even if this key may not list the losses.
             let first = api::ListLostVersions::new().limit(Some(LOSSES_SHOWN));
             let page = self.fetch(first.request()).await;
@@ -312,7 +310,7 @@ impl Admin {
         let replication = self.fetch(api::GetReplication::new()).await;
         all.loss_points = replication.map(|it| it.loss_points).unwrap_or_default();
         self.print_value(&all, |all| {
-            forgotten(&name, all, is_total) + &safe_points::kept(&all.loss_points)
+            forgotten(&name, all) + &safe_points::kept(&all.loss_points)
         })
     }
 
@@ -347,7 +345,7 @@ impl Admin {
     }
 }
 
-fn forgotten(region: &str, all: &Forgotten, is_total: bool) -> String {
+fn forgotten(region: &str, all: &Forgotten) -> String {
     let Forgotten {
         blobs,
         lost,
@@ -355,12 +353,11 @@ fn forgotten(region: &str, all: &Forgotten, is_total: bool) -> String {
         ..
     } = all;
     let removed = format!("removed region {region} ({blobs} objects or parts in this run)");
-    if *lost == 0 && is_total {
+    if *lost == 0 {
         return format!("{removed}: no existing object lost data with it\n");
     }
-    let at_least = if is_total { "" } else { "at least " };
     format!(
-        "{removed}: {at_least}{lost} objects or parts had no other copy\n{}\
+        "{removed}: {lost} objects or parts had no other copy\n{}\
          `holdfast admin replication lost` lists all lost objects, except those that only history or a fork \
          holds. Restore their previous versions with `holdfast admin replication restore`, or upload them again. \
          For a schedule that names a region, there is also `holdfast admin snapshot restore BUCKET --newest-in REGION`\n",
@@ -372,10 +369,7 @@ fn regions(view: &RegionsView) -> String {
     let mut table = headed(&["REGION", "STATE", "DRIVES", "POLICIES THAT COPY HERE", ""]);
     for region in &view.regions {
         let mut remarks = Vec::new();
-        // An older server reports no state.
-        let mut state = region
-            .state
-            .map_or_else(|| "unknown".to_owned(), |it| it.to_string());
+        let mut state = region.state.to_string();
         if region.down_since_ms.is_some() {
             state += ", declared down";
         }

@@ -13,7 +13,7 @@ use holdfast_types::DriveClass;
 
 use crate::dates::{day, minute};
 
-/// The loss that the store survives; nothing from an older server.
+/// The loss that the store survives.
 pub(crate) fn promise(view: Option<&ProtectionView>) -> String {
     let lines = view.into_iter().flat_map(ProtectionView::lines);
     lines.map(|line| line + "\n").collect()

@@ -108,15 +108,7 @@ impl Admin {
         if !args.check {
             return Ok(());
         }
-        let view = answer.json()?;
-        match view.verdict {
-            Some(verdict) => exit_with(verdict),
-            None => bail!(
-                "the server runs version {}, which gives no verdict: upgrade it, or use `holdfast admin \
-                 ready --writes`",
-                view.version
-            ),
-        }
+        exit_with(answer.json()?.verdict)
     }
 
     fn partial_status(

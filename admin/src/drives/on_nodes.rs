@@ -154,7 +154,7 @@ impl DriveHost for NodeDrives {
         }
         Err(NotDone::Conflict(format!(
             "the scrub started on all nodes except these: {}. Repeat the command when they are \
-             online and run release 0.12 or later",
+             online",
             errors.join("; ")
         )))
     }

@@ -265,7 +265,7 @@ impl Facts {
     }
 
     fn add_worker(&mut self, name: &str, state: &str, error: Option<&str>) {
-        let worker = serde_json::json!({"name": name, "state": state, "doing": "", "errors": 0, "last_error": error});
+        let worker = serde_json::json!({"name": name, "state": state, "doing": "", "errors": 0, "pace_percent": 100, "last_error": error});
         self.work()
             .workers
             .push(serde_json::from_value::<WorkerView>(worker).unwrap());

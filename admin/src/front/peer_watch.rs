@@ -91,8 +91,6 @@ fn check_own_clock(facts: &AdminFacts, rows: &[SeenProcess], database_ms: u64) {
 fn other_gateways(facts: &AdminFacts, mut rows: Vec<SeenProcess>) -> Vec<SeenProcess> {
     rows.retain(|it| {
         it.process.role == ProcessRole::Gateway
-            // Older releases have no report.
-            && it.process.service.clock_ms.is_some()
             && it.process.name != facts.requests.name
             && u128::from(it.seen_ms_ago) < facts.began.elapsed().as_millis()
     });

@@ -82,11 +82,6 @@ async fn set(catalog: &Catalog, call: &Call<api::SetHttpsCertificate>) -> Reply<
         .fold(now_ms, u64::max);
     for server in servers(catalog, rows) {
         let address = &server.address;
-        if server.fingerprint.is_none() && address.starts_with("https:") {
-            return Err(AdminError::invalid(format!(
-                "{address} runs a release that can't fetch the certificate: upgrade it, or replace the files in [tls]"
-            )));
-        }
         if let Some(name) = server
             .names
             .iter()

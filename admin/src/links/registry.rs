@@ -32,8 +32,8 @@ fn link_view(name: String, settings: LinkSettings) -> LinkView {
         is_temporary: settings.is_temporary,
         virtual_hosted: settings.is_virtual_hosted,
         ca_pem: settings.ca_pem,
-        allow_private: Some(settings.allow_private),
-        allow_loopback: Some(settings.allow_loopback),
+        allow_private: settings.allow_private,
+        allow_loopback: settings.allow_loopback,
     }
 }
 

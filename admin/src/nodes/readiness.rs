@@ -125,7 +125,7 @@ impl NodeReadiness {
     }
 }
 
-/// A node that replaces drives is assessed before its first probe, which could otherwise pass beside an older release.
+/// A node that replaces drives is assessed before its first probe.
 fn is_assessed(node: &NodeView) -> bool {
     node.is_probed || node.replaces_empty_drives
 }

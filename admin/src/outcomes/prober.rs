@@ -122,7 +122,7 @@ impl Prober {
         .map_err(|it| Fault::new(it.error, &format!("{}: {}", url.authority(), it.cause)))
     }
 
-    /// Any response of this cluster counts, also `SlowDown` and an older release's refusal.
+    /// Any response of this cluster counts, also `SlowDown`.
     async fn request(&self, url: &HttpUrl, proxies: &Proxies) -> Result<(), String> {
         let response = probe_listener(url, proxies, PROBE_HEADER).await;
         let response = response.map_err(|it| it.to_string())?;

@@ -53,7 +53,7 @@ pub(super) async fn loss_views(metadata: &Metadata) -> Reply<Vec<LossPointView>>
             named_ms: it.named_ms,
             lost: it.lost,
             kept_bytes: it.kept_bytes,
-            is_used: Some(it.is_used),
+            is_used: it.is_used,
         })
         .collect())
 }

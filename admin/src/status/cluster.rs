@@ -21,7 +21,7 @@ impl Facts {
             name: region.to_string(),
             state: RegionState::of(region, &self.drives),
             declared_down: self.declared_down_ms(region).is_some(),
-            drive_count: Some(self.drive_count(region)),
+            drive_count: self.drive_count(region),
             at_risk: self
                 .availability()
                 .and_then(|it| it.at_risk.get(region).copied()),

@@ -75,12 +75,6 @@ export async function api(method, path, { query, body } = {}) {
   return response.json();
 }
 
-/** A field of a response that older workers don't send. */
-export function current(field) {
-  if (!field) throw new Error("The worker that responded runs an older release. This page works once it is upgraded.");
-  return field;
-}
-
 export function admin(method, path, options) {
   return api(method, `admin/v1/${path}`, options);
 }

@@ -1,6 +1,6 @@
 // The first page for someone on call: can it read and write, what is wrong, how full is it, how busy.
 
-import { admin, current, may, now } from "../lib/api.js";
+import { admin, may, now } from "../lib/api.js";
 import { chart } from "../lib/chart.js";
 import { holdfast } from "../lib/commands.js";
 import { h, icon } from "../lib/dom.js";
@@ -146,17 +146,15 @@ function restorePoints(status) {
   return card("Restore points", null, h("p", prose(text)), table(columns, status.restore_points));
 }
 
-function drivesTile({ region, regions, drive_count, promise }, detail) {
-  // An older worker counts only its own region.
-  const counted = regions.some((it) => it.drive_count) ? regions : [{ name: region, drive_count }];
-  const sum = (list, field) => number(list.reduce((all, it) => all + current(it.drive_count)[field], 0));
+function drivesTile({ regions, drive_count, promise }, detail) {
+  const sum = (list, field) => number(list.reduce((all, it) => all + it.drive_count[field], 0));
   const online = (list) => `${sum(list, "online")} of ${sum(list, "total")}`;
-  const byRegion = counted.map((it) => `${online([it])} in ${it.name}`).join(", ");
+  const byRegion = regions.map((it) => `${online([it])} in ${it.name}`).join(", ");
   if (promise?.shared_disks === 1 && regions.length <= 1 && drive_count.online === drive_count.total) {
     const folders = h("small.muted", `It has ${count(drive_count.total, "drive folder")}.`);
     return tile("Drives online", "1 disk", folders, detail);
   }
-  return tile("Drives online", online(counted), regions.length > 1 && h("small.muted", byRegion), detail);
+  return tile("Drives online", online(regions), regions.length > 1 && h("small.muted", byRegion), detail);
 }
 
 export function fillTone(share) {

@@ -1,6 +1,6 @@
 // How far the other regions are behind, and which objects they lack.
 
-import { admin, current, may } from "../lib/api.js";
+import { admin, may } from "../lib/api.js";
 import { chart } from "../lib/chart.js";
 import { holdfast } from "../lib/commands.js";
 import { h, name } from "../lib/dom.js";
@@ -19,7 +19,7 @@ function lagSeconds(lag, view) {
 
 async function loadBacklog(minutes) {
   const view = await admin("GET", "replication", { query: { limit: PAGE, minutes } });
-  const latest = { at_ms: view.as_of_ms, largest_lag_ms: current(view.totals).largest_lag_ms };
+  const latest = { at_ms: view.as_of_ms, largest_lag_ms: view.totals.largest_lag_ms };
   return { ...view, minutes, readings: [...view.lag_history ?? [], latest] };
 }
 

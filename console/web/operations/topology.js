@@ -1,6 +1,6 @@
 // A picture of regions, zones, nodes and drives. Each can be selected to see its details and what its loss would cost.
 
-import { admin, current, may } from "../lib/api.js";
+import { admin, may } from "../lib/api.js";
 import { fill, h, name, patch } from "../lib/dom.js";
 import { baseName, bytes, count, number } from "../lib/format.js";
 import { href } from "../lib/router.js";
@@ -63,7 +63,7 @@ export function topologyPage(params) {
       may("GetRepair") && admin("GET", "repair"),
     ]);
     // If another node was selected meanwhile, its drives may be missing.
-    return node === selected?.node ? [{ ...topology, ...current(topology.page) }, ...others] : loadAll();
+    return node === selected?.node ? [{ ...topology, ...topology.page }, ...others] : loadAll();
   };
   const load = () =>
     loadAll().catch((error) => {

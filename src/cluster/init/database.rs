@@ -123,8 +123,6 @@ impl DatabaseSecrets {
             "servers": planned.iter().map(|it| server(it, !has_sites)).collect::<Vec<_>>(),
             "former": former.iter().map(|it| server(&it.machine, it.shared_site)).collect::<Vec<_>>(),
             "nodes": nodes.collect::<BTreeMap<_, _>>(),
-            // For the programs of 0.16, on a machine whose package is not upgraded yet.
-            "password": self.0[PASSWORDS[1]].trim(),
         });
         format!("{settings:#}\n")
     }

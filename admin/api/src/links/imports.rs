@@ -71,10 +71,8 @@ pub struct VolumeView {
     /// The new paths of `.minio.sys`.
     pub renamed: Vec<String>,
     /// Reasons why the release would not start.
-    #[serde(default)]
     pub obstacles: Vec<String>,
     /// The objects, settings and users that this store lacks, or has in a weaker form.
-    #[serde(default)]
     pub left_out: Vec<String>,
     /// `null` while a drive or a bucket's files are missing.
     pub space: Option<ReleaseSpaceView>,
@@ -261,19 +259,14 @@ pub struct ImportView {
     /// The bucket's name at the source, if it differs.
     pub source_bucket: Option<String>,
     /// Whether the source serves keys that it does not list, as MinIO does.
-    #[serde(default)]
     pub source_hides_keys: bool,
     /// Whether the source is the folders of a stopped MinIO.
-    #[serde(default)]
     pub source_is_volume: bool,
     /// The free space that is missing to copy the bucket beside MinIO's files.
-    #[serde(default)]
     pub missing_space_bytes: u64,
     /// Whether the running or last pass deletes MinIO's files.
-    #[serde(default)]
     pub releases: bool,
     /// The region whose workers copy.
-    #[serde(default)]
     pub region: String,
     /// `counting`, `copying`, `copied`, `verifying`, `verified`, `differs`, `finishing`, `locking`, `finished` or `stopping`.
     #[cfg_attr(test, schemars(with = "String"))]
@@ -291,10 +284,8 @@ pub struct ImportView {
     /// Imported versions that the source has deleted since, and that are still here.
     pub deleted_at_source: u64,
     /// Those that the pass has removed here.
-    #[serde(default)]
     pub removed: u64,
     /// Those of them that it has moved to `set_aside_bucket`, because the source may have lost them.
-    #[serde(default)]
     pub set_aside: u64,
     /// `null` if there are none.
     pub set_aside_bucket: Option<String>,

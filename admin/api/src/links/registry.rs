@@ -93,15 +93,13 @@ pub struct LinkView {
     /// Keys that are transferred at once.
     pub parallel: usize,
     /// Whether the key is a temporary one.
-    #[serde(default)]
     pub is_temporary: bool,
     /// Whether requests go to `BUCKET.HOST`.
-    #[serde(default)]
     pub virtual_hosted: bool,
     /// Certificates that are trusted instead of the machine's.
     pub ca_pem: Option<String>,
-    /// Whether the address may be in a private network. Older servers don't report it.
-    pub allow_private: Option<bool>,
-    /// Whether the address may be a loopback address. Older servers don't report it.
-    pub allow_loopback: Option<bool>,
+    /// Whether the address may be in a private network.
+    pub allow_private: bool,
+    /// Whether the address may be a loopback address.
+    pub allow_loopback: bool,
 }

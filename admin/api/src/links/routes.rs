@@ -43,7 +43,6 @@ pub struct RouteView {
     /// Keys that keep failing or that differ, and are set aside.
     pub failed: u64,
     /// Keys with a conflict that is neither repaired nor accepted.
-    #[serde(default)]
     pub differences: u64,
     /// The age of the oldest change that has not been sent.
     pub lag_seconds: u64,

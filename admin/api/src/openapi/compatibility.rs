@@ -1,12 +1,35 @@
 //! Checks that today's admin API still has everything that a released OpenAPI document describes.
 //!
 //! Schemas are compared by structure, so a type may be renamed. A new field must be optional in responses too, because
-//! during an upgrade a new command line reads the responses of an old server.
+//! during an upgrade a new command line reads the responses of the previous release.
 
 use serde_json::{Value, json};
 
-fn released(commit: &str) -> Value {
-    let file = format!("../../tests/released/openapi-{commit}.json");
+/// What the changelog announces as removed.
+const REMOVED: [&str; 4] = [
+    "/paths/~1admin~1v1~1finish-upgrade",
+    "/components/schemas/ReplicationView/properties/is_upgrade_unfinished",
+    "/components/schemas/StatusView/properties/database_warnings",
+    "/components/schemas/StatusView/properties/secret_warnings",
+];
+
+/// Response fields that the previous release documented as nullable, and always set.
+const ALWAYS_SET: [&str; 11] = [
+    "allow_loopback",
+    "allow_private",
+    "clock",
+    "drive_count",
+    "is_used",
+    "nodes",
+    "old_copies",
+    "oldest_release",
+    "paces",
+    "state",
+    "verdict",
+];
+
+fn released() -> Value {
+    let file = "../../tests/released/openapi-ba11d88e.json";
     serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()
 }
 
@@ -112,13 +135,17 @@ impl Documents<'_> {
         }
         let mut changes = Vec::new();
         for name in items(&new["required"]) {
-            if !items(&old["required"]).any(|it| it == name) {
+            if !items(&old["required"]).any(|it| it == name) && !is_always_sent(at, old, name) {
                 changes.push(format!("{at} {name} became required"));
             }
         }
         for key in ["properties", "patternProperties"] {
             for (name, property) in entries(&old[key]) {
-                changes.extend(self.schema(&format!("{at}.{name}"), property, &new[key][name]));
+                let mut found = self.schema(&format!("{at}.{name}"), property, &new[key][name]);
+                if is_response(at) && ALWAYS_SET.contains(&name.as_str()) {
+                    found.retain(|it| *it != format!("{at}.{name} lost the type \"null\""));
+                }
+                changes.extend(found);
             }
         }
         for key in ["items", "additionalProperties"] {
@@ -169,6 +196,17 @@ fn resolve<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
     }
 }
 
+fn is_response(at: &str) -> bool {
+    at.contains(" 20")
+}
+
+/// The schema shows a field's default only if the server never omits the field.
+fn is_always_sent(at: &str, object: &Value, field: &Value) -> bool {
+    let field = field.as_str().unwrap();
+    is_response(at)
+        && (object["properties"][field].get("default").is_some() || ALWAYS_SET.contains(&field))
+}
+
 fn became_required(old: &Value, new: &Value) -> bool {
     new["required"] == true && old["required"] != true
 }
@@ -183,10 +221,14 @@ fn items(array: &Value) -> impl Iterator<Item = &Value> {
 
 #[test]
 fn nothing_released_is_removed_or_becomes_required() {
-    for commit in ["c434d29", "8f9f6edb", "6f863fe8"] {
-        let changes = breaking_changes(&released(commit), &super::document());
-        assert!(changes.is_empty(), "{commit}: {changes:#?}");
+    let mut old = released();
+    for pointer in REMOVED {
+        edit(&mut old, pointer, Value::Null);
     }
+    let codes = old["components"]["schemas"]["Code"]["enum"].as_array_mut();
+    codes.unwrap().retain(|it| it != "upgrade-unfinished");
+    let changes = breaking_changes(&old, &super::document());
+    assert!(changes.is_empty(), "{changes:#?}");
 }
 
 /// Sets the value at a JSON pointer, or removes it if `value` is null.
@@ -202,7 +244,7 @@ fn edit(document: &mut Value, pointer: &str, value: Value) {
 }
 
 fn assert_reported(pointer: &str, value: Value, expected: &str) {
-    let old = released("c434d29");
+    let old = released();
     let mut new = old.clone();
     edit(&mut new, pointer, value);
     let changes = breaking_changes(&old, &new);
@@ -280,7 +322,7 @@ fn a_breaking_change_of_a_schema_is_reported() {
 
 #[test]
 fn optional_additions_and_renamed_types_are_compatible() {
-    let old = released("c434d29");
+    let old = released();
     let renamed = old.to_string().replace("QuotaView", "Limit");
     let mut new: Value = serde_json::from_str(&renamed).unwrap();
     for (parent, pointer, value) in [

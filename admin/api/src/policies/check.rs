@@ -15,8 +15,7 @@ pub struct PolicyCheckView {
     pub metadata: Vec<MetadataLossView>,
     /// The policy.
     pub policy: String,
-    /// The loss of drives that it survives now; `null` from an older server.
-    #[serde(default)]
+    /// The loss of drives that it survives now; `null` if the metadata can't be read.
     pub promise: Option<ProtectionView>,
     /// Its generation.
     pub generation: u64,
@@ -39,7 +38,6 @@ pub struct LayoutCheckView {
     /// The layout.
     pub layout: String,
     /// The class of the drives that it is stored on.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "String"))]
     pub drive_class: DriveClass,
     /// Which objects it is for.

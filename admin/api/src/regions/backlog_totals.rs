@@ -63,11 +63,11 @@ mod tests {
     /// Each row is a bucket, its `complete_until_ms` and its `overdue_since_ms`.
     fn shortened(rows: &[(&str, Option<u64>, Option<u64>)]) -> (Vec<String>, BacklogTotals) {
         let row = |(bucket, until, overdue): &(&str, _, _)| {
-            json!({"region": "west", "bucket": bucket, "blobs": 1, "bytes": 1, "older": 0,
+            json!({"region": "west", "bucket": bucket, "blobs": 1, "bytes": 1, "older": 0, "is_estimate": false,
                    "complete_until_ms": until, "overdue_since_ms": overdue})
         };
         let owed: Vec<_> = rows.iter().map(row).collect();
-        let view = json!({"as_of_ms": 100, "owed": owed, "unsearched": []});
+        let view = json!({"as_of_ms": 100, "owed": owed, "unsearched": [], "missed": [], "going_on_without": {}, "lost_versions": 0});
         let mut view: ReplicationView = serde_json::from_value(view).unwrap();
         view.shorten(2);
         (

@@ -72,9 +72,8 @@ pub struct LossPointView {
     /// The bytes that only the bucket's points hold, this one included.
     pub kept_bytes: u64,
     /// Whether `replication restore` takes deleted keys from it: it is of the last loss, and the bucket has no newer one
-    /// without lost objects. Release 0.22.0 omits it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub is_used: Option<bool>,
+    /// without lost objects.
+    pub is_used: bool,
 }
 
 /// The body of `POST /admin/v1/buckets/{bucket}/recover`.
@@ -106,7 +105,6 @@ pub struct RecoveredView {
     /// The number of deleted keys that `undelete` would put back.
     pub left_deleted: u64,
     /// The objects that the keys of `restored` and `undeleted` got back.
-    #[serde(default)]
     pub objects: Vec<ReturnedObjectView>,
     /// Keys that could not be put back.
     pub failed: Vec<SkippedKeyView>,

@@ -78,6 +78,5 @@ pub struct ForkView {
     /// The objects that detaching has copied, or deleting has removed.
     pub objects_done: u64,
     /// Whether the base's Denies on reading hold in it.
-    #[serde(default)]
     pub keeps_denies: bool,
 }

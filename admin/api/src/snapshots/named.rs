@@ -111,7 +111,7 @@ pub struct SnapshotsView {
     pub snapshots: Vec<SnapshotView>,
     /// The value of `after` for the next page; `null` on the last.
     pub next: Option<String>,
-    /// Only on request, and not from an older server.
+    /// Only on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic: Option<AutomaticSnapshotsView>,
 }

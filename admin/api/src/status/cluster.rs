@@ -16,11 +16,9 @@ pub struct RegionStatus {
     /// Whether an operator has declared it down.
     pub declared_down: bool,
     /// With several regions: its blobs with missing or unreachable fragments; `null` if none was found.
-    #[serde(default)]
     pub at_risk: Option<u64>,
-    /// Its drives; `null` from an older server.
-    #[serde(default)]
-    pub drive_count: Option<DriveCount>,
+    /// Its drives.
+    pub drive_count: DriveCount,
 }
 
 /// A storage node.
@@ -80,7 +78,6 @@ pub struct DatabaseStatus {
     /// Why it is offline; empty if it is online.
     pub reason: String,
     /// Its role is `offline` only because a new connection failed, as with a wrong password. It may be running and in use.
-    #[serde(default)]
     pub connection_failed: bool,
 }
 

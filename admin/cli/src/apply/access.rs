@@ -99,7 +99,7 @@ impl Run<'_> {
             .await?
             .entities;
         let mut kinds = vec![EntityKind::User, EntityKind::Group, EntityKind::Policy];
-        // Older servers don't have these, and older callers may lack the rights.
+        // A key may lack the rights for these.
         let is_used = |kind: &EntityKind| {
             let kind = kind.to_string();
             let mut notes = applied.keys().filter(|it| it.starts_with("iam/"));

@@ -188,7 +188,7 @@ impl Lab {
         let folders = ["/d/1", "/d/2"].into_iter().filter(is_new);
         let node = json!({
             "name": asked.name, "zone": zone, "address": address, "online": true, "reason": "",
-            "version": "0.1.0", "drives": 0, "drives_online": 0, "drives_draining": 0,
+            "version": "0.1.0", "drives": 0, "drives_online": 0, "drives_draining": 0, "drives_empty": 0,
             "new_folders": folders.collect::<Vec<_>>(),
         });
         self.0.nodes.retain(|it| it.name != asked.name);
@@ -268,6 +268,7 @@ fn bucket(name: &str, policy: &str) -> BucketView {
     let bucket = json!({
         "name": name, "created_ms": 1, "versioning": "unversioned", "policy": policy,
         "objects": {"count": 0, "bytes": 0}, "quota": {}, "counted": null,
+        "rate_limit": {}, "rate_refused": 0, "public": false,
     });
     serde_json::from_value(bucket).unwrap()
 }
@@ -383,7 +384,7 @@ fn a_node_without_a_region_in_the_file_stays_in_the_region_of_its_drives() {
     lab.run(FILE, PLAIN);
     // The same store, seen from another region.
     lab.0.drives.clear();
-    let east = json!({"name": "east", "is_first": true, "drives": 3, "policies": [],
+    let east = json!({"name": "east", "is_first": true, "drives": 3, "policies": [], "state": "online",
         "nodes": {"n1": ["/d/1", "/d/2"], "n2": ["/d/1"]}});
     let regions = json!({"here": "west", "regions": [east]});
     lab.0.regions = Some(serde_json::from_value(regions).unwrap());

@@ -67,7 +67,7 @@ impl Admin {
         Ok(())
     }
 
-    /// A server before 0.10 has no roles or providers, and a key that exported from it may lack the rights for them.
+    /// A key may lack the rights for roles and providers, and its export must still work.
     async fn can_list(&self, kind: EntityKind, account: &str) -> anyhow::Result<bool> {
         let list = api::ListIamEntities::new(kind).account(Some(account));
         let response = self.client.send(list.request()).await?;
@@ -76,7 +76,7 @@ impl Admin {
                 "holdfast: warning: the export has no {kind}s of account {account}: this key may not list them"
             );
         }
-        Ok(!response.is_forbidden() && !response.is_not_found())
+        Ok(!response.is_forbidden())
     }
 
     async fn sorted_entities(

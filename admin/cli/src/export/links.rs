@@ -12,7 +12,7 @@ impl Admin {
         let response = self.client.send(api::ListLinks).await?;
         if response.is_forbidden() {
             eprintln!("warning: the export has no links, because this key lacks admin:ListLinks");
-        } else if !response.is_not_found() {
+        } else {
             let view: LinksView = response.good()?.json()?;
             for link in view.links {
                 file.push(entry(link)?);
@@ -40,8 +40,8 @@ fn entry(link: LinkView) -> anyhow::Result<Entry> {
         )
         .with("addressing", link.virtual_hosted.then_some("virtual"))
         .with("ca", link.ca_pem)
-        .with("allow_private", link.allow_private.filter(|it| *it))
-        .with("allow_loopback", link.allow_loopback.filter(|it| *it))
+        .with("allow_private", link.allow_private.then_some(true))
+        .with("allow_loopback", link.allow_loopback.then_some(true))
         .with("limit", link.bytes_per_second.map(size))
         .with("parallel", parallel.map(u32::try_from).transpose()?)
         .with_comment(Some(comment)))

@@ -210,8 +210,7 @@ impl Admin {
         loop {
             let request = api::FindLateWrites::new(bucket).with(&LateWritesRequest { after });
             let response = self.client.send(request).await?;
-            // An older server has no such route.
-            if response.is_denied_or_missing() {
+            if response.is_forbidden() {
                 return Ok(());
             }
             let page = response.good()?.json()?;

@@ -88,17 +88,11 @@ impl Admin {
         }
         let mut points = self.fetch(api::GetReplication::new()).await?.loss_points;
         points.retain(|it| args.includes(&it.bucket));
-        if points.iter().any(|it| it.is_used.is_none()) {
-            bail!(
-                "nothing was changed: this endpoint runs release 0.22.0, which can restore objects that are older than \
-                 the safe point. Upgrade its worker, or use the endpoint of an upgraded one"
-            );
-        }
         points.sort_by(|a, b| (&a.bucket, b.taken_ms).cmp(&(&b.bucket, a.taken_ms)));
         let progress = Progress::start(self.json, "restoring objects");
         let mut all = Restored::default();
         for point in points {
-            match point.is_used == Some(true) {
+            match point.is_used {
                 true => self.recover(point, &args, &mut all, &progress).await?,
                 false => all.of_earlier_losses.push(point),
             }

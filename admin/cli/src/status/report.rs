@@ -15,11 +15,7 @@ use crate::dates::minute;
 use crate::show::{drive_table, headed, number, on_class};
 
 pub(super) fn status(view: &StatusView) -> String {
-    let head = match view.verdict {
-        Some(verdict) => findings(verdict, &view.findings),
-        None => without_verdict(view),
-    };
-    let mut parts = vec![head, summary(view)];
+    let mut parts = vec![findings(view.verdict, &view.findings), summary(view)];
     parts.extend((view.regions.len() > 1).then(|| regions(&view.regions)));
     parts.extend((!view.nodes.is_empty()).then(|| nodes(&view.nodes)));
     let is_stalled = is_metadata_stalled(view);
@@ -62,36 +58,6 @@ fn group(findings: &[Finding]) -> String {
     text
 }
 
-/// The problems that a server without findings reports.
-fn without_verdict(view: &StatusView) -> String {
-    let mut lines = view.readiness.reasons.clone();
-    lines.extend(view.reconcile_pending_since_ms.map(|_| {
-        "the metadata was restored or rolled back: run `holdfast admin metadata reconcile`"
-            .to_owned()
-    }));
-    let lost = view.lost_versions;
-    lines.extend((lost > 0).then(|| format!("{lost} object versions were lost with a region")));
-    lines.extend(
-        view.database_warnings
-            .iter()
-            .chain(&view.secret_warnings)
-            .cloned(),
-    );
-    lines.extend(view.clock.as_ref().and_then(crate::clock::doubt));
-    for worker in &view.workers {
-        let name = &worker.name;
-        lines.extend(
-            worker
-                .last_error
-                .iter()
-                .map(|it| format!("worker {name} failed: {it}")),
-        );
-        lines.extend((worker.state == "paused").then(|| format!("worker {name} is paused")));
-    }
-    let lines: String = lines.iter().map(|line| format!("! {line}\n")).collect();
-    format!("NO VERDICT: the server's version does not check the whole cluster\n{lines}")
-}
-
 /// Whether commits wait or fail. Readiness notices that a few seconds later. No heartbeat is recorded meanwhile.
 fn is_metadata_stalled(view: &StatusView) -> bool {
     let mut codes = view.findings.iter().map(|finding| finding.code);
@@ -130,9 +96,10 @@ fn summary(view: &StatusView) -> String {
         "holdfast",
         format!("{}, up {}", view.version, duration(view.uptime_seconds)),
     );
-    if let Some(oldest) = &view.oldest_release {
-        row("downgrade", format!("no release before {oldest} can start"));
-    }
+    row(
+        "downgrade",
+        format!("no release before {} can start", view.oldest_release),
+    );
     row(
         "cluster",
         format!(
@@ -150,12 +117,12 @@ fn summary(view: &StatusView) -> String {
         String::new()
     };
     let is_elsewhere = |it: &&RegionStatus| it.name != view.region;
-    let others = view.regions.iter().filter(is_elsewhere).filter_map(|it| {
-        let drives = it.drive_count?;
-        Some(format!(
+    let others = view.regions.iter().filter(is_elsewhere).map(|it| {
+        let drives = it.drive_count;
+        format!(
             "; {} online of {} in {}",
             drives.online, drives.total, it.name
-        ))
+        )
     });
     let (own, others) = (drive_counts(&view.drives), String::from_iter(others));
     row("drives", format!("{own}{place}{others}"));
@@ -228,7 +195,7 @@ fn summary(view: &StatusView) -> String {
         );
     }
     if !view.restore_points.is_empty() {
-        let size = bytes(view.garbage.bytes + view.old_copies.map_or(0, |it| it.bytes));
+        let size = bytes(view.garbage.bytes + view.old_copies.bytes);
         let field = if view.inexact.contains_key("old_copies") {
             "old_copies"
         } else {
@@ -270,10 +237,8 @@ fn summary(view: &StatusView) -> String {
             format!("in {}: {failed}{passed}", drill.region),
         );
     }
-    if view.verdict.is_some() {
-        let none = || "none (see `holdfast admin metadata backup --help`)".to_owned();
-        row("last backup", view.last_backup_ms.map_or_else(none, minute));
-    }
+    let none = || "none (see `holdfast admin metadata backup --help`)".to_owned();
+    row("last backup", view.last_backup_ms.map_or_else(none, minute));
     text(&table)
 }
 
@@ -360,9 +325,10 @@ fn qualified(view: &StatusView, field: &str, text: &str) -> String {
 
 fn to_delete(view: &StatusView) -> String {
     let garbage = qualified(view, "garbage", &blobs_and_bytes(view.garbage));
-    let Some(old) = view.old_copies.filter(|old| old.count > 0) else {
+    let old = view.old_copies;
+    if old.count == 0 {
         return garbage;
-    };
+    }
     let (fragments, size) = (count(old.count, "old fragment"), bytes(old.bytes));
     let old = qualified(
         view,
@@ -440,17 +406,17 @@ mod tests {
     use super::*;
 
     /// The fields that every release sends.
-    fn old_status() -> Value {
+    fn example() -> Value {
         let drive = |id: &str, state: &str, reason: &str| {
             json!({"id": format!("{id:0<32}"), "region": "east", "zone": "a", "node": "n1", "path": format!("/d/{id}"),
-                "state": state, "reason": reason, "capacity_bytes": 10_u64 << 30, "free_bytes": 5_u64 << 30})
+                "state": state, "reason": reason, "capacity_bytes": 10_u64 << 30, "free_bytes": 5_u64 << 30, "class": "default"})
         };
-        json!({
+        let mut view = json!({
             "version": "0.1.0", "cluster": "c", "region": "east", "layout": "4+2", "uptime_seconds": 266_400,
             "readiness": {"reads": true, "writes": false, "reasons": ["writes need 5 drives online, but only 1 are"]},
             "drives": [drive("01", "online", ""), drive("02", "missing", "the folder is not there")],
             "space": {"capacity_bytes": 20_u64 << 30, "free_bytes": 10_u64 << 30},
-            "room": [{"policy": "default", "layout": "4+2", "bytes": 3_u64 << 30, "bytes_without_a_node": 2_u64 << 30}],
+            "room": [{"policy": "default", "layout": "4+2", "drive_class": "default", "bytes": 3_u64 << 30, "bytes_without_a_node": 2_u64 << 30}],
             "buckets": 1, "objects": {"count": 12, "bytes": 1536}, "open_uploads": 0,
             "at_risk": {"as_of_ms": 1, "blobs": 12, "at_risk": 5, "unreadable": 0, "fewest_spares": 1,
                 "by_spares": {"1": 5}, "misplaced": 2},
@@ -459,8 +425,20 @@ mod tests {
                 "group": 9, "record_bytes": 2048, "image_bytes": 0},
             "reconcile_pending_since_ms": 1,
             "clock": {"trusted": false, "doubt": "jumped", "shown_ms": 0, "expected_ms": 0, "trusted_ms": 0},
-            "workers": [{"name": "sweep", "state": "failing", "doing": "", "errors": 1, "last_error": "no metadata"}],
-        })
+            "workers": [{"name": "sweep", "state": "failing", "doing": "", "errors": 1, "last_error": "no metadata", "pace_percent": 100}],
+        });
+        view["verdict"] = json!("healthy");
+        view["oldest_release"] = json!("0.1.0");
+        view["drive_count"] = json!({"online": 1, "total": 2});
+        view["old_copies"] = json!({"count": 0, "bytes": 0});
+        view["lost_versions"] = json!(0);
+        for map in ["inexact", "sample_ages_seconds"] {
+            view[map] = json!({});
+        }
+        for list in "findings recovery_points drills restore_points regions nodes processes database_servers".split(' ') {
+            view[list] = json!([]);
+        }
+        view
     }
 
     fn assert_shown(view: Value, parts: &[&str]) -> String {
@@ -473,19 +451,8 @@ mod tests {
     }
 
     #[test]
-    fn an_older_server_gets_no_verdict_and_its_problems_are_shown() {
-        let parts = [
-            "! writes need 5 drives online, but only 1 are",
-            "! the metadata was restored or rolled back",
-            "! the clock is not trusted",
-            "! worker sweep failed: no metadata",
-        ];
-        assert!(assert_shown(old_status(), &parts).starts_with("NO VERDICT"));
-    }
-
-    #[test]
     fn a_database_that_confirms_no_commit_stops_writes_and_heartbeats() {
-        let mut view = old_status();
+        let mut view = example();
         view["readiness"]["writes"] = json!(true);
         view["verdict"] = json!("critical");
         view["findings"] = json!([{"code": "no-database-standby", "severity": "critical", "subject": {},
@@ -497,7 +464,7 @@ mod tests {
 
     #[test]
     fn a_group_is_one_problem_with_one_next_step() {
-        let mut view = old_status();
+        let mut view = example();
         view["readiness"]["writes"] = json!(true);
         view["verdict"] = json!("critical");
         view["findings"] = json!([
@@ -516,7 +483,7 @@ mod tests {
 
     #[test]
     fn numbers_that_are_not_exact_say_so() {
-        let mut view = old_status();
+        let mut view = example();
         view["inexact"] = json!({"garbage": "at-least", "debts": "about"});
         assert_shown(
             view,
@@ -526,18 +493,18 @@ mod tests {
 
     #[test]
     fn a_status_begins_with_its_verdict_and_shows_every_part() {
-        let mut view = old_status();
+        let mut view = example();
         let added = json!({
             "verdict": "warning",
             "findings": [{"code": "of-a-later-release", "severity": "warning", "subject": {},
                 "cause": "zone a is offline", "risk": "None.", "next_step": "Start it."}],
-            "regions": [{"name": "east", "state": "degraded", "declared_down": false},
-                {"name": "west", "state": "offline", "declared_down": true}],
+            "regions": [{"name": "east", "state": "degraded", "declared_down": false, "drive_count": {"online": 1, "total": 2}},
+                {"name": "west", "state": "offline", "declared_down": true, "drive_count": {"online": 1, "total": 2}}],
             "nodes": [{"name": "n1", "region": "east", "zone": "a", "online": false, "reason": "", "drives": 2}],
             "processes": [{"name": "p", "roles": ["gateway", "worker"], "region": "east", "version": "0.1.0",
                 "address": "http://m1:9001", "online": true, "last_seen_seconds": 1}],
-            "database_servers": [{"name": "db1", "role": "leader", "standbys": ["db2"], "reason": ""},
-                {"name": "db2", "role": "standby", "lag_bytes": 2048, "standbys": [], "reason": ""}],
+            "database_servers": [{"name": "db1", "role": "leader", "standbys": ["db2"], "reason": "", "connection_failed": false},
+                {"name": "db2", "role": "standby", "lag_bytes": 2048, "standbys": [], "reason": "", "connection_failed": false}],
             "replication_backlog": {"count": 1, "bytes": 10},
             "last_backup_ms": 951_782_400_000_u64,
         });

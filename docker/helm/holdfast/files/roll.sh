@@ -90,10 +90,6 @@ update() { # POD
     return 1
 }
 
-if ! holdfast admin node may-stop --help >/dev/null 2>&1; then
-    echo "The workers' image is older than 0.19.0, and can't say whether a node may stop. No storage pod is restarted."
-    exit 0
-fi
 trap 'exit 1' TERM
 reported=0 servers_left=0
 while :; do

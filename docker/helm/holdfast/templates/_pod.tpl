@@ -183,7 +183,6 @@ spec:
       {{- end }}
       {{- /* A start may migrate the schema or rebuild the metadata from the drives. */}}
       startupProbe: {httpGet: {{ toJson $check }}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 1800}
-      {{- /* Images before 0.19.0 ignore ?whole. */}}
       {{- $ready := merge (dict "path" (print $check.path (get (dict "gateway" "?balancer" "node" "?whole") .component))) $check }}
       readinessProbe: {httpGet: {{ toJson $ready }}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 2}
       livenessProbe: {httpGet: {{ toJson $check }}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}

@@ -68,7 +68,6 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// During an upgrade, only some machines may have `may-stop`.
     fn ask(&self, target: &Target<'_>) -> Answer {
         let name = &target.machine.name;
         let members = || {
@@ -174,7 +173,7 @@ impl Run<'_> {
     }
 }
 
-/// For releases before 0.19.0, and for a node that the cluster does not have yet. It requires full redundancy.
+/// For a node that `may-stop` does not know, because the cluster does not have it yet. It requires full redundancy.
 fn obstacle_in(status: &StatusView, name: &str) -> Option<String> {
     if !status.nodes.iter().any(|it| it.name == name && it.online) {
         return None;

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use holdfast_types::release::{OLDEST_PEER, at_least};
 
 use super::ApplyArgs;
 use crate::cluster::init::folder::folder_of;
@@ -199,10 +200,13 @@ fn package_for(
         None => "does not have Holdfast".to_owned(),
         Some(version) => match numbers(version).cmp(&numbers(VERSION)) {
             Ordering::Equal => return Ok(None),
+            Ordering::Less if installation.is_running && !at_least(version, OLDEST_PEER) => bail!(
+                "{name} runs release {version}, and only {OLDEST_PEER} and newer upgrade one machine at a time. Run `sudo \
+                 systemctl stop holdfast-cluster` on all machines, then repeat this command. Nothing was changed"
+            ),
             Ordering::Less => format!("has release {version}"),
             Ordering::Greater => bail!(
-                "{name} has release {version}, and this command is {VERSION}: use the command of {version}. For a \
-                 downgrade, follow runbooks/upgrade.md"
+                "{name} has release {version}, and this command is {VERSION}: use the command of {version}"
             ),
         },
     };

@@ -127,7 +127,7 @@ fn without_the_master_key_the_root_key_works_and_others_say_why_not() {
     server.client().expect(200, &list);
     let refused = client.expect(503, &list).shown();
     assert!(refused.contains(master), "{refused}");
-    let warnings = server.admin_json(&["status"])["secret_warnings"].to_string();
+    let warnings = server.admin_json(&["status"])["findings"].to_string();
     assert!(
         warnings.contains(&key.id) && warnings.contains(master),
         "{warnings}"

@@ -99,11 +99,11 @@ fn settings(entry: &LinkEntry, link: &LinkView) -> Vec<Setting> {
         ("ca", texts(&ca(pem), wanted.ca_pem.as_deref().map(ca))),
         (
             "allow_private",
-            texts(&link.allow_private.unwrap_or(false), wanted.allow_private),
+            texts(&link.allow_private, wanted.allow_private),
         ),
         (
             "allow_loopback",
-            texts(&link.allow_loopback.unwrap_or(false), wanted.allow_loopback),
+            texts(&link.allow_loopback, wanted.allow_loopback),
         ),
         (
             "limit",

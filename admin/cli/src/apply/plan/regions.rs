@@ -146,8 +146,6 @@ fn is_set_up(entry: &NodeEntry, region: &str, cluster: &Cluster) -> bool {
         return false;
     };
     let has_drives = match (&entry.drives, folders(region, entry.name())) {
-        // An older server does not report them.
-        _ if region.nodes.is_none() => true,
         (Some(wanted), found) => wanted
             .iter()
             .all(|it| found.is_some_and(|all| all.contains(it))),
@@ -169,5 +167,5 @@ fn is_set_up(entry: &NodeEntry, region: &str, cluster: &Cluster) -> bool {
 }
 
 fn folders<'r>(region: &'r RegionView, node: &str) -> Option<&'r Vec<String>> {
-    region.nodes.as_ref()?.get(node)
+    region.nodes.get(node)
 }

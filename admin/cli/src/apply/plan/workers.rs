@@ -43,20 +43,12 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
 
 fn setting(entry: &WorkerEntry, workers: &WorkersView) -> Option<Setting> {
     const DEFAULT: &str = "the default";
-    let worker = workers.workers.iter().find(|it| it.name == entry.name())?;
-    let (now, untouched) = match &workers.paces {
-        Some(paces) => {
-            let chosen = paces.get(entry.name());
-            let now = chosen.map_or_else(|| DEFAULT.to_owned(), u8::to_string);
-            (now, Some(DEFAULT.to_owned()))
-        }
-        // An older server does not report whether the pace was set by hand.
-        None => (worker.pace_percent.to_string(), None),
-    };
+    workers.workers.iter().find(|it| it.name == entry.name())?;
+    let chosen = workers.paces.get(entry.name());
     Some(Setting {
         note: format!("worker/{}/pace", entry.name()),
-        now,
+        now: chosen.map_or_else(|| DEFAULT.to_owned(), u8::to_string),
         wanted: Some(entry.pace.to_string()),
-        untouched,
+        untouched: Some(DEFAULT.to_owned()),
     })
 }

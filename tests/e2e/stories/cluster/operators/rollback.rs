@@ -205,7 +205,7 @@ fn f60_only_one_database_has_the_nodes() {
         server.cluster().process(name).stop();
     }
     let before = server.cluster().process("w2").log().len();
-    server.metadata_offline(&["take-over", &old]);
+    server.metadata_offline(&["claim-drives", &old]);
     let worker = server.cluster().process("w1");
     worker.set_variable(URL, &old);
     worker.restart();

@@ -290,7 +290,7 @@ fn serve_recovers_its_last_write_or_an_earlier_time() {
         destroy_database(&mut server);
         rebuild(&mut server, words);
         // The second attempt restores a state from before the first.
-        server.metadata_offline(&["take-over", &server.variable("HOLDFAST_METADATA_URL")]);
+        server.metadata_offline(&["claim-drives", &server.variable("HOLDFAST_METADATA_URL")]);
         server.restart();
         assert_eq!(
             ["early", "late"].map(|key| server.client().get(BUCKET, key).status),
