@@ -15,7 +15,7 @@ def lab():
         (lab.folder / "docker/helm/holdfast").symlink_to(release_file("chart"))
         (lab.folder / "holdfast").symlink_to(Path(os.environ["HOLDFAST_BINARY"]).resolve())
         try:
-            lab.start(ROOT / "target/released-8f9f6edb/bin/holdfast")
+            lab.start(ROOT / "target/released/bin/holdfast")
             yield lab
         finally:
             lab.remove()

@@ -88,7 +88,7 @@ class Kubernetes:
         self.tools = {name: (ROOT / "target" / name).resolve() for name in ["kubernetes", "kubelets"]}
 
     def start(self, older_binary):
-        """The machines get the release's images, also with the tag `next`, and as 0.16.0 one with `older_binary`."""
+        """The machines get the release's images, also with the tag `next`, and as 0.23.0 one with `older_binary`."""
         self.remove()
         self.shared.mkdir()
         shutil.copy(ROOT / "tests/kubernetes/start.sh", self.shared)
@@ -119,7 +119,7 @@ class Kubernetes:
         tags = {f"{REPOSITORY}{suffix}:{tag}": source for suffix, source in [("", image), ("-database", database)] for tag in [version, "next"]}
         for tag, source in tags.items():
             run("docker", "tag", source, tag)
-        older, new_major = f"{REPOSITORY}:0.16.0", f"{REPOSITORY}-database:new-major"
+        older, new_major = f"{REPOSITORY}:0.23.0", f"{REPOSITORY}-database:new-major"
         (context := self.folder / "older").mkdir()
         run("strip", "-o", context / "holdfast", older_binary)
         (context / "Dockerfile").write_text(f"FROM {image}\nCOPY holdfast /usr/local/libexec/holdfast\n")

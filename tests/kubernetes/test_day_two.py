@@ -36,7 +36,7 @@ def install_older_release(kubernetes):
     chart.mkdir()
     # tests/run works in a copy below target.
     checkout = run("git", "-C", ROOT, "rev-parse", "--show-toplevel").strip()
-    run("bash", "-o", "pipefail", "-c", f"git -C '{checkout}' archive 8f9f6edb docker | tar -x", cwd=chart)
+    run("bash", "-o", "pipefail", "-c", f"git -C '{checkout}' archive ba11d88e docker | tar -x", cwd=chart)
     kubernetes.helm("install", VALUES, chart=chart / "docker/helm/holdfast")
     kubernetes.expose_gateways()
     kubernetes.await_jobs()
@@ -49,7 +49,7 @@ def upgrade(kubernetes):
         while concurrent.futures.wait([upgraded], 2).not_done:
             assert sum(map(is_ready, kubernetes.pods("node").values())) >= 2
         upgraded.result()
-    assert "0.16.0" not in kubernetes.shell(f"{ADMIN} node list")
+    assert "0.23.0" not in kubernetes.shell(f"{ADMIN} node list")
     assert kubernetes.pods("database") == {}
 
 
@@ -101,7 +101,7 @@ def lose_database(kubernetes):
     assert "clean: nothing is broken" in kubernetes.shell(finish)
 
 
-def test_day_two_after_an_upgrade_from_8f9f6edb(kubernetes):
+def test_day_two_after_an_upgrade_from_ba11d88e(kubernetes):
     install_older_release(kubernetes)
     load = Load(client(kubernetes.root_key("holdfast-keys")))
     load.each(load.put, range(600))

@@ -133,7 +133,6 @@ def test_the_warning_of_the_wraparound_stops_nothing_and_hides_no_cancelled_comm
         assert codes(cluster)[0] == "database-wraparound" and metric(cluster, "transaction_id_age") > 2_100_000_000
 
         # A far gateway needs a read lease, and sends the writes of a part in the message of its COMMIT.
-        cluster.admin("finish-upgrade --yes")
         for name, region, port in zip(["e1", "w1"], ["east", "us-east-1"], database.ports, strict=True):
             cluster.config += f'[[metadata.servers]]\nname = "{name}"\nregion = "{region}"\nhost = "{folder}:{port}"\n'
         cluster.config = f'[metadata]\nfailover = "standbys"\n{cluster.config}'

@@ -222,17 +222,6 @@ def test_a_cluster_with_a_peer_secret_keeps_using_its_files():
         assert "[peers] certs" in refusal(store, f"{gateway.admin} https set {pair('first')}")
 
 
-@pytest.mark.parametrize("old_role", ["worker", "gateway"])
-def test_mixed_releases_forward_admin_requests(old_role):
-    with BareCluster(peers="certs", environment={"SSL_CERT_FILE": "first/fullchain.pem"}) as store:
-        issue(store, "first", names="IP:127.0.0.1")
-        servers = {it: Server(store, it, it) for it in ["worker", "gateway"]}
-        old = servers[old_role].start(ROOT / "target/released/bin/holdfast")
-        new = next(it for it in servers.values() if it is not old).start()
-        assert "repair" in store.shell(f"{servers['gateway'].admin} worker list")
-        assert f"{old.url} runs a release" in refusal(store, f"{new.admin} https set {pair('first')}")
-
-
 def test_init_gives_later_machines_https_and_the_address(store):
     certificate, out = issue(store, "first"), store.folder / "holdfast-cluster"
     (store.folder / "first/fullchain.pem").write_text("\ufeff" + certificate, newline="\r\n")

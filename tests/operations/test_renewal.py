@@ -8,9 +8,11 @@ import ssl
 import subprocess
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 from lab import host
 from lab.cluster import BareCluster
-from lab.host import BINARY, ROOT, fetch, free_port, listens, wait
+from lab.host import BINARY, fetch, free_port, listens, wait
 from lab.machines import Machines
 from lab.postgres import Database
 from lab.region_loss import RegionLoss
@@ -18,8 +20,6 @@ from lab.store import Store
 
 DAY = 86400
 BODY = bytes(range(256)) * 1024
-# Release 0.11, which has no renewal.
-RELEASED = ROOT / "target/released/bin/holdfast"
 CODES = {"certificate-expiring", "no-certificate-renewal", "authority-expiring"}
 
 
@@ -35,8 +35,24 @@ class Site(BareCluster):
     def port(self, name):
         return self.ports.setdefault(name, free_port())
 
-    def certs(self, words, days_ago=0, binary=BINARY):
-        return self.shell(f"{host.days_ago(days_ago)} {binary} admin certs {words}")
+    def certs(self, words, days_ago=0):
+        return self.shell(f"{host.days_ago(days_ago)} {BINARY} admin certs {words}")
+
+    def issue_without_renewal(self, days_ago=0):
+        """The certificates of releases before 0.13: the root may sign no authority, and no worker has a renewer."""
+        self.certs("init", days_ago)
+        file = self.folder / "holdfast-certs/authority-key.pem"
+        root, key = x509.load_pem_x509_certificate(file.read_bytes()), serialization.load_pem_private_key(file.read_bytes(), None)
+        builder = x509.CertificateBuilder(root.issuer, root.subject, key.public_key(), root.serial_number,
+                                          root.not_valid_before_utc, root.not_valid_after_utc)
+        for it in root.extensions:
+            builder = builder.add_extension(x509.BasicConstraints(True, 0) if isinstance(it.value, x509.BasicConstraints) else it.value, it.critical)
+        old, new = (it.public_bytes(serialization.Encoding.PEM) for it in [root, builder.sign(key, hashes.SHA256())])
+        assert old in file.read_bytes()
+        for pem in file.parent.glob("*.pem"):
+            pem.write_bytes(pem.read_bytes().replace(old, new))
+        self.issue(*ALL, days_ago=days_ago)
+        self.shell("rm */worker-w1/renewer.pem")
 
     def issue(self, *names, **options):
         for name in names:
@@ -48,7 +64,7 @@ class Site(BareCluster):
         for name in names or self.running:
             shutil.copytree(self.folder / source / name, self.folder / "peers" / name, dirs_exist_ok=True)
 
-    def boot(self, *names, binary=BINARY):
+    def boot(self, *names):
         for name in names:
             (role, short), address = name.split("-"), f"127.0.0.1:{self.port(name)}"
             if role == "node":
@@ -61,7 +77,7 @@ class Site(BareCluster):
                 config = f'cluster.data = "{name}"\nadmin.listen = "{address}"\n'
                 config += f'gateway.listen = "127.0.0.1:{self.s3_port}"\n' * (role == "gateway")
             (self.folder / f"{name}.toml").write_text(f'{config}[peers]\ncerts = "peers/{name}"\n')
-            self.running[name] = self.run(name, binary, role.replace("node", "storage-node"), "--config", f"{name}.toml")
+            self.running[name] = self.run(name, BINARY, role.replace("node", "storage-node"), "--config", f"{name}.toml")
             if role == "node":
                 wait(name, lambda name=name: listens(self.port(name)))
             else:
@@ -75,10 +91,10 @@ class Site(BareCluster):
     def add(self, name, options=""):
         self.admin(f"node add {name} --address 127.0.0.1:{self.port(f'node-{name}')} {options}")
 
-    def form(self, **options):
-        self.boot("node-n1", "worker-w1", **options)
+    def form(self):
+        self.boot("node-n1", "worker-w1")
         self.add("n1")
-        self.boot("gateway-g1", **options)
+        self.boot("gateway-g1")
         self.await_writes()
         self.s3.create_bucket(Bucket="photos")
         self.serves()
@@ -200,29 +216,11 @@ def test_renewals_under_load_and_a_restart_that_loses_the_copies(site):
 
 
 def test_a_released_cluster_gets_renewal_by_the_advised_command(site):
-    site.certs("init", days_ago=200, binary=RELEASED)
-    site.issue(*ALL, days_ago=200, binary=RELEASED)
-    site.form(binary=RELEASED)
-    site.halt("gateway-g1", "worker-w1")
-    site.boot("worker-w1", "gateway-g1")
+    site.issue_without_renewal(days_ago=200)
+    site.form()
     output = site.follow(site.findings()["no-certificate-renewal"])
     assert output.startswith("worker/w1: copy") and output.count("\n") == 1
     wait("the renewal", lambda: site.renewals("gateway-g1") and not site.findings())
-    site.serves()
-
-    # The released node refuses the renewal of a revoked certificate, even of one that was replaced since.
-    site.certs("renew --all")
-    site.certs(f"revoke {site.serial('gateway/g1')}")
-    shutil.copy(site.folder / "holdfast-certs/revoked", site.folder / "peers/node-n1")
-    wait("the refusal", lambda: "gateway/g1 is revoked" in site.log("node-n1"))
-
-    # A released gateway accepts a node's renewal.
-    site.halt("gateway-g1", "node-n1")
-    site.issue("gateway-g1")
-    site.boot("node-n1")
-    wait("the node's renewal", lambda: site.renewals("node-n1"))
-    site.boot("gateway-g1", binary=RELEASED)
-    site.await_writes()
     site.serves()
 
 
@@ -277,8 +275,7 @@ def test_certificates_of_another_issuer_raise_no_finding(site):
 
 def test_a_released_root_makes_way_for_an_intermediate(site):
     """As in a Helm release whose Secret has the root's key. Each pod gets the new Secret at another time."""
-    site.certs("init", binary=RELEASED)
-    site.issue(*ALL, binary=RELEASED)
+    site.issue_without_renewal()
     site.form()
     site.certs("intermediate")
     for name in ALL:
@@ -374,7 +371,8 @@ def test_an_interrupted_switch_of_the_authority_is_repeated():
 
 def test_a_released_plan_gains_renewers_and_a_removed_machine_is_revoked(site):
     peers = site.folder / "holdfast-cluster/machines/m1/etc/holdfast/peers"
-    site.shell(f"{RELEASED} cluster init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 m4=10.0.0.4 --drive /srv/a --drive /srv/b")
+    site.shell("holdfast cluster init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 m4=10.0.0.4 --drive /srv/a --drive /srv/b")
+    site.shell("find holdfast-cluster -name renewer.pem -delete")
     key = (peers / "key.pem").read_text()
     assert "`holdfast cluster apply" in site.certs("renew")
     # Not the advised command: it would connect to the planned addresses. This one only writes the same folders.

@@ -1,4 +1,4 @@
-"""Safe points as an operator meets them: turned on, shown, late, and turned off."""
+"""Safe points as an operator meets them: shown, late, and turned off."""
 
 import json
 import re
@@ -15,28 +15,6 @@ def cluster():
     with RegionLoss() as cluster:
         cluster.admin("policy create both --copies 2 --region-copy us-east-1 --region-copy west")
         yield cluster
-
-
-def test_an_upgraded_cluster_turns_them_on_with_one_command(cluster):
-    cluster.sql("UPDATE meta SET value = '0.9.0' WHERE name = 'oldest_binary'")
-    cluster.admin("bucket create upgraded --policy both")
-    advice = Advice(cluster, "upgrade-unfinished")
-    assert "finish-upgrade" in cluster.shell(f"! holdfast pin create s3://upgraded/ --endpoint {cluster.s3_url} 2>&1")
-    assert "--yes" in advice.run_advised("finish-upgrade", exit_code=1)
-    assert not cluster.point("upgraded") and "0.9.0" in cluster.sql("SELECT value FROM meta WHERE name = 'oldest_binary'")
-    cluster.admin("finish-upgrade --yes")
-    cluster.await_current_point("upgraded")
-    advice.await_end()
-
-
-def test_an_upgrade_that_an_earlier_release_finished_is_reported(cluster):
-    cluster.sql("UPDATE meta SET value = '0.19.0' WHERE name = 'oldest_binary'")
-    advice = Advice(cluster, "upgrade-unfinished", "release 0.19.0 can still start")
-    assert "round trip" in advice.text and "pins" not in advice.text and "are off" not in cluster.admin("replication status")
-    assert "no release before 0.19.0 can start" in cluster.admin("status")
-    cluster.admin("finish-upgrade --yes")
-    advice.await_end()
-    assert json.loads(cluster.admin("status --json"))["oldest_release"] == "0.22.0"
 
 
 def test_a_bucket_opts_out_in_the_cluster_file(cluster):

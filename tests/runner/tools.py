@@ -15,8 +15,8 @@ from pathlib import Path
 
 from . import LOGS, ROOT, TARGET, RunError, cache, in_ci
 
-# The commits from which a cluster upgrades one process at a time.
-RELEASED = {"released": "c434d29", "released-8f9f6edb": "8f9f6edb", "released-6f863fe8": "6f863fe8"}
+# The commit from which a cluster upgrades one process at a time.
+RELEASED = "ba11d88e"
 
 # A program or file that shows that the tool is there, and its packages.
 DEBIAN = {
@@ -100,8 +100,8 @@ def install(name: str) -> None:
         cached(name, CONDA[name], lambda folder: run("micromamba", "create", "-qy", "-p", folder, "-c", "conda-forge", *CONDA[name].split()))
     elif name in PYTHON:
         cached(name, ((ROOT / PYTHON[name]).read_text(), sys.version), lambda folder: python_packages(folder, name))
-    elif name in RELEASED:
-        cached(name, RELEASED[name], lambda folder: build_release(folder, RELEASED[name]))
+    elif name == "released":
+        cached(name, RELEASED, lambda folder: build_release(folder, RELEASED))
     elif name == "base-image":
         run(ROOT / "tests/support/base-image")
     elif name == "docker":

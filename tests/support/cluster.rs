@@ -62,8 +62,8 @@ pub struct Process {
     /// The process group that it is in.
     group: i32,
     child: Option<Child>,
-    /// How often it was started.
-    starts: u32,
+    /// The earlier release, if it runs that one.
+    other_binary: Option<PathBuf>,
     /// What leads others to a node, if its links can be cut.
     link: Option<Link>,
     /// The file with its secret, if it proves itself with one.
@@ -142,7 +142,7 @@ impl Cluster {
                 environment: Vec::new(),
                 group,
                 child: None,
-                starts: 0,
+                other_binary: None,
                 link: None,
                 secret: None,
                 clock: None,
@@ -328,10 +328,14 @@ impl Cluster {
 
     /// Starts all that do not run, with this configuration and environment, and waits until each is up.
     /// The first time the nodes join.
+    ///
+    /// With `HOLDFAST_OTHER_BINARY`, that release forms the cluster, and then every second process is upgraded. The others
+    /// are upgraded whenever a story restarts them.
     pub fn start(&mut self, config: &str, environment: &[(String, String)]) {
         let keys = self.process("w1").folder.join("data/master-keys");
         let lost = self.lost;
         let has_west = self.has_west;
+        let other = std::env::var_os("HOLDFAST_OTHER_BINARY").filter(|_| !self.is_whole);
         for process in self.processes.iter_mut().filter(|it| lost != Some(it.zone)) {
             process.configure(config, environment);
             if process.is_west && !has_west {
@@ -341,7 +345,7 @@ impl Cluster {
             if process.role != Role::Node && process.name != "w1" {
                 process.take_keys(&keys);
             }
-            process.start();
+            process.start_release(other.clone().map(PathBuf::from));
             if process.role != Role::Node {
                 process.wait_until_up();
             }
@@ -349,6 +353,7 @@ impl Cluster {
         if !self.is_whole {
             self.join();
             self.is_whole = true;
+            self.upgrade(|it| ["n1", "n3", "n5", "w1", "g1"].contains(&&*it.name));
         }
     }
 
@@ -416,9 +421,12 @@ impl Cluster {
 
     /// In a run with two releases, restarts the gateways and workers that run the other one.
     pub fn upgrade_gateways_and_workers(&mut self) {
+        self.upgrade(|it| it.role != Role::Node);
+    }
+
+    fn upgrade(&mut self, is_chosen: impl Fn(&Process) -> bool) {
         for process in &mut self.processes {
-            if process.role != Role::Node && process.child.is_some() && process.binary() != binary()
-            {
+            if process.child.is_some() && process.other_binary.is_some() && is_chosen(process) {
                 assert!(process.stop(), "{} stops cleanly", process.name);
                 process.restart();
             }
@@ -609,6 +617,10 @@ impl Process {
 
     /// Starts it, unless it runs.
     pub fn start(&mut self) {
+        self.start_release(None);
+    }
+
+    fn start_release(&mut self, other_binary: Option<PathBuf>) {
         if self.child.is_some() {
             return;
         }
@@ -618,8 +630,8 @@ impl Process {
             Role::Worker => "worker",
             Role::Gateway => "gateway",
         };
-        self.starts += 1;
-        let child = Command::new(self.binary())
+        self.other_binary.clone_from(&other_binary);
+        let child = Command::new(other_binary.unwrap_or_else(binary))
             .arg(role)
             .arg("--config")
             .arg(self.config())
@@ -638,16 +650,6 @@ impl Process {
             .spawn()
             .expect("the binary starts");
         self.child = Some(child);
-    }
-
-    /// What it runs: with another release beside this one, each start takes the one that it did not run
-    /// before, and half of the processes begin with either.
-    fn binary(&self) -> PathBuf {
-        let other = std::env::var_os("HOLDFAST_OTHER_BINARY").map(PathBuf::from);
-        let number = self.name.bytes().last().map_or(0, u32::from);
-        other
-            .filter(|_| (number + self.starts).is_multiple_of(2))
-            .unwrap_or_else(binary)
     }
 
     /// Gives it a variable of its own from its next start on.

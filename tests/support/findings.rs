@@ -8,16 +8,14 @@ use super::admin;
 use super::lab::eventually;
 
 /// Waits until the status begins with a finding that has this code, and `part` in its cause. It passes over the findings
-/// that follow from the test's machine or setup. Earlier releases order their findings differently, so a mixed run checks nothing.
+/// that follow from the test's machine or setup.
 pub fn await_first_finding(endpoint: SocketAddr, code: &str, part: &str) {
-    if std::env::var_os("HOLDFAST_OTHER_BINARY").is_some() {
-        return;
-    }
     let setup = [
         "space-low",
         "inodes-low",
         "database-in-one-region",
         "worker-paused",
+        "mixed-versions",
     ];
     eventually(&format!("the first finding is {code} with {part}"), || {
         let output = admin::run(endpoint, &["status", "--check", "--json"]);

@@ -14,7 +14,7 @@ SITES = {EAST: THREE, WEST: ["w1", "w2", "w3"], "witness": ["x"]}
 
 
 class Story(BaseStory):
-    earlier_release = "c434d29"
+    earlier_release = "ba11d88e"
 
     def steps(self):
         return [

@@ -1,5 +1,5 @@
 //! `holdfast cluster run`: two machines with all roles in one process, beside a separate node and a separate gateway.
-//! With `HOLDFAST_OTHER_BINARY` the separate processes run that release.
+//! With `HOLDFAST_OTHER_BINARY` the separate node runs that release.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -65,7 +65,7 @@ impl Machine {
         let (program, words): (_, &[&str]) = match self.kind {
             "machine" => (binary(), &["cluster", "run"]),
             "node" => (other, &["storage-node"]),
-            _ => (other, &["gateway"]),
+            _ => (binary(), &["gateway"]),
         };
         let log = File::create(self.folder.join("log")).unwrap();
         let mut command = Command::new(program);

@@ -222,24 +222,11 @@ impl<'a> Run<'a> {
 
     /// Only the last versions of the hot key may be lost.
     fn destroy_database(&mut self, node: &str) {
-        // Nodes of release 0.11 keep no journal.
-        let other = std::env::var_os("HOLDFAST_OTHER_BINARY");
-        let is_mixed = other.is_some();
-        let version = other.map(|it| {
-            std::process::Command::new(it)
-                .arg("--version")
-                .output()
-                .unwrap()
-        });
-        if version.is_some_and(|it| it.stdout.starts_with(b"holdfast 0.11.")) {
-            return self.restore_database();
-        }
         self.write();
         journal::await_journal(&self.server);
         journal::destroy_database(&mut self.server);
         self.server.cluster().process(node).kill();
-        // An older worker does not record its confirmation of an earlier rollback on the drives.
-        journal::rebuild(&mut self.server, if is_mixed { &["--latest"] } else { &[] });
+        journal::rebuild(&mut self.server, &[]);
         self.server.restart();
         self.accept_restore();
     }
