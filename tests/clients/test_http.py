@@ -94,3 +94,12 @@ def test_writes_and_deletes_evaluate_every_condition(send, method, success):
     assert send(method, {"If-Match": "*"}, body, key="a")[0] == (412 if method == "PUT" else 404)
     assert send(method, {"If-None-Match": etag}, body, key="a")[0] == success
     assert send(method, {"If-Unmodified-Since": PAST}, body, key="b")[0] == success
+
+
+def test_a_put_of_a_range_is_refused_and_leaves_the_object(send):
+    # `curl -C - -T` sends the first.
+    assert send("PUT", {"Content-Range": "bytes 0-9/10"}, BODY)[0] == 200
+    for partial in ["bytes 6-9/10", "bytes 0-3/10", "bytes 0-3/*", "bytes */4", "bytes 0-9/10"]:
+        status, _, error = send("PUT", {"Content-Range": partial}, BODY[6:])
+        assert status == 400 and b"Content-Range" in error, partial
+    assert send("GET")[2] == BODY

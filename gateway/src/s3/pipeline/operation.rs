@@ -30,7 +30,7 @@ use holdfast_s3::sigv4::{
     is_signed,
 };
 use http::Response;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, CONTENT_RANGE};
 use http::request::Parts;
 use tokio::time::Instant;
 use tracing::Span;
@@ -479,10 +479,14 @@ async fn take(
         BodyUse::Object => {
             let operation = parse::operation(route, headers, b"")?;
             let claims = parse::body_claims(headers)?;
-            let body = match arrival_of(head, route.kind) {
-                Some(_) => streamed_body(&head.headers, payload, claims, body)?,
-                None => object_body(&head.headers, payload, claims, body)?,
+            let is_streamed = arrival_of(head, route.kind).is_some();
+            let body = match is_streamed {
+                true => streamed_body(&head.headers, payload, claims, body)?,
+                false => object_body(&head.headers, payload, claims, body)?,
             };
+            if route.kind == OperationKind::PutObject {
+                check_content_range(head, (!is_streamed).then_some(body.len))?;
+            }
             Ok((operation, Some(body)))
         }
         BodyUse::Document { max_len } => {
@@ -507,6 +511,23 @@ async fn take(
             Ok((parse::operation(route, headers, document)?, None))
         }
     }
+}
+
+/// Refuses a body that may be only a part of the object, as that of `curl --continue-at`: RFC 9110 (14.5).
+fn check_content_range(head: &Parts, len: Option<u64>) -> Result<(), S3Error> {
+    for value in head.headers.get_all(CONTENT_RANGE) {
+        let value = String::from_utf8_lossy(value.as_bytes());
+        let is_whole = |len: u64| {
+            let whole = format!("bytes 0-{}/{len}", i128::from(len) - 1);
+            value.trim().eq_ignore_ascii_case(&whole)
+        };
+        if !len.is_some_and(is_whole) {
+            let message = "A PUT replaces the whole object, so it can't resume an upload or write a range. Send all \
+                           bytes without Content-Range, or use a multipart upload.";
+            return Err(S3Error::invalid_argument(message, "Content-Range", &value));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses a customer's key that came over a network unencrypted: whoever listens has it too.
