@@ -419,6 +419,7 @@ mod placement_index;
 mod placements;
 mod policies;
 mod polls;
+mod protection;
 mod rate_limits;
 mod read_modes;
 mod reencode;

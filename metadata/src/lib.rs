@@ -43,6 +43,7 @@ pub mod notification;
 mod pin;
 pub mod placement_index;
 mod postgres_url;
+pub mod protection;
 mod queries;
 pub mod queues;
 pub mod reencode;

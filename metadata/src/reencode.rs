@@ -19,7 +19,7 @@ use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentIndex, Generation, P
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::model::BucketId;
+use crate::model::{Attributes, Bucket, BucketId};
 use crate::storage_class;
 
 /// Asks for drives to write a new generation of a blob to.
@@ -95,6 +95,8 @@ pub struct LayoutCheck {
     pub is_owed: bool,
     /// The blob, if it is live and in the region.
     pub placed: Option<BlobLocation>,
+    /// If set, the check only gives the blob the [protection](crate::protection) that this owner needs.
+    pub owner: Option<BlobOwner>,
 }
 
 /// Ends layout checks, or postpones them.
@@ -115,6 +117,18 @@ pub struct BlobOwner {
     pub storage_class: Option<String>,
     /// The name of its bucket's policy.
     pub bucket_policy: String,
+}
+
+impl BlobOwner {
+    /// An object of a bucket.
+    #[must_use]
+    pub fn new(bucket: &Bucket, key: &[u8], attributes: &Attributes) -> Self {
+        Self {
+            key: key.to_vec(),
+            storage_class: attributes.storage_class.clone(),
+            bucket_policy: bucket.policy.clone(),
+        }
+    }
 }
 
 /// The owners of one blob.

@@ -12,7 +12,8 @@
 //! Drives that are too few, or a store that is busy, only make the job wait; a blob that can't be
 //! read is counted, named, and passed over.
 //!
-//! Between the steps of a job, the same worker moves the blobs whose storage class has changed (`checks.rs`).
+//! Between the steps of a job, the same worker moves the blobs whose storage class has changed, or that are too
+//! weak for an owner (`checks.rs`, `scan.rs`).
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -32,6 +33,7 @@ use crate::worker::{Advance, Progress, WorkError, Worker};
 
 mod checks;
 mod one;
+mod scan;
 mod status;
 pub(crate) mod target;
 
@@ -50,6 +52,7 @@ pub struct Reencoder {
     active: Option<Active>,
     /// Why a layout check was last postponed, while some are pending.
     check_failure: Option<String>,
+    is_scan_done: bool,
 }
 
 /// The job that is worked at.
@@ -84,6 +87,7 @@ impl Reencoder {
             holder: Uuid::now_v7(),
             active: None,
             check_failure: None,
+            is_scan_done: false,
         };
         (reencoder, handle)
     }
@@ -309,10 +313,10 @@ impl Worker for Reencoder {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let checks = self.check_layouts().await?;
-        Ok(match self.work_at_job().await? {
-            Progress::Busy => Progress::Busy,
-            Progress::Idle => checks,
+        let (checks, scan) = (self.check_layouts().await?, self.scan().await?);
+        Ok(match (self.work_at_job().await?, checks, scan) {
+            (Progress::Idle, Progress::Idle, Progress::Idle) => Progress::Idle,
+            _ => Progress::Busy,
         })
     }
 
@@ -321,7 +325,7 @@ impl Worker for Reencoder {
     }
 
     fn idle_until(&mut self) -> Option<Queue> {
-        (self.handle.status().pending_checks == 0).then_some(Queue::Reencodes)
+        (self.is_scan_done && self.handle.status().pending_checks == 0).then_some(Queue::Reencodes)
     }
 
     async fn wait(&mut self) {
@@ -350,9 +354,7 @@ impl Worker for Reencoder {
         };
         if status.pending_checks > 0 {
             let pending = status.pending_checks;
-            text.push_str(&format!(
-                "; {pending} blobs queued for another storage class"
-            ));
+            text.push_str(&format!("; {pending} blobs queued for another layout"));
         }
         if let Some(reason) = &self.check_failure {
             text.push_str(&format!(", last postponed because: {reason}"));

@@ -17,6 +17,7 @@ use holdfast_metadata::cluster::{
 use holdfast_metadata::drill::DrillRecord;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::journal::{JournalState, JournalStatus};
+use holdfast_metadata::protection::Underprotected;
 use holdfast_metadata::queues::OldestTransaction;
 use holdfast_metadata::regions::Lags;
 use holdfast_metadata::repair::OldCopies;
@@ -99,6 +100,7 @@ pub(crate) struct Records {
     pub(crate) regions_down: Vec<(Region, u64)>,
     pub(crate) reconcile_pending_since_ms: Option<u64>,
     pub(crate) lost_versions: u64,
+    pub(crate) underprotected: Underprotected,
     pub(crate) inconsistencies: Inconsistencies,
     /// Drives that were rolled back and have not been checked yet.
     pub(crate) rolled_back: BTreeSet<DriveId>,
@@ -265,6 +267,7 @@ impl Records {
             alert_failure,
             reconcile,
             lost_versions,
+            underprotected,
             inconsistencies,
             backups,
             journals,
@@ -280,6 +283,7 @@ impl Records {
             recorded_failure(metadata),
             metadata.reconcile_pending(),
             metadata.count_lost_versions(),
+            metadata.underprotected(),
             Inconsistencies::read(metadata),
             metadata.backups(),
             metadata.region_journals(),
@@ -301,6 +305,7 @@ impl Records {
             alert_failure: alert_failure?,
             reconcile_pending_since_ms: reconcile?,
             lost_versions: lost_versions?,
+            underprotected: underprotected?,
             inconsistencies: inconsistencies?,
             rolled_back: marks?
                 .iter()

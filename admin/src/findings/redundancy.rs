@@ -3,6 +3,7 @@
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_admin_api::units::count;
+use holdfast_metadata::protection::Underprotected;
 use holdfast_replication::Risk;
 use holdfast_replication::verify::Depth;
 use holdfast_types::Region;
@@ -21,6 +22,7 @@ pub(super) fn findings(facts: &Facts, has_database: bool) -> Vec<Finding> {
     findings.extend(inconsistencies(facts));
     findings.extend(unchecked(facts, background));
     findings.extend(rolled_back(facts));
+    findings.extend(underprotected(facts, background));
     if !facts.is_offline(&facts.region) {
         let unreadable = background
             .risk
@@ -181,6 +183,39 @@ fn misplaced(risk: &Risk) -> Option<Finding> {
             ),
         )
     })
+}
+
+fn underprotected(facts: &Facts, background: &Background) -> Option<Finding> {
+    let found = facts.records.as_ref().ok()?.underprotected;
+    let weakest = background.risk.as_ref().and_then(|it| it.weakest);
+    let may_have_more = weakest.is_some_and(|it| it.1.m() < found.unchecked_below_parity);
+    let (code, cause) = match found.blobs {
+        0 if !may_have_more => return None,
+        0 => (
+            Code::RedundancyUnknown,
+            "copies that an earlier release made are not checked yet, and may have less redundancy than their policy requires"
+                .to_owned(),
+        ),
+        blobs => {
+            let is_partial = may_have_more || blobs >= Underprotected::MAX_COUNTED;
+            let at_least = if is_partial { "at least " } else { "" };
+            let blobs = count(blobs, "blob");
+            (
+                Code::RedundancyReduced,
+                format!("objects have less redundancy than their policy requires: {at_least}{blobs} must be re-encoded"),
+            )
+        }
+    };
+    Some(Finding::new(
+        Warning,
+        code,
+        cause,
+        "Such objects can be lost in a failure that their policy survives.",
+        format!(
+            "Wait for the worker `re-encode`, which needs a finished upgrade and all drives of the layout: \
+             `holdfast admin worker list` shows it. {KEEP_DRIVES}"
+        ),
+    ))
 }
 
 fn rolled_back(facts: &Facts) -> Option<Finding> {

@@ -1,7 +1,7 @@
 //! CopyObject: a second version that shares the source's bytes.
 //!
-//! Where the copy shall be encrypted as its source is, and neither bucket is confined to regions, no byte
-//! moves: the copy's manifest names the same blobs, and keeps their layout. So its ETag and checksum are the
+//! Where the copy shall be encrypted as its source is, needs no more protection, and neither bucket is confined to
+//! regions, no byte moves: the copy's manifest names the same blobs, and keeps their layout. So its ETag and checksum are the
 //! source's, a multipart one included (AWS, which rewrites the bytes, makes new ones). The bytes are read only for a
 //! requested checksum that does not follow from the stored ones.
 
@@ -85,7 +85,11 @@ impl Handler {
             let attributes = Self::copied_attributes(&input, &found, None);
             let object = Candidate::new(input.key.as_bytes(), &attributes, found.version.size);
             let plan = self.plan(policy.clone(), &bucket, &object)?;
-            if !is_as || found.version.is_at_source() {
+            let all = 0..found.version.size;
+            if !is_as
+                || found.version.is_at_source()
+                || !self.is_protected(&plan, &found, all, target).await?
+            {
                 match self
                     .copy_bytes(&input, &found, &plan, chosen, access.clone())
                     .await?
@@ -137,7 +141,7 @@ impl Handler {
 
     /// The version that a copy or a part is made of.
     pub(super) async fn find_copied(&self, source: &CopySource) -> Result<Found, S3Error> {
-        let found = self.find(&source.bucket, &source.key, source.version_id.as_ref());
+        let found = self.find_to_share(&source.bucket, &source.key, source.version_id.as_ref());
         let found = found.await.map_err(of_source)?;
         self.check_region(&found.bucket)?;
         Ok(found)

@@ -1,4 +1,4 @@
-//! Copies whose bytes have to be written anew, because they shall be encrypted in another way.
+//! Copies whose bytes have to be written anew, because they shall be encrypted, protected or placed in another way.
 //!
 //! The source is read, opened, and written like the body of a PUT: nothing is held but what is
 //! between the two. What comes out is what a PUT of the same bytes would have made, with a tag and a
@@ -10,7 +10,7 @@ use std::ops::Range;
 use futures::{StreamExt, stream};
 use holdfast_identity::ObjectAccess;
 use holdfast_metadata::command::{PutObject, PutPart};
-use holdfast_metadata::model::{Attributes, Bucket, Upload};
+use holdfast_metadata::model::{Attributes, Upload};
 use holdfast_model::timestamp::Timestamp;
 use holdfast_s3::body::BodyHasher;
 use holdfast_s3::error::S3Error;
@@ -98,16 +98,12 @@ impl Handler {
     pub(super) async fn copy_part_bytes(
         &self,
         input: &UploadPartCopyInput,
-        (bucket, upload): (&Bucket, &Upload),
+        (plan, upload): (&WritePlan, &Upload),
         (found, range): (&Found, Range<u64>),
         algorithm: ChecksumAlgorithm,
         chosen: &Chosen,
     ) -> Result<Option<UploadPartCopyOutput>, S3Error> {
         let target = Target::upload(&input.bucket, &input.key, &input.upload_id);
-        let sizes = range.end - range.start..=u64::MAX;
-        let plan = self
-            .plan_upload(&input.bucket, (bucket, upload), sizes)
-            .await?;
         let source_key = input.source_key.as_ref();
         let Some(body) = self
             .source_body(&input.source, found, range, source_key, algorithm)
@@ -121,7 +117,7 @@ impl Handler {
             digests,
             unpublished,
             ..
-        } = self.write(&plan, body, chosen).await?;
+        } = self.write(plan, body, chosen).await?;
         let etag = chosen.etag(op, &digests.md5);
         let checksum = ObjectChecksum::full_object(digests.checksum.clone());
         let command = PutPart {

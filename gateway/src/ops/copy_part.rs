@@ -1,7 +1,7 @@
 //! UploadPartCopy: a part of bytes that another object has.
 //!
-//! Where the part is encrypted as its source is, and neither bucket is confined to regions, no byte is stored
-//! again: the part's slices are sub-slices of the source's. But its ETag is the MD5 of its bytes, as on AWS, and
+//! Where the part is encrypted as its source is, needs no more protection, and neither bucket is confined to regions,
+//! no byte is stored again: the part's slices are sub-slices of the source's. But its ETag is the MD5 of its bytes, as on AWS, and
 //! its checksum follows its upload, so the bytes are read through to compute the two; not where the part is a
 //! whole object or one of its parts, and has an MD5 and the checksum that is needed.
 //! Whether the source is still there is decided by the command.
@@ -54,10 +54,20 @@ impl Handler {
         for _ in 0..ATTEMPTS {
             let (found, range) = self.part_source(&input).await?;
             let is_as = chosen.is_as(found.version.attributes.encryption.as_ref());
-            if !is_as || found.version.is_at_source() || !bucket.shares_with(&found.bucket) {
+            let sizes = range.end - range.start..=u64::MAX;
+            let plan = self
+                .plan_upload(&input.bucket, (&bucket, &upload), sizes)
+                .await?;
+            if !is_as
+                || found.version.is_at_source()
+                || !bucket.shares_with(&found.bucket)
+                || !self
+                    .is_protected(&plan, &found, range.clone(), target)
+                    .await?
+            {
                 let source = (&found, range);
                 let copied = self
-                    .copy_part_bytes(&input, (&bucket, &upload), source, algorithm, &chosen)
+                    .copy_part_bytes(&input, (&plan, &upload), source, algorithm, &chosen)
                     .await?;
                 match copied {
                     Some(output) => return Ok(output),

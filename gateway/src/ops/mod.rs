@@ -52,6 +52,7 @@ mod rename;
 mod replication;
 mod restore;
 mod service;
+mod sharing;
 mod snapshots;
 mod stream_in;
 mod streamed;

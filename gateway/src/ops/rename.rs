@@ -1,10 +1,12 @@
 //! RenameObject: conditions are decided here, and the metadata moves the object if neither key has changed since.
 //!
 //! No byte is read, so an object of any size or encryption can be renamed. The new key may pass a copy filter that the
-//! old one did not, so a synchronous commit mode waits for regions as a copy does.
+//! old one did not, so a synchronous commit mode waits for regions as a copy does. If the new key needs more protection, the
+//! rename waits until the object has been re-encoded.
 
 use holdfast_metadata::command::{ClientToken, ExpectedObject, RenameObject};
 use holdfast_metadata::model::{Bucket, Detail, OpId};
+use holdfast_metadata::reencode::BlobOwner;
 use holdfast_metadata::regions::BytesOf;
 use holdfast_metadata::regions::destinations::Candidate;
 use holdfast_metadata::{MetadataError, may_have_committed};
@@ -55,7 +57,9 @@ impl Handler {
         input: &RenameObjectInput,
         token: Option<ClientToken>,
     ) -> Result<RenameObject, S3Error> {
-        let found = self.find(&input.bucket, &input.source, None).await?;
+        let found = self
+            .find_to_share(&input.bucket, &input.source, None)
+            .await?;
         let context = self.bucket_context(&input.bucket).await?;
         let source = Object::named(&input.bucket, &context, &input.source, None);
         access::authorize_renamed(&self.request, (source, &found.version), input.key.as_str())?;
@@ -78,6 +82,8 @@ impl Handler {
         let policies = self.stored_policies(&input.bucket, bucket, &class).await?;
         let object = Candidate::new(input.key.as_bytes(), &version.attributes, version.size);
         let plan = self.plan(policies, bucket, &object)?;
+        let owner = BlobOwner::new(bucket, input.key.as_bytes(), &version.attributes);
+        self.await_protection(&plan, &found, owner, target).await?;
         self.await_regions(&plan, bucket, BytesOf::Version(version.uid), target)
             .await?;
         Ok(RenameObject {

@@ -112,6 +112,18 @@ impl Handler {
             .await
     }
 
+    /// The same for a write that takes over its bytes. In a store with one region it includes the first blob.
+    pub(super) async fn find_to_share(
+        &self,
+        bucket_name: &BucketName,
+        key: &ObjectKey,
+        version_id: Option<&VersionId>,
+    ) -> Result<Found, S3Error> {
+        let at = (self.blobs.region_count() <= 1).then_some(0);
+        self.find_with(bucket_name, key, version_id, at, Detail::Plain)
+            .await
+    }
+
     /// The same, and where its byte `at` is.
     async fn find_with(
         &self,

@@ -19,7 +19,7 @@ use crate::model::{OpId, Part};
 use crate::regions::tables::copies;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Statement, Tx, Writes, values};
-use crate::tables::layout_checks::{check_slices, has_class};
+use crate::tables::layout_checks::{check_slices, has_class, has_other_policy};
 use crate::versions::slices::{overlap, overlap_len, take_references};
 
 #[async_trait]
@@ -64,7 +64,7 @@ impl Apply for CopyPart {
         let mut taken = None;
         if part.size > 0 {
             taken = Some(writes.add(take_references(source, range, &part)));
-            writes.push(check_layouts(source, range));
+            writes.push(check_layouts(source, range, &upload.bucket.policy));
         }
         let mut changed =
             insert_part(tx, &upload.bucket, &self.upload, (&part, None), 0, writes).await?;
@@ -100,13 +100,17 @@ fn live_slices<'s>(source: &'s Uuid, range: &Range<u64>) -> Statement<'s> {
     )
 }
 
-/// Queues the blobs of the range if the source has a storage class: the part may be a hotter owner.
-fn check_layouts<'s>(source: &'s Uuid, range: &Range<u64>) -> Statement<'s> {
+/// Queues the blobs of the range if the source has a storage class or another policy: the part may need another layout.
+fn check_layouts<'s>(source: &'s Uuid, range: &Range<u64>, policy: &'s str) -> Statement<'s> {
     Statement::new(
         check_slices!(
             overlap!(),
-            has_class!("SELECT attributes FROM versions WHERE uid = $1")
+            concat!(
+                has_class!("SELECT attributes FROM versions WHERE uid = $1"),
+                " OR ",
+                has_other_policy!("$4")
+            )
         ),
-        values![source, range.start, range.end],
+        values![source, range.start, range.end, policy],
     )
 }

@@ -18,7 +18,7 @@ use crate::regions::tables::copies::{self, Policies};
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::undo_log;
 use crate::sql::{CountHandle, Counts, Reads, Row, Statement, Tx, Writes, values};
-use crate::tables::layout_checks::ClassChange;
+use crate::tables::layout_checks::{self, ClassChange};
 use crate::versions::slices;
 use crate::versions::write::{self, Head, NewVersion};
 
@@ -268,6 +268,9 @@ impl CopyObject {
         let mut writes = Writes::new();
         let sharing = Sharing::add(&mut writes, &self.op, (source, slices), &uid, tx.now_ms());
         writes.extend(classes.check_blobs_of(source));
+        if found.bucket != bucket.id {
+            writes.push(layout_checks::check_copied(source, bucket));
+        }
         writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));
         let mut changed = write::replace(tx, writing, current, &new, writes).await?;
         sharing.check(&mut changed)?;
@@ -320,6 +323,9 @@ impl Apply for Staged<CopyObject> {
             tx.now_ms(),
         );
         writes.extend(classes.check_blobs_of(source));
+        if found.bucket != staging.bucket.id {
+            writes.push(layout_checks::check_copied(source, &staging.bucket));
+        }
         let (mut changed, staged) = staging.finish(tx, write, writes).await?;
         sharing.check(&mut changed)?;
         Ok(staged)

@@ -12,9 +12,11 @@ use uuid::Uuid;
 
 use crate::error::{MetadataError, Result};
 use crate::model::Seal;
+use crate::regions::queries::regions::region;
 use crate::regions::tables::copies;
-use crate::sql::{Row, Tx, values};
+use crate::sql::{Row, Statement, Tx, values};
 use crate::tables::placements::{self, PackedBlob};
+use crate::versions::slices::overlap;
 
 /// A slice with its blob still packed.
 pub(crate) struct PackedSlice {
@@ -113,6 +115,36 @@ pub(crate) async fn slices(
         }
     }
     Ok(slices)
+}
+
+/// Reads the newest placement in each region of the blobs that hold a range, for [`read_in_region`].
+pub(crate) fn in_all_regions<'v>(uid: &'v Uuid, range: &Range<u64>) -> Statement<'v> {
+    Statement::new(
+        concat!(
+            "SELECT slices.blob_id, blobs.len, placements.region, placements.generation, placements.layout, \
+             placements.drives FROM slices JOIN blobs ON blobs.blob_id = slices.blob_id \
+             JOIN placements ON placements.blob_id = slices.blob_id \
+             AND placements.generation = (SELECT MAX(newest.generation) FROM placements AS newest \
+             WHERE newest.blob_id = slices.blob_id AND newest.region = placements.region) WHERE ",
+            overlap!()
+        ),
+        values![uid, range.start, range.end],
+    )
+}
+
+pub(crate) fn read_in_region(row: &Row) -> Result<PackedBlob> {
+    let placement = placements::read(row, 3, &region(row, 2)?)?;
+    Ok((row.blob(0)?, row.number(1)?, placement))
+}
+
+/// Runs [`in_all_regions`].
+pub(crate) async fn blobs_in_all_regions(
+    tx: &mut Tx<'_>,
+    uid: &Uuid,
+    range: &Range<u64>,
+) -> Result<Vec<PackedBlob>> {
+    let rows = tx.fetch_statement(&in_all_regions(uid, range)).await?;
+    rows.iter().map(read_in_region).collect()
 }
 
 /// A slice of a version from the columns that [`slices`] selects, as `region` sees it.

@@ -24,6 +24,7 @@ use crate::identity::bucket_access::check_object_acl;
 use crate::model::{
     Bucket, BucketId, Bypass, ChangeCause, LockState, OpId, Origin, Version, VersionSelector,
 };
+use crate::protection;
 use crate::queries::versions;
 use crate::sql::{Statement, Tx, values};
 use crate::versions::write;
@@ -380,7 +381,6 @@ pub(super) async fn copy_back(
         lock: LockState::default(),
         origin,
     };
-    copy.publish(tx, read, HistoryLimit::Ignored)
-        .await
-        .map(drop)
+    copy.publish(tx, read, HistoryLimit::Ignored).await?;
+    protection::strengthen_restored(tx, bucket, old).await
 }

@@ -1,17 +1,18 @@
 //! The queue of blobs whose layout may no longer be that of their hottest owner.
 //!
 //! - **A row is added by the transaction that changes a blob's owners or their classes**: a transition, a copy into
-//!   another class, a rename across a policy's rule, and the sweep that finds a dropped blob still in use. Each region
+//!   another class or policy, a rename across a policy's rule, and the sweep that finds a dropped blob still in use. Each region
 //!   that has the blob, or is still to get it, gets a row.
 //! - **A row names no layout.** The region's re-encode worker reads the owners and policies afterwards, so a surplus
 //!   row is harmless, and the last row of a blob leaves it right.
+//! - **A row may name an owner** that needs more [protection](crate::protection). It may not refer to the blob yet.
 //! - Requests only append. A change during a check adds a new row, which the end of that check does not remove.
 
-use holdfast_types::Region;
+use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
 use crate::error::Result;
-use crate::model::Attributes;
+use crate::model::{Attributes, Bucket};
 use crate::reencode::LayoutCheck;
 use crate::regions::tables::copies;
 use crate::sql::{ListSql, Row, Statement, Tx, values};
@@ -41,7 +42,18 @@ macro_rules! has_class {
         concat!("(", $attributes, ") LIKE '%\"storage_class\":%'")
     };
 }
-pub(crate) use {check_slices, has_class};
+
+/// Whether the bucket of the version `$1` has another policy than `$policy`.
+macro_rules! has_other_policy {
+    ($policy:literal) => {
+        concat!(
+            "(SELECT buckets.policy FROM versions JOIN buckets ON buckets.bucket_id = versions.bucket_id \
+             WHERE versions.uid = $1) <> ",
+            $policy
+        )
+    };
+}
+pub(crate) use {check_slices, has_class, has_other_policy};
 
 /// The names of the policies of two storage classes, whether or not they exist.
 pub(crate) struct ClassChange([String; 2]);
@@ -65,6 +77,26 @@ impl ClassChange {
 /// Queues the blobs of a version.
 pub(crate) fn check_version(version: &Uuid) -> Statement<'_> {
     Statement::new(check_slices!("slices.owner = $1", "true"), values![version])
+}
+
+/// Queues the blobs of a version that is copied into a bucket with another policy. A re-encode that has not seen the
+/// copy may be about to weaken them.
+pub(crate) fn check_copied<'v>(version: &'v Uuid, to: &'v Bucket) -> Statement<'v> {
+    let sql = check_slices!("slices.owner = $1", has_other_policy!("$2"));
+    Statement::new(sql, values![version, &to.policy])
+}
+
+/// Queues a blob for an owner, which is given as JSON.
+pub(crate) fn for_owner<'v>(
+    blob: &'v BlobId,
+    region: &'v Region,
+    owner: &'v str,
+    is_stored: bool,
+) -> Statement<'v> {
+    Statement::new(
+        "INSERT INTO layout_checks (region, blob_id, owner, is_underprotected) VALUES ($1, $2, $3, $4)",
+        values![region.as_str(), blob, owner, is_stored],
+    )
 }
 
 /// Queues blobs that have lost an owner, perhaps their hottest. A blob can only get colder if all remaining owners have
@@ -94,8 +126,8 @@ pub(crate) async fn due(
             "SELECT due.check_number, due.attempts, CAST(CASE WHEN EXISTS (SELECT 1 FROM owed_copies \
              WHERE owed_copies.blob_id = due.blob_id AND owed_copies.region = $1) \
              THEN 1 ELSE 0 END AS BIGINT), \
-             due.blob_id, blobs.len, placements.generation, placements.layout, placements.drives \
-             FROM (SELECT check_number, blob_id, due_ms, attempts FROM layout_checks \
+             due.blob_id, blobs.len, placements.generation, placements.layout, placements.drives, due.owner \
+             FROM (SELECT check_number, blob_id, due_ms, attempts, owner FROM layout_checks \
              WHERE region = $1 AND due_ms <= $2 ORDER BY due_ms, check_number LIMIT $3) AS due \
              LEFT JOIN blobs ON blobs.blob_id = due.blob_id AND blobs.state = 'live' \
              LEFT JOIN placements ON placements.blob_id = blobs.blob_id AND placements.region = $1 \
@@ -111,6 +143,7 @@ pub(crate) async fn due(
             attempts: row.small(1)?,
             is_owed: row.truth(2)?,
             placed: None,
+            owner: row.optional_json(8)?,
         };
         // A damaged placement must not stop the queue: `verify` reports it.
         let placed = match placements::read(row, 5, region) {
@@ -126,6 +159,17 @@ pub(crate) async fn due(
 pub(crate) async fn count(tx: &mut Tx<'_>, region: &Region, most: usize) -> Result<u64> {
     let sql =
         "SELECT COUNT(*) FROM (SELECT 1 FROM layout_checks WHERE region = $1 LIMIT $2) AS pending";
+    tx.number_or_zero(sql, values![region.as_str(), most]).await
+}
+
+/// How many of them are for stored owners.
+pub(crate) async fn count_underprotected(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    most: u64,
+) -> Result<u64> {
+    let sql = "SELECT COUNT(*) FROM (SELECT 1 FROM layout_checks WHERE region = $1 AND is_underprotected = 1 \
+               LIMIT $2) AS pending";
     tx.number_or_zero(sql, values![region.as_str(), most]).await
 }
 

@@ -1,4 +1,5 @@
-//! Works off a region's layout checks: blobs whose owners got another storage class, by a transition or a copy.
+//! Works off a region's layout checks: blobs whose owners got another storage class, by a transition or a copy,
+//! and blobs that are too weak for an owner.
 //!
 //! A check is removed only after its blob has the right layout, so a crash repeats it. One that fails is postponed and
 //! holds up no other; its blob stays readable in the old layout meanwhile.
@@ -7,9 +8,9 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt, stream};
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::reencode::{LayoutCheck, SettleLayoutChecks};
+use holdfast_metadata::reencode::{BlobOwners, LayoutCheck, SettleLayoutChecks};
 use holdfast_runtime::Backoff;
-use holdfast_types::{BlobId, BlobLocation, Scheme};
+use holdfast_types::{BlobId, BlobLocation, Drive, Scheme};
 
 use super::one::{Move, Outcome};
 use super::target::Policies;
@@ -20,6 +21,19 @@ use crate::worker::Progress;
 struct Checked {
     placed: BlobLocation,
     checks: Vec<LayoutCheck>,
+}
+
+impl Checked {
+    /// Where the blob moves next. Protection comes first.
+    fn target(&self, policies: &Policies, owners: &BlobOwners, drives: &[Drive]) -> Option<Scheme> {
+        let named = self.checks.iter().filter_map(|it| it.owner.as_ref());
+        let needs = named.filter_map(|owner| policies.to_protect(&self.placed, owner, drives));
+        let is_open = self.checks.iter().any(|it| it.owner.is_none());
+        let preferred = || policies.of_owners(&self.placed, owners, drives);
+        needs
+            .max_by_key(|it| it.layout.m())
+            .or_else(|| preferred().filter(|_| is_open))
+    }
 }
 
 impl Reencoder {
@@ -39,6 +53,8 @@ impl Reencoder {
         let moves = self.plan_moves(due, &mut settle).await?;
         for (blob, outcome) in self.move_all(moves).await {
             match self.failure(&blob, outcome) {
+                // These are checked again, because one move may not satisfy them all.
+                None if blob.checks.iter().any(|it| it.owner.is_some()) => {}
                 None => settle.done.extend(blob.checks.iter().map(|it| it.number)),
                 Some(reason) => {
                     settle.postponed.extend(blob.checks.iter().map(postponed));
@@ -75,7 +91,7 @@ impl Reencoder {
         let drives = self.blobs.drives();
         let (mut moves, mut bytes) = (Vec::new(), 0);
         for (blob, owners) in blobs.into_values().zip(owners) {
-            match policies.of_owners(&blob.placed, &owners, &drives) {
+            match blob.target(&policies, &owners, &drives) {
                 None => settle.done.extend(blob.checks.iter().map(|it| it.number)),
                 Some(_) if moves.len() >= STEP_BLOBS || bytes >= STEP_BYTES => {}
                 Some(target) => {
@@ -119,7 +135,7 @@ impl Reencoder {
             Ok(Outcome::Blocked(reason)) => Some(reason),
             Ok(Outcome::Unreadable(reason) | Outcome::Refused(reason)) => {
                 let blob = blob.placed.blob;
-                tracing::warn!(%blob, reason, "a blob could not be re-encoded for its storage class");
+                tracing::warn!(%blob, reason, "a blob could not be re-encoded for its owners");
                 self.handle.failed();
                 Some(reason)
             }

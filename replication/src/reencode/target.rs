@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_metadata::model::Policy;
+use holdfast_metadata::protection::protects;
 use holdfast_metadata::reencode::{BlobOwner, BlobOwners, MetBlob};
 use holdfast_metadata::storage_class;
 use holdfast_metadata::{Metadata, MetadataError};
@@ -82,6 +83,25 @@ impl Policies {
     /// How a region that does not have a blob stores it; `None` if no owner says.
     pub(crate) fn of_new(&self, region: &Region, len: u64, owners: &BlobOwners) -> Option<Scheme> {
         self.wishes(region, len, owners)?.best()
+    }
+
+    /// The scheme that gives a blob the protection that `owner` needs, without lowering its parity; `None` if it has that.
+    pub(super) fn to_protect(
+        &self,
+        blob: &BlobLocation,
+        owner: &BlobOwner,
+        drives: &[Drive],
+    ) -> Option<Scheme> {
+        let policy = self.storing(owner.storage_class.as_deref(), &owner.bucket_policy)?;
+        let now = &blob.placement;
+        let mut needed = scheme_of(policy, &owner.key, &now.region, blob.len);
+        if protects(now, &needed, drives) {
+            return None;
+        }
+        if now.layout.m() > needed.layout.m() {
+            (needed.layout, needed.quorum) = (now.layout, None);
+        }
+        Some(needed)
     }
 
     /// Where a layout check moves a blob; `None` if it stays.
@@ -190,7 +210,12 @@ impl JobTargets {
             return Some(target);
         };
         let wishes = self.policies.wishes(region, blob.len, owners)?;
-        if owners.is_hottest(class) && target.layout.m() >= wishes.parity {
+        // An unknown owner may need what the blob has now.
+        let parity = match owners.is_truncated {
+            true => wishes.parity.max(now.m()),
+            false => wishes.parity,
+        };
+        if owners.is_hottest(class) && target.layout.m() >= parity {
             return Some(target);
         }
         (now.m() < wishes.parity).then(|| wishes.best())?

@@ -151,7 +151,9 @@ impl Run {
         // An object that is still at the source of an import is written again.
         let was_fetched =
             source.is_imported && self.buckets[from].is_importing() && etag != source.etag;
-        let written = if is_shared && !was_fetched {
+        // So is one that is weaker than its policy. Only from this layout do the operators raise the parity.
+        let was_weak = self.plan.layout().1 == "2+1" && etag != source.etag;
+        let written = if is_shared && !was_fetched && !was_weak {
             assert_eq!(etag, source.etag);
             Version {
                 body: Arc::clone(&source.body),
