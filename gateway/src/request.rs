@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use holdfast_identity::{Account, Identity, Principal, arn};
 use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::write_order::RequestTimer;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_s3::name::BucketName;
 use holdfast_s3::op::{GroupId, OperationKind};
@@ -46,6 +47,8 @@ pub struct Request {
     /// Set for a PutObject of unknown length.
     pub(crate) arrival: Option<Arrival>,
     pub(crate) other_write: Option<OtherWrite>,
+    /// Set for a client's write.
+    pub(crate) timer: Option<RequestTimer>,
 }
 
 impl Request {
@@ -68,6 +71,7 @@ impl Request {
             is_internal: true,
             arrival: None,
             other_write: None,
+            timer: None,
         }
     }
 

@@ -134,6 +134,9 @@ pub enum MetadataError {
     /// Respond with `SlowDown`: the key's queue is longer than its clients wait. Nothing was changed.
     #[error("too many writes of this key are waiting")]
     KeyBusy,
+    /// Respond with 503: see [`crate::write_order`]. Nothing was changed.
+    #[error("the write was delayed, and a later one has changed its key")]
+    Overtaken,
     /// Answer 503, retry later: too many commands are waiting, or the database is away. Nothing was changed.
     #[error("the metadata is not available: {0}")]
     Unavailable(String),
@@ -293,6 +296,7 @@ impl MetadataError {
             | Self::NoRoom(_)
             | Self::Abandoned
             | Self::KeyBusy
+            | Self::Overtaken
             | Self::Fenced
             | Self::DrivesRemoved
             | Self::LeaseLost(_)

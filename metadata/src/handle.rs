@@ -40,6 +40,7 @@ use crate::rule_cache::RuleCache;
 use crate::servers::DatabaseProbe;
 use crate::sql::Tx;
 use crate::tables::placements::PackedBlob;
+use crate::write_order::RequestTimer;
 
 pub use self::journal::ImageStream;
 pub use self::read_modes::LocalView;
@@ -82,6 +83,8 @@ pub struct Metadata {
     /// Where its queries go instead of the leader.
     replica: Option<Arc<Replica>>,
     requester: Requester,
+    /// Of the client's request whose writes it commits.
+    timer: Option<RequestTimer>,
 }
 
 struct Inner {
@@ -195,6 +198,7 @@ impl Metadata {
             assumption: None,
             replica: None,
             requester: Requester::Process,
+            timer: None,
         }
     }
 
@@ -269,8 +273,10 @@ impl Metadata {
     async fn run<C: Apply>(&self, command: C) -> Result<C::Outcome> {
         let term = self.fence.as_ref().map(LeaseTerm::of).transpose()?;
         let (engine, assumption) = (&self.inner.engine, self.assumption.clone());
+        let place = self.timer.as_ref().map(|it| it.place(self.now_ms()));
+        let pin = Pin { place, ..self.pin };
         let outcome = engine
-            .run(command, &self.requester, self.pin, assumption, term)
+            .run(command, &self.requester, pin, assumption, term)
             .await;
         if C::SHAPES_NEW_BYTES && may_have_committed(&outcome) {
             self.outlast_cached_contexts().await;

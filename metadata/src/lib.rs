@@ -62,6 +62,7 @@ pub mod transfer;
 mod versions;
 pub mod vitals;
 pub mod walk;
+pub mod write_order;
 
 pub use config::{Failover, MetadataConfig};
 pub use context_cache::{CacheUse, ContextStatus};

@@ -7,15 +7,28 @@ use uuid::Uuid;
 
 use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
+use crate::write_order::WritePlace;
 
 /// What the names in a command must resolve to. The default accepts anything.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Pin {
     pub(crate) bucket: Option<BucketId>,
     pub(crate) version: Option<Uuid>,
+    /// Set for a client's write, which must not change a key that a later request has changed.
+    pub(crate) place: Option<WritePlace>,
 }
 
 impl Pin {
+    /// 0 for a change that has no place among the clients' writes.
+    pub(crate) fn arrived_ms(self) -> u64 {
+        self.place.map_or(0, |it| it.arrived_ms)
+    }
+
+    pub(crate) fn is_overtaken(self, last_arrived_ms: Option<u64>) -> bool {
+        self.place
+            .is_some_and(|it| it.is_overtaken(last_arrived_ms))
+    }
+
     pub(crate) fn check_bucket(self, found: BucketId) -> Result<()> {
         match self.bucket {
             Some(pinned) if pinned != found => Err(MetadataError::NoSuchBucket),

@@ -126,6 +126,9 @@ impl<'a> Target<'a> {
                 "Concurrent writes kept changing the data that this request reads. Please retry.",
             ),
             MetadataError::Fenced => provoked("The write timed out and was aborted. Please retry."),
+            MetadataError::Overtaken => provoked(
+                "The write was delayed, and a request that arrived later has changed the key. Retry if it still applies.",
+            ),
             MetadataError::DrivesRemoved => {
                 unavailable("A drive was removed during the write. Please retry.").because(error)
             }

@@ -88,9 +88,9 @@ impl Handler {
         handler
     }
 
-    /// Commits nothing more once `left` is cancelled.
+    /// Commits nothing more once `left` is cancelled, nor over a later write once the request has stalled.
     pub(super) fn abandon_when(&mut self, left: CancellationToken) {
-        self.gateway.metadata = self.metadata.for_request(left);
+        self.gateway.metadata = self.metadata.for_request(left, self.request.timer.clone());
     }
 
     /// A clone whose reads of blobs count as one download.

@@ -10,6 +10,7 @@ mod operation;
 mod read_modes;
 mod rewind;
 mod streamed;
+mod timing;
 mod website;
 
 use std::borrow::Cow;
@@ -108,6 +109,7 @@ impl Pipeline {
     /// Puts a pipeline together.
     #[must_use]
     pub fn new(parts: PipelineParts) -> Self {
+        timing::watch_for_freezes();
         Self {
             service: parts.service,
             local_store: None,
@@ -186,6 +188,7 @@ impl Pipeline {
             self.identify(&mut response, &id.to_string());
             return response;
         }
+        let body = timing::start_timer(&mut head, body);
         let entry = self.audit.begin(AuditService::S3, &mut head, id);
         let id = id.to_string();
         let Ok(entry) = entry else {

@@ -12,6 +12,7 @@ use crate::error::{MetadataError, Result};
 use crate::groups::GroupWrite;
 use crate::model::{Attributes, ChangeCause, ChangeEvent, OpId, VersionId, Versioning};
 use crate::sql::{Counts, Tx, Writes};
+use crate::tables::heads;
 use crate::versions::drop_bytes::Disposal;
 use crate::versions::write::{self, NewVersion};
 use crate::versions::{KeyChange, Kind};
@@ -36,8 +37,14 @@ impl Apply for DeleteObject {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<DeleteOutcome> {
         let version = self.version.exact();
+        if version.is_some_and(|it| !it.is_null()) {
+            // No later write can reuse the id.
+            tx.pin.place = None;
+        }
         let keys = match version {
             Some(_) => Keys::Known,
+            // An unknown key gets a head too, so that a stalled write can't create it afterwards.
+            None if tx.pin.place.is_some() => Keys::All,
             None => Keys::KnownOrVersioned,
         };
         let open = Open::new(&self.bucket, &self.key, keys).of_version(version);
@@ -113,7 +120,12 @@ impl Apply for Staged<DeleteObject> {
 
 impl DeleteObject {
     /// Removes the version that was found, if one was.
-    async fn remove(&self, tx: &mut Tx<'_>, opened: &Opened, writes: Writes<'_>) -> Result<Counts> {
+    async fn remove<'w>(
+        &'w self,
+        tx: &mut Tx<'_>,
+        opened: &Opened,
+        mut writes: Writes<'w>,
+    ) -> Result<Counts> {
         let logged = self.origin.logs(match self.origin.cause {
             ChangeCause::Lifecycle => ChangeEvent::ExpireDelete,
             ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Delete,
@@ -136,6 +148,8 @@ impl DeleteObject {
                 {
                     let writing = opened.writing(&self.key)?;
                     KeyChange::apply(tx, writing, Kind::Hide(logged)).await?;
+                } else if opened.head.is_some() && tx.pin.place.is_some() {
+                    writes.push(heads::queue(bucket.id, &self.key, tx.now_ms()));
                 }
                 tx.execute_batch(&writes).await
             }

@@ -103,6 +103,8 @@ impl Apply for InsertForeign {
             ForeignWrite::Complete(complete) => (None, Some(complete)),
             ForeignWrite::Marker(_) => (None, None),
         };
+        // The other store has ordered its versions.
+        tx.pin.place = None;
         let mut reads = Reads::new();
         let lock = complete
             .map(|it| locks::upload_alone(&it.upload))

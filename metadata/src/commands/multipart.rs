@@ -227,8 +227,8 @@ pub(crate) async fn insert_part(
     let mut writes = with;
     // Waits for another transaction that is just inserting the same number.
     let insertion = Statement::new(
-        "INSERT INTO parts (upload_id, part_number, uid, size, etag, last_modified_ms, checksum, default_checksum) \
-         VALUES ($1, $2, $3, $4, $5, $6, $7, $8) ON CONFLICT (upload_id, part_number) DO NOTHING",
+        "INSERT INTO parts (upload_id, part_number, uid, size, etag, last_modified_ms, checksum, default_checksum, arrived_ms) \
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9) ON CONFLICT (upload_id, part_number) DO NOTHING",
         values![
             upload,
             part.part_number,
@@ -237,7 +237,8 @@ pub(crate) async fn insert_part(
             &part.etag,
             part.last_modified_ms,
             checksum.as_deref(),
-            default_checksum.as_deref()
+            default_checksum.as_deref(),
+            tx.pin.arrived_ms()
         ],
     );
     let inserted = writes.expect(insertion, 1..=1);
@@ -254,11 +255,15 @@ pub(crate) async fn insert_part(
     }
     let row = tx
         .fetch_one(
-            "SELECT uid, size FROM parts WHERE upload_id = $1 AND part_number = $2 FOR UPDATE",
+            "SELECT uid, size, arrived_ms FROM parts WHERE upload_id = $1 AND part_number = $2 FOR UPDATE",
             values![upload, part.part_number],
         )
         .await?;
     let row = row.ok_or(MetadataError::SourceChanged)?;
+    let last_arrived_ms = row.optional_number(2)?;
+    if tx.pin.is_overtaken(last_arrived_ms) {
+        return Err(MetadataError::Overtaken);
+    }
     let (replaced, size) = (row.uuid(0)?, row.number(1)?);
     let growth = if is_counted {
         Growth {
@@ -272,8 +277,8 @@ pub(crate) async fn insert_part(
     let mut writes = Writes::new();
     let dropped = Dropped::add(&mut writes, &replaced, tx.garbage_not_before_ms());
     writes.push(Statement::new(
-        "UPDATE parts SET uid = $3, size = $4, etag = $5, last_modified_ms = $6, checksum = $7, default_checksum = $8 \
-         WHERE upload_id = $1 AND part_number = $2",
+        "UPDATE parts SET uid = $3, size = $4, etag = $5, last_modified_ms = $6, checksum = $7, default_checksum = $8, \
+         arrived_ms = $9 WHERE upload_id = $1 AND part_number = $2",
         values![
             upload,
             part.part_number,
@@ -282,7 +287,8 @@ pub(crate) async fn insert_part(
             &part.etag,
             part.last_modified_ms,
             checksum.as_deref(),
-            default_checksum.as_deref()
+            default_checksum.as_deref(),
+            last_arrived_ms.max(Some(tx.pin.arrived_ms()))
         ],
     ));
     writes.extend(quota::write(bucket, growth));

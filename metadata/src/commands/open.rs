@@ -10,10 +10,11 @@ use crate::model::{Bucket, VersionId};
 use crate::pin::Pin;
 use crate::regions::tables::copies::Policies;
 use crate::sql::{Dialect, Fetched, Reads, RowsHandle, Statement, Tx, values};
-use crate::tables::heads::first_sequence;
+use crate::tables::heads::{self, first_sequence};
 use crate::versions::write::{
     Existing, Head, Writing, existing_columns, locked_head, locked_heads, read_head,
 };
+use crate::write_order::WritePlace;
 
 /// The statements that PUT and DELETE begin with on PostgreSQL, for [`crate::sql::prepared`].
 pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
@@ -21,8 +22,8 @@ pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
     vec![
         Lock::bucket("").share(),
         buckets::by_name(""),
-        open(Keys::All).head(Dialect::Postgres, 0),
-        open(Keys::KnownOrVersioned).head(Dialect::Postgres, 0),
+        open(Keys::All).head(Dialect::Postgres, 0, 0),
+        open(Keys::KnownOrVersioned).head(Dialect::Postgres, 0, 0),
         open(Keys::All).existing(),
         Policies::of_bucket_and_class("", ""),
     ]
@@ -84,6 +85,7 @@ impl BucketRead {
 pub(crate) struct KeyRead {
     head: RowsHandle,
     existing: RowsHandle,
+    pin: Pin,
 }
 
 impl KeyRead {
@@ -93,7 +95,7 @@ impl KeyRead {
         // A key that was not known may have been written since: that write came later.
         let existing = rows.row(self.existing).filter(|_| head.is_some());
         Ok((
-            head.as_ref().map(read_head).transpose()?,
+            head.map(|row| read_head(&row, self.pin)).transpose()?,
             existing.as_ref().map(Existing::read).transpose()?,
         ))
     }
@@ -142,9 +144,19 @@ impl<'o> Open<'o> {
 
     /// Adds the key's lock and the read of its version. A [`BucketRead`] must come before.
     pub(crate) fn add_to(&self, tx: &Tx<'_>, reads: &mut Reads<'o>) -> KeyRead {
+        let lock_ms = tx.pin.place.map_or(0, WritePlace::lock_ms);
+        let head = reads.add(self.head(tx.dialect(), tx.now_ms(), lock_ms));
+        if lock_ms < tx.pin.arrived_ms() {
+            reads.push(heads::record_arrival(
+                self.bucket,
+                self.key,
+                tx.pin.arrived_ms(),
+            ));
+        }
         KeyRead {
-            head: reads.add(self.head(tx.dialect(), tx.now_ms())),
+            head,
             existing: reads.add(self.existing()),
+            pin: tx.pin,
         }
     }
 
@@ -157,7 +169,7 @@ impl<'o> Open<'o> {
     }
 
     /// Takes the key's lock.
-    fn head(&self, dialect: Dialect, now_ms: u64) -> Statement<'o> {
+    fn head(&self, dialect: Dialect, now_ms: u64, arrived_ms: u64) -> Statement<'o> {
         macro_rules! of_bucket {
             ($transaction:expr, $which:literal) => {
                 locked_head!(concat!(
@@ -165,7 +177,7 @@ impl<'o> Open<'o> {
                     first_sequence!(),
                     ", $3, ",
                     $transaction,
-                    " FROM buckets WHERE name = $1",
+                    ", $4 FROM buckets WHERE name = $1",
                     $which
                 ))
             };
@@ -191,12 +203,12 @@ impl<'o> Open<'o> {
         };
         let (bucket, key) = (self.bucket, self.key);
         if dialect == Dialect::Sqlite {
-            return Statement::new(sqlite, values![bucket, key, now_ms]);
+            return Statement::new(sqlite, values![bucket, key, now_ms, arrived_ms]);
         }
         // A set needs one statement for all three, so that it locks its keys in one order.
-        Statement::new(postgres, values![bucket, key, now_ms, self.keys as u32]).in_sets(locked_heads!(
-            "SELECT bucket_id FROM buckets WHERE name = ($1)[member] AND (($4)[member] = 0 \
-             OR (($4)[member] = 2 AND versioning <> 'unversioned') OR (SELECT 1 FROM heads AS known \
+        Statement::new(postgres, values![bucket, key, now_ms, arrived_ms, self.keys as u32]).in_sets(locked_heads!(
+            "SELECT bucket_id FROM buckets WHERE name = ($1)[member] AND (($5)[member] = 0 \
+             OR (($5)[member] = 2 AND versioning <> 'unversioned') OR (SELECT 1 FROM heads AS known \
              WHERE known.bucket_id = buckets.bucket_id AND known.key = ($2)[member]) IS NOT NULL)"
         ))
     }

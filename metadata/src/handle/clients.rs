@@ -6,6 +6,7 @@ use super::Metadata;
 use crate::engine::Engine;
 use crate::engine::postgres::{Need, PostgresEngine};
 use crate::engine::requester::Requester;
+use crate::write_order::RequestTimer;
 
 impl Metadata {
     /// A handle that uses only the clients' share of PostgreSQL's connections. Dropping the future of one of its commands
@@ -19,10 +20,11 @@ impl Metadata {
     }
 
     /// Ties a handle from [`Self::for_clients`] to one request: once `left` is cancelled, commands whose commit has not
-    /// begun fail with `Abandoned`. Other handles are unaffected.
+    /// begun fail with `Abandoned`. Other handles are unaffected. With a `timer`, its writes can be `Overtaken`.
     #[must_use]
-    pub fn for_request(&self, left: CancellationToken) -> Self {
+    pub fn for_request(&self, left: CancellationToken, timer: Option<RequestTimer>) -> Self {
         Self {
+            timer,
             requester: self.requester.for_request(left),
             ..self.clone()
         }

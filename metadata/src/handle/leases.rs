@@ -25,6 +25,7 @@ impl Metadata {
             assumption: self.assumption.clone(),
             replica: None,
             requester: self.requester.clone(),
+            timer: None,
         }
     }
 

@@ -9,7 +9,8 @@ use crate::commands::{Apply, buckets};
 use crate::error::{MetadataError, Result};
 use crate::model::VersionSelector;
 use crate::queries::versions;
-use crate::sql::{Tx, values};
+use crate::sql::{Reads, Statement, Tx, values};
+use crate::tables::heads;
 use crate::versions::write::{Writing, read_head};
 use crate::versions::{Edit, KeyChange, Kind};
 
@@ -32,12 +33,17 @@ impl Apply for SetObjectAcl {
         if self.access.owner.id != bucket.owner || !self.access.acl.is_private(bucket.owner) {
             bucket_access::check_object_acl(tx, self.bucket, &self.access.acl).await?;
         }
-        let lock = "SELECT last_sequence, last_modified_ms, last_transaction FROM heads \
+        let lock = "SELECT last_sequence, last_modified_ms, last_transaction, last_arrived_ms FROM heads \
                     WHERE bucket_id = $1 AND key = $2 FOR UPDATE";
-        let head = tx
-            .fetch_one(lock, values![self.bucket.0, &self.key])
-            .await?;
-        let head = read_head(&head.ok_or_else(absent)?)?;
+        let mut reads = Reads::new();
+        let head = reads.add(Statement::new(lock, values![self.bucket.0, &self.key]));
+        reads.push(heads::record_arrival(
+            &bucket.name,
+            &self.key,
+            tx.pin.arrived_ms(),
+        ));
+        let head = tx.fetch_batch(&reads).await?.row(head);
+        let head = read_head(&head.ok_or_else(absent)?, tx.pin)?;
         // This verifies the row's checksum, so a damaged row does not get a valid one.
         let version = versions::version(tx, self.bucket, &self.key, &self.version).await?;
         if version.is_delete_marker {

@@ -144,6 +144,7 @@ impl<'c> Tx<'c> {
             pin: Pin {
                 bucket: None,
                 version: None,
+                place: None,
             },
         }
     }

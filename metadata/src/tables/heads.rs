@@ -102,6 +102,15 @@ pub(crate) fn advance_clock(bucket: BucketId, key: &[u8], past_ms: u64) -> State
     )
 }
 
+/// Records the [arrival](crate::write_order) of a request whose transaction holds the key's lock.
+pub(crate) fn record_arrival<'k>(bucket: &'k str, key: &'k [u8], arrived_ms: u64) -> Statement<'k> {
+    Statement::new(
+        "UPDATE heads SET last_arrived_ms = $3 WHERE key = $2 AND COALESCE(last_arrived_ms, 0) < $3 \
+         AND bucket_id = (SELECT bucket_id FROM buckets WHERE name = $1)",
+        values![bucket, key, arrived_ms],
+    )
+}
+
 /// When the first key of the queue was queued.
 pub(crate) async fn oldest_queued_ms(tx: &mut Tx<'_>) -> Result<Option<u64>> {
     let sql = "SELECT queued_ms FROM deleted_keys ORDER BY queued_ms LIMIT 1";

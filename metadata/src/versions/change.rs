@@ -14,7 +14,7 @@ use super::{effects, rows};
 use crate::commands::object_lock::{self, Unlocked};
 use crate::commands::release::Place;
 use crate::commands::{json, quota};
-use crate::error::Result;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, Bypass, Logged, RemovedLock, Retention, Version, Versioning};
 use crate::queries::row_check::{self, Columns};
 use crate::regions::tables::copies::{Owed, Policies};
@@ -115,13 +115,16 @@ impl<'c> KeyChange<'c> {
         change.run(tx, Writes::new()).await.map(drop)
     }
 
-    /// Fails if object lock or the bucket's history forbids the change. `disposal` is for a version that it removes.
+    /// Fails if object lock, the bucket's history or a later write forbids the change. `disposal` is for a version that it removes.
     pub(crate) fn new(
         tx: &Tx<'_>,
         writing: Writing<'c>,
         kind: Kind<'c>,
         mut disposal: Disposal,
     ) -> Result<Self> {
+        if writing.head.is_overtaken {
+            return Err(MetadataError::Overtaken);
+        }
         let bucket = writing.bucket;
         let (mut sealed, mut classes, mut copies) = (String::new(), None, None);
         let (mut removed, mut removed_lock) = (None, None);

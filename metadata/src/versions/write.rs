@@ -13,6 +13,7 @@ use crate::model::{
     Attributes, Bucket, BucketId, ChangeEvent, LockState, Logged, Origin, Version, VersionId,
     VersionLock, Versioning,
 };
+use crate::pin::Pin;
 use crate::queries::row_check::{self, Columns};
 use crate::sql::{Counts, Row, Statement, Tx, Writes, values};
 use crate::tables::heads::first_sequence;
@@ -29,6 +30,8 @@ pub(crate) struct Head {
     pub(crate) transaction_id: u64,
     /// The time of the change. A foreign version has another Last-Modified.
     pub(super) changed_ms: u64,
+    /// See [`crate::write_order`].
+    pub(super) is_overtaken: bool,
 }
 
 /// A version that is there, as far as a write must know it.
@@ -62,18 +65,22 @@ pub(crate) struct NewVersion<'v> {
 }
 
 /// Takes a key's lock for rows that `$source` gives: makes its head, or raises its sequence.
+///
+/// An arrival that is over a minute ahead was dated by a wrong clock, and is forgotten.
 macro_rules! locked_head {
     ($source:expr) => {
         concat!(
-            "INSERT INTO heads (bucket_id, key, last_sequence, last_modified_ms, last_transaction) ",
+            "INSERT INTO heads (bucket_id, key, last_sequence, last_modified_ms, last_transaction, last_arrived_ms) ",
             $source,
             " ON CONFLICT (bucket_id, key) DO UPDATE SET \
              last_sequence = heads.last_sequence + 1, \
              last_modified_ms = CASE WHEN heads.last_modified_ms > excluded.last_modified_ms \
              THEN heads.last_modified_ms ELSE excluded.last_modified_ms END, \
              last_transaction = CASE WHEN heads.last_transaction > excluded.last_transaction \
-             THEN heads.last_transaction ELSE excluded.last_transaction END \
-             RETURNING last_sequence, last_modified_ms, last_transaction"
+             THEN heads.last_transaction ELSE excluded.last_transaction END, \
+             last_arrived_ms = CASE WHEN heads.last_arrived_ms BETWEEN excluded.last_arrived_ms \
+             AND excluded.last_modified_ms + 60000 THEN heads.last_arrived_ms ELSE excluded.last_arrived_ms END \
+             RETURNING last_sequence, last_modified_ms, last_transaction, last_arrived_ms"
         )
     };
 }
@@ -91,10 +98,10 @@ macro_rules! locked_heads {
                 first_sequence!(),
                 ", ($3)[member], ",
                 transaction_id!(),
-                " FROM wanted ORDER BY bucket_id, key"
+                ", ($4)[member] FROM wanted ORDER BY bucket_id, key"
             )),
-            ", bucket_id, key) SELECT CAST(member AS BIGINT), last_sequence, last_modified_ms, last_transaction \
-             FROM locked JOIN wanted USING (bucket_id, key)"
+            ", bucket_id, key) SELECT CAST(member AS BIGINT), last_sequence, last_modified_ms, last_transaction, \
+             last_arrived_ms FROM locked JOIN wanted USING (bucket_id, key)"
         )
     };
 }
@@ -105,29 +112,34 @@ pub(crate) use {locked_head, locked_heads};
 pub(crate) async fn lock_key(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8]) -> Result<Head> {
     let now_ms = tx.now_ms();
     let sql = tx.dialect().pick(
-        locked_head!(concat!("VALUES ($1, $2, ", first_sequence!(), ", $3, 0)")),
+        locked_head!(concat!(
+            "VALUES ($1, $2, ",
+            first_sequence!(),
+            ", $3, 0, $4)"
+        )),
         locked_head!(concat!(
             "VALUES ($1, $2, ",
             first_sequence!(),
             ", $3, ",
             transaction_id!(),
-            ")"
+            ", $4)"
         )),
     );
-    let lock = Statement::new(sql, values![bucket.0, key, now_ms])
+    let lock = Statement::new(sql, values![bucket.0, key, now_ms, 0_u64])
         .in_sets(locked_heads!("SELECT ($1)[member] AS bucket_id"));
     let row = tx.fetch_statement(&lock).await?.pop();
     let headless = || MetadataError::Corrupt("a key without a head".to_owned());
-    read_head(&row.ok_or_else(headless)?)
+    read_head(&row.ok_or_else(headless)?, tx.pin)
 }
 
 /// What [`locked_head!`] gives.
-pub(crate) fn read_head(row: &Row) -> Result<Head> {
+pub(crate) fn read_head(row: &Row, pin: Pin) -> Result<Head> {
     Ok(Head {
         sequence: row.number(0)?,
         last_modified_ms: row.number(1)?,
         transaction_id: row.number(2)?,
         changed_ms: row.number(1)?,
+        is_overtaken: pin.is_overtaken(row.optional_number(3)?),
     })
 }
 

@@ -96,3 +96,4 @@ mod transfer;
 mod transitions;
 mod upgrade;
 mod versions;
+mod write_order;

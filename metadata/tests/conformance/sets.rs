@@ -278,7 +278,7 @@ fn sets_of_two_processes_see_the_writes_that_they_waited_for() {
 fn a_member_whose_client_has_left_is_dropped() {
     in_sets(Stop::before("INSERT INTO versions"), async |world, stop| {
         let (clients, left) = (world.metadata.for_clients(), CancellationToken::new());
-        let request = clients.for_request(left.clone());
+        let request = clients.for_request(left.clone(), None);
         let [gone, stays] = puts(world, ["gone", "stays"]);
         let leave = async {
             stop.reached.acquire().await.unwrap().forget();

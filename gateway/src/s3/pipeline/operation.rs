@@ -271,6 +271,7 @@ impl Pipeline {
             is_internal: false,
             arrival: arrival_of(head, kind).cloned(),
             other_write: self.other_write(head),
+            timer: head.extensions.get().cloned(),
         }
     }
 

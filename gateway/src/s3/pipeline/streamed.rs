@@ -204,6 +204,10 @@ impl Arrivals {
 }
 
 impl Arrival {
+    pub(super) const fn began(&self) -> Instant {
+        self.began
+    }
+
     /// Runs `store` while no other write of the key is being stored.
     ///
     /// # Errors

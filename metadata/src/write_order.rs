@@ -1,0 +1,125 @@
+//! Keeps a stalled write from replacing a later one.
+//!
+//! A proxy may keep a request's connection open after its client has given up and written again. So each client's write
+//! records its arrival in the key's head, with the statement that locks the key. A write that has waited for over a second
+//! is refused if it finds a later arrival there. Parts and staged writes do the same in their own rows.
+//!
+//! Arrivals are dated by the metadata's clock, which all gateways share. Waits are measured by the steady clock.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// A write that commits sooner is concurrent with those that it meets, and may follow them.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+
+/// Arrivals this close have no order: tasks take turns, and the gateways' clocks differ a little.
+const TOLERANCE_MS: u64 = 100;
+
+/// When a client's request arrived, and since when it has been waiting for the store. Clones are the same timer.
+#[derive(Debug, Clone)]
+pub struct RequestTimer(Arc<Times>);
+
+#[derive(Debug)]
+struct Times {
+    arrived: Instant,
+    /// Dated once, so that the commands of one request don't overtake each other.
+    arrived_ms: OnceLock<u64>,
+    waiting_since: Mutex<Instant>,
+}
+
+impl RequestTimer {
+    /// The request may have been `unread` for so long before its arrival was seen.
+    #[must_use]
+    pub fn new(arrived: Instant, unread: Duration) -> Self {
+        Self(Arc::new(Times {
+            arrived,
+            arrived_ms: OnceLock::new(),
+            waiting_since: Mutex::new(arrived.checked_sub(unread).unwrap_or(arrived)),
+        }))
+    }
+
+    /// Leaves out a time in which the store waited for the client.
+    pub fn exclude(&self, duration: Duration) {
+        *self.0.waiting_since.lock() += duration;
+    }
+
+    /// Records that the client was still sending at that time.
+    pub fn sending_at(&self, time: Instant) {
+        let mut since = self.0.waiting_since.lock();
+        *since = time.max(*since);
+    }
+
+    /// The place of a command that is queued at `now_ms`.
+    pub(crate) fn place(&self, now_ms: u64) -> WritePlace {
+        let times = &self.0;
+        let date = |time: Instant| now_ms.saturating_sub(time.elapsed().as_millis() as u64);
+        let arrived_ms = *times.arrived_ms.get_or_init(|| date(times.arrived));
+        let waiting_since = *times.waiting_since.lock();
+        // The writers of a key queue in the order in which their bytes became durable, which is not that of their arrival.
+        let since_ms = match waiting_since.elapsed() <= MAX_WAIT {
+            true => now_ms,
+            false => date(waiting_since),
+        };
+        WritePlace {
+            arrived_ms,
+            yields_after_ms: since_ms + TOLERANCE_MS,
+            waiting_since,
+        }
+    }
+}
+
+/// A command's place among the writes of a key.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct WritePlace {
+    pub(crate) arrived_ms: u64,
+    yields_after_ms: u64,
+    waiting_since: Instant,
+}
+
+impl WritePlace {
+    /// The arrival for the statement that locks a key. That returns the later of this and the recorded one, so this one
+    /// must not look like an overtaking write. It is before `arrived_ms` only for a request that lay unread.
+    pub(crate) fn lock_ms(self) -> u64 {
+        self.arrived_ms.min(self.yields_after_ms)
+    }
+
+    /// `last_arrived_ms` must be read under the lock that the command keeps until its commit.
+    pub(crate) fn is_overtaken(self, last_arrived_ms: Option<u64>) -> bool {
+        last_arrived_ms > Some(self.yields_after_ms) && self.waiting_since.elapsed() > MAX_WAIT
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_queued_write_yields_only_to_one_that_arrived_after_it_was_queued() {
+        let timer = RequestTimer::new(Instant::now(), Duration::ZERO);
+        advance(ms(600)).await;
+        let place = timer.place(10_600);
+        assert_eq!(place.arrived_ms, 10_000);
+        assert!(!place.is_overtaken(Some(10_900)), "it has not waited long");
+        advance(ms(5000)).await;
+        assert!(!place.is_overtaken(None) && !place.is_overtaken(Some(10_550)));
+        assert!(place.is_overtaken(Some(10_900)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_write_yields_to_one_that_arrived_after_its_body() {
+        let timer = RequestTimer::new(Instant::now(), Duration::ZERO);
+        advance(ms(9000)).await;
+        timer.exclude(ms(7000));
+        let place = timer.place(19_000);
+        assert!(!place.is_overtaken(Some(16_000)) && place.is_overtaken(Some(17_200)));
+    }
+}
