@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use axum::body::Body;
 use futures::{StreamExt as _, stream};
+use holdfast_gateway::request::WrittenBy;
 use holdfast_metadata::console::{ConsoleRecord, RecordKind};
+use holdfast_model::timestamp::Timestamp;
 use holdfast_s3::name::BucketName;
 use http::header::IF_MATCH;
 use http::{HeaderValue, Method, StatusCode};
@@ -334,8 +336,8 @@ impl Console {
         }
     }
 
-    /// False if the object is newer than `as_of_ms`, or was replaced since it was listed. The second check needs the
-    /// right to read it.
+    /// False if the object is newer than `as_of_ms`, which the delete's commit decides. The ETag also reveals a replica
+    /// with an older date, but that check needs the right to read the object.
     async fn delete(
         &self,
         user: &User,
@@ -346,7 +348,10 @@ impl Console {
         if object.modified_ms > as_of_ms {
             return Ok(false);
         }
-        let plain = s3_head(Method::DELETE, bucket, &object.key, &[])?;
+        let mut plain = s3_head(Method::DELETE, bucket, &object.key, &[])?;
+        plain
+            .extensions
+            .insert(WrittenBy(Timestamp::from_ms(as_of_ms)));
         let mut conditional = plain.clone();
         let etag = HeaderValue::try_from(&object.etag).map_err(ConsoleError::internal)?;
         conditional.headers.insert(IF_MATCH, etag);

@@ -49,7 +49,12 @@ pub struct Request {
     pub(crate) other_write: Option<OtherWrite>,
     /// Set for a client's write.
     pub(crate) timer: Option<RequestTimer>,
+    pub(crate) written_by: Option<WrittenBy>,
 }
+
+/// An extension of the console's DeleteObject: it fails with 412 if the object is newer. HTTP's dates have only seconds.
+#[derive(Debug, Clone, Copy)]
+pub struct WrittenBy(pub Timestamp);
 
 impl Request {
     /// A request of the server itself, with the rights of the first account's root key. `name` stands
@@ -72,6 +77,7 @@ impl Request {
             arrival: None,
             other_write: None,
             timer: None,
+            written_by: None,
         }
     }
 

@@ -113,6 +113,9 @@ pub struct WriteCondition {
     pub if_last_modified_s: Option<u64>,
     /// Delete only: the version's size is this.
     pub if_size: Option<u64>,
+    /// Delete only: the version's Last-Modified is at most this, to the millisecond. Ignored for an absent key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_written_by_ms: Option<u64>,
 }
 
 /// ETags of a condition, without quotes.

@@ -134,3 +134,17 @@ def test_a_deletion_outlasts_the_tightest_rate_limit_and_counts_each_object_once
     wait("the job has ended", lambda: store.keys(bucket) == ["c"])
     [job] = wait("its record", lambda: [it for it in json.loads(tab.api("GET", "jobs")[1]) if it["stage"] == "done"])
     assert (job["total"], job["deleted"], job["kept"], job["refused"]) == (6, 5, 1, 0)
+
+
+def test_uploads_just_after_the_dialog_opened_outlive_the_deletion_of_their_folder(store, tab, bucket):
+    for key in ["logs/again", "logs/old"]:
+        store.s3.put_object(Bucket=bucket, Key=key, Body=b"same")
+    tab.open("browse", bucket=bucket)
+    tab.click("Delete logs/")
+    expect(tab.dialog).to_contain_text("2 objects")
+    later = ["logs/again", "logs/new"]
+    for key in later:
+        store.s3.put_object(Bucket=bucket, Key=key, Body=b"same")
+    tab.click("Delete", tab.dialog)
+    wait("the job has ended", lambda: [it for it in json.loads(tab.api("GET", "jobs")[1]) if it["bucket"] == bucket and it["stage"] == "done"])
+    assert store.keys(bucket) == later

@@ -1,7 +1,7 @@
 // The dialogs that change objects and folders.
 
 import { hasHistory } from "../history/points.js";
-import { api, encodeKey, now, s3, s3Xml, withQuery } from "../lib/api.js";
+import { api, encodeKey, s3, s3Xml, withQuery } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
 import { ask } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
@@ -190,9 +190,14 @@ export function describeEntries(entries) {
   return parts.filter(Boolean).join(" and ");
 }
 
+/** The server's time. The page's estimate of it is too coarse to decide which objects a deletion covers. */
+async function serverTime() {
+  return (await api("GET", "session")).now_ms;
+}
+
 /** Each folder becomes a job on the server. After a failure, another attempt covers only what is left. */
 export async function deleteEntries(bucket, entries) {
-  const [left, as_of_ms] = [new Set(entries), now()];
+  const [left, as_of_ms] = [new Set(entries), await serverTime()];
   const remove = ({ key, isFolder }) =>
     isFolder
       ? api("POST", "jobs", { body: { bucket, prefix: key, as_of_ms } }).then(watchJobs)
@@ -230,7 +235,7 @@ export async function deleteEntries(bucket, entries) {
 
 export async function deleteFolder(bucket, prefix) {
   const [page, outcome] = await Promise.all([listObjects({ bucket, prefix, limit: 1000 }), afterDelete(bucket)]);
-  const as_of_ms = Math.max(now(), ...page.objects.map((it) => Date.parse(it.modified)));
+  const as_of_ms = await serverTime();
   const size = bytes(page.objects.reduce((sum, it) => sum + it.size, 0));
   const amount = `${page.next ? "more than " : ""}${count(page.objects.length, "object")} (${
     page.next ? "over " : ""

@@ -5,7 +5,7 @@
 
 use futures::FutureExt;
 use futures::future::join_all;
-use holdfast_metadata::command::DeleteObject;
+use holdfast_metadata::command::{DeleteObject, WriteCondition};
 use holdfast_metadata::foreign::ForeignWrite;
 use holdfast_metadata::model::{Bypass, OpId};
 use holdfast_metadata::{MetadataError, may_have_committed};
@@ -92,7 +92,10 @@ impl Handler {
             bucket: bucket.as_str().to_owned(),
             key: object.key.as_bytes().to_vec(),
             version: convert::selector(object.version_id.as_ref(), bucket_mode)?,
-            condition: convert::stored_condition(&object.condition),
+            condition: WriteCondition {
+                if_written_by_ms: self.request.written_by.map(|it| it.0.as_ms()),
+                ..convert::stored_condition(&object.condition)
+            },
             bypass,
             origin: self.origin.clone(),
         };

@@ -90,6 +90,11 @@ fn evaluate(condition: &WriteCondition, object: Option<Validators<'_>>) -> Resul
     {
         return failed("x-amz-if-match-size");
     }
+    if let Some(limit_ms) = condition.if_written_by_ms
+        && object.last_modified_ms > limit_ms
+    {
+        return failed("If-Unmodified-Since");
+    }
     Ok(())
 }
 

@@ -272,6 +272,7 @@ impl Pipeline {
             arrival: arrival_of(head, kind).cloned(),
             other_write: self.other_write(head),
             timer: head.extensions.get().cloned(),
+            written_by: head.extensions.get().copied(),
         }
     }
 
