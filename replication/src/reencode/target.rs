@@ -6,6 +6,7 @@
 //!   hot, a job follows the one that it meets first, and a layout check accepts the layout of any of them.
 //! - If no hottest owner's layout is strong enough, a blob keeps one that is, or gets that of the owner that needs most.
 //! - Clients cause layout checks, so in a bucket with history or object lock only a job lowers a blob's redundancy.
+//! - A move protects the widest failure domain that an owner names, and waits if its layout can't.
 //! - The drive class is that of the owner whose layout is taken. A blob on another class moves even if its layout is right.
 
 use std::collections::BTreeMap;
@@ -123,6 +124,7 @@ impl Policies {
         let may_weaken = !owners.is_truncated && !owners.is_protected;
         wishes
             .best()
+            .map(|target| wishes.protecting_all(target))
             .filter(|target| may_weaken || target.layout.m() >= now.m())
     }
 }
@@ -150,14 +152,18 @@ impl Wishes {
     }
 
     /// The first that is strong enough for all, of a hottest owner if there is one.
-    fn best(self) -> Option<Scheme> {
-        let Self { all, parity } = self;
-        let strong = all
-            .into_iter()
-            .filter(|wish| wish.target.layout.m() == parity);
+    fn best(&self) -> Option<Scheme> {
+        let all = self.all.iter();
+        let strong = all.filter(|wish| wish.target.layout.m() == self.parity);
         strong
             .min_by_key(|wish| !wish.is_hottest)
-            .map(|wish| wish.target)
+            .map(|wish| wish.target.clone())
+    }
+
+    fn protecting_all(&self, target: Scheme) -> Scheme {
+        let domains = self.all.iter().map(|wish| wish.target.protect);
+        let protect = domains.fold(target.protect, Ord::max);
+        Scheme { protect, ..target }
     }
 }
 
@@ -216,9 +222,10 @@ impl JobTargets {
             false => wishes.parity,
         };
         if owners.is_hottest(class) && target.layout.m() >= parity {
-            return Some(target);
+            return Some(wishes.protecting_all(target));
         }
-        (now.m() < wishes.parity).then(|| wishes.best())?
+        let stronger = wishes.best().filter(|_| now.m() < wishes.parity)?;
+        Some(wishes.protecting_all(stronger))
     }
 
     /// The move of a blob as a job's plan lists it, such as `4+2 on nvme -> 8+3 on hdd`.

@@ -224,6 +224,23 @@ async fn a_blob_is_raised_to_the_parity_that_a_colder_owner_needs() {
 }
 
 #[tokio::test]
+async fn a_shared_blob_moves_only_where_each_owners_failure_domain_is_protected() {
+    let world = World::new().await;
+    let across_zones = Policy {
+        protect: FailureDomain::Zone,
+        ..policy("deep-archive", "4+2")
+    };
+    world.metadata.create_policy(across_zones).await.unwrap();
+    define(&world, "glacier", "3+2").await;
+    let (shared, alone) = (world.put("a1").await, world.put("a2").await);
+    copy(&world, "a1", "b", Some("DEEP_ARCHIVE")).await;
+    transition(&world, "a", "GLACIER").await;
+    rounds(&mut reencoder(&world)).await;
+    assert_eq!(layout_of(&world, shared).await, "4+2");
+    assert_eq!(layout_of(&world, alone).await, "3+2");
+}
+
+#[tokio::test]
 async fn a_layout_that_needs_more_drives_waits_and_holds_up_no_other() {
     let world = World::new().await;
     define(&world, "glacier", "8+3").await;
