@@ -3,6 +3,7 @@
 
 mod env_file;
 mod folders;
+mod root_disk;
 mod running;
 mod sizing;
 mod stored_settings;
@@ -107,6 +108,7 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     let mut findings = Vec::new();
     if folders.are_new() && args.serve.shared_disk != Some(true) {
         findings.extend(folders.check_mounts()?);
+        root_disk::refuse(&folders.given, &used)?;
     }
     (args.serve.listen, args.serve.admin_listen) = (Some(listen), Some(admin));
     let mut settings = settings(args.serve, &folders, &used)?;

@@ -35,7 +35,7 @@ class Server(Store):
         super().__init__(key=KEY)
         self.folders = folders
         self.environment = {name: it for name, it in self.environment.items() if not name.startswith(("HOLDFAST_", "AWS_"))}
-        self.environment |= {"MINIO_ROOT_USER": KEY[0], "MINIO_ROOT_PASSWORD": KEY[1], **variables}
+        self.environment |= {"MINIO_ROOT_USER": KEY[0], "MINIO_ROOT_PASSWORD": KEY[1], "MINIO_CI_CD": "1", **variables}
         (self.folder / "bin/mc").symlink_to(ROOT / "target/minio/bin/mc")
 
     def start(self, *options):
