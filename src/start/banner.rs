@@ -4,6 +4,7 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::path::Path;
 
+use holdfast_admin::journal_size;
 use holdfast_admin_api::promise::ProtectionView;
 use holdfast_admin_api::units::count;
 use holdfast_admin_api::{DEFAULT_POLICY, DEFAULT_REGION};
@@ -28,6 +29,8 @@ pub(crate) struct Banner {
     region: String,
     data: String,
     layout: Layout,
+    /// The online drives that uploads need: while the server runs, and at its start.
+    needed_drives: (usize, usize),
     /// Known once the roles have started.
     pub(crate) promise: Option<ProtectionView>,
     drives: Vec<String>,
@@ -70,7 +73,10 @@ impl Banner {
         drives.sort();
         // The default policy may have been given another layout since the first start.
         let policy = prepared.metadata.policy(DEFAULT_POLICY).await;
-        let layout = policy.ok().flatten().map(|policy| policy.rule.layout);
+        let policy = policy.ok().flatten();
+        let main = policy.map(|it| it.schemes_in(&prepared.fixed.region).swap_remove(0));
+        let layout = main.as_ref().map_or(prepared.fixed.layout, |it| it.layout);
+        let write_quorum = main.and_then(|it| it.quorum);
         let scheme = if settings.tls.is_some() {
             "https"
         } else {
@@ -90,7 +96,9 @@ impl Banner {
                 Database::Embedded(_) => root.to_string(),
                 Database::Postgres(url) => format!("{root}, metadata in {url}"),
             },
-            layout: layout.unwrap_or(prepared.fixed.layout),
+            layout,
+            needed_drives: needed_drives(prepared, write_quorum.unwrap_or(layout.write_quorum()))
+                .await,
             promise: None,
             drives,
             offline,
@@ -171,9 +179,13 @@ impl Banner {
         if self.is_one_disk() && self.is_in_place_of_minio {
             lines.push(format!("{usable}% of its space is usable. Keep a backup on another disk: see backup-and-restore.md."));
         } else if layout.m() > 0 {
+            let (running, at_start) = self.needed_drives;
+            let start = match at_start > running {
+                true => format!(", and {at_start} after a restart"),
+                false => String::new(),
+            };
             lines.push(format!(
-                "Uploads need {} drives online. {usable}% of the raw space is usable.",
-                layout.write_quorum()
+                "Uploads need {running} drives online{start}. {usable}% of the raw space is usable."
             ));
         }
         if self.is_one_disk() && !self.is_in_place_of_minio {
@@ -227,6 +239,23 @@ impl Banner {
     }
 }
 
+/// See [`Banner::needed_drives`]. With SQLite, the journal may need more drives than the fragments do.
+async fn needed_drives(prepared: &Prepared, write_quorum: u8) -> (usize, usize) {
+    let fragments = usize::from(write_quorum);
+    let journal = journal_size::required(&prepared.metadata).await.ok();
+    let Some(journal) = journal.filter(|_| prepared.metadata.is_embedded()) else {
+        return (fragments, fragments);
+    };
+    let drives = prepared.drives.iter();
+    let count = drives
+        .filter(|it| !journal.draining.contains(&it.id))
+        .count();
+    (
+        journal.drives_to_commit(count).max(fragments),
+        journal.drives_to_start(count).max(fragments),
+    )
+}
+
 /// The link that signs in as root is printed only to a terminal, so that it ends up in no log.
 async fn console_lines(prepared: &Prepared, admin_url: &str) -> Vec<String> {
     let mut lines = vec![format!("{admin_url}{}", holdfast_console::PATH)];
@@ -275,6 +304,7 @@ mod tests {
             region: "west".to_owned(),
             data: "/d".to_owned(),
             layout: layout.parse().unwrap(),
+            needed_drives: (2, 2),
             promise: Some(ProtectionView {
                 layout: layout.to_owned(),
                 shared_disks,

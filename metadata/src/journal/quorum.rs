@@ -47,12 +47,24 @@ impl JournalSize {
         }
     }
 
+    /// How many of `count` drives a commit needs.
+    #[must_use]
+    pub fn drives_to_commit(&self, count: usize) -> usize {
+        let by_layout = (self.layout.m() + 1).min(self.layout.write_quorum());
+        count.min(by_layout.into()).max(count.div_ceil(2)).max(1)
+    }
+
+    /// How many of `count` drives a start needs.
+    #[must_use]
+    pub fn drives_to_start(&self, count: usize) -> usize {
+        self.drives_to_commit(count).max(count / 2 + 1)
+    }
+
     /// The quorum of these drives when all are online.
     pub(super) fn quorum(&self, drives: BTreeSet<DriveId>) -> Quorum {
         let (m, count) = (usize::from(self.layout.m()), drives.len());
-        let notices = (m + 1).min(self.layout.write_quorum().into());
         Quorum {
-            notices: notices.min(count).max(count.div_ceil(2)).max(1),
+            notices: self.drives_to_commit(count),
             holders: (1 + m.div_ceil(2)).min(count).max(1),
             drives,
         }
@@ -213,6 +225,21 @@ mod tests {
                     }
                 }
             }
+        }
+    }
+
+    #[test]
+    fn the_stated_numbers_of_drives_are_the_least_that_the_quorum_accepts() {
+        let layouts = ["copies:1", "copies:2", "copies:3", "2+2", "4+2", "3+3"];
+        for (count, layout) in (1..=9).flat_map(|count| layouts.map(|it| (count, it))) {
+            let size = JournalSize::of(layout.parse().unwrap());
+            let (quorum, none) = (size.quorum(drives(count)), BTreeSet::new());
+            let least = |is_start| {
+                let accepts = |it: &u8| quorum.check(&drives(*it), &none, is_start).is_ok();
+                usize::from((0..=count).find(accepts).unwrap())
+            };
+            assert_eq!(size.drives_to_commit(count.into()), least(false));
+            assert_eq!(size.drives_to_start(count.into()), least(true));
         }
     }
 
