@@ -390,8 +390,10 @@ impl Survey {
             .filter(|drive| !self.present.contains(drive))
             .copied()
             .collect();
-        // The operator may have declared these drives lost, and continued on the others.
-        if missing.len() * 2 >= newest.drives.len() && !missing.is_empty() {
+        // The operator may have declared the present drives dead, and continued on the others: they are no majority, or no
+        // more than the store can lose.
+        let present = newest.drives.len() - missing.len();
+        if !missing.is_empty() && present <= missing.len().max(newest.may_lose) {
             return Err(Doubt::Missing(missing));
         }
         let end = self.end();

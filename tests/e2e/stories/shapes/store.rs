@@ -205,7 +205,8 @@ impl Store {
         }
         if data == DataFolder::Lost {
             self.lose_data_folder();
-            if lost.len() * 2 >= self.drives.len() {
+            let left = self.drives.len() - lost.len();
+            if !lost.is_empty() && left <= lost.len().max(self.may_lose()) {
                 let refusal = self.server.start_refused();
                 assert!(refusal.contains("--restore-from-drives"), "{refusal}");
                 self.server.set_arguments(&["--restore-from-drives"]);
@@ -213,6 +214,17 @@ impl Store {
         }
         self.server.restart_degraded();
         self.server.set_arguments(&[]);
+    }
+
+    /// The loss that the journal was last sized for, by the newest notice on the drives. It shrinks in the background.
+    fn may_lose(&self) -> usize {
+        let folders = self.drives.iter().map(|it| it.join("metadata"));
+        let files = folders.flat_map(|it| fs::read_dir(it).unwrap().map(Result::unwrap));
+        let notices = files.filter(|it| it.file_name().to_str().unwrap().starts_with("term-"));
+        let newest = notices.max_by_key(fs::DirEntry::file_name).unwrap();
+        let text = fs::read_to_string(newest.path()).unwrap();
+        let number = text.lines().find_map(|it| it.strip_prefix("may-lose "));
+        number.unwrap().parse().unwrap()
     }
 
     /// Takes these drives from the running server.
