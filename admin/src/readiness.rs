@@ -57,7 +57,7 @@ pub(crate) fn readiness(
     let away = drives.len() - readable;
     let k = usize::from(writability.read_layout.k());
     let m = usize::from(writability.layout.m());
-    let healthy = metadata.is_ok();
+    let healthy = metadata.is_ok() && journal.is_none_or(|journal| !journal.is_outdated);
     let are_copies_near = readable < k && count(elsewhere) >= k;
     let reads = healthy && (readable >= k || are_copies_near) && missing_keys.is_empty();
     let commits = journal.is_none_or(|journal| journal.state != JournalState::Stopped);
@@ -180,6 +180,7 @@ mod tests {
             let journal = JournalStatus {
                 state,
                 reason: reason.to_owned(),
+                is_outdated: false,
                 holders: vec![],
                 holders_wanted: 3,
                 may_lose: 2,

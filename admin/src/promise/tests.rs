@@ -20,6 +20,7 @@ fn promised(change: impl FnOnce(&mut Facts)) -> ProtectionView {
         journal: Some(JournalStatus {
             state: JournalState::Whole,
             reason: "too few drives".to_owned(),
+            is_outdated: false,
             holders: drives[..3].iter().map(|it| it.id).collect(),
             holders_wanted: 3,
             may_lose: 2,

@@ -62,6 +62,8 @@ impl Writer {
             .await
             .map_err(|error| error.to_string())?;
         let files = Arc::clone(&self.files);
+        // A start may replay a group.
+        files.settings.suspend();
         let keeper = Keeper::begin(
             config,
             Arc::clone(&self.surroundings.clock),
@@ -76,6 +78,7 @@ impl Writer {
         .await;
         let _closed = setup.close().await;
         let keeper = keeper?;
+        self.position = keeper.position();
         let capture = Capture::install(connection, schema).map_err(|error| error.to_string())?;
         let status = keeper.status();
         self.journal = Some(Journal {
@@ -104,8 +107,11 @@ impl Writer {
         if self.keeper().is_some_and(Keeper::may_start)
             && let Ok(mut connection) = self.files.connect().await
         {
+            // A start may replay a group.
+            self.files.settings.suspend();
             if let Some(keeper) = self.keeper() {
                 keeper.start_again(&mut connection).await;
+                self.position = keeper.position();
             }
             let _closed = connection.close().await;
         }

@@ -106,6 +106,11 @@ impl Keeper {
         self.term
     }
 
+    /// The last group that the journal and the database both have.
+    pub(crate) const fn position(&self) -> Position {
+        self.position
+    }
+
     fn holders(&self) -> Vec<DriveId> {
         let counting = self.seats.iter().filter(|(_, seat)| seat.counts);
         counting.map(|(drive, _)| *drive).collect()
@@ -519,6 +524,7 @@ impl Keeper {
         *status = JournalStatus {
             state,
             reason,
+            is_outdated: postponed.is_some_and(|it| it.is_outdated),
             holders,
             holders_wanted: wanted,
             may_lose: self.config.size.may_lose,

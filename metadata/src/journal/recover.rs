@@ -419,7 +419,7 @@ async fn roll_forward(
 
 /// Does the groups of `marks` again, and the steps of the schema that were taken between them, and
 /// says where that led.
-async fn redo_all(
+pub(super) async fn redo_all(
     survey: &Survey,
     connection: &mut SqliteConnection,
     marks: &[Uuid],

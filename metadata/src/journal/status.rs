@@ -24,6 +24,8 @@ pub struct JournalStatus {
     pub state: JournalState,
     /// Why it is not whole.
     pub reason: String,
+    /// Whether a drive that returned after the start has shown the database to be an old copy.
+    pub is_outdated: bool,
     /// Drives that it is on.
     pub holders: Vec<DriveId>,
     /// How many it should be on.

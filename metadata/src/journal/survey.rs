@@ -43,6 +43,8 @@ pub(super) struct Survey {
     pub(super) cluster: Option<ClusterId>,
     /// Drives that were read and have a notice: of one without we know nothing.
     pub(super) present: BTreeSet<DriveId>,
+    /// Drives whose files could not be listed.
+    pub(super) unlisted: BTreeSet<DriveId>,
     /// What each drive was told last.
     notices: BTreeMap<DriveId, Notice>,
     /// Epochs and terms that names of files speak of, whatever is in the files.
@@ -119,6 +121,7 @@ impl Survey {
         let mut survey = Self::default();
         for shelf in shelves {
             if let Err(error) = survey.read(shelf) {
+                survey.unlisted.insert(shelf.drive());
                 survey
                     .complaints
                     .push(format!("drive {} can't be read: {error}", shelf.drive()));

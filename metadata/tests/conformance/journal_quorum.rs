@@ -109,6 +109,53 @@ fn a_replaced_half_restores_nothing_and_does_no_harm_when_it_returns() {
 }
 
 #[test]
+fn a_majority_that_may_have_been_declared_dead_restores_nothing() {
+    runtime().block_on(async {
+        let mut store = stopped_without(3, 2, &[0, 1]).await;
+        store.start().await.unwrap();
+        store.start_with_new_drive().await;
+        store.start_with_new_drive().await;
+        store.continue_without(0).await.unwrap_err();
+        store.continue_without(1).await.unwrap();
+        store.put(2).await;
+        store.stop().await;
+        store.lose_database();
+        store.set_away(&[0, 1], false);
+        store.set_away(&[2, 3, 4], true);
+        store.assert_proves_nothing().await;
+    });
+}
+
+#[test]
+fn the_group_of_a_crash_is_replayed_when_its_holders_return() {
+    runtime().block_on(async {
+        let mut store = Journaled::new(6, 2).await;
+        store.put(1).await;
+        let files = ["db", "db-wal"].map(|it| store.database().with_extension(it));
+        let before_commit = files.clone().map(|it| std::fs::read(it).unwrap());
+        store.put(2).await;
+        store.stop().await;
+        store.lose_database();
+        for (file, bytes) in files.iter().zip(before_commit) {
+            std::fs::write(file, bytes).unwrap();
+        }
+        store.set_away(&[0, 1, 2], true);
+        store.start().await.unwrap();
+        store.assert_read_only("can write to 3").await;
+        store.set_away(&[0, 1, 2], false);
+        store.state(JournalState::Whole).await;
+        let bucket = store.world.metadata.bucket("b").await.unwrap();
+        store.world.current(&bucket, "key 2").await.unwrap();
+        store.put(3).await;
+        let content = store.content().await;
+        store.stop().await;
+        store.lose_database();
+        store.start().await.unwrap();
+        assert_eq!(store.content().await, content);
+    });
+}
+
+#[test]
 fn each_further_missing_drive_needs_a_word_of_its_own() {
     runtime().block_on(async {
         let mut store = stopped_without(4, 2, &[1, 2, 3]).await;
@@ -160,6 +207,7 @@ fn a_state_restored_from_a_stale_half_yields_to_the_drives_that_return() {
         let metadata = &store.world.metadata;
         metadata.resize_journal(size, Duration::MAX).await;
         store.assert_read_only("newer metadata").await;
+        assert!(metadata.journal_status().unwrap().is_outdated);
     });
 }
 

@@ -243,7 +243,7 @@ fn one_machine() {
             it.count(-1, 3);
             it.journal = Some(JournalStatus {
                 state: JournalState::Stopped, reason: "too few drives".to_owned(), holders: vec![], holders_wanted: 3, may_lose: 2,
-                missing: vec![it.drives[0].id], term: 2,
+                missing: vec![it.drives[0].id], term: 2, is_outdated: false,
                 indispensable: Vec::new(),
                 position: Position { epoch: 1, group: 7, mark: uuid::Uuid::nil() },
                 record_bytes: 0, image_bytes: 0, image_ms: None, not_whole_since_ms: None,

@@ -176,7 +176,7 @@ fn storage_is_blamed_before_its_effects() {
             it.refuse_writes();
             it.journal = Some(JournalStatus {
                 state: JournalState::Stopped, reason: "too few drives".to_owned(), holders: vec![], holders_wanted: 3, may_lose: 2,
-                missing: vec![it.drives[0].id], term: 2, indispensable: Vec::new(),
+                missing: vec![it.drives[0].id], term: 2, is_outdated: false, indispensable: Vec::new(),
                 position: Position { epoch: 1, group: 7, mark: uuid::Uuid::nil() },
                 record_bytes: 0, image_bytes: 0, image_ms: None, not_whole_since_ms: None,
             });

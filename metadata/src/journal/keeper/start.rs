@@ -17,6 +17,7 @@ use crate::journal::base::{Pace, Snapshots};
 use crate::journal::holder_checks::HolderChecks;
 use crate::journal::lineage::Standing;
 use crate::journal::quorum::Quorums;
+use crate::journal::recover::redo_all;
 use crate::journal::status::{JournalBoard, JournalState, JournalStatus};
 use crate::journal::survey::Survey;
 use crate::journal::{JournalConfig, Position, terms};
@@ -24,11 +25,13 @@ use crate::journal::{JournalConfig, Position, terms};
 /// A start that was put off.
 pub(super) struct Postponed {
     pub(super) reason: String,
+    /// See [`JournalStatus::is_outdated`].
+    pub(super) is_outdated: bool,
     /// The drives that have the database's state.
     pub(super) holders: Vec<DriveId>,
     /// The writable and the lost drives at that attempt. Another reads the whole journal, so it waits for a change.
     tried_with: [BTreeSet<DriveId>; 2],
-    /// Set if the attempt failed for another cause than the drives.
+    /// Set if the attempt failed for a cause that may end while those drives stay the same.
     retry_at: Option<Instant>,
 }
 
@@ -48,6 +51,7 @@ impl Keeper {
         let status = JournalStatus {
             state: JournalState::Stopped,
             reason: String::new(),
+            is_outdated: false,
             holders: Vec::new(),
             holders_wanted: 0,
             may_lose: 0,
@@ -131,7 +135,9 @@ impl Keeper {
         let survey = survey.await.map_err(|error| error.to_string())?;
         let starts = terms::starts(connection).await;
         let starts = starts.map_err(|error| error.to_string())?;
+        self.roll_forward(&survey, starts, connection).await?;
         let is_current = self.check_database(&survey, starts);
+        let is_outdated = is_current.is_err();
         if self.postponed.is_none() {
             is_current.clone()?;
         }
@@ -143,12 +149,16 @@ impl Keeper {
             .filter(|_| !holders.is_empty());
         let allowed = is_current.and_then(|()| self.check_start_quorum(&writable));
         if let Err(reason) = allowed.and_then(|()| self.check_holders_confirm(&survey)) {
-            tracing::error!(reason, "the store is read-only");
+            if self.postponed.as_ref().is_none_or(|it| it.reason != reason) {
+                tracing::error!(reason, "the store is read-only");
+            }
+            let has_unread = writable.iter().any(|it| survey.unlisted.contains(it));
             self.postponed = Some(Postponed {
                 reason,
+                is_outdated,
                 holders,
                 tried_with: [writable, self.lost.clone()],
-                retry_at: None,
+                retry_at: has_unread.then(|| Instant::now() + RETRY_PAUSE),
             });
             self.tell();
             return Ok(());
@@ -169,6 +179,30 @@ impl Keeper {
         }
         self.new_term().await;
         self.tell();
+        Ok(())
+    }
+
+    /// Replays the group that a crash kept between its record and its COMMIT. `recover` does the same, but has not seen the
+    /// drives that were mounted since.
+    async fn roll_forward(
+        &mut self,
+        survey: &Survey,
+        starts: u64,
+        connection: &mut SqliteConnection,
+    ) -> Result<(), String> {
+        let epoch = self.position.epoch;
+        if let Standing::Behind(marks) = survey.standing(&self.position, starts)
+            && marks.len() == 1
+            && survey.newest().0 == epoch
+            && !survey.may_hide_later_start(epoch, starts)
+        {
+            let redone = redo_all(survey, connection, &marks).await;
+            self.position = redone.map_err(|error| error.to_string())?;
+            tracing::info!(
+                group = self.position.group,
+                "replayed the last metadata transaction from the journal on the drives"
+            );
+        }
         Ok(())
     }
 
