@@ -169,9 +169,12 @@ fn refuse_system_disk(root: &Path, folders: &[PathBuf], disks: &[DiskId]) -> any
 
 fn refuse_shared_disk(folders: &[PathBuf], disks: &[DiskId]) -> anyhow::Result<()> {
     for (index, disk) in disks.iter().enumerate() {
-        if let Some(earlier) = disks[..index].iter().position(|other| other == disk) {
+        if let Some(earlier) = disks[..index]
+            .iter()
+            .position(|it| it.shares_disk_with(disk))
+        {
             bail!(
-                "{} and {} are on the same disk (one file system, or one btrfs or ZFS pool) and would \
+                "{} and {} are on the same disk (as folders, partitions or volumes of it) and would \
                  fail together. Mount a separate disk on each, or list only one of them. To use both \
                  anyway, {SHARING_ADVICE}",
                 folders[earlier].display(),

@@ -34,9 +34,13 @@ pub trait DriveHost: Send + Sync + 'static {
     async fn check_drives(&self) {}
 
     /// The number of disks that these drives are on, if some are known to share one.
-    fn shared_disks(&self, _: &[Drive]) -> Option<usize> {
-        None
+    fn shared_disks(&self, drives: &[Drive]) -> Option<usize> {
+        let surplus = self.surplus_drives(drives);
+        (surplus > 0).then(|| drives.len().saturating_sub(surplus).max(1))
     }
+
+    /// How many more these drives are than the disks that they are on.
+    fn surplus_drives(&self, drives: &[Drive]) -> usize;
 
     /// The drives as they are now.
     fn drives(&self) -> Vec<Drive>;

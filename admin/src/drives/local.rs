@@ -1,7 +1,7 @@
 //! The drives of this process.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
-use std::path::PathBuf;
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,11 +65,8 @@ impl DriveHost for LocalDrives {
         self.store.refresh().await;
     }
 
-    fn shared_disks(&self, drives: &[Drive]) -> Option<usize> {
-        let disks = drives.iter().filter_map(|it| self.file_systems.disk(it.id));
-        let disks: Vec<_> = disks.collect();
-        let shared = disks.len() - disks.iter().collect::<HashSet<_>>().len();
-        (shared > 0).then_some(drives.len() - shared)
+    fn surplus_drives(&self, drives: &[Drive]) -> usize {
+        self.file_systems.surplus_drives(drives)
     }
 
     fn drives(&self) -> Vec<Drive> {

@@ -50,6 +50,13 @@ impl DriveHost for NodeDrives {
         self.store.drives()
     }
 
+    fn surplus_drives(&self, drives: &[Drive]) -> usize {
+        let nodes = self.store.nodes().into_iter();
+        let asked = nodes.filter(|(member, _)| drives.iter().any(|it| it.node == member.name));
+        let views = asked.filter_map(|(_, view)| view.ok());
+        views.map(|view| view.surplus_drives).sum()
+    }
+
     /// As the nodes say, which know what their drives share.
     fn space(&self, _: &[Drive]) -> Space {
         let nodes = self.store.nodes().into_iter();

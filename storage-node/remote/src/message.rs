@@ -61,6 +61,9 @@ pub struct NodeView {
     pub drives: Vec<Drive>,
     /// The room on their file systems, each counted once.
     pub space: Space,
+    /// How many more drives it has than disks.
+    #[serde(default)]
+    pub surplus_drives: usize,
     /// Folders that could become drives.
     pub new_folders: Vec<String>,
     /// Tells this start of the node from others.

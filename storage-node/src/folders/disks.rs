@@ -1,37 +1,105 @@
-//! Which disk a folder is on, so that folders that fail together are not counted as separate drives.
+//! Which disks a folder is on, so that folders that fail together are not counted as separate drives.
 //!
-//! A disk here is a file system, or a whole btrfs or ZFS pool: every subvolume and dataset has a device
-//! number of its own, but they share the pool's storage. Partitions and logical volumes of one physical disk
-//! are not recognised.
+//! Folders share their space if they are on one file system, or in one btrfs or ZFS pool: every subvolume and dataset has
+//! a device number of its own. They also fail together if a block device lies under both, as under partitions, logical
+//! volumes and RAID arrays. Sysfs shows that, except for the devices of a ZFS pool.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Mode, OFlags, major, minor};
 
-/// Equal for two folders that are on the same disk.
+use super::paths_in;
+
+/// The storage under a folder. Equal for two folders that are on one file system or in one pool.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct DiskId(Kind);
+pub struct DiskId {
+    file_system: Kind,
+    /// The whole block devices under it, by their folders in sysfs.
+    devices: BTreeSet<PathBuf>,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Kind {
     Device(u64),
-    /// The device number of the superblock, which all subvolumes share.
-    Btrfs(String),
+    /// The device number of the superblock, which all subvolumes share, and one device of the pool.
+    Btrfs(String, PathBuf),
     /// The name of the pool.
     Zfs(String),
 }
 
-/// The disk that `path` is on. Follows symbolic links, and blocks on the disk.
+impl DiskId {
+    /// Whether the failure of one disk can affect both.
+    #[must_use]
+    pub fn shares_disk_with(&self, other: &Self) -> bool {
+        self.file_system == other.file_system || !self.devices.is_disjoint(&other.devices)
+    }
+}
+
+/// The number of groups of these that fail independently.
+pub(super) fn count_disks(mut rest: Vec<&DiskId>) -> usize {
+    let mut count = 0;
+    while let Some(first) = rest.pop() {
+        let mut group = vec![first];
+        while let Some(member) = group.pop() {
+            group.extend(rest.extract_if(.., |it| it.shares_disk_with(member)));
+        }
+        count += 1;
+    }
+    count
+}
+
+/// The storage that `path` is on. Follows symbolic links, and blocks on the disk.
 ///
 /// # Errors
 /// If `path` does not exist or can't be reached.
 pub fn disk_of(path: &Path) -> io::Result<DiskId> {
     let device = fs::metadata(path)?.dev();
-    Ok(DiskId(pool_of(path).unwrap_or(Kind::Device(device))))
+    let file_system = pool_of(path).unwrap_or(Kind::Device(device));
+    let devices = match &file_system {
+        Kind::Device(device) => whole_devices(&in_sysfs(*device)),
+        Kind::Btrfs(_, source) => btrfs_devices(source),
+        Kind::Zfs(_) => BTreeSet::new(),
+    };
+    Ok(DiskId {
+        file_system,
+        devices,
+    })
+}
+
+fn in_sysfs(device: u64) -> PathBuf {
+    format!("/sys/dev/block/{}:{}", major(device), minor(device)).into()
+}
+
+/// Follows a partition to its disk, and a mapped device or an array to its members. Empty for what is no block device.
+fn whole_devices(folder: &Path) -> BTreeSet<PathBuf> {
+    let Ok(mut folder) = fs::canonicalize(folder) else {
+        return BTreeSet::new();
+    };
+    if folder.join("partition").exists() {
+        folder.pop();
+    }
+    match &paths_in(&folder.join("slaves"))[..] {
+        [] => BTreeSet::from([folder]),
+        members => members.iter().flat_map(|it| whole_devices(it)).collect(),
+    }
+}
+
+/// The whole devices of the pool that has `source`. A container may lack the file `source`, and then goes by its name.
+fn btrfs_devices(source: &Path) -> BTreeSet<PathBuf> {
+    let by_name = Path::new("/sys/class/block").join(source.file_name().unwrap_or_default());
+    let source = fs::metadata(source).map_or(by_name, |it| in_sysfs(it.rdev()));
+    let source = fs::canonicalize(source).ok();
+    let is_source = |it: &PathBuf| source.is_some() && fs::canonicalize(it).ok() == source;
+    let pools = paths_in(Path::new("/sys/fs/btrfs")).into_iter();
+    let mut pools = pools.map(|pool| paths_in(&pool.join("devices")));
+    let members = pools.find(|members| members.iter().any(is_source));
+    let members = members.iter().flatten();
+    members.flat_map(|it| whole_devices(it)).collect()
 }
 
 /// The kernel names the mount of an open file, which is right even where mounts hide each other.
@@ -51,7 +119,7 @@ fn pool_in(mountinfo: &str, mount_id: &str) -> Option<Kind> {
     let (mount, file_system) = line.split_once(" - ")?;
     let mut file_system = file_system.split(' ');
     match (file_system.next()?, file_system.next()?) {
-        ("btrfs", _) => Some(Kind::Btrfs(mount.split(' ').nth(2)?.to_owned())),
+        ("btrfs", source) => Some(Kind::Btrfs(mount.split(' ').nth(2)?.into(), source.into())),
         ("zfs", dataset) => Some(Kind::Zfs(dataset.split('/').next()?.to_owned())),
         _ => None,
     }
@@ -80,5 +148,39 @@ mod tests {
         assert_ne!(pool("40"), pool("42"));
         assert_eq!(pool_in(MOUNTINFO, "3"), None);
         assert_eq!(pool_in(MOUNTINFO, "4"), None);
+    }
+
+    #[test]
+    fn partitions_volumes_and_arrays_lead_to_their_disks() {
+        let sysfs = tempfile::tempdir().unwrap();
+        let at = |name: &str| sysfs.path().join(name);
+        for partition in ["sda/sda1", "sda/sda2", "sdb/sdb1", "sdc/sdc1", "md0/md0p1"] {
+            fs::create_dir_all(at(partition)).unwrap();
+            fs::write(at(partition).join("partition"), "1").unwrap();
+        }
+        for (number, (device, member)) in [
+            ("volume", "sda/sda2"),
+            ("encrypted", "volume"),
+            ("md0", "sda/sda1"),
+            ("md0", "sdb/sdb1"),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let members = at(device).join("slaves");
+            fs::create_dir_all(&members).unwrap();
+            std::os::unix::fs::symlink(at(member), members.join(number.to_string())).unwrap();
+        }
+        let count = |names: &[&str]| {
+            let disks = Vec::from_iter((0..).zip(names).map(|(number, name)| DiskId {
+                file_system: Kind::Device(number),
+                devices: whole_devices(&at(name)),
+            }));
+            count_disks(disks.iter().collect())
+        };
+        assert_eq!(count(&["sda/sda1", "sda/sda2", "volume", "encrypted"]), 1);
+        assert_eq!(count(&["encrypted", "sdb/sdb1", "sdc/sdc1"]), 3);
+        assert_eq!(count(&["encrypted", "md0/md0p1", "sdc", "sdb/sdb1"]), 2);
+        assert_eq!(count(&["tmpfs", "nfs"]), 2);
     }
 }

@@ -1,5 +1,5 @@
-//! Which drives share a file system, so that room is not counted twice and nobody takes six folders
-//! on one disk for six disks.
+//! Which drives share a file system or a disk, so that space is not counted twice, and six folders or partitions
+//! of one disk are not taken for six disks.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use async_recursion::async_recursion as boxed;
 use holdfast_types::{Drive, DriveId};
 use parking_lot::{Mutex, MutexGuard};
 
+use super::disks::count_disks;
 use super::{DiskId, FoundDrive, disk_of};
 use crate::disk::Space;
 
@@ -88,12 +89,19 @@ impl FileSystems {
         self.0.known.lock()
     }
 
-    /// Whether two drives are on one file system.
+    /// Whether two drives are on one disk.
     #[must_use]
     pub fn are_shared(&self) -> bool {
         let known = self.known();
-        let distinct: HashSet<&DiskId> = known.values().collect();
-        distinct.len() < known.len()
+        count_disks(known.values().collect()) < known.len()
+    }
+
+    /// How many more these drives are than the disks that they are on.
+    #[must_use]
+    pub fn surplus_drives(&self, drives: &[Drive]) -> usize {
+        let known = self.known();
+        let disks = Vec::from_iter(drives.iter().filter_map(|it| known.get(&it.id)));
+        disks.len() - count_disks(disks)
     }
 
     /// The room on all readable drives, each file system counted once.

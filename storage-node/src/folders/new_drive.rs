@@ -22,10 +22,12 @@ pub struct NewDrive {
     pub known: BTreeSet<DriveId>,
     /// Drives that it had once.
     pub removed: BTreeSet<DriveId>,
-    /// Drives whose folders and file systems are taken.
+    /// Drives whose folders and disks are taken.
     pub others: Vec<Drive>,
-    /// Whether it may be on the file system of the data folder or of another drive.
+    /// Whether it may be on the file system of the data folder, or on the disk of another drive.
     pub may_share_disk: bool,
+    /// Whether it may be a drive of this store that holds data, and that restored metadata does not know.
+    pub may_adopt: bool,
 }
 
 /// Why a folder did not become a drive. Nothing in it was changed.
@@ -59,7 +61,7 @@ pub enum NewDriveError {
     },
     /// Both would be lost at once.
     #[error(
-        "{} is on the same file system as {}, and would be lost with it: mount the drive first, \
+        "{} is on the same disk as {}, and would be lost with it: mount the drive first, \
          or pass --shared-disk",
         folder.display(),
         with.display()
@@ -204,19 +206,23 @@ fn refuse_nested(path: &Path, data: Option<&Path>, others: &[Drive]) -> Result<(
     Ok(())
 }
 
-/// A folder on a file system that another drive or the data folder is on dies with it; most often
-/// the new drive is just not mounted yet.
+/// A folder on the disk of another drive dies with it. There, or on the file system of the data folder, the new
+/// disk is most often just not mounted yet.
 fn refuse_shared(path: &Path, data: Option<&Path>, others: &[Drive]) -> Result<(), NewDriveError> {
-    let device = |path: &Path| disk_of(path).ok();
-    let own = device(path);
+    let Ok(own) = disk_of(path) else {
+        return Ok(());
+    };
     // One that does not answer would hold this up; and the new one, which did, is not on its disk.
-    let others = others
+    let mut others = others
         .iter()
-        .filter(|other| other.state != DriveState::NotResponding);
-    let with = data
-        .into_iter()
-        .chain(others.map(|other| Path::new(&other.path)))
-        .find(|other| own.is_some() && device(other) == own);
+        .filter(|other| other.state != DriveState::NotResponding)
+        .map(|other| (Path::new(&other.path), other.state.readable()));
+    // The empty mount point of an offline drive is on the system's file system, whose disk may well have a drive.
+    let is_shared = |&(other, is_mounted): &(&Path, bool)| {
+        disk_of(other).is_ok_and(|it| it == own || is_mounted && it.shares_disk_with(&own))
+    };
+    let data = data.filter(|data| disk_of(data).is_ok_and(|it| it == own));
+    let with = data.or_else(|| Some(others.find(is_shared)?.0));
     match with {
         None => Ok(()),
         Some(with) => Err(NewDriveError::SharedDisk {

@@ -173,7 +173,7 @@ fn f12_a_drive_that_is_wiped_is_replaced_in_its_place_and_refilled() {
     let refused = story
         .server
         .admin_refuses(&["drive", "replace", &old, path]);
-    assert!(refused.contains("same file system"), "{refused}");
+    assert!(refused.contains("same disk"), "{refused}");
     let said = story
         .server
         .admin_does(&["drive", "replace", &old, path, "--shared-disk"]);
@@ -290,7 +290,7 @@ fn a_drive_is_added_filled_drained_and_removed_while_objects_are_written() {
             vec!["drive", "add", "/nowhere/at/all", "--shared-disk"],
             "create the folder",
         ),
-        (vec!["drive", "add", &path], "same file system"),
+        (vec!["drive", "add", &path], "same disk"),
         (vec!["drive", "add", "/", "--shared-disk"], "overlap"),
     ] {
         let refused = story.server.admin_refuses(&arguments);

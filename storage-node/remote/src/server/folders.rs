@@ -76,7 +76,7 @@ pub(super) async fn make_drive(
             path: folder.to_owned(),
         }),
         Err(NewDriveError::SharedDisk { with, .. }) => Err(not_made(format!(
-            "{} is on the same file system as {}, and would be lost with it: mount its disk first, or set \
+            "{} is on the same disk as {}, and would be lost with it: mount its disk first, or set \
              storage_node.shared_disk = true on the node",
             folder.display(),
             with.display()

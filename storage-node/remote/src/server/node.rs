@@ -35,7 +35,7 @@ pub struct NodeConfig {
     pub region: Region,
     /// The folders that are drives, or may become some.
     pub folders: Vec<PathBuf>,
-    /// Whether several of them may be on one file system.
+    /// Whether several of them may be on one disk.
     pub may_share_disk: bool,
     /// Whether an empty folder replaces the drive that was there. Safe only where a folder is never an unmounted disk.
     pub replaces_empty_drives: bool,
@@ -170,6 +170,7 @@ impl Node {
             certificate_lifetime_seconds: None,
             wants_renewal: false,
             space: self.file_systems.space(&drives),
+            surplus_drives: self.file_systems.surplus_drives(&drives),
             new_folders: new_folders.map(|it| it.display().to_string()).collect(),
             drives,
             unopened,
