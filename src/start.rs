@@ -1,12 +1,13 @@
 //! The start of a server: what it was asked for, and the store that it makes or finds before anything is
 //! served. What looks at a stopped store is here too.
 
+mod adoption;
 mod banner;
 pub(crate) mod buckets;
 mod data_folder;
 mod database;
 mod drive_folders;
-mod drive_links;
+pub(crate) mod drive_links;
 pub(crate) mod first_start;
 pub(crate) mod journal;
 pub(crate) mod lifecycle_day;

@@ -232,7 +232,7 @@ impl Worker for Inventory {
         step
     }
 
-    /// Until the next cycle is due, a drive that was skipped is back, or the marks call for work.
+    /// Until the next cycle is due, a drive that was skipped is back or one was adopted, or the marks call for work.
     async fn wait(&mut self) {
         loop {
             let left = self.due.saturating_duration_since(Instant::now());
@@ -241,6 +241,9 @@ impl Worker for Inventory {
                 return tokio::time::sleep(SHORTEST_PAUSE).await;
             }
             tokio::time::sleep(left.min(LOOK_EVERY)).await;
+            if self.has_missed_drive() {
+                return;
+            }
             if self.calls_for_repeat(&self.last.borrow()) {
                 self.is_repeat = true;
                 return;

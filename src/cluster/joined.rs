@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, anyhow, bail};
+use holdfast_admin::drives::DriveSet;
 use holdfast_admin::https::Https;
 use holdfast_admin::master_keys::MasterKeys;
 use holdfast_admin::{AdminFacts, KeyPair, RequestHealth};
@@ -202,6 +203,8 @@ impl Joined {
             .await
             .context("can't read the list of storage nodes")?;
         nodes.store.set_own_node(own_node);
+        // Before the marker, which needs a drive: all that a backup knows may have been replaced.
+        DriveSet::adopt_from_nodes(&metadata, &nodes.store, fixed.cluster).await?;
         let marks = Marks::new(metadata.clone(), nodes.fragments(), nodes.store.marks())
             .with_journal(nodes.store.journal());
         let marker = Marker::of_nodes(marks).start().await?;

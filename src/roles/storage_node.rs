@@ -12,7 +12,7 @@ use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig};
 use holdfast_types::FragmentStore;
 
 use super::Cluster;
-use crate::start::journal;
+use crate::start::{drive_links, journal};
 
 /// See the module.
 pub(crate) struct StorageNode {
@@ -77,6 +77,7 @@ impl StorageNode {
             zone: config.zone.clone(),
             node: config.node.clone(),
             data: data.to_owned(),
+            link: drive_links::add_drive,
             scrubs: HashMap::new().into(),
         };
         for drive in self.store.drives() {

@@ -74,10 +74,6 @@ impl DataFolder {
         drive_folder(&self.root, number)
     }
 
-    pub(super) fn make_drives_folder(&self) -> io::Result<()> {
-        make_folder(&self.drives())
-    }
-
     /// The metadata's database.
     pub(crate) fn database(&self) -> PathBuf {
         database_file(&self.root)

@@ -1,4 +1,4 @@
-//! Symbolic links from `DATA/drives` to the folders that `serve --drive` lists.
+//! Symbolic links from `DATA/drives` to the folders that `serve --drive` lists, or that `drive add` was given.
 //!
 //! Everything that works without the database (restoring it from the drives, recovering a backup) finds
 //! drives by listing `DATA/drives`. The links put listed folders there, so those commands need no list. The
@@ -11,6 +11,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use holdfast_runtime::durable;
 use holdfast_storage_node::folders::{DRIVES, FoundDrive, identities, paths_in, same_folder};
 use holdfast_storage_node::read_identity;
 
@@ -20,15 +21,20 @@ const PREFIX: &str = "link-";
 
 /// The linked folders, in the order in which they were linked.
 pub(super) fn targets(data: &DataFolder) -> Vec<PathBuf> {
-    links(data).into_iter().map(|(_, target)| target).collect()
+    links(data.root())
+        .into_iter()
+        .map(|(_, target)| target)
+        .collect()
 }
 
 /// Links exactly these folders. Only for a store that has no recorded drives yet.
 pub(super) fn replace(data: &DataFolder, folders: &[PathBuf]) -> anyhow::Result<()> {
-    for (link, _) in links(data) {
+    for (link, _) in links(data.root()) {
         fs::remove_file(&link).with_context(|| format!("can't remove {}", link.display()))?;
     }
-    folders.iter().try_for_each(|folder| add(data, folder))
+    folders
+        .iter()
+        .try_for_each(|folder| add(data.root(), folder))
 }
 
 /// Links the listed folders that hold a drive of this store which `DATA/drives` does not lead to yet: one that
@@ -50,7 +56,7 @@ pub(super) fn add_listed(data: &DataFolder, listed: &[PathBuf]) -> anyhow::Resul
         if let Ok(identity) = read_identity(folder)
             && cluster.is_none_or(|cluster| cluster == identity.cluster)
             && reachable.insert(identity.drive)
-            && let Err(error) = add(data, folder)
+            && let Err(error) = add(data.root(), folder)
         {
             if marker.is_none() {
                 return Err(error);
@@ -64,7 +70,7 @@ pub(super) fn add_listed(data: &DataFolder, listed: &[PathBuf]) -> anyhow::Resul
 
 /// Gives drives that were found through a link the path of their folder.
 pub(super) fn resolve(data: &DataFolder, mut drives: Vec<FoundDrive>) -> Vec<FoundDrive> {
-    for (link, target) in links(data) {
+    for (link, target) in links(data.root()) {
         if let Some(drive) = drives.iter_mut().find(|drive| drive.path == link) {
             drive.path = target;
         }
@@ -74,22 +80,26 @@ pub(super) fn resolve(data: &DataFolder, mut drives: Vec<FoundDrive>) -> Vec<Fou
 
 /// Links the store's drives that `DATA/drives` does not lead to yet, so that the next start compares the database with all of them.
 pub(super) fn add_known(data: &DataFolder, drives: &[FoundDrive]) {
-    let linked = targets(data);
     for drive in drives {
-        if !drive.path.starts_with(data.drives())
-            && !linked.contains(&drive.path)
-            && read_identity(&drive.path).is_ok_and(|it| it.drive == drive.id)
-            && let Err(error) = add(data, &drive.path)
-        {
-            // The store must start on a full disk.
-            tracing::warn!("{error:#}");
-        }
+        add_drive(data.root(), drive);
+    }
+}
+
+/// The same for one drive of the store in the data folder `root`.
+pub(crate) fn add_drive(root: &Path, drive: &FoundDrive) {
+    if !drive.path.starts_with(root.join(DRIVES))
+        && links(root).iter().all(|(_, target)| *target != drive.path)
+        && read_identity(&drive.path).is_ok_and(|it| it.drive == drive.id)
+        && let Err(error) = add(root, &drive.path)
+    {
+        // The store must work on a full disk.
+        tracing::warn!("{error:#}");
     }
 }
 
 /// Removes the links to folders where the store no longer has a drive.
 pub(super) fn prune(data: &DataFolder, drives: &[FoundDrive]) {
-    for (link, target) in links(data) {
+    for (link, target) in links(data.root()) {
         if !drives.iter().any(|drive| drive.path == target)
             && let Err(error) = fs::remove_file(&link)
         {
@@ -110,14 +120,14 @@ fn is_ours(path: &Path) -> bool {
     number.is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
-fn add(data: &DataFolder, folder: &Path) -> anyhow::Result<()> {
-    let drives = data.drives();
+fn add(root: &Path, folder: &Path) -> anyhow::Result<()> {
+    let drives = root.join(DRIVES);
     // A second path to one drive would count its copy of the journal twice.
-    if other_entry(data.root(), folder).is_some() {
+    if other_entry(root, folder).is_some() {
         return Ok(());
     }
     let create = || -> io::Result<()> {
-        data.make_drives_folder()?;
+        durable::create_folders(&drives, 0o700)?;
         let taken = paths_in(&drives);
         let mut names = (1_u32..).map(|number| drives.join(format!("{PREFIX}{number:02}")));
         let link = names.find(|link| !taken.contains(link));
@@ -134,8 +144,8 @@ fn add(data: &DataFolder, folder: &Path) -> anyhow::Result<()> {
 }
 
 /// Each link with its target.
-fn links(data: &DataFolder) -> Vec<(PathBuf, PathBuf)> {
-    let drives = data.drives();
+fn links(root: &Path) -> Vec<(PathBuf, PathBuf)> {
+    let drives = root.join(DRIVES);
     let paths = paths_in(&drives).into_iter().filter(|path| is_ours(path));
     let with_target = |link: PathBuf| {
         let target = drives.join(fs::read_link(&link).ok()?);

@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use super::data_folder::{DataFolder, has_store};
 use super::settings::Asked;
-use super::{drive_folders, drive_links, original};
+use super::{adoption, drive_folders, drive_links, original};
 use crate::config::{DEFAULT_DRIVES, MAX_DRIVES, check_drives, layout_for};
 
 /// What is fixed for good.
@@ -341,8 +341,11 @@ pub(crate) async fn drives(
         if !metadata.is_embedded() {
             refuse_shared_metadata(data, fixed.cluster, &last_served)?;
         }
-        let found = find(data.root(), fixed.cluster, &known, &last_served)?;
+        let unknown = adoption::unknown_drives(metadata, data, fixed.cluster, &known).await?;
+        let all = [&known[..], &unknown].concat();
+        let found = find(data.root(), fixed.cluster, &all, &last_served)?;
         let found = drive_links::resolve(data, found);
+        adoption::adopt(metadata, unknown, &known, &found).await?;
         if last_served != LastServed::Here {
             record_places(metadata, known, &found).await?;
         }

@@ -22,6 +22,8 @@ pub struct Taken {
     pub others: Vec<Drive>,
     /// The drive that the new one replaces.
     pub replaced: Option<DriveId>,
+    /// Whether the metadata has gone back in time, so that the store may have drives that are not in `known`.
+    pub is_incomplete: bool,
 }
 
 /// What a change of the set of drives is done with, and what only the machine with the drives knows.

@@ -43,6 +43,8 @@ pub struct LocalDrives {
     pub node: String,
     /// The data folder, which no drive may be around.
     pub data: PathBuf,
+    /// Makes a new drive reachable from the data folder, for a start whose metadata does not know it. Blocks on the disks.
+    pub link: fn(&Path, &FoundDrive),
     /// Of each drive's scrub, to end it.
     pub scrubs: Mutex<HashMap<DriveId, CancellationToken>>,
 }
@@ -95,6 +97,7 @@ impl DriveHost for LocalDrives {
             removed: taken.removed,
             others: taken.others,
             may_share_disk: new.shared_disk,
+            may_adopt: taken.is_incomplete,
         };
         let made = tokio::task::spawn_blocking(move || new.make());
         // What is made of the folder after that is taken up by the next try.
@@ -131,6 +134,10 @@ impl DriveHost for LocalDrives {
         opened.map_err(|error| NotDone::Failed(error.to_string()))?;
         self.file_systems.add(drive.id, &config.path);
         self.start_scrub(drive.id);
+        let (link, data, id, path) = (self.link, self.data.clone(), config.id, config.path);
+        let linked = tokio::task::spawn_blocking(move || link(&data, &FoundDrive { id, path }));
+        // Otherwise the next start links it.
+        let _in_time = tokio::time::timeout(LINK_WAIT, linked).await;
         Ok(())
     }
 
@@ -170,6 +177,8 @@ impl DriveHost for LocalDrives {
 
 /// How long it may take to make a drive of a folder.
 const MAKE_PATIENCE: Duration = Duration::from_secs(60);
+/// Another drive may hang.
+const LINK_WAIT: Duration = Duration::from_secs(2);
 
 fn not_made(error: NewDriveError) -> NotDone {
     match error {

@@ -5,6 +5,8 @@
 //! removed, then let go. A folder that was formatted and never recorded is taken up by the next try.
 //! Nothing on a drive is ever touched that this store did not write.
 
+mod adoption;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -336,7 +338,9 @@ impl DriveSet {
         let others = self.host.drives().into_iter();
         let others = others.filter(|drive| Some(drive.id) != instead_of && !is_leaving(drive));
         let removed = records.iter().filter(|it| it.duty == DriveDuty::Removed);
+        let is_incomplete = self.has_gone_back().await?;
         let taken = Taken {
+            is_incomplete,
             known: records.iter().map(|record| record.id).collect(),
             removed: removed.map(|record| record.id).collect(),
             others: others.collect(),
@@ -361,6 +365,10 @@ impl DriveSet {
             None => self.record_then_open(&made).await?,
         }
         tracing::info!(drive = %made.id, node = made.node, path = made.path, "a drive was added");
+        if is_incomplete {
+            // The drive may hold fragments that the placements lack.
+            let _is_there = self.workers.table().wake("inventory");
+        }
         Ok(made)
     }
 

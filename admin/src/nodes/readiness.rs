@@ -1,7 +1,8 @@
 //! The worker that serves storage nodes under Kubernetes: it tells each whether it is [whole](super::safety), and lets
 //! a new volume replace the drive that was at its mount point.
 //!
-//! Nodes ask for both in their descriptions of themselves, so other clusters pay nothing.
+//! Nodes ask for both in their descriptions of themselves, so other clusters pay nothing. After a restore, the worker
+//! adopts the drives that were added since the backup, in any cluster.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,11 +13,12 @@ use futures::future::join_all;
 use holdfast_admin_api::drives::AddDrive;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::drives::DriveDuty;
-use holdfast_remote::NodeView;
+use holdfast_remote::{NodeView, RemoteStore};
 use holdfast_replication::{Marks, Progress, WorkError, Worker};
 use holdfast_types::{Drive, DriveState, FragmentStore as _};
 
 use super::set::{NodeSet, new_folders};
+use crate::drives::DriveSet;
 use crate::orders::NotDone;
 
 const PAUSE: Duration = Duration::from_secs(2);
@@ -61,6 +63,15 @@ impl NodeReadiness {
         join_all(reports).await;
         (self.probed, self.whole) = (views.len(), whole);
         Ok(())
+    }
+
+    async fn adopt_drives(&self, store: &RemoteStore) -> Result<(), WorkError> {
+        // A `drive add` may be about to record its drive.
+        let Ok(_one) = self.nodes.upkeep.drives.changing.try_lock() else {
+            return Ok(());
+        };
+        let (metadata, cluster) = (&self.nodes.metadata, self.nodes.cluster);
+        Ok(DriveSet::adopt_from_nodes(metadata, store, cluster).await?)
     }
 
     /// Also completes a replacement that was interrupted after the new drive was recorded. Returns the refusals.
@@ -147,6 +158,7 @@ impl Worker for NodeReadiness {
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let store = self.nodes.store.in_region(self.nodes.region.clone());
         let views = Vec::from_iter(store.nodes().into_iter().filter_map(|it| it.1.ok()));
+        self.adopt_drives(&store).await?;
         match views.iter().any(is_assessed) {
             true => self.assess().await?,
             false => (self.probed, self.whole) = (0, 0),

@@ -378,6 +378,7 @@ async fn upkeep(metadata: &Metadata, clock: &Arc<dyn Clock>, data: &Path) -> Arc
         zone: "local".to_owned(),
         node: "local".to_owned(),
         data: data.to_owned(),
+        link: |_, _| {},
         scrubs: HashMap::new().into(),
     };
     let drives = Arc::new(DriveSet {

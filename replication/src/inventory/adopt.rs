@@ -81,7 +81,7 @@ impl Inventory {
             if let Err(StoreError::NotFound { .. } | StoreError::Corrupt { .. }) = found {
                 return Ok(true);
             }
-        } else if self.metadata.reconcile_pending().await?.is_some() {
+        } else if self.began_in_reconcile() || self.metadata.reconcile_pending().await?.is_some() {
             return Ok(true);
         }
         self.has_debt(fragment).await

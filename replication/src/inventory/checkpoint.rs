@@ -4,10 +4,11 @@
 //! A stale checkpoint only repeats work. One from another reconcile state is ignored: the database was restored, or
 //! the restore was confirmed, and both call for a new cycle.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_metadata::MetadataError;
-use holdfast_types::BlobId;
+use holdfast_types::{BlobId, DriveId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -23,6 +24,9 @@ pub(super) struct Checkpoint {
     began_ms: u64,
     /// The reconcile state in which it began.
     reconcile_pending_since_ms: Option<u64>,
+    /// The drives that it began with, if that was after a restore.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    drives: BTreeSet<DriveId>,
     /// While it runs: the last blob that it has compared, and its findings up to there.
     running: Option<(BlobId, InventoryReport)>,
     /// The findings of the last complete cycle.
@@ -30,14 +34,36 @@ pub(super) struct Checkpoint {
 }
 
 impl Inventory {
+    /// Whether the last cycle began after a restore that was not confirmed yet.
+    pub(super) fn began_in_reconcile(&self) -> bool {
+        let checkpoint = self.checkpoint.as_ref();
+        checkpoint.is_some_and(|it| it.reconcile_pending_since_ms.is_some())
+    }
+
+    /// Whether a drive was added since such a cycle began. It may be an adopted one, with fragments that placements lack.
+    pub(super) fn has_missed_drive(&self) -> bool {
+        let checkpoint = self.checkpoint.as_ref();
+        let checkpoint = checkpoint.filter(|_| self.began_in_reconcile());
+        checkpoint.is_some_and(|began| {
+            let drives = self.store.known_drives();
+            drives.iter().any(|it| !began.drives.contains(&it.id))
+        })
+    }
+
     /// Begins a cycle.
     pub(super) async fn begin(&mut self) -> Result<Cycle, MetadataError> {
         let reconcile_pending_since_ms = self.metadata.reconcile_pending().await?;
         self.due = Instant::now() + self.patience.period;
         self.saved_ms = self.clock.now_ms();
+        let drives = reconcile_pending_since_ms.map(|_| self.store.known_drives());
         self.checkpoint = Some(Checkpoint {
             began_ms: self.saved_ms,
             reconcile_pending_since_ms,
+            drives: drives
+                .iter()
+                .flat_map(|it| it.iter())
+                .map(|it| it.id)
+                .collect(),
             ..Checkpoint::default()
         });
         self.recent_to_repeat = None;

@@ -290,7 +290,8 @@ impl Places {
         for (id, places) in &self.0 {
             if !known.iter().any(|drive| drive.id == *id) {
                 tracing::warn!(
-                    "{} is drive {id} of this cluster, but is not in the metadata: ignoring it",
+                    "{} is drive {id} of this cluster, but is not in the metadata: ignoring it. After a restore, \
+                     `holdfast admin drive add` adopts it",
                     places[0].paths[0].display()
                 );
             }

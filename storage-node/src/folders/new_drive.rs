@@ -171,7 +171,7 @@ impl NewDrive {
         if self.known.contains(&drive) {
             return Err(NewDriveError::Known { folder, drive });
         }
-        if !holds_nothing(path) {
+        if !self.may_adopt && !holds_nothing(path) {
             return Err(NewDriveError::Unknown { folder, drive });
         }
         Ok(())
@@ -252,6 +252,7 @@ mod tests {
             removed: BTreeSet::new(),
             others: Vec::new(),
             may_share_disk: true,
+            may_adopt: false,
         };
         let refused = |new: NewDrive| new.make().unwrap_err();
         assert_matches!(refused(new.clone()), NewDriveError::NoFolder { .. });
@@ -299,6 +300,11 @@ mod tests {
             NewDriveError::OtherCluster { cluster, .. } if cluster == new.cluster
         );
         fs::write(folder.join("fragments").join("one"), "bytes").unwrap();
-        assert_matches!(refused(new), NewDriveError::Unknown { .. });
+        assert_matches!(refused(new.clone()), NewDriveError::Unknown { .. });
+        let adopted = NewDrive {
+            may_adopt: true,
+            ..new
+        };
+        assert_eq!(adopted.make().unwrap(), made);
     }
 }

@@ -219,7 +219,7 @@ impl Keeper {
         let size = &mut self.config.size;
         size.may_lose = size.may_lose.max(notice.map_or(0, |it| it.may_lose));
         let recorded = Quorums::read(connection, epoch).await?;
-        let mut inherited = self.config.size.inherited(self.registered(), notice);
+        let mut inherited = self.config.size.inherited(self.members(survey), notice);
         if notice.is_none() && starts > 0 {
             // An earlier start's notice may be on any of the missing drives, and name only that one.
             inherited.notices = inherited.drives.len();
@@ -231,6 +231,19 @@ impl Keeper {
         });
         self.refresh_shelves();
         Ok(())
+    }
+
+    /// The drives that a quorum may have. A restored backup also knows drives that have left the journal since.
+    fn members(&self, survey: &Survey) -> BTreeSet<DriveId> {
+        let (mut members, writable) = (self.registered(), self.writable());
+        if let Some(last) = survey.newest_notice()
+            && last.epoch < self.position.epoch
+            && !last.is_end()
+            && survey.prove_newest().is_ok()
+        {
+            members.retain(|it| last.drives.contains(it) || writable.contains(it));
+        }
+        members
     }
 
     /// The drives that have everything up to the database's position, and nothing newer.

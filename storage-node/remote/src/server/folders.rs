@@ -68,6 +68,7 @@ pub(super) async fn make_drive(
         removed: BTreeSet::new(),
         others,
         may_share_disk,
+        may_adopt: false,
     };
     let made = tokio::task::spawn_blocking(move || new.make()).await;
     match made.map_err(not_made)? {

@@ -1,0 +1,66 @@
+//! Finds the drives of `serve` that restored metadata does not know, because they were added after its backup.
+//!
+//! They are adopted before the journal starts, which may need them for its quorum.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use holdfast_admin::drives::DriveSet;
+use holdfast_metadata::Metadata;
+use holdfast_storage_node::folders::{FoundDrive, identities};
+use holdfast_storage_node::read_identity;
+use holdfast_types::{ClusterId, Drive, DriveClass, DriveState};
+
+use super::data_folder::DataFolder;
+
+/// The unrecorded drives of this store in `DATA/drives` and in the folders of the `known` ones, of which there must be some.
+/// Empty unless a restore waits for its confirmation.
+pub(super) async fn unknown_drives(
+    metadata: &Metadata,
+    data: &DataFolder,
+    cluster: ClusterId,
+    known: &[Drive],
+) -> anyhow::Result<Vec<Drive>> {
+    if metadata.reconcile_pending().await?.is_none() {
+        return Ok(Vec::new());
+    }
+    let records = metadata.drive_records().await?;
+    let recorded = known.iter().map(|it| PathBuf::from(&it.path));
+    let recorded = recorded.filter_map(|path| Some((path.clone(), read_identity(&path).ok()?)));
+    let mut unknown = BTreeMap::new();
+    for (path, identity) in recorded.chain(identities(data.root())?) {
+        if identity.cluster == cluster && records.iter().all(|it| it.id != identity.drive) {
+            unknown.entry(identity.drive).or_insert(path);
+        }
+    }
+    let described = unknown.into_iter().map(|(id, path)| Drive {
+        id,
+        path: path.display().to_string(),
+        class: DriveClass::DEFAULT,
+        state: DriveState::Online,
+        reason: String::new(),
+        ..known[0].clone()
+    });
+    Ok(described.collect())
+}
+
+/// Records the `unknown` drives with the folders in which they were `found`.
+pub(super) async fn adopt(
+    metadata: &Metadata,
+    mut unknown: Vec<Drive>,
+    known: &[Drive],
+    found: &[FoundDrive],
+) -> anyhow::Result<()> {
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    let mut offline = known.to_vec();
+    for FoundDrive { id, path } in found {
+        if let Some(drive) = unknown.iter_mut().find(|it| it.id == *id) {
+            drive.path = path.display().to_string();
+        } else if read_identity(path).is_ok_and(|it| it.drive == *id) {
+            offline.retain(|it| it.id != *id);
+        }
+    }
+    Ok(DriveSet::record_adopted(metadata, unknown, &offline).await?)
+}
