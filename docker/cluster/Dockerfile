@@ -33,7 +33,7 @@ HEALTHCHECK --interval=10s --timeout=5s CMD ["env", "ETCDCTL_API=3", "etcdctl", 
 FROM $PIP_IMAGE AS patroni
 RUN apt-get update && apt-get install --yes --no-install-recommends python3-venv \
     && python3 -m venv /opt/patroni \
-    && /opt/patroni/bin/pip install --no-cache-dir 'patroni[etcd3,psycopg2-binary]==4.1.5'
+    && /opt/patroni/bin/pip install --no-cache-dir 'patroni[etcd3,psycopg2-binary]==4.1.6'
 
 FROM base AS database
 # No server of the package's own: Patroni makes it.

@@ -52,6 +52,8 @@ postgresql:
   data_dir: /data/postgresql
   bin_dir: /usr/lib/postgresql/15/bin
   pgpass: /tmp/pgpass
+  # Patroni 4 alone may promote a standby that lacks acknowledged commits, if the standby that confirmed them has stopped.
+  pre_promote: env PYTHONPATH=/database python3 -B -m holdfast_database.promotion /cluster/patroni.yaml
   # A new standby waits for no checkpoint that takes its time.
   basebackup: [{checkpoint: fast}]
   parameters:

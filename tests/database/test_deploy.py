@@ -8,7 +8,7 @@ import pytest
 SOURCE = Path(__file__).parents[2] / "packaging/database"
 SERVICES = ["holdfast-database-monitor", "holdfast-membership"]
 RESTARTS = "".join(f"try-restart {it}\n" for it in SERVICES)
-LAUNCHERS = ["database/command.py", "database/monitor.py", "membership.py"]
+LAUNCHERS = ["database/command.py", "database/monitor.py", "database/promotion.py", "membership.py"]
 INSTALLED, PACKAGED = "usr/local/lib/holdfast", "usr/share/holdfast/database"
 
 

@@ -34,6 +34,8 @@ pub struct Patroni {
 #[derive(Debug)]
 struct Server {
     patroni: Program,
+    /// Runs only after [`Patroni::start_monitors`].
+    monitor: Program,
     api: SocketAddr,
     listen: SocketAddr,
 }
@@ -68,6 +70,13 @@ impl Patroni {
             .args([packages, folder.join("packages")])
             .status();
         assert!(copied.is_ok_and(|status| status.success()), "cp works");
+        let ours = crate::root().join("packaging/database/holdfast_database");
+        let mut copy = Command::new("cp");
+        let copied = copy
+            .arg("-r")
+            .args([ours, folder.join("packages")])
+            .status();
+        assert!(copied.is_ok_and(|status| status.success()), "cp works");
         write_config(&folder);
 
         let etcds = etcds(&etcd, &folder);
@@ -77,11 +86,10 @@ impl Patroni {
             .collect();
         let python = python().display().to_string();
         let config = format!("{shown}/patroni.yaml");
-        let words = [
-            &as_user[..],
-            &[python, "-m".into(), "patroni".into(), config],
-        ]
-        .concat();
+        let words = |module: &str| {
+            let run = [python.as_str(), "-m", module, config.as_str()].map(str::to_owned);
+            [&as_user[..], &run[..]].concat()
+        };
         let servers = (1..=3).map(|number| {
             let (api, listen) = (free_address(), free_address());
             let name = format!("db{number}");
@@ -110,7 +118,12 @@ impl Patroni {
             ];
             let variables = variables.map(|(name, value)| (name.to_owned(), value));
             Server {
-                patroni: Program::new(words.clone(), variables.to_vec(), folder.join(name)),
+                monitor: Program::new(
+                    words("holdfast_database.monitor"),
+                    variables.to_vec(),
+                    folder.join(format!("{name}-monitor")),
+                ),
+                patroni: Program::new(words("patroni"), variables.to_vec(), folder.join(name)),
                 api,
                 listen,
             }
@@ -130,6 +143,72 @@ impl Patroni {
     pub fn start_again(&mut self) {
         self.etcds.iter_mut().for_each(Program::start);
         self.servers.iter_mut().for_each(|it| it.patroni.start());
+    }
+
+    /// Starts the monitors, and waits until they have seen both standbys catch up.
+    pub fn start_monitors(&mut self) {
+        self.servers.iter_mut().for_each(|it| it.monitor.start());
+        self.wait_until("the standbys have caught up", || {
+            let has_noted = |it: &usize| self.data(*it).join("holdfast.caught-up").exists();
+            (0..self.servers.len()).filter(has_noted).count() == 2
+        });
+    }
+
+    fn data(&self, server: usize) -> PathBuf {
+        self.folder.join(format!("db{}/data", server + 1))
+    }
+
+    /// The leader sends this standby no more log, but still counts it as connected.
+    pub fn hold_back(&self, leader: usize, standby: usize) {
+        let name = format!("db{}", standby + 1);
+        let query =
+            format!("SELECT pid FROM pg_stat_replication WHERE application_name = '{name}'");
+        let pid = self.sql(leader, &query);
+        let frozen = Command::new("kill").args(["-STOP", &pid]).status();
+        assert!(frozen.is_ok_and(|it| it.success()), "{pid}");
+    }
+
+    /// Stops a standby in order, and waits until Patroni has dropped it from the voters.
+    pub fn stop_standby(&mut self, leader: usize, standby: usize) {
+        self.signal(standby, "TERM");
+        self.servers[standby].patroni.wait();
+        let log = self.servers[leader].patroni.file.with_extension("log");
+        self.wait_until("one voter is left", || {
+            let log = fs::read_to_string(&log).expect("it has a log");
+            let is_dropped = !self
+                .sql(leader, "SHOW synchronous_standby_names")
+                .contains(&format!("db{}", standby + 1));
+            let last = log.rsplit_once("quorum to ").map(|it| it.1);
+            is_dropped && last.is_some_and(|it| it.starts_with("0 of 1"))
+        });
+    }
+
+    /// Kills a server and deletes its data.
+    pub fn destroy(&mut self, server: usize) {
+        self.servers[server].patroni.kill();
+        let pg_ctl = programs().expect("PostgreSQL is installed").join("pg_ctl");
+        let mut stop = command(&as_user(&self.folder), &pg_ctl);
+        let stopped = stop
+            .args(["-m", "immediate", "stop", "-D"])
+            .arg(self.data(server))
+            .status();
+        assert!(stopped.is_ok_and(|it| it.success()), "it stops");
+        fs::remove_dir_all(self.data(server)).expect("a folder can be removed");
+    }
+
+    /// Starts one server again.
+    pub fn start_server(&mut self, server: usize) {
+        self.servers[server].patroni.start();
+    }
+
+    /// Waits until this server has won an election and refused its promotion, or any server is promoted.
+    pub fn await_election(&self, server: usize) {
+        let log = self.servers[server].patroni.file.with_extension("log");
+        self.wait_until("the election has ended", || {
+            let leads = |it| self.sql(it, "SELECT pg_is_in_recovery()") == "f";
+            fs::read_to_string(&log).is_ok_and(|it| it.contains("is not promoted"))
+                || (0..self.servers.len()).any(leads)
+        });
     }
 
     /// Kills so many etcd.
@@ -405,6 +484,14 @@ fn write_config(folder: &Path) {
     let text = fs::read_to_string(given.join("patroni.yaml")).expect("it can be read");
     let places = [
         ("/cluster/make-database.sh", script.display().to_string()),
+        (
+            "env PYTHONPATH=/database python3",
+            python().display().to_string(),
+        ),
+        (
+            "/cluster/patroni.yaml",
+            folder.join("patroni.yaml").display().to_string(),
+        ),
         (r#"holdfast.monitored: "on""#, String::new()),
         (
             "unix_socket_directories: /tmp",

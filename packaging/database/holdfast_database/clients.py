@@ -111,7 +111,7 @@ class Cluster:
         return {name: ("[{host}]:{port}" if ":" in it["host"] else "{host}:{port}").format_map(it) for name, it in known.items()}
 
     def leader(self) -> tuple[str, str]:
-        """The name and the PostgreSQL address of the running leader."""
+        """The name and the PostgreSQL address of the running leader. One that Patroni 5 calls `promoted` can't commit yet."""
         for name, member in self.members.items():
             if (member["role"], member["state"]) == ("leader", "running"):
                 return name, self.addresses()[name]

@@ -7,7 +7,7 @@ a file. The report goes to every server, because this one may stop. admin/src/fi
 import logging
 import time
 
-from .clients import Cluster, Etcd, Unavailable, attempt
+from .clients import Cluster, attempt
 from .server import Report, Server
 
 log = logging.getLogger("holdfast-monitor")
@@ -59,7 +59,7 @@ class DiskWatch:
         if not self.server.etcd_hosts:
             # Patroni responds only after the election, which may take longer than the client's timeout.
             attempt(self.server.patroni.request, "POST", "/switchover", request)
-        elif not (etcd := self.working_etcd()).get("failover", stale=False):
+        elif not (etcd := self.server.working_etcd()).get("failover", stale=False):
             etcd.put("failover", request)
 
     def obstacle(self, cluster: Cluster) -> str | None:
@@ -75,10 +75,3 @@ class DiskWatch:
                 if machine == name and int(free) < LOW_MIB:
                     return f"{name} has too little space as well"
         return None
-
-    def working_etcd(self) -> Etcd:
-        """The member on this machine shares the full disk."""
-        for etcd in map(self.server.etcd_at, self.server.etcd_hosts):
-            if attempt(etcd.entry, "leader"):
-                return etcd
-        raise Unavailable("no member of etcd responds")

@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from .clients import Json, Unavailable, attempt
 from .disk import DiskWatch
 from .machine import Machine
+from .promotion import PromotionWatch
 from .rebuild import Rebuilder
 from .server import Report, Server
 
@@ -81,8 +82,9 @@ def repeat(task: Callable[[], None]) -> None:
 def main(config_file: str | None = None) -> None:
     logging.basicConfig(level=logging.INFO, format="%(name)s: %(message)s")
     server = Server(config_file) if config_file else Machine()
-    monitor, disk = Monitor(server), DiskWatch(server)
-    for task in [monitor.observe, monitor.rebuilder.check, disk.publish, disk.hand_over, *([server.remember] if isinstance(server, Machine) else [])]:
+    monitor, disk, promotion = Monitor(server), DiskWatch(server), PromotionWatch(server)
+    on_machines = [server.remember, promotion.enable_check] if isinstance(server, Machine) else []
+    for task in [monitor.observe, monitor.rebuilder.check, disk.publish, disk.hand_over, promotion.note_caught_up, *on_machines]:
         threading.Thread(target=repeat, args=[task], daemon=True).start()
     repeat(monitor.publish)
 

@@ -56,6 +56,14 @@ class Server:
     def etcd_at(self, address: str, name: str = "") -> Etcd:
         return Etcd(name or address.rpartition(":")[0], address, self.tls, self.timeout_seconds, self.config["scope"])
 
+    def working_etcd(self) -> Etcd:
+        """This machine's member if it works: trying a dead machine first would delay a failover by a timeout."""
+        own = self.address.rpartition(":")[0]
+        for etcd in sorted(map(self.etcd_at, self.etcd_hosts), key=lambda it: it.name != own):
+            if attempt(etcd.entry, "leader") is not None:
+                return etcd
+        raise Unavailable("no member of etcd responds")
+
     def leader(self) -> tuple[str, str]:
         return self.patroni.cluster().leader()
 

@@ -5,6 +5,9 @@ use sqlx::postgres::PgConnectOptions;
 
 use crate::servers::DatabaseServer;
 
+/// In strict mode, Patroni 5 names this while it knows no standby. No server may have the name, so commits wait.
+const NO_STANDBY: &str = "__patroni_strict_sync_replica_placeholder__";
+
 /// The check for one leader.
 pub(super) struct StandbyRule {
     leader: DatabaseServer,
@@ -48,7 +51,7 @@ impl StandbyRule {
                 nearby.push(server.name.clone());
             }
         }
-        for name in &names {
+        for name in names.iter().filter(|name| *name != NO_STANDBY) {
             if !self.servers.iter().any(|server| is_named(server, name)) {
                 nearby.push(format!("{name} (not in metadata.servers)"));
             }
@@ -114,6 +117,7 @@ mod tests {
             ("e1", "2 (*)", true),
             ("w-1", "*", true),
             ("w-1", "ANY 1 (e1,e2)", true),
+            ("e1", "__patroni_strict_sync_replica_placeholder__", true),
             ("e1", "", false),
             ("e1", "*", false),
             ("e1", r#""w-1", E2"#, false),

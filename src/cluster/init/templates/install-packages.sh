@@ -7,7 +7,7 @@ umask 022
 # Quorum commit needs Patroni 4. Debian 12 has 3.0. The list has all dependencies, so that every machine gets the tested ones:
 #   echo 'patroni[etcd3,psycopg2-binary]==VERSION' | uv pip compile --universal --python-version 3.11 --no-annotate -
 PATRONI=(
-    patroni==4.1.5 certifi==2026.10.19.post1 charset-normalizer==3.5.3 click==8.5.1 dnspython==2.9.2 idna==3.22
+    patroni==4.1.6 certifi==2026.10.19.post1 charset-normalizer==3.5.3 click==8.5.1 dnspython==2.9.2 idna==3.22
     prettytable==3.19.0 psutil==7.2.2 psycopg2-binary==2.9.13 py-consul==1.8.0 python-dateutil==4.0.0 python-etcd==0.4.5
     pyyaml==6.0.5 requests==2.34.2 tzdata==2026.6 urllib3==2.8.1 wcwidth==0.9.7 ydiff==1.4.2
 )

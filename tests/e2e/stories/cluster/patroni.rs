@@ -96,3 +96,41 @@ fn f36_a_leader_whose_shutdown_hangs_is_replaced() {
     patroni.switch_over_with_hanging_shutdown();
     patroni.await_standbys();
 }
+
+#[test]
+#[ignore = "long: use tests/run"]
+fn f28_a_standby_that_lacks_acknowledged_writes_is_not_promoted() {
+    let Some(mut patroni) = Patroni::start() else {
+        return;
+    };
+    let server = Server::prepare("lagging-standby").on_sqlite();
+    let mut server = server.on_database(&patroni.url());
+    server.restart();
+    server.client().create_bucket("films");
+    patroni.start_monitors();
+    let leader = patroni.leader().expect("there is a leader");
+    let (confirming, lagging) = ((leader + 1) % 3, (leader + 2) % 3);
+    patroni.hold_back(leader, lagging);
+    let keys = (0..20).map(|it| it.to_string());
+    for key in keys.clone() {
+        server.client().put("films", &key, key.as_bytes());
+    }
+    patroni.stop_standby(leader, confirming);
+
+    // The former leader returns empty and copies the lagging standby, so it must not vouch for that.
+    patroni.destroy(leader);
+    patroni.start_server(leader);
+    patroni.await_election(lagging);
+    patroni.await_election(leader);
+    patroni.start_server(confirming);
+    patroni.await_election(confirming);
+    patroni.await_standbys();
+
+    server.wait_until("it serves again", DEADLINE, |it| {
+        it.client().get("films", "0").status != 503
+    });
+    for key in keys {
+        let object = server.client().get("films", &key);
+        assert_eq!(object.body, key.as_bytes(), "{}", object.shown());
+    }
+}
