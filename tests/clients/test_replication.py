@@ -14,7 +14,7 @@ def configuration(destination):
     return {"Role": "arn:aws:iam::1:role/unused", "Rules": [{
         "ID": "raw <footage>", "Priority": 1, "Status": "Enabled",
         "Filter": {"And": {"Prefix": "näh/", "Tags": [{"Key": "keep", "Value": "yes"}]}},
-        "DeleteMarkerReplication": {"Status": "Disabled"},
+        "DeleteMarkerReplication": {"Status": "Enabled"},
         "ExistingObjectReplication": {"Status": "Enabled"},
         "Destination": {
             "Bucket": destination,
@@ -33,6 +33,15 @@ def test_rules_are_read_back_as_they_were_put(s3, bucket):
     s3.delete_bucket_replication(Bucket=bucket)
     with pytest.raises(ClientError, match="ReplicationConfigurationNotFoundError"):
         s3.get_bucket_replication(Bucket=bucket)
+
+
+def test_a_rule_for_a_region_cannot_keep_deleted_objects(s3, bucket):
+    rules = configuration(f"arn:aws:s3:::{bucket}@{REGION}")
+    rules["Rules"][0]["DeleteMarkerReplication"]["Status"] = "Disabled"
+    with pytest.raises(ClientError, match="NotImplemented.*delete applies to all regions.*versioning"):
+        s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration=rules)
+    rules["Rules"][0]["Status"] = "Disabled"
+    s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration=rules)
 
 
 def test_aws_command(holdfast, bucket):

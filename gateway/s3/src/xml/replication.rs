@@ -1,7 +1,7 @@
 //! The document of a bucket's replication rules, in both of AWS's schemas: with `Prefix` (V1) or `Filter` (V2).
 //!
-//! All regions share one namespace, so deletes and changed metadata show everywhere whatever
-//! `DeleteMarkerReplication` and `ReplicaModifications` say. Only a rule that names another bucket follows them.
+//! All regions share one namespace, so deletes and changed metadata show everywhere. A rule for a region is refused
+//! if it disables `DeleteMarkerReplication`, and ignores `ReplicaModifications`.
 //! `Role`, `Account` and `Metrics` are only kept.
 
 use std::cmp::Reverse;
@@ -151,7 +151,8 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
         .transpose()?;
     let (prefix, tags) = selection(&mut element)?;
     let existing_objects = switch(&mut element, "ExistingObjectReplication")?;
-    let deletes = switch(&mut element, "DeleteMarkerReplication")?;
+    let deletes = optional_switch(&mut element, "DeleteMarkerReplication")?;
+    let (keeps_deleted, deletes) = (deletes == Some(false), deletes == Some(true));
     let (mut modifies_replicas, mut skips_kms) = (false, false);
     if let Some(mut criteria) = element.take("SourceSelectionCriteria")? {
         if let Some(mut kms) = criteria.take("SseKmsEncryptedObjects")? {
@@ -174,6 +175,10 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
                 "A delete marker has no tags: a rule that filters by tags can't enable DeleteMarkerReplication.",
             ));
         }
+    } else if keeps_deleted && is_enabled {
+        let message = "A delete applies to all regions of a bucket: enable DeleteMarkerReplication, or leave it out. \
+                       To keep deleted objects, use versioning, object lock or snapshots, or replicate to another bucket.";
+        return Err(S3Error::not_implemented(message).with("Element", "DeleteMarkerReplication"));
     }
     let rule = LinkRule {
         prefix,
@@ -325,12 +330,16 @@ fn place_of(arn: &str, bucket: &BucketName) -> Result<Place, S3Error> {
 
 /// Whether an optional child that has only a `Status` is enabled.
 fn switch(parent: &mut Element, name: &str) -> Result<bool, S3Error> {
+    Ok(optional_switch(parent, name)?.unwrap_or(false))
+}
+
+fn optional_switch(parent: &mut Element, name: &str) -> Result<Option<bool>, S3Error> {
     let Some(mut element) = parent.take(name)? else {
-        return Ok(false);
+        return Ok(None);
     };
     let is_enabled = status(&mut element)?;
     element.finish()?;
-    Ok(is_enabled)
+    Ok(Some(is_enabled))
 }
 
 fn status(element: &mut Element) -> Result<bool, S3Error> {

@@ -3,7 +3,7 @@ use crate::error::ErrorCode;
 
 /// With all elements that Terraform's `aws_s3_bucket_replication_configuration` can send and that are taken, in the
 /// alphabetical order of AWS's SDK for Go.
-const FULL: &str = "<Rule><DeleteMarkerReplication><Status>Disabled</Status></DeleteMarkerReplication>\
+const FULL: &str = "<Rule><DeleteMarkerReplication><Status>Enabled</Status></DeleteMarkerReplication>\
     <Destination><Account>1</Account><Bucket>arn:aws:s3:::films@west</Bucket><Metrics><EventThreshold>\
     <Minutes>15</Minutes></EventThreshold><Status>Enabled</Status></Metrics><ReplicationTime>\
     <Status>Enabled</Status><Time><Minutes>5</Minutes></Time></ReplicationTime>\
@@ -107,7 +107,12 @@ fn what_would_not_be_done_is_refused() {
         ),
         (">5<", ">0<", ErrorCode::InvalidArgument),
         (">2<", ">-1<", ErrorCode::InvalidArgument),
-        ("Disabled", "off", ErrorCode::InvalidArgument),
+        ("Enabled", "off", ErrorCode::InvalidArgument),
+        (
+            "<DeleteMarkerReplication><Status>Enabled",
+            "<DeleteMarkerReplication><Status>Disabled",
+            ErrorCode::NotImplemented,
+        ),
         (
             "<And>",
             "<And><ObjectSizeLessThan>9</ObjectSizeLessThan>",
