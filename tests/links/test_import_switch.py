@@ -55,13 +55,16 @@ def test_a_write_sees_that_the_source_has_deleted_the_newest_version_by_its_id(s
     assert len(versions(store, name)["k"]) == 2 and store.read(f"{name}-deleted-at-source", "k") == b"2"
 
 
-def test_the_newest_object_keeps_its_bytes_when_the_source_drops_it(store, other, name):
+@pytest.mark.parametrize(("lost", "kept"), [("first", "newest"), ("newest", "first")])
+def test_an_object_keeps_its_bytes_when_the_source_drops_it(store, other, name, lost, kept):
     copied(store, other, name, ["first", "newest"])
-    other.s3.delete_object(Bucket=name, Key="newest")
+    store.admin(f"import sync {name}")
+    other.s3.delete_object(Bucket=name, Key=lost)
     assert f"{name}-deleted-at-source keeps" in store.admin(f"import sync {name} --switched --delete")
-    assert listing(store, name) == ["first"] and store.read(f"{name}-deleted-at-source", "newest") == b"1"
+    finish(store, name)
+    assert listing(store, name) == [kept] and store.read(f"{name}-deleted-at-source", lost) == b"1"
     reader = store.client("s3", store.new_user(name, ("s3:*", "*")))
-    assert code(reader.get_object, Bucket=f"{name}-deleted-at-source", Key="newest") == "AccessDenied"
+    assert code(reader.get_object, Bucket=f"{name}-deleted-at-source", Key=lost) == "AccessDenied"
 
 
 @pytest.mark.parametrize("options", ["", "--mirror-back"])

@@ -37,7 +37,7 @@ pub enum ImportCommand {
         /// Also copy versions again whose metadata, tags, lock or bytes differ. Reads everything on both sides.
         #[arg(long)]
         deep: bool,
-        /// Remove imported versions that the source has deleted. Those that it may have lost move to BUCKET-deleted-at-source.
+        /// Move imported versions that the source has deleted or lost to the bucket BUCKET-deleted-at-source.
         #[arg(long)]
         delete: bool,
         /// Continue although the source's bucket has become empty.

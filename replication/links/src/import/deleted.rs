@@ -1,7 +1,7 @@
 //! Copies whose version the source no longer has.
 //!
-//! Until the switch, clients do not see such a copy, and a sync with `--delete` removes it. A delete of the newest
-//! objects looks like a rollback, so their bytes move to another bucket. The copy stays visible, as a conflict, if the
+//! Until the switch, clients do not see such a copy, and a sync with `--delete` removes it. A delete looks like the
+//! loss of a drive or a rollback, so the bytes always move to another bucket. The copy stays visible, as a conflict, if the
 //! source shows signs of a rollback, if it looks emptied, or if clients may have relied on the copy since the switch.
 
 use std::collections::BTreeMap;
@@ -30,9 +30,9 @@ const LOOKUPS_AT_ONCE: usize = 16;
 /// The treatment of a copy that the source lacks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Disposal {
-    /// The source has deleted it for certain.
+    /// A client is about to replace it.
     Remove,
-    /// The source has deleted it, or has lost its newest objects.
+    /// The source has deleted it, or has lost it.
     SetAside,
     /// An operator decides.
     Dispute,
@@ -247,7 +247,7 @@ impl KeySync<'_> {
         }
         if mode.allows_empty {
             return Ok(if mode.deletes {
-                Disposal::Remove
+                Disposal::SetAside
             } else {
                 Disposal::Dispute
             });
@@ -256,16 +256,11 @@ impl KeySync<'_> {
             return Ok(Disposal::Dispute);
         }
         let metadata = &self.engine.metadata;
-        Ok(if source.has_later_version_than(metadata, copy).await? {
-            // In MinIO's folders, a person may have deleted files because they were copied.
-            match source.facts.volume {
-                None => Disposal::Remove,
-                Some(_) => Disposal::SetAside,
-            }
-        } else if mode.is_disputed || source.may_have_gone_back(metadata).await? {
-            Disposal::Dispute
-        } else {
-            Disposal::SetAside
+        let is_doubtful = !source.has_later_version_than(metadata, copy).await?
+            && (mode.is_disputed || source.may_have_gone_back(metadata).await?);
+        Ok(match is_doubtful {
+            true => Disposal::Dispute,
+            false => Disposal::SetAside,
         })
     }
 }
