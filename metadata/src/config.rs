@@ -19,6 +19,13 @@ pub enum Failover {
     None,
 }
 
+impl Failover {
+    /// The one of [`crate::Metadata::database_warnings`] that is critical. A new store is refused with it.
+    pub const ASYNCHRONOUS: &str = "PostgreSQL has standbys, but none is synchronous: promoting one loses acknowledged \
+         writes. Set synchronous_standby_names, and [metadata] failover = \"standbys\". If no standby is ever promoted, \
+         set failover to \"none\" or \"shared-storage\"";
+}
+
 /// Where the metadata is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -88,6 +88,8 @@ pub enum Hold {
     Empty,
     /// Writes: they would be lost if the operator returns to the newer state on the drives.
     Outdated,
+    /// All requests: the leader was an asynchronous standby, so any object may be missing or outdated.
+    Promoted,
 }
 
 impl Hold {
@@ -100,6 +102,9 @@ impl Hold {
             }
             Self::Outdated => {
                 "the database is older than the drives, and an operator must choose between them"
+            }
+            Self::Promoted => {
+                "PostgreSQL's leader was an asynchronous standby, and may lack acknowledged writes"
             }
         }
     }

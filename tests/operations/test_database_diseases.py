@@ -323,10 +323,37 @@ def test_the_limits_of_the_role_and_the_database_count(limited):
         wait("free connections", lambda: int(cluster.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'plain'")) <= 18)
 
 
+def make_asynchronous(database):
+    for server in [0, 1]:
+        configure(database, server, "synchronous_standby_names = ''")
+    control(database, 0, "reload")
+
+
+def promote_at_the_leaders_address(database):
+    control(database, 1, "-o", f"-k {database.folder} -p {database.ports[0]}", "start")
+    control(database, 1, "promote")
+
+
+def read_error(store, key):
+    with pytest.raises(ClientError) as error:
+        store.read("films", key)
+    return error.value.response["Error"]["Code"]
+
+
+def accept_the_loss(store):
+    advice = Advice(store, "reconcile-pending", "All S3 requests get 503")
+    assert [read_error(store, it) for it in ["kept", "lost0"]] == ["ServiceUnavailable"] * 2
+    with pytest.raises(ClientError, match="was an asynchronous standby"):
+        put(store)
+    advice.run_advised("metadata reconcile")
+    store.admin("metadata reconcile --confirm")
+    assert store.keys("films") == ["kept"]
+
+
 def test_a_running_process_notices_that_its_last_commits_are_gone():
-    with serving(1, "synchronous_standby_names = ''") as (store, database):
+    with serving(1) as (store, database):
         put(store, "kept")
-        configure(database, 1, "synchronous_standby_names = ''")
+        make_asynchronous(database)
         # No drive is marked from here on, so the marks can't show the loss.
         with session(database, "SELECT FROM drive_marks FOR UPDATE"):
             position = sql(database, "SELECT pg_current_wal_lsn()")
@@ -335,10 +362,32 @@ def test_a_running_process_notices_that_its_last_commits_are_gone():
             for number in range(20):
                 put(store, f"lost{number}")
             control(database, 0, "-m", "immediate", "stop")
-        control(database, 1, "-o", f"-k {database.folder} -p {database.ports[0]}", "start")
-        control(database, 1, "promote")
-        Advice(store, "reconcile-pending")
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(read_error, store, "lost0")
+            promote_at_the_leaders_address(database)
+            assert waiting.result() == "ServiceUnavailable"
+        accept_the_loss(store)
         assert "lacks at least 20 writes" in (store.folder / "serve.log").read_text()
+
+
+def test_a_promoted_asynchronous_standby_serves_nothing_after_a_restart_either():
+    with serving(1) as (store, database):
+        put(store, "kept")
+        make_asynchronous(database)
+        assert wait("the finding", lambda: findings(store, "database-settings", "none is synchronous"))[0]["severity"] == "critical"
+        position = sql(database, "SELECT pg_current_wal_lsn()")
+        wait("the standby", lambda: sql(database, f"SELECT flush_lsn >= '{position}' FROM pg_stat_replication") == "t")
+        control(database, 1, "stop")
+        put(store, "lost0")
+        store.stop()
+        control(database, 0, "-m", "immediate", "stop")
+        promote_at_the_leaders_address(database)
+        store.run("serve", *store.command)
+        store.await_port("serve", store.admin_port)
+        accept_the_loss(store)
+        store.stop()
+        store.run("serve", *store.command)
+        store.wait_until_ready()
         assert store.keys("films") == ["kept"]
 
 

@@ -5,7 +5,7 @@ use holdfast_admin_api::findings::{Code, Finding, Subject, Verdict};
 use holdfast_admin_api::status::cluster::{DatabaseRole, DatabaseStatus};
 use holdfast_admin_api::units::{bytes, count};
 use holdfast_metadata::journal::JournalState;
-use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
+use holdfast_metadata::{DatabaseProbe, Failover, ServerProbe, ServerState};
 
 use super::facts::Facts;
 use super::text::listed;
@@ -46,11 +46,15 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings.extend(failover::findings(facts));
     findings.extend(journal(facts));
     findings.extend(facts.database_warnings.iter().map(|warning| {
+        let (severity, risk) = match warning == Failover::ASYNCHRONOUS {
+            true => (Critical, "Requests work now. After a failover all get 503, until you accept the loss of the last writes."),
+            false => (Warning, "Requests work now, but a failover or a peak of load is not safe."),
+        };
         Finding::new(
-            Warning,
+            severity,
             Code::DatabaseSettings,
             warning,
-            "Requests work now, but a failover or a peak of load is not safe.",
+            risk,
             "Change the setting named above.",
         )
     }));

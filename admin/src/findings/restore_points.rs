@@ -59,6 +59,9 @@ pub(super) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
     let is_full = facts.drives.iter().any(Drive::is_full);
     for finding in findings {
         if finding.code == Code::ReconcilePending {
+            if losses.hold == Some(Hold::Promoted) {
+                explain_promotion(finding);
+            }
             offer_point(losses, finding);
         } else if !losses.points.is_empty()
             && (finding.code == Code::SpaceLow || is_full && is_unwritable(finding.code))
@@ -101,6 +104,15 @@ fn empty_database(node: &str) -> Finding {
     )
 }
 
+fn explain_promotion(finding: &mut Finding) {
+    Hold::Promoted.reason().clone_into(&mut finding.cause);
+    "All S3 requests get 503 until you accept the loss. No data is deleted from the drives."
+        .clone_into(&mut finding.risk);
+    "If the former leader can return, see \"A standby that was promoted too early\" in the manual. Otherwise run \
+     `holdfast admin metadata reconcile`, which only compares the database with the drives, and read its report."
+        .clone_into(&mut finding.next_step);
+}
+
 fn offer_point(losses: &Losses, finding: &mut Finding) {
     let open = losses.points.iter().filter(|it| it.is_open);
     let Some(point) = open.min_by_key(|it| (it.cause == Cause::Replaced, !it.cause.needs_naming()))
@@ -119,6 +131,7 @@ fn offer_point(losses: &Losses, finding: &mut Finding) {
         Cause::Rollback | Cause::OldDatabase => "a newer state",
     };
     let writes = match losses.hold {
+        Some(Hold::Promoted) => "All S3 requests get 503 until you choose a state.",
         Some(_) => "Writes get 503 until you choose a state.",
         None => "Writes continue, and are not part of the restore point.",
     };

@@ -18,7 +18,7 @@ use crate::journal::{
     Position, Shelf, create_unsynced, newest_epoch, put_in_place, remove_database,
 };
 use crate::marks::{Claim, EPOCH_ROW};
-use crate::restore_points::rows::RESTORED_ROW;
+use crate::restore_points::rows::{ASYNCHRONOUS_ROW, RESTORED_ROW};
 use crate::schema;
 use crate::transfer::IS_USED;
 
@@ -268,6 +268,11 @@ async fn into_postgres(
     schema::make_anew_postgres(&mut transaction, version).await?;
     let info = load(image, Target::Postgres(&mut transaction)).await?;
     schema::migrate_within_postgres(&mut transaction, schema::NEWEST).await?;
+    // It describes the servers of the backup's time.
+    sqlx::query("DELETE FROM meta WHERE name = $1")
+        .bind(ASYNCHRONOUS_ROW)
+        .execute(&mut *transaction)
+        .await?;
     for (name, value) in &marks(&info, group, above, now_ms) {
         sqlx::query(SET)
             .bind(*name)

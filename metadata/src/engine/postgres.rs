@@ -8,6 +8,7 @@
 //! says what happened. The outcome of a command without such a row stays [unknown](super::commits).
 
 mod acknowledged;
+mod asynchronous;
 mod barrier;
 mod commit_times;
 mod hosts;
@@ -37,6 +38,7 @@ mod warnings;
 mod watch;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use holdfast_model::session::LogPosition;
@@ -160,6 +162,7 @@ impl PostgresEngine {
         if let Some(trouble) = hosts.trouble(&look, &found.options) {
             return Err(OpenError::Unsafe(trouble));
         }
+        asynchronous::refuse_new_store(&mut found.connection, hosts.failover()).await?;
         schema::migrate_postgres(&mut found.connection).await?;
         // The watch does this too, but on a large database it takes longer than a start waits for the watch.
         imported::adopt(&mut found.connection).await?;
@@ -262,6 +265,11 @@ impl PostgresEngine {
     /// See [`crate::Metadata::database_warnings`].
     pub(crate) fn warnings(&self) -> Vec<String> {
         self.shared.seen.warnings()
+    }
+
+    /// Set before any request uses a leader that has [`crate::restore_points::Hold::Promoted`].
+    pub(crate) fn found_promoted(&self) -> &AtomicBool {
+        &self.shared.seen.found_promoted
     }
 
     /// See [`crate::Metadata::admits_read`].

@@ -1,5 +1,7 @@
 //! The epoch and the drives' marks: see [`crate::marks`].
 
+use std::sync::atomic::Ordering;
+
 use async_recursion::async_recursion as boxed;
 use holdfast_types::mark::{Epoch, Mark};
 use holdfast_types::{BlobId, DriveId};
@@ -20,8 +22,13 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn mark_records(&self) -> Result<Option<MarkRecords>> {
+        // Only a query that begins after the promotion was found can replace that knowledge.
+        let found = self.found_promoted().filter(|it| it.load(Ordering::SeqCst));
         let records = query!(self.reader, marks::records())?;
         *self.inner.hold.write() = records.as_ref().and_then(|it| it.hold);
+        if let Some(found) = found {
+            found.store(false, Ordering::SeqCst);
+        }
         Ok(records)
     }
 

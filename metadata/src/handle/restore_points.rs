@@ -1,11 +1,13 @@
 //! Restore points, and the holds on S3 requests: see [`crate::restore_points`].
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_recursion::async_recursion as boxed;
 
 use super::{Metadata, Result};
 use crate::MetadataError;
+use crate::engine::Engine;
 use crate::queries::marks;
 use crate::restore_points::rows::{
     self, confirm, extend, forget_used_node, note_incomplete, note_lost_rows, note_new_epoch,
@@ -15,10 +17,20 @@ use crate::restore_points::{Hold, NewEpoch, RestorePoint, Truncation};
 use crate::row_journal::Survey;
 
 impl Metadata {
-    /// As of the last [`Self::mark_records`], which each process reads every second.
+    /// As of the last [`Self::mark_records`], which each process reads every second, or of the last change of the leader.
     #[must_use]
     pub fn hold(&self) -> Option<Hold> {
-        *self.inner.hold.read()
+        match self.found_promoted() {
+            Some(found) if found.load(Ordering::SeqCst) => Some(Hold::Promoted),
+            _ => *self.inner.hold.read(),
+        }
+    }
+
+    pub(super) fn found_promoted(&self) -> Option<&AtomicBool> {
+        match &self.inner.engine {
+            Engine::Sqlite(_) => None,
+            Engine::Postgres(engine) => Some(engine.found_promoted()),
+        }
     }
 
     /// Reads the hold from the database.

@@ -8,7 +8,7 @@ use crate::error::{MetadataError, Result};
 use crate::journal::FIRST_EPOCH;
 use crate::marks::{Claim, EPOCH_ROW, MarkRecord, MarkRecords};
 use crate::restore_points::Hold;
-use crate::restore_points::rows::is_empty;
+use crate::restore_points::rows::{PROMOTED, is_empty};
 use crate::sql::{Row, Tx, values};
 
 /// The columns of [`read_epoch`], from the epoch's row.
@@ -17,7 +17,8 @@ macro_rules! epoch_columns {
         concat!(
             "value, (SELECT value FROM meta WHERE name = 'cluster_epoch'), \
          (SELECT value FROM meta WHERE name = 'reconcile_pending'), \
-         (SELECT value FROM meta WHERE name = 'holds_writes'), CAST(CASE WHEN ",
+         COALESCE((SELECT value FROM meta WHERE name = 'asynchronous_standby' AND value = 'promoted'), \
+         (SELECT value FROM meta WHERE name = 'holds_writes')), CAST(CASE WHEN ",
             is_empty!(),
             " THEN 1 + (SELECT COUNT(*) FROM meta WHERE name = 'used_node') ELSE 0 END AS BIGINT)"
         )
@@ -39,10 +40,14 @@ fn read_epoch(row: &Row) -> Result<MarkRecords> {
         parsed.transpose()
     };
     let (id, claim) = Claim::parse_row(&row.text(0)?).ok_or_else(corrupt)?;
-    let is_outdated = number(2)?.is_some() && row.optional_text(3)?.as_deref() == Some("true");
+    let until_reconciled = match number(2)?.and(row.optional_text(3)?).as_deref() {
+        Some(PROMOTED) => Some(Hold::Promoted),
+        Some("true") => Some(Hold::Outdated),
+        _ => None,
+    };
     Ok(MarkRecords {
         hold: match row.number(4)? {
-            0 => is_outdated.then_some(Hold::Outdated),
+            0 => until_reconciled,
             1 => Some(Hold::NoDrives),
             _ => Some(Hold::Empty),
         },

@@ -19,6 +19,10 @@ use crate::sql::{Tx, values};
 pub(crate) const PIN: Uuid = Uuid::max();
 /// The row of `meta` with the time of the state that was last restored.
 pub(crate) const RESTORED_ROW: &str = "restored_state_ms";
+/// The row of `meta` with the timeline that has only asynchronous standbys, or with [`PROMOTED`].
+pub(crate) const ASYNCHRONOUS_ROW: &str = "asynchronous_standby";
+/// Its value during [`super::Hold::Promoted`].
+pub(crate) const PROMOTED: &str = "promoted";
 const LEDGER_ROW: &str = "restore_points";
 
 /// The condition of [`super::Hold::NoDrives`].
@@ -141,8 +145,8 @@ pub(crate) async fn confirm(
     let mut ledger = lock(tx).await?;
     let discarded = ledger.confirm(&named)?;
     tx.execute(
-        "DELETE FROM meta WHERE name = 'reconcile_pending'",
-        values![],
+        "DELETE FROM meta WHERE name = 'reconcile_pending' OR (name = $1 AND value = $2)",
+        values![ASYNCHRONOUS_ROW, PROMOTED],
     )
     .await?;
     write(tx, &ledger).await?;

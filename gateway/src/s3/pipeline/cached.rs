@@ -31,6 +31,9 @@ const MAX_COPY_LEN: u32 = (1 << 20) + (16 << 10);
 /// The copies of all requests together. A request that finds no free space loads a fresh context.
 const ALL_COPIES_LEN: usize = 32 << 20;
 
+const REFUSED: &str = "The request was refused";
+const FAILED_OVER: &str = "The request met a failover, and may or may not have taken effect";
+
 /// The free space for copies of bodies, in bytes.
 #[derive(Clone)]
 pub(super) struct CopyBudget(pub(super) Arc<Semaphore>);
@@ -95,10 +98,11 @@ async fn check_hold(
     metadata: &Metadata,
     head: &Parts,
     kind: Option<OperationKind>,
+    outcome: &str,
 ) -> Result<(), S3Error> {
     let applies = |hold: &Hold| match hold {
         Hold::NoDrives => !kind.is_some_and(is_bucket_setup),
-        Hold::Empty => true,
+        Hold::Empty | Hold::Promoted => true,
         Hold::Outdated => !is_read(head, kind),
     };
     if metadata
@@ -111,7 +115,7 @@ async fn check_hold(
             .filter(applies)
     {
         let message = format!(
-            "The request was refused: {}. `holdfast admin status` shows the next step.",
+            "{outcome}: {}. `holdfast admin status` shows the next step.",
             hold.reason()
         );
         return Err(S3Error::message(ErrorCode::ServiceUnavailable, message));
@@ -135,8 +139,30 @@ impl Pipeline {
         if let Some(store) = &self.local_store
             && store.leader().hold().is_some()
         {
-            Box::pin(check_hold(store.leader(), head, kind)).await?;
+            Box::pin(check_hold(store.leader(), head, kind, REFUSED)).await?;
         }
+        let answer = self
+            .answer_in_context(head, addressing, route, body, id, plan)
+            .await;
+        // The request may have waited through a failover.
+        if let Some(store) = &self.local_store
+            && store.leader().hold() == Some(Hold::Promoted)
+        {
+            Box::pin(check_hold(store.leader(), head, kind, FAILED_OVER)).await?;
+        }
+        answer
+    }
+
+    async fn answer_in_context(
+        &self,
+        head: &Parts,
+        addressing: &Addressing,
+        route: Result<Route, S3Error>,
+        body: InternalBody,
+        id: &str,
+        plan: &mut ReadPlan,
+    ) -> Result<Response<ResponseBody>, S3Error> {
+        let kind = route.as_ref().ok().map(|route| route.kind);
         let Some(attempt) = kind.and_then(|kind| self.attempt(kind, body.size_hint().upper()))
         else {
             return self.answer(head, addressing, route, body, id, plan).await;

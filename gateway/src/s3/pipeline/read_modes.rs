@@ -83,7 +83,14 @@ impl Pipeline {
         let mode = mode.or(token.map(|_| ReadMode::Strong)).filter(|_| is_read);
         let mut view = match mode {
             // The leader's path refuses the request.
-            Some(_) if matches!(leader.hold(), Some(Hold::NoDrives | Hold::Empty)) => None,
+            Some(_)
+                if matches!(
+                    leader.hold(),
+                    Some(Hold::NoDrives | Hold::Empty | Hold::Promoted)
+                ) =>
+            {
+                None
+            }
             Some(mode) => leader.local_view(mode, token).await,
             None => None,
         };

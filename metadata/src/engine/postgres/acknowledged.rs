@@ -11,7 +11,9 @@ use parking_lot::Mutex;
 use sqlx::PgConnection;
 use tokio::time::Instant;
 
+use super::asynchronous;
 use crate::commands::marks;
+use crate::config::Failover;
 use crate::engine::Surroundings;
 use crate::error::Result;
 use crate::model::OpId;
@@ -46,10 +48,12 @@ impl Acknowledged {
         self.0.lock().clear();
     }
 
-    /// Puts the database into the reconcile state if it lacks any of the writes.
+    /// Puts the database into the reconcile state if it lacks any of the writes. Without a `failover` setting, the standby
+    /// was asynchronous, and may have fallen behind before that was recorded.
     pub(super) async fn check(
         &self,
         connection: &mut PgConnection,
+        failover: Option<Failover>,
         surroundings: &Surroundings,
     ) -> Result<()> {
         let ops = self.recent();
@@ -68,6 +72,9 @@ impl Acknowledged {
         let mut tx = surroundings.tx(Connection::Postgres(connection));
         tx.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED");
         marks::note_lost_commits(&mut tx).await?;
+        if failover.is_none() {
+            asynchronous::hold(&mut tx).await?;
+        }
         tx.control("COMMIT").await?;
         self.forget();
         Ok(())

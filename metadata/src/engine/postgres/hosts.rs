@@ -53,9 +53,9 @@ pub(crate) struct Hosts {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Leads {
     /// Rises whenever a standby becomes the leader.
-    timeline: i64,
+    pub(super) timeline: i64,
     /// The same for a server and its standbys, and no others.
-    system: i64,
+    pub(super) system: i64,
 }
 
 /// The leader, and a connection to it.

@@ -158,6 +158,8 @@ pub(super) struct Seen {
     view: watch::Sender<View>,
     wake: Notify,
     suspicion: AtomicBool,
+    /// See [`super::PostgresEngine::found_promoted`].
+    pub(super) found_promoted: AtomicBool,
     failover: Option<Failover>,
     max_connections: u32,
     waiting: Semaphore,
@@ -248,6 +250,7 @@ impl Seen {
             view: watch::Sender::new(view),
             wake: Notify::new(),
             suspicion: AtomicBool::new(false),
+            found_promoted: AtomicBool::new(false),
             failover,
             max_connections,
             waiting: Semaphore::new(WAITING),

@@ -52,6 +52,10 @@ pub(super) struct Checked {
     pub(super) warnings: Vec<String>,
     /// No standby is connected, or a commit has waited for one for seconds: a frozen standby stays connected.
     pub(super) lacks_standby: bool,
+    /// There are standbys, none is synchronous, and `failover` does not say what they are for.
+    pub(super) is_asynchronous: bool,
+    /// Standbys are synchronous, or `failover` is set.
+    pub(super) is_failover_settled: bool,
     /// How many connections this process's pool may have.
     pub(super) pool_share: u32,
 }
@@ -78,12 +82,10 @@ pub(super) async fn check(
     let &(standbys, are_synchronous, is_commit_waiting, commits_wait, ..) =
         rows.first().ok_or(sqlx::Error::RowNotFound)?;
     let mut warnings = Vec::new();
-    if standbys > 0 && !are_synchronous {
-        warnings.push(
-            "PostgreSQL has standbys, but none is synchronous: promoting one loses acknowledged writes. \
-             Set synchronous_standby_names, and [metadata] failover = \"standbys\""
-                .to_owned(),
-        );
+    let is_failover_settled = are_synchronous || failover.is_some();
+    let is_asynchronous = standbys > 0 && !is_failover_settled;
+    if is_asynchronous {
+        warnings.push(Failover::ASYNCHRONOUS.to_owned());
     } else if standbys > 0 && failover.is_none() {
         warnings.push(
             "PostgreSQL has standbys, but the URL names one host, so writes continue if synchronous \
@@ -109,6 +111,8 @@ pub(super) async fn check(
     }
     Ok(Checked {
         warnings,
+        is_asynchronous,
+        is_failover_settled,
         pool_share: share,
         lacks_standby: is_commit_waiting
             || (commits_wait && standbys == 0 && failover == Some(Failover::Standbys)),

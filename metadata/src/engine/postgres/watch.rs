@@ -8,6 +8,7 @@
 //! has not crashed since, which would have ended them all.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -21,6 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use super::acknowledged::Acknowledged;
+use super::asynchronous::{self, Recorder};
 use super::hosts::{Found, Hosts, Leads, PATIENCE};
 use super::leader::{AWAY, SHARE, Seen, pin};
 use super::no_leader::NoLeader;
@@ -161,6 +163,7 @@ impl Watch {
         let (mut ticks, mut warning_ticks) = (interval(EVERY), interval(WARN_EVERY));
         warning_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut pool_ticks = interval(CHECK_POOL_EVERY);
+        let mut recorder = Recorder::new(leads);
         loop {
             if self.claim.as_ref().is_some_and(Claim::is_lost) {
                 self.seen.unusable(TAKEN, TAKEN);
@@ -201,9 +204,8 @@ impl Watch {
                     pool_ticks.reset();
                 }
                 _ = warning_ticks.tick() => {
-                    let check = warnings::check(&mut connection, self.hosts.failover(), self.seen.pool_size());
-                    match timeout(PATIENCE, check).await {
-                        Ok(Ok(checked)) => self.seen.warn(checked),
+                    match timeout(PATIENCE, self.check_settings(&mut connection, &mut recorder)).await {
+                        Ok(Ok(())) => {}
                         // The next look finds out whether the connection broke.
                         Ok(Err(error)) => tracing::debug!(%error, "can't check PostgreSQL's settings"),
                         Err(_) => return End::Gone,
@@ -219,6 +221,18 @@ impl Watch {
                 }
             }
         }
+    }
+
+    async fn check_settings(
+        &self,
+        connection: &mut PgConnection,
+        recorder: &mut Recorder,
+    ) -> Result<(), sqlx::Error> {
+        let (failover, pool_size) = (self.hosts.failover(), self.seen.pool_size());
+        let checked = warnings::check(connection, failover, pool_size).await?;
+        let recorded = recorder.update(connection, &checked).await;
+        self.seen.warn(checked);
+        recorded
     }
 
     /// Takes a share in the server's marker, or gives it one; whether it is new.
@@ -267,9 +281,12 @@ impl Watch {
             // It waits for as long as no standby confirms: one connection, not one after the other.
             under_way: Box::pin(async move {
                 let memory = is_new.then_some((&*acknowledged, &surroundings));
-                let confirmed = confirm(&options, marker, &hosts, memory).await;
+                let confirmed = confirm(&options, marker, leads, &hosts, memory).await;
                 match &confirmed {
-                    Ok(()) => hosts.record_use(leads),
+                    Ok(is_held) => {
+                        seen.found_promoted.fetch_or(*is_held, Ordering::SeqCst);
+                        hosts.record_use(leads);
+                    }
                     Err(why) if why == EMPTY => seen.unusable(EMPTY, EMPTY),
                     Err(why) => tracing::warn!(
                         "can't confirm that the PostgreSQL leader's state is durable: {why}"
@@ -365,13 +382,15 @@ impl Barrier {
 const NUMBERS: &str = "SELECT drive_number, drive_id FROM drives";
 
 /// Has a standby confirm all that the server shows; says why it could not. A new leader is also compared with the
-/// `memory` of this process: the writes that it has acknowledged, and the numbers of the drives.
+/// `memory` of this process: the writes that it has acknowledged, and the numbers of the drives. Returns whether
+/// a new leader was an asynchronous standby.
 async fn confirm(
     options: &PgConnectOptions,
     marker: i64,
+    leads: Leads,
     hosts: &Hosts,
     memory: Option<(&Acknowledged, &Surroundings)>,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     let connecting = timeout(PATIENCE, postgres_url::connect(options)).await;
     let mut connection = connecting
         .map_err(|_| "no response".to_owned())?
@@ -386,9 +405,12 @@ async fn confirm(
         Some(NO_TABLE) => EMPTY.to_owned(),
         _ => said(error),
     })?;
+    let mut is_held = false;
     if let Some((acknowledged, surroundings)) = memory {
-        let checked = acknowledged.check(&mut connection, surroundings).await;
-        checked.map_err(|error| error.to_string())?;
+        let checked = acknowledged.check(&mut connection, hosts.failover(), surroundings);
+        checked.await.map_err(|error| error.to_string())?;
+        let checked = asynchronous::check(&mut connection, leads, surroundings);
+        is_held = checked.await.map_err(|error| error.to_string())?;
     }
     if !mutant::active(Mutant::SkipBarrier) {
         pin(&mut connection, hosts.needs_standby())
@@ -411,7 +433,8 @@ async fn confirm(
         });
         drives.keep_only(&numbers.collect());
     }
-    connection.close().await.map_err(said)
+    connection.close().await.map_err(said)?;
+    Ok(is_held)
 }
 
 fn said(error: sqlx::Error) -> String {

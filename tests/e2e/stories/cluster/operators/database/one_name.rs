@@ -33,8 +33,12 @@ fn f89_f95_failover_behind_one_name_loses_nothing_and_never_goes_back() {
     let mut server = server.on_database(&pair.balanced_url("postgres", "holdfast"));
     pair.set_standby_names("");
     server = server.with_config("");
+    let said = server.start_refused();
+    assert!(said.contains("none is synchronous"), "{said}");
+    pair.set_standby_names("*");
     server.restart();
     server.client().create_bucket(BUCKET);
+    pair.set_standby_names("");
     await_warning(&mut server, "none is synchronous");
     assert!(server.stop(), "it stops well");
 
@@ -48,6 +52,10 @@ fn f89_f95_failover_behind_one_name_loses_nothing_and_never_goes_back() {
     pair.set_standby_names("*");
     server.restart();
     assert_eq!(put(&server, "before"), 200);
+    let recorded = "SELECT count(*) FROM meta WHERE name = 'asynchronous_standby'";
+    server.wait_until("the standby counts as synchronous", DEADLINE, |_| {
+        pair.ask_standby(recorded).is_ok_and(|it| it == "0")
+    });
 
     // The former leader keeps running, and keeps the connections that it has.
     pair.usurp();
