@@ -20,13 +20,18 @@ pub(crate) fn with_audit(mut readiness: Readiness, failure: Option<AuditFailure>
     readiness
 }
 
-/// An empty database has no drives, so only writes need this.
+/// An empty database has no drives, so its holds need no mention here.
 pub(crate) fn with_hold(mut readiness: Readiness, hold: Option<Hold>) -> Readiness {
-    if let Some(hold @ Hold::Outdated) = hold {
+    if let Some(hold @ (Hold::Outdated | Hold::Promoted)) = hold {
         readiness.writes = false;
+        readiness.reads &= hold == Hold::Outdated;
+        let refused = match hold {
+            Hold::Outdated => "writes",
+            _ => "requests",
+        };
         readiness
             .reasons
-            .push(format!("writes are refused: {}", hold.reason()));
+            .push(format!("{refused} are refused: {}", hold.reason()));
     }
     readiness
 }
