@@ -1,8 +1,8 @@
 //! An acknowledged write has the protection of its own bucket and class, also if it shares stored bytes.
 //!
 //! [`protects`] decides whether stored bytes suffice. If they don't, a copy writes its own. A rename can't, so it queues
-//! the blobs for the worker `re-encode` and waits. A restore queues them too, as does a scan of the copies that earlier
-//! releases made; those blobs are *underprotected* meanwhile, and the status says so.
+//! the blobs for the worker `re-encode` and waits. A restore or a fork queues them too, as does a scan of the copies that
+//! earlier releases made; those blobs are *underprotected* meanwhile, and the status says so.
 
 use std::collections::HashMap;
 
@@ -79,8 +79,8 @@ impl Apply for Strengthen {
     }
 }
 
-/// Queues the blobs of a restored version that have less parity than its policy requires by now.
-pub(crate) async fn strengthen_restored(
+/// Queues the blobs of a version that `bucket` takes from a past state, if they have less parity than its policy requires by now.
+pub(crate) async fn strengthen_past(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
     version: &Version,

@@ -97,6 +97,8 @@ pub struct LayoutCheck {
     pub placed: Option<BlobLocation>,
     /// If set, the check only gives the blob the [protection](crate::protection) that this owner needs.
     pub owner: Option<BlobOwner>,
+    /// Whether that owner was stored when the check was queued.
+    pub is_underprotected: bool,
 }
 
 /// Ends layout checks, or postpones them.

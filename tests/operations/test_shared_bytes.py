@@ -3,6 +3,7 @@
 import json
 import shutil
 
+import pytest
 from lab import BareServe, wait
 from lab.advice import Advice
 
@@ -58,7 +59,11 @@ def test_copies_and_renames_of_one_copy_survive_two_drives():
         assert [it for it, body in expected.items() if store.read(*it) != body] == []
 
 
-def test_a_restore_of_weaker_objects_is_reported_until_they_are_re_encoded():
+@pytest.mark.parametrize(("bucket", "commands"), [
+    ("films", ["snapshot restore films before --yes"]),
+    ("trial", ["fork create films before trial", "fork detach trial"]),
+], ids=["restore", "fork"])
+def test_weaker_objects_of_a_snapshot_are_reported_until_they_are_re_encoded(bucket, commands):
     with BareServe() as store:
         store.wait_until_ready()
         store.admin("policy create scratch --copies 1")
@@ -72,10 +77,26 @@ def test_a_restore_of_weaker_objects_is_reported_until_they_are_re_encoded():
         for key in keys:
             store.s3.put_object(Bucket="films", Key=key, Body=b"newer")
         store.admin("worker pause re-encode")
-        store.admin("snapshot restore films before --yes")
+        for command in commands:
+            store.admin(command)
         advice = Advice(store, "redundancy-reduced", "10 blobs must be re-encoded")
         store.admin("worker resume re-encode")
         advice.await_end()
         wait("health", lambda: json.loads(store.admin("status --json || true"))["verdict"] == "healthy")
         lose_two_drives(store)
-        assert [store.read("films", key) for key in keys] == [BODY] * len(keys)
+        assert [store.read(bucket, key) for key in keys] == [BODY] * len(keys)
+
+
+def test_the_warning_ends_when_the_bucket_leaves_a_policy_that_cannot_be_met():
+    with BareServe() as store:
+        store.wait_until_ready()
+        store.admin("policy create wide --erasure 8+3 --force")
+        store.s3.create_bucket(Bucket="films")
+        store.s3.put_object(Bucket="films", Key="film", Body=BODY)
+        store.admin("snapshot create films before")
+        store.s3.delete_object(Bucket="films", Key="film")
+        store.admin("bucket set-policy films wide")
+        store.admin("snapshot restore films before --yes")
+        advice = Advice(store, "redundancy-reduced", "1 blob must be re-encoded")
+        store.admin("bucket set-policy films default")
+        advice.await_end()

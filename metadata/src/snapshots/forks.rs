@@ -19,6 +19,7 @@ use crate::error::{MetadataError, Result};
 use crate::identity::NewBucketAccess;
 use crate::identity::backup_objects::has_backups;
 use crate::model::{Bucket, BucketId, Bypass, OpId, Origin, Version, VersionSelector};
+use crate::protection;
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
@@ -191,6 +192,7 @@ impl Apply for Inherit {
                     head,
                 };
                 copy_in(tx, writing, object, &policies).await?;
+                protection::strengthen_past(tx, &fork, object).await?;
             }
         }
         Ok(())

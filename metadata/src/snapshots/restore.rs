@@ -382,5 +382,5 @@ pub(super) async fn copy_back(
         origin,
     };
     copy.publish(tx, read, HistoryLimit::Ignored).await?;
-    protection::strengthen_restored(tx, bucket, old).await
+    protection::strengthen_past(tx, bucket, old).await
 }

@@ -126,8 +126,9 @@ pub(crate) async fn due(
             "SELECT due.check_number, due.attempts, CAST(CASE WHEN EXISTS (SELECT 1 FROM owed_copies \
              WHERE owed_copies.blob_id = due.blob_id AND owed_copies.region = $1) \
              THEN 1 ELSE 0 END AS BIGINT), \
-             due.blob_id, blobs.len, placements.generation, placements.layout, placements.drives, due.owner \
-             FROM (SELECT check_number, blob_id, due_ms, attempts, owner FROM layout_checks \
+             due.blob_id, blobs.len, placements.generation, placements.layout, placements.drives, due.owner, \
+             COALESCE(due.is_underprotected, 0) \
+             FROM (SELECT check_number, blob_id, due_ms, attempts, owner, is_underprotected FROM layout_checks \
              WHERE region = $1 AND due_ms <= $2 ORDER BY due_ms, check_number LIMIT $3) AS due \
              LEFT JOIN blobs ON blobs.blob_id = due.blob_id AND blobs.state = 'live' \
              LEFT JOIN placements ON placements.blob_id = blobs.blob_id AND placements.region = $1 \
@@ -144,6 +145,7 @@ pub(crate) async fn due(
             is_owed: row.truth(2)?,
             placed: None,
             owner: row.optional_json(8)?,
+            is_underprotected: row.truth(9)?,
         };
         // A damaged placement must not stop the queue: `verify` reports it.
         let placed = match placements::read(row, 5, region) {

@@ -26,7 +26,13 @@ struct Checked {
 impl Checked {
     /// Where the blob moves next. Protection comes first.
     fn target(&self, policies: &Policies, owners: &BlobOwners, drives: &[Drive]) -> Option<Scheme> {
-        let named = self.checks.iter().filter_map(|it| it.owner.as_ref());
+        // A stored owner may have been deleted since, or got another key or policy.
+        let named = self.checks.iter().flat_map(|check| {
+            match check.is_underprotected && !owners.is_truncated {
+                true => owners.known.as_slice(),
+                false => check.owner.as_slice(),
+            }
+        });
         let needs = named.filter_map(|owner| policies.to_protect(&self.placed, owner, drives));
         let is_open = self.checks.iter().any(|it| it.owner.is_none());
         let preferred = || policies.of_owners(&self.placed, owners, drives);
