@@ -2,6 +2,7 @@
 
 pub(crate) mod certs;
 mod local;
+mod master_keys;
 mod metadata;
 mod recover;
 mod relocate;
@@ -16,6 +17,7 @@ use holdfast_s3_client::Key;
 
 pub(crate) use self::certs::CertsArgs;
 use self::local::Local;
+pub(crate) use self::master_keys::MasterKeyCommand;
 pub(crate) use self::metadata::MetadataCommand;
 use crate::block_on;
 use crate::cli::{AdminArgs, AdminCommand, ConnectionArgs};
@@ -36,6 +38,7 @@ async fn command(args: AdminArgs) -> anyhow::Result<()> {
         AdminCommand::Store(command) => command.run(connection).await,
         AdminCommand::Topic(command) => command.run(connection).await,
         AdminCommand::Metadata(command) => metadata::run(command, connection).await,
+        AdminCommand::MasterKey(command) => master_keys::run(command, connection).await,
         AdminCommand::Certs(args) => out(&certs::run(&args, connection.json)?),
     }
 }

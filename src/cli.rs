@@ -14,7 +14,7 @@ use clap::{Args, Command as Line, CommandFactory, FromArgMatches, Parser, Subcom
 use holdfast_admin_cli::command::{StoreCommand, TopicCommand};
 use holdfast_types::{Layout, Region};
 
-use crate::admin::{CertsArgs, MetadataCommand};
+use crate::admin::{CertsArgs, MasterKeyCommand, MetadataCommand};
 use crate::bench::BenchArgs;
 use crate::check_config::CheckConfigArgs;
 use crate::cluster::ClusterCommand;
@@ -355,6 +355,9 @@ pub(crate) enum AdminCommand {
     Metadata(MetadataCommand),
     #[command(flatten)]
     Topic(TopicCommand),
+    /// Manage the master keys that protect the keys of encrypted objects.
+    #[command(subcommand)]
+    MasterKey(MasterKeyCommand),
     /// Create the certificates and keys that authenticate a cluster's processes. Needs no server.
     Certs(CertsArgs),
 }

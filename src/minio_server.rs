@@ -288,7 +288,6 @@ fn settings(
         serve.region = Some(Region::parse(&region).map_err(|error| anyhow!("{name}: {error}"))?);
     }
     let mut settings = Settings::new(serve)?;
-    settings.copies_master_keys = !folders.drives.is_empty();
     variables.protect(&mut settings)?;
     settings.minio_kms_key = variables.kms_key()?;
     if let Some(key) = &settings.minio_kms_key {

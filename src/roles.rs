@@ -10,6 +10,7 @@ mod storage_node;
 pub(crate) mod worker;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_admin::alerts::Alerts;
 use holdfast_admin::https::Https;
@@ -66,6 +67,7 @@ pub(crate) struct Roles {
     pub(crate) admin: Arc<Admin>,
     alerts: Option<Alerts>,
     journal_size: Option<AbortOnDropHandle<()>>,
+    key_shares: AbortOnDropHandle<()>,
 }
 
 impl Roles {
@@ -138,8 +140,11 @@ impl Roles {
             let following = journal_size::follow(metadata, worker.checking.risk.clone(), clock);
             AbortOnDropHandle::new(tokio::spawn(following))
         });
+        let lost_after = Duration::from_secs(settings.worker.drive_gone_seconds);
+        let key_shares = tokio::spawn(Arc::clone(&admin).keep_key_shares(lost_after));
         Ok(Self {
             run,
+            key_shares: AbortOnDropHandle::new(key_shares),
             journal_size,
             alerts: alerts.inspect(|it| it.watch_worker(&admin)),
             data,
@@ -180,7 +185,7 @@ impl Roles {
     /// Stops everything, after the listeners have stopped: background work first, then what requests
     /// left running, then the metadata. An error if the drives belong to another database.
     pub(crate) async fn stop(self) -> Result<(), MarkError> {
-        drop((self.alerts, self.journal_size));
+        drop((self.alerts, self.journal_size, self.key_shares));
         self.admin.verification.close();
         self.worker.stop().await;
         self.gateway.drain().await;

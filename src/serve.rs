@@ -66,6 +66,11 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         admin: admin_listener.local_addr()?,
     };
 
+    settings.server_folders = server
+        .iter()
+        .flat_map(MinioServer::folders)
+        .cloned()
+        .collect();
     let mut prepared = prepare(&settings, environment_key).await?;
     let sole = prepared.sole.take();
     if let Some(sole) = &sole {

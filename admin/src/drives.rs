@@ -35,7 +35,7 @@ async fn list(admin: &Admin, _: &Call<api::ListDrives>) -> Reply<DrivesView> {
 async fn add(admin: &Admin, call: &Call<api::AddDrive>) -> Reply<AddedView> {
     let new: AddDrive = call.body()?;
     let added = admin.upkeep.add_drive(new).await?;
-    admin.copy_master_keys().await;
+    admin.reshare_keys().await;
     Ok(added)
 }
 
@@ -50,6 +50,7 @@ async fn remove(admin: &Admin, call: &Call<api::RemoveDrive>) -> Reply<RemovedVi
     };
     let drive = drive(&call.params.id)?;
     let mut view = admin.upkeep.remove_drive(drive, how).await?;
+    admin.reshare_keys().await;
     view.promise = admin.promise_after_removal().await;
     Ok(view)
 }
@@ -78,7 +79,7 @@ async fn replace(admin: &Admin, call: &Call<api::ReplaceDrive>) -> Reply<AddedVi
     let old = drive(&call.params.id)?;
     let new: AddDrive = call.body()?;
     let added = admin.upkeep.replace_drive(old, new).await?;
-    admin.copy_master_keys().await;
+    admin.reshare_keys().await;
     Ok(added)
 }
 
@@ -88,10 +89,6 @@ fn drive(id: &str) -> Result<DriveId, AdminError> {
 }
 
 impl Admin {
-    async fn copy_master_keys(&self) {
-        self.master_keys.follow_drives(self.drives.drives()).await;
-    }
-
     /// All drives, with what another worker has just changed of them.
     pub(crate) async fn drives_now(&self) -> Vec<Drive> {
         self.upkeep.drives.host.see_changes().await;

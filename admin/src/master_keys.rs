@@ -2,10 +2,17 @@
 //!
 //! [`MasterKeys`] keeps them; the metadata knows what uses them.
 
-mod copies;
+mod custody;
+mod error;
 mod file;
+mod holder;
 pub(crate) mod keeper;
+mod offline;
+mod plan;
+mod resharing;
 pub(crate) mod secrets;
+mod share;
+mod survey;
 
 use std::collections::BTreeMap;
 
@@ -16,8 +23,10 @@ use holdfast_metadata::cluster::{ClusterProcess, SeenProcess};
 use holdfast_metadata::model::MasterKeyUse;
 use holdfast_sealing::MasterKeyId;
 
-use self::keeper::KeeperError;
-pub use self::keeper::{MasterKeys, keys_to_read};
+use self::error::KeeperError;
+pub use self::error::MasterKeysError;
+pub use self::keeper::{KeyPlaces, MasterKeys};
+pub use self::offline::StoredKeys;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, deleted, handlers};
 use crate::state::Admin;
@@ -100,7 +109,7 @@ fn note_who_lacks(keys: &mut Vec<MasterKeyView>, processes: &[SeenProcess]) {
 
 /// Makes a new one, which wraps from then on.
 async fn rotate(admin: &Admin, _: &Call<api::RotateMasterKey>) -> Reply<MasterKeyView> {
-    let id = admin.master_keys.rotate().await?.to_string();
+    let id = admin.master_keys.rotate(admin).await?.to_string();
     let made_ms = Some(admin.clock.now_ms());
     Ok(master_key(id, "newest", made_ms, None))
 }
@@ -113,7 +122,7 @@ async fn retire(admin: &Admin, call: &Call<api::RetireMasterKey>) -> Reply<Delet
         .parse()
         .map_err(|error| AdminError::invalid(format!("{error}")))?;
     match call.params.lost.as_deref() {
-        None => admin.master_keys.retire(&key).await?,
+        None => admin.master_keys.retire(admin, &key).await?,
         Some("accept") => admin.master_keys.give_up(&key).await?,
         Some(_) => return Err(AdminError::invalid("`lost` must be `accept`")),
     }

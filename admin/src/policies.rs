@@ -47,6 +47,7 @@ async fn create(admin: &Admin, call: &Call<api::CreateStoragePolicy>) -> Reply<P
         Ok(()) => {
             tracing::info!(policy = name, "created a policy");
             journal_size::fit(&admin.metadata).await;
+            admin.reshare_keys().await;
             Ok(PolicyView::from(policy))
         }
     }
@@ -74,6 +75,7 @@ async fn update(admin: &Admin, call: &Call<api::UpdateStoragePolicy>) -> Reply<P
             // The promise must count the objects that were written with the previous layout.
             let _is_there = admin.upkeep.workers.wake("census");
             journal_size::fit(&admin.metadata).await;
+            admin.reshare_keys().await;
             Ok(PolicyView::from(policy))
         }
     }
@@ -89,6 +91,7 @@ async fn delete(admin: &Admin, call: &Call<api::DeleteStoragePolicy>) -> Reply<D
     match admin.metadata.delete_policy(name).await? {
         PolicyUse::None => {
             tracing::info!(policy = name, "deleted a policy");
+            admin.reshare_keys().await;
             deleted(name)
         }
         PolicyUse::Bucket(bucket) => Err(AdminError::exists(format!(

@@ -1,7 +1,7 @@
-//! The loss of drives that the store survives now: its new objects, its stored objects and its metadata.
+//! The loss of drives that the store survives now: its new objects, its stored objects, its metadata and its master keys.
 //!
 //! The banner, the status, the console, `policy check` and `drive remove` all show this one result. Each figure comes from
-//! the code that decides it: placement, the census and the journal.
+//! the code that decides it: placement, the census, the journal and the shares of the keys.
 
 use std::time::Duration;
 
@@ -61,14 +61,14 @@ impl Admin {
         let census = self.risk.borrow().clone();
         let parity = |it: &Policy| it.schemes_in(region).iter().map(|it| it.layout.m()).min();
         let weaker = others.iter().filter(|it| parity(it) < parity(&policy));
-        Some(promise(&Facts {
+        Some(self.with_key_promise(promise(&Facts {
             schemes: policy.schemes_in(region),
             weaker_policy: weaker.min_by_key(|it| parity(it)).map(|it| it.name.clone()),
             census: census.filter(|it| !it.is_outdated(&drives, self.marks.as_ref())),
             shared_disks: self.upkeep.drives.host.shared_disks(&drives),
             drives,
             journal,
-        }))
+        })))
     }
 }
 

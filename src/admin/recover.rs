@@ -9,12 +9,12 @@ mod nodes;
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io::{Seek as _, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use futures::{Stream, StreamExt as _};
-use holdfast_admin::master_keys::keys_to_read;
+use holdfast_admin::master_keys::StoredKeys;
 use holdfast_admin_cli::progress::{Position, Progress};
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, NoObserver};
@@ -29,6 +29,7 @@ use holdfast_types::{
 };
 
 use self::nodes::Nodes;
+use super::master_keys::stored_keys;
 use crate::minio_server::variables::{Variables, master_key_of};
 use crate::start::{DataFolder, closed_shelves, look};
 
@@ -97,10 +98,10 @@ impl Drives {
         })
     }
 
-    fn master_keys(&self) -> PathBuf {
+    fn master_keys(&self) -> anyhow::Result<StoredKeys> {
         match self {
-            Self::Here(data) => data.master_keys(),
-            Self::OnNodes(nodes) => nodes.master_keys.clone(),
+            Self::Here(data) => stored_keys(data.root(), &[]),
+            Self::OnNodes(nodes) => Ok(StoredKeys::read(&nodes.master_keys, None)?),
         }
     }
 }
@@ -117,10 +118,11 @@ pub(super) async fn backup_from_drives(
     let keys = match is_sealed {
         true => {
             let of_minio = Variables::of_process().with_env_file()?.kms_key()?;
-            Some(keys_to_read(
-                &drives.master_keys(),
-                of_minio.as_ref().map(master_key_of),
-            )?)
+            Some(
+                drives
+                    .master_keys()?
+                    .into_keyring(of_minio.as_ref().map(master_key_of))?,
+            )
         }
         false => None,
     };
@@ -152,7 +154,7 @@ pub(super) async fn backup_from_drives(
 
 /// A run locks its partial file, so that another run can tell it from a leftover. A file system without locks does not
 /// prevent a recovery.
-fn create_output(to: &Path) -> anyhow::Result<NewFile> {
+pub(super) fn create_output(to: &Path) -> anyhow::Result<NewFile> {
     let partial = to.with_added_extension("partial");
     // Orders runs that start at the same moment.
     let _folder = File::open(to.with_file_name(".")).inspect(|it| drop(it.lock()));
@@ -227,7 +229,7 @@ impl Source {
         let opened = keys.unwrap(&seal.master_key, piece.blob.as_bytes(), &wrapped);
         let opened = opened.with_context(|| {
             format!(
-                "it is encrypted, and master key {} is not available",
+                "it is encrypted, and master key {} is not available: put a key file that has it into the data folder, or set HOLDFAST_MASTER_KEYS",
                 seal.master_key
             )
         })?;

@@ -215,7 +215,7 @@ fn cluster(it: &HandedOver, url: &PostgresUrl, data: &Path) -> String {
     if *shared_disk {
         text.push_str("shared_disk = true\n");
     }
-    let (root_key, master_keys) = (root_key_file(data), data.join("master-keys"));
+    let root_key = root_key_file(data);
     let root_key = match root_key.exists() {
         true => format!("as in {}", root_key.display()),
         false => "the root key that `serve` was given".to_owned(),
@@ -228,10 +228,12 @@ fn cluster(it: &HandedOver, url: &PostgresUrl, data: &Path) -> String {
          \x20 {METADATA_URL}    {url}, with its user and password\n\
          \x20 {ACCESS_KEY}, {SECRET_KEY}\n\
          \x20                          {root_key}\n\
-         \x20 master keys              copy {} into the folder [cluster] data,\n\
-         \x20                          or set HOLDFAST_MASTER_KEYS where `serve` had it\n\n\
+         \x20 master keys              run `holdfast admin --data {} master-key export --to master-keys`,\n\
+         \x20                          and copy that file into the folder [cluster] data,\n\
+         \x20                          or set HOLDFAST_MASTER_KEYS where `serve` had it.\n\
+         \x20                          Once they all have the keys, delete the folder `keys` on each drive\n\n\
          Certificates: `holdfast admin certs`. More nodes: `holdfast admin node add`.\n",
-        master_keys.display()
+        data.display()
     );
     text
 }

@@ -36,6 +36,10 @@ pub(crate) struct MinioServer {
 }
 
 impl MinioServer {
+    pub(crate) fn folders(&self) -> &[std::path::PathBuf] {
+        &self.folders.given
+    }
+
     /// Applies the settings of the volume that the store has taken over, which may be gone by now.
     pub(crate) async fn apply_stored_settings(
         &mut self,

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_admin::KeyPair;
-use holdfast_admin::master_keys::MasterKeys;
+use holdfast_admin::master_keys::{KeyPlaces, MasterKeys};
 use holdfast_metadata::journal::{Permission, Recovered};
 use holdfast_metadata::{Metadata, MetadataConfig, SoleServer};
-use holdfast_storage_node::folders::FoundDrive;
+use holdfast_sealing::NoWrappingKey;
+use holdfast_storage_node::folders::{FoundDrive, identities};
 use holdfast_types::{Clock, Region};
 
 use super::data_folder::DataFolder;
@@ -86,14 +87,7 @@ pub(crate) async fn prepare(
     if let Err(error) = metadata.finish_upgrade().await {
         tracing::warn!(%error, "can't finish the upgrade before the next start");
     }
-    let copies_on = if settings.copies_master_keys {
-        drives.clone()
-    } else {
-        Vec::new()
-    };
-    let derived = settings.minio_kms_key.as_ref().map(master_key_of);
-    let master_keys =
-        MasterKeys::find_or_make(data.master_keys(), copies_on, derived, &metadata, &clock).await?;
+    let master_keys = master_keys(settings, &data, &fixed, &drives, &metadata, &clock).await?;
     if let Err(error) = metadata.enable_secret_encryption().await {
         tracing::warn!(%error, "the secrets of access keys are not encrypted yet");
     }
@@ -118,6 +112,44 @@ pub(crate) async fn prepare(
         master_keys,
         clock,
     })
+}
+
+async fn master_keys(
+    settings: &Settings,
+    data: &DataFolder,
+    fixed: &Fixed,
+    drives: &[FoundDrive],
+    metadata: &Metadata,
+    clock: &Arc<dyn Clock>,
+) -> anyhow::Result<MasterKeys> {
+    let mut strangers = identities(data.root())?;
+    strangers
+        .retain(|_, it| it.cluster == fixed.cluster && drives.iter().all(|own| own.id != it.drive));
+    let strangers = strangers
+        .into_iter()
+        .map(|(path, it)| FoundDrive { id: it.drive, path });
+    let folders = settings.server_folders.iter();
+    let places = KeyPlaces {
+        cluster: fixed.cluster,
+        file: data.master_keys(),
+        drives: drives.to_vec(),
+        strangers: strangers.collect(),
+        server_folders: folders.map(|it| drive_folders::real_path(it)).collect(),
+    };
+    let derived = settings.minio_kms_key.as_ref().map(master_key_of);
+    let keys = MasterKeys::open(places, derived, metadata, clock).await?;
+    if settings.s3.encrypts_all
+        && matches!(
+            keys.keyring().wrapping_objects(),
+            Err(NoWrappingKey::Reserved(_))
+        )
+    {
+        bail!(
+            "MINIO_KMS_AUTO_ENCRYPTION is on, but this store has too few disks to split its master key, so a stolen \
+             disk would reveal the objects: set MINIO_KMS_SECRET_KEY or HOLDFAST_MASTER_KEYS"
+        );
+    }
+    Ok(keys)
 }
 
 /// Room for tens of thousands of deletes when the metadata's disk is full.

@@ -71,8 +71,8 @@ pub(crate) struct Settings {
     pub(crate) minio_key: Option<KeyPair>,
     /// MinIO's static KMS key, from which the master key is derived.
     pub(crate) minio_kms_key: Option<StaticKey>,
-    /// Whether each drive keeps a copy of the master keys, because the data folder is on the disk of one of them.
-    pub(crate) copies_master_keys: bool,
+    /// The folders that `holdfast server` was given. Empty for `serve`.
+    pub(crate) server_folders: Vec<PathBuf>,
     /// What may be done about a database that is lost, damaged or old.
     pub(crate) restore: Permission,
 }
@@ -207,7 +207,7 @@ impl Settings {
             bucket_policies: BTreeMap::new(),
             minio_key: None,
             minio_kms_key: None,
-            copies_master_keys: false,
+            server_folders: Vec::new(),
             asked: Asked {
                 layout: args.layout.or(config.cluster.layout),
                 drives: args.drives.or(config.cluster.drives),

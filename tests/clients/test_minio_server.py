@@ -117,24 +117,26 @@ def test_a_store_on_four_folders_takes_a_new_disk_by_its_mount_point():
         assert store.stop() == 0
         store.start()
         assert store.sdk().list_buckets() == []
-        assert (store.folder / "disk3/master-keys").exists()
+        assert len(list(store.folder.glob("disk3/keys/share-*"))) == 1
 
 
-def test_a_store_on_four_folders_copies_the_newest_master_keys_until_they_move_to_the_environment():
+def test_a_store_on_four_folders_keeps_the_newest_master_keys_until_they_move_to_the_environment():
     with Server("disk{1...4}") as store:
-        file = store.folder / "disk1/_holdfast/master-keys"
-        older = file.read_text()
+        def export(name):
+            store.admin(f"--data disk1/_holdfast master-key export --to {name}")
+            return (store.folder / name).read_text()
+
+        file, older = store.folder / "disk1/_holdfast/master-keys", export("older")
         store.admin("master-key rotate")
-        newer = file.read_text()
+        newer = export("newer")
         assert store.stop() == 0
         file.write_text(older)
         store.start()
-        assert [it.read_text() for it in store.folder.glob("disk*/_*/master-keys")] == [newer] * 5
+        assert export("merged") == newer and not file.exists()
         assert store.stop() == 0
-        file.unlink()
         store.environment["HOLDFAST_MASTER_KEYS"] = ",".join(it.split()[1] for it in newer.splitlines() if it[0] != "#")
         store.start()
-        assert not list(store.folder.glob("disk*/_*/master-keys"))
+        assert not list(store.folder.glob("disk*/_*/keys/*"))
 
 
 @pytest.mark.parametrize(("command", "variables", "message"), [
@@ -244,6 +246,9 @@ def test_protections_are_translated_and_an_older_store_is_told_which_it_lacks():
                 "-out public.crt -subj /CN=s3 -addext subjectAltName=IP:127.0.0.1 2>&1")
     (store.folder / "config.env-file").write_text("# MinIO\rexport MINIO_KMS_AUTO_ENCRYPTION=on\rMINIO_API_CORS_ALLOW_ORIGIN='https://*.own.example' # was *\r\n")
     store.tls = ssl.create_default_context(cafile=store.folder / ".minio/certs/public.crt")
+    with pytest.raises(AssertionError, match="set MINIO_KMS_SECRET_KEY"):
+        store.shell(f"timeout 60 holdfast server data --address 127.0.0.1:{free_port()} --console-address 127.0.0.1:{free_port()}")
+    store.environment["HOLDFAST_MASTER_KEYS"] = "A" * 43 + "="
     with store:
         curl = f"curl -sSi --cacert .minio/certs/public.crt --aws-sigv4 aws:amz:us-east-1:s3 -u {':'.join(KEY)} {store.s3_url}/films/k"
         assert "x-amz-server-side-encryption: AES256" in store.shell(f"{curl} -T config.env-file")

@@ -149,8 +149,8 @@ pub fn data_files(folder: &Path) -> Vec<PathBuf> {
         for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
             let path = entry.path();
             if path.is_dir() {
-                // Where the scrub is: notes that come and go.
-                if !path.ends_with("scrub") {
+                // The scrub's position and the shares of the master keys come and go.
+                if !path.ends_with("scrub") && !path.ends_with("keys") {
                     folders.push(path);
                 }
             } else if path.metadata().is_ok_and(|meta| meta.len() > 0) && !is_identity(&path) {

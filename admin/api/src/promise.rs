@@ -10,7 +10,7 @@ pub struct ProtectionView {
     pub layout: String,
     /// The number of disks, if some drives share one. The other figures count drives.
     pub shared_disks: Option<usize>,
-    /// The lowest of the three figures below; `null` while the stored objects are being counted.
+    /// The lowest of the three figures below and of that for the master keys; `null` while the stored objects are being counted.
     pub survives: Option<usize>,
     /// For an object that is uploaded now; `null` if uploads are refused.
     pub new_objects: Option<usize>,

@@ -102,9 +102,6 @@ pub enum TopicCommand {
     /// Manage webhooks, which receive bucket events.
     #[command(subcommand)]
     Webhook(WebhookCommand),
-    /// Manage the master keys that protect the keys of encrypted objects.
-    #[command(subcommand)]
-    MasterKey(MasterKeyCommand),
 }
 
 #[derive(Debug, Args)]
@@ -141,8 +138,8 @@ pub enum KeyCommand {
 pub enum MasterKeyCommand {
     /// List the master keys and how many data keys each wraps. The keys themselves are never shown.
     List,
-    /// Create a new master key and rewrap existing data keys with it in the background. Back up the
-    /// key file afterwards. In a cluster, this prints the steps to follow.
+    /// Create a new master key and rewrap existing data keys with it in the background. In a
+    /// cluster, this prints the steps to follow.
     Rotate,
     /// Remove an old master key that no longer wraps any data key.
     Retire {
@@ -190,6 +187,19 @@ impl StoreCommand {
     }
 }
 
+impl MasterKeyCommand {
+    #[boxed(?Send)]
+    pub async fn run(self, connection: &dyn Connection) -> anyhow::Result<()> {
+        let admin = Admin::new(connection)?;
+        match self {
+            Self::List => admin.show(api::ListMasterKeys, show::master_keys).await,
+            Self::EncryptSecrets => admin.show(api::EncryptSecrets, show::master_keys).await,
+            Self::Rotate => admin.show(api::RotateMasterKey, show::new_master_key).await,
+            Self::Retire { id, lost } => admin.retire_master_key(&id, lost).await,
+        }
+    }
+}
+
 impl TopicCommand {
     #[boxed(?Send)]
     pub async fn run(self, connection: &dyn Connection) -> anyhow::Result<()> {
@@ -214,18 +224,6 @@ impl TopicCommand {
             Self::Link(command) => admin.link(command).await,
             Self::Trace(args) => admin.trace(args).await,
             Self::Policy(command) => admin.policy(command).await,
-            Self::MasterKey(MasterKeyCommand::List) => {
-                admin.show(api::ListMasterKeys, show::master_keys).await
-            }
-            Self::MasterKey(MasterKeyCommand::EncryptSecrets) => {
-                admin.show(api::EncryptSecrets, show::master_keys).await
-            }
-            Self::MasterKey(MasterKeyCommand::Rotate) => {
-                admin.show(api::RotateMasterKey, show::new_master_key).await
-            }
-            Self::MasterKey(MasterKeyCommand::Retire { id, lost }) => {
-                admin.retire_master_key(&id, lost).await
-            }
             Self::Key(KeyCommand::List) => admin.show(api::ListKeys, show::keys).await,
             Self::Key(KeyCommand::Create(key)) => admin.create_key(key).await,
             Self::Key(KeyCommand::RateLimit(args)) => admin.limit_key(args).await,

@@ -194,8 +194,7 @@ pub(super) fn master_keys(view: &MasterKeysView) -> String {
 /// `admin master-key rotate`.
 pub(super) fn new_master_key(view: &MasterKeyView) -> String {
     format!(
-        "master key {} is now the current key; existing data keys are rewrapped in the background\n\
-         Back up the master key file now: encrypted objects can't be read without it.\n",
+        "master key {} is now the current key; existing data keys are rewrapped in the background\n",
         view.id
     )
 }

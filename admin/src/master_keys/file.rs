@@ -1,15 +1,15 @@
 //! The file of the master keys: newest key first, written whole or not at all, and only we can read it.
 
 use std::fs;
-use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use holdfast_runtime::durable;
 use holdfast_sealing::MasterKey;
 use zeroize::Zeroizing;
 
-use super::keeper::MasterKeysError;
+use super::error::MasterKeysError;
 
 /// What the file begins with, so that nobody takes it for something to be tidied away.
 const HEADER: &str = "# The master keys of this store, newest first: id, key, time. Encrypted objects \
@@ -51,21 +51,45 @@ pub(super) fn read(file: &Path) -> Result<Vec<MasterKey>, MasterKeysError> {
 /// Written whole or not at all, durable when it is done, and never readable by others. Without keys there
 /// is no file: an empty one is taken for a damaged one.
 pub(super) fn write(file: &Path, keys: &[MasterKey]) -> io::Result<()> {
+    if keys.is_empty() {
+        return erase(file);
+    }
+    durable::replace(file, text(keys).as_bytes(), 0o600)
+}
+
+pub(super) fn text(keys: &[MasterKey]) -> Zeroizing<String> {
     let mut text = Zeroizing::new(HEADER.to_owned());
     for key in keys {
         text.push_str(&key.line());
         text.push('\n');
     }
-    if keys.is_empty() {
-        durable::remove_if_exists(file)?;
-        return durable::sync_parent(file);
+    text
+}
+
+/// Removes the file and any leftover of an interrupted write, and overwrites their freed blocks.
+pub(super) fn erase(file: &Path) -> io::Result<()> {
+    for path in [&file.with_extension("new"), file] {
+        if !path.try_exists()? {
+            continue;
+        }
+        let open = fs::File::options().write(true).open(path);
+        fs::remove_file(path)?;
+        durable::sync_parent(path)?;
+        // Another link may be the operator's backup.
+        if let Ok(mut open) = open
+            && let found = open.metadata()?
+            && found.nlink() == 0
+        {
+            open.write_all(&vec![0; found.len() as usize])?;
+            open.sync_data()?;
+        }
     }
-    durable::replace(file, text.as_bytes(), 0o600)
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::keeper::whole;
+    use super::super::error::whole;
     use super::*;
 
     #[test]
@@ -95,6 +119,20 @@ mod tests {
             assert!(read(&file).unwrap().is_empty());
             write(&file, &[MasterKey::random(1)]).unwrap();
         }
+    }
+
+    #[test]
+    fn erasing_overwrites_the_keys_unless_they_have_another_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let [file, backup] = ["master-keys", "backup"].map(|it| folder.path().join(it));
+        write(&file, &[MasterKey::random(1)]).unwrap();
+        fs::hard_link(&file, &backup).unwrap();
+        erase(&file).unwrap();
+        assert!(!file.exists() && read(&backup).unwrap().len() == 1);
+        let freed = fs::File::open(&backup).unwrap();
+        erase(&backup).unwrap();
+        let freed = io::read_to_string(freed).unwrap();
+        assert!(!freed.is_empty() && freed.bytes().all(|it| it == 0));
     }
 
     #[test]

@@ -45,7 +45,7 @@ use crate::backups::keeper::Backups;
 use crate::catalog::AdminFacts;
 use crate::drives::local::LocalDrives;
 use crate::drives::set::DriveSet;
-use crate::master_keys::keeper::MasterKeys;
+use crate::master_keys::{KeyPlaces, MasterKeys};
 use crate::metrics::sources::Sources;
 use crate::open::MetricsReaders;
 use crate::server::Api;
@@ -173,8 +173,14 @@ impl Server {
             &holdfast_erasure::Config::default(),
             Arc::new(NoObserver),
         );
-        let keys = folder.path().join("master-keys");
-        let master_keys = MasterKeys::find_or_make(keys, Vec::new(), None, &metadata, &clock).await;
+        let places = KeyPlaces {
+            cluster: facts.cluster,
+            file: folder.path().join("master-keys"),
+            drives: Vec::new(),
+            strangers: Vec::new(),
+            server_folders: Vec::new(),
+        };
+        let master_keys = MasterKeys::open(places, None, &metadata, &clock).await;
         let master_keys = Arc::new(master_keys.unwrap());
         let metrics = Metrics::new();
         let gateway = Gateway::new(GatewayParts {

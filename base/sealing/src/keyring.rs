@@ -120,6 +120,12 @@ impl MasterKey {
     }
 }
 
+impl Clone for MasterKey {
+    fn clone(&self) -> Self {
+        Self::of(self.secret.copy(), self.created_ms)
+    }
+}
+
 impl fmt::Debug for MasterKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("MasterKey").field(&self.id.0).finish()
@@ -160,6 +166,9 @@ pub enum NoWrappingKey {
     /// There is none that all processes have.
     #[error("no master key is shared by all gateways and workers")]
     Undecided,
+    /// See [`Keyring::reserve_for_secrets`].
+    #[error("master key {0} encrypts only secrets, because a single disk reveals it")]
+    Reserved(String),
 }
 
 /// The master keys of a process. Cheap to clone; all clones are one ring.
@@ -170,6 +179,8 @@ struct Ring {
     /// Newest first.
     keys: Vec<Arc<MasterKey>>,
     wraps: Wraps,
+    /// The ids of keys that wrap no data keys.
+    reserved: Vec<String>,
 }
 
 enum Wraps {
@@ -205,6 +216,12 @@ impl Keyring {
         Ok(Self::of(keys, Wraps::Newest))
     }
 
+    /// The ring of a single server that has no key yet. The newest will wrap.
+    #[must_use]
+    pub fn empty() -> Self {
+        Self::of(Vec::new(), Wraps::Newest)
+    }
+
     /// The ring of one of several processes that share what is stored. None of these keys wraps before
     /// [`Keyring::wrap_by`] has named it. There may be none.
     #[must_use]
@@ -213,7 +230,11 @@ impl Keyring {
     }
 
     fn of(keys: Vec<Arc<MasterKey>>, wraps: Wraps) -> Self {
-        Self(Arc::new(RwLock::new(Ring { keys, wraps })))
+        Self(Arc::new(RwLock::new(Ring {
+            keys,
+            wraps,
+            reserved: Vec::new(),
+        })))
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Ring> {
@@ -238,6 +259,30 @@ impl Keyring {
         self.read().wrapping().cloned()
     }
 
+    /// The same, if it may wrap the data keys of objects.
+    ///
+    /// # Errors
+    /// If none may.
+    pub fn wrapping_objects(&self) -> Result<Arc<MasterKey>, NoWrappingKey> {
+        let ring = self.read();
+        let key = ring.wrapping()?;
+        match ring.reserved.contains(&key.id.0) {
+            true => Err(NoWrappingKey::Reserved(key.id.0.clone())),
+            false => Ok(Arc::clone(key)),
+        }
+    }
+
+    /// Lets the keys with these ids encrypt secrets, but no objects.
+    pub fn reserve_for_secrets(&self, ids: Vec<String>) {
+        self.change().reserved = ids;
+    }
+
+    /// Whether other processes take part in choosing the key that wraps.
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        matches!(self.read().wraps, Wraps::Shared(_))
+    }
+
     /// Has the key of this name wrap from now on, whether it is here or not; `None`: no key may.
     pub fn wrap_by(&self, id: Option<String>) {
         self.change().wraps = Wraps::Shared(id);
@@ -248,6 +293,16 @@ impl Keyring {
         let mut ring = self.change();
         ring.keys.retain(|other| other.id != key.id);
         ring.keys.insert(0, Arc::new(key));
+    }
+
+    /// Adds keys as the oldest, unless the ring has them.
+    pub fn append(&self, keys: impl IntoIterator<Item = MasterKey>) {
+        let mut ring = self.change();
+        for key in keys {
+            if ring.keys.iter().all(|other| other.id != key.id) {
+                ring.keys.push(Arc::new(key));
+            }
+        }
     }
 
     /// Takes a key away; whether it was there and is not the one that wraps, which stays.
@@ -270,7 +325,7 @@ impl Keyring {
         blob: &[u8; 16],
         data: &DataKey,
     ) -> Result<(MasterKeyId, WrappedKey), NoWrappingKey> {
-        let by = self.wrapping()?;
+        let by = self.wrapping_objects()?;
         let wrapped = key::wrap(&by.secret, WRAPS, blob, data);
         Ok((by.id.clone(), wrapped))
     }

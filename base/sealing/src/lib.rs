@@ -19,6 +19,7 @@ mod keyring;
 mod opening;
 mod seal;
 mod session_secret;
+pub mod shares;
 mod span;
 
 pub use access_secret::{SecretError, secret_fingerprint};

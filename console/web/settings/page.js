@@ -78,7 +78,7 @@ function encryption(bucket) {
       ask({
         title: "Encrypt new objects",
         text:
-          "Existing objects stay as they are. Keep a copy of the store's master keys and KMS keys: without them, encrypted objects are lost.",
+          "Existing objects stay as they are. Keep a copy of the keys that you supply to the store: without them, encrypted objects are lost.",
         fields: [{ name: "key", label: "KMS key", hint: "Optional. Without one, the store's master key is used." }],
         submit: "Enable",
         command: (it) =>

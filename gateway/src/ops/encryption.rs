@@ -235,7 +235,11 @@ impl Handler {
     /// Refuses what no master key can be used for now, before its body is read.
     pub(super) fn check_wrapping(&self, chosen: &Chosen) -> Result<(), S3Error> {
         match chosen {
-            Chosen::Server => self.keyring.wrapping().map(drop).map_err(no_wrapping_key),
+            Chosen::Server => self
+                .keyring
+                .wrapping_objects()
+                .map(drop)
+                .map_err(no_wrapping_key),
             Chosen::Plain | Chosen::Customer(_) | Chosen::Kms(..) => Ok(()),
         }
     }
@@ -287,6 +291,12 @@ impl Handler {
         if let Some(default) = &input.encryption.kms {
             self.kms_key(default.key_id.as_deref())?;
         }
+        if input.encryption.kms.is_none()
+            && input.encryption.by_default
+            && let Err(error @ NoWrappingKey::Reserved(_)) = self.keyring.wrapping_objects()
+        {
+            return Err(no_wrapping_key(error));
+        }
         let value = serde_json::to_string(&input.encryption).map_err(corrupt)?;
         let name = &input.bucket;
         let set = self
@@ -317,9 +327,20 @@ impl Handler {
     }
 }
 
-/// Another gateway may have the key, so the client asks again.
 fn no_wrapping_key(error: NoWrappingKey) -> S3Error {
-    unavailable("No master key can encrypt this object at the moment. Please retry.").because(error)
+    let refusal = match error {
+        // MinIO's code for a server without a KMS key.
+        NoWrappingKey::Reserved(_) => S3Error::message(
+            ErrorCode::NotImplemented,
+            "This store has too few disks to split its master key, so a stolen disk would reveal encrypted objects. \
+             To use SSE-S3, start it with MINIO_KMS_SECRET_KEY or HOLDFAST_MASTER_KEYS.",
+        ),
+        // Another gateway may have the key, so the client retries.
+        NoWrappingKey::Missing(_) | NoWrappingKey::Undecided => {
+            unavailable("No master key can encrypt this object at the moment. Please retry.")
+        }
+    };
+    refusal.because(error)
 }
 
 /// Why a blob's key could not be had.

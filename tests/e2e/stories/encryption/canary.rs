@@ -122,6 +122,7 @@ fn without_the_master_key_the_root_key_works_and_others_say_why_not() {
     let file = server.data().join("master-keys");
     let lost = fs::read_to_string(&file).unwrap();
     fs::remove_file(&file).unwrap();
+    super::master_keys::remove_shares(&server);
 
     server.restart();
     server.client().expect(200, &list);

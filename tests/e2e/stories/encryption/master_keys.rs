@@ -96,6 +96,7 @@ fn lost_and_found(server: &mut Server, client: &Client, bodies: &[Vec<u8>]) {
     let away = server.data().join("away");
     assert!(server.stop());
     fs::rename(&file, &away).unwrap();
+    remove_shares(server);
     let (started, said) = serve(server, None);
     assert!(!started && said.contains("backup"), "{said}");
     assert!(!file.exists(), "no new key is made in its place");
@@ -103,6 +104,12 @@ fn lost_and_found(server: &mut Server, client: &Client, bodies: &[Vec<u8>]) {
     server.restart();
     for body in bodies.iter().take(5) {
         read(client, body, bodies);
+    }
+}
+
+pub(super) fn remove_shares(server: &Server) {
+    for drive in fs::read_dir(server.data().join("drives")).unwrap() {
+        fs::remove_dir_all(drive.unwrap().path().join("keys")).unwrap();
     }
 }
 

@@ -181,10 +181,7 @@ fn the_data_folder_is_lost(machine: &Machine, serve: &str) {
     let message = machine.refusal(&format!("{serve} --data second"));
     assert_has(&message, &["holdfast-data, which still exists"]);
 
-    machine.shell.run(
-        "mv holdfast-data/master-keys . && rm -r holdfast-data && mkdir holdfast-data \
-         && mv master-keys holdfast-data",
-    );
+    machine.shell.run("rm -r holdfast-data");
     let server = machine.serve(serve);
     assert_has(&server.log(), &["rebuilt the metadata", "photos\n"]);
     assert_film_is_intact(machine);

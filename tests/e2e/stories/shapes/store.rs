@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::support::client::Call;
 use crate::support::digest::sha256_hex;
 use crate::support::drives::{destroy, empty, mount, remount};
 use crate::support::random::Random;
@@ -81,7 +82,12 @@ impl Store {
     pub(super) fn put(&mut self, bucket: &str) {
         for len in [0, 900, 70_000, 1_700_000] {
             let (key, body) = (self.objects.len().to_string(), self.random.bytes(len));
-            self.server.client().put(bucket, &key, &body);
+            // One of them needs the master key.
+            let mut call = Call::object("PUT", bucket, &key).body(&body);
+            if len == 900 {
+                call = call.header("x-amz-server-side-encryption", "AES256");
+            }
+            self.server.client().expect(200, &call);
             self.objects
                 .push([bucket.to_owned(), key, sha256_hex(&body)]);
         }
@@ -245,7 +251,6 @@ impl Store {
         }
     }
 
-    /// The manual says to keep a copy of the master keys.
     pub(super) fn lose_data_folder(&self) {
         let links = fs::read_dir(self.server.data().join("drives")).unwrap();
         let links = links
@@ -255,7 +260,7 @@ impl Store {
         for entry in fs::read_dir(self.server.data()).unwrap() {
             let path = entry.unwrap().path();
             match path.file_name().unwrap().to_str().unwrap() {
-                "drives" | "master-keys" => {}
+                "drives" => {}
                 _ if path.is_dir() => destroy(&path),
                 _ => fs::remove_file(path).unwrap(),
             }

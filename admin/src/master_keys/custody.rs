@@ -1,0 +1,321 @@
+//! Keeps the master keys of a single server: as shares on its drives, and in the key file if that is on no drive.
+//!
+//! Each pass reads everything that holds a key, draws a set if none fits, and only then erases. These rules make a crash, a
+//! failing drive or a returning one safe at any point:
+//!
+//! - A key that is found is kept until it is retired, or the environment supplies it.
+//! - Nothing is erased until one durable set has all kept keys and survives the promised loss.
+//! - A set or a file with a key that is not kept stays, so drives that return can complete it.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+
+use holdfast_metadata::model::MasterKeyUse;
+use holdfast_sealing::MasterKey;
+use holdfast_storage_node::folders::{DiskId, disk_of};
+use holdfast_types::{ClusterId, DriveId};
+
+use super::error::MasterKeysError;
+use super::file;
+use super::holder::{Holder, in_parallel};
+use super::plan::{Plan, Shape};
+use super::share::{SetHeader, ids};
+use super::survey::{Coverage, Survey, merge};
+
+/// The state of the store during a pass.
+#[derive(Clone, Default)]
+pub(super) struct Conditions {
+    pub(super) shape: Shape,
+    /// The store's drives that may be online.
+    pub(super) holders: Vec<Holder>,
+    /// Drives that the metadata does not know, as after a restore. They are only read.
+    pub(super) strangers: Vec<Holder>,
+    pub(super) known: Vec<MasterKeyUse>,
+    /// Whether older releases, which need the key files, are locked out.
+    pub(super) is_upgraded: bool,
+    pub(super) now_ms: u64,
+}
+
+#[derive(Clone)]
+pub(super) struct Custody {
+    pub(super) cluster: ClusterId,
+    pub(super) file: PathBuf,
+    /// Set for the data folder of `server`, which stays on a drive's disk even while that drive is offline.
+    pub(super) is_file_beside_drive: bool,
+    /// The ids of the environment's keys.
+    pub(super) supplied: BTreeSet<String>,
+    /// All other keys, newest first.
+    pub(super) keys: Vec<MasterKey>,
+}
+
+/// One pass of a [`Custody`]. All its steps block on the disks.
+pub(super) struct Pass<'a> {
+    pub(super) custody: &'a mut Custody,
+    conditions: &'a Conditions,
+    survey: Survey,
+    pub(super) plan: Plan,
+}
+
+impl Custody {
+    /// Begins a pass: adds the keys that the file and the drives have.
+    pub(super) fn gather<'a>(
+        &'a mut self,
+        conditions: &'a Conditions,
+    ) -> Result<Pass<'a>, MasterKeysError> {
+        let all = [&conditions.strangers[..], &conditions.holders[..]].concat();
+        let survey = Survey::take(self.cluster, &all);
+        let known = |key: &MasterKey| conditions.use_of(key.id().as_str());
+        let is_retired = |key: &MasterKey| known(key).is_some_and(|it| it.retired);
+        // A retired key is taken only from the file, which supplies it for an old backup, or from the set that it went into.
+        let mut found = vec![file::read(&self.file)?];
+        let mut unfinished = Vec::new();
+        for set in &survey.sets {
+            let Some(mut keys) = set.keys.clone() else {
+                continue;
+            };
+            keys.retain(|it| found.len() == 1 || !is_retired(it));
+            if set.intact.len() < set.header.drives.len() {
+                unfinished.extend(keys.extract_if(.., |it| known(it).is_none()));
+            }
+            found.push(keys);
+        }
+        for drive in survey.drives.values() {
+            let keys = drive.copy.iter().filter(|it| !is_retired(it));
+            found.push(keys.cloned().collect());
+        }
+        for mut keys in found {
+            keys.retain(|it| !self.supplied.contains(it.id().as_str()));
+            merge(&mut self.keys, keys);
+        }
+        // The key of an interrupted rotation may be on too few drives, so it must not become the one that wraps.
+        for key in unfinished {
+            if !self.has(key.id().as_str()) {
+                self.keys.push(key);
+            }
+        }
+        self.keys.sort_by_key(is_retired);
+        let newest = survey.sets.first().map(|it| &it.header);
+        Ok(Pass {
+            plan: Plan::new(&conditions.shape, newest),
+            custody: self,
+            conditions,
+            survey,
+        })
+    }
+
+    fn has(&self, id: &str) -> bool {
+        self.supplied.contains(id) || self.keys.iter().any(|it| it.id().as_str() == id)
+    }
+}
+
+impl Conditions {
+    fn use_of(&self, key: &str) -> Option<&MasterKeyUse> {
+        self.known.iter().find(|it| it.key == key)
+    }
+}
+
+impl Pass<'_> {
+    /// Whether some shares are of a key that the store uses and lacks. The others may be on drives that are offline.
+    pub(super) fn awaits_drives(&self) -> bool {
+        let mut keys = self.survey.sets.iter().flat_map(|it| &it.header.keys);
+        keys.any(|key| {
+            !self.custody.has(key) && self.conditions.use_of(key).is_some_and(|it| !it.retired)
+        })
+    }
+
+    /// Makes the drives hold a set of all keys. Returns it if it survives the promised loss. A set that does not is drawn only
+    /// if `may_fall_short`.
+    pub(super) fn share(&self, may_fall_short: bool) -> Option<SetHeader> {
+        let mut holders = self.conditions.holders.clone();
+        holders.retain(|it| self.survey.drives.contains_key(&it.id));
+        holders.sort_by_key(|it| it.id);
+        holders.truncate(u8::MAX.into());
+        loop {
+            let wanted = self.wanted(holders.iter().map(|it| it.id).collect());
+            let is_enough = holders.len() >= wanted.threshold + wanted.may_lose;
+            if holders.len() < wanted.threshold || !(is_enough || may_fall_short) {
+                return None;
+            }
+            let (set, results) = match self.fitting(&wanted, is_enough) {
+                Some(set) => (set, in_parallel(&holders, |it| it.sync(&set.file_name()))),
+                None => (&wanted, self.draw(&wanted, &holders)),
+            };
+            if results.iter().all(Result::is_ok) {
+                return is_enough.then(|| set.clone());
+            }
+            let results = holders.into_iter().zip(results);
+            let written = results.filter(|(holder, result)| succeeded(holder, result));
+            holders = written.map(|it| it.0).collect();
+        }
+    }
+
+    fn wanted(&self, drives: BTreeSet<DriveId>) -> SetHeader {
+        let newest = self
+            .survey
+            .sets
+            .first()
+            .map_or(0, |it| it.header.generation);
+        let on_one_disk = self.survey.most_on_one_disk(&drives);
+        SetHeader {
+            cluster: self.custody.cluster,
+            // The clock orders it after the sets on offline drives.
+            generation: newest.saturating_add(1).max(self.conditions.now_ms),
+            id: uuid::Uuid::now_v7(),
+            threshold: self.plan.threshold(drives.len(), on_one_disk),
+            may_lose: self.plan.may_lose,
+            keys: ids(&self.custody.keys),
+            drives: drives.into_iter().collect(),
+        }
+    }
+
+    /// An existing set that does as well as `wanted`. One with further drives is replaced as soon as a new one `is_enough`.
+    fn fitting(&self, wanted: &SetHeader, is_enough: bool) -> Option<&SetHeader> {
+        let mut sets = self.survey.sets.iter().filter(|it| it.keys.is_some());
+        let found = sets.find(|set| {
+            let it = &set.header;
+            (it.threshold, it.may_lose, &it.keys)
+                == (wanted.threshold, wanted.may_lose, &wanted.keys)
+                && wanted.drives.iter().all(|drive| set.intact.contains(drive))
+                && (!is_enough || it.drives == wanted.drives)
+        });
+        found.map(|it| &it.header)
+    }
+
+    /// Writes a set, and removes it again if any drive fails.
+    fn draw(&self, set: &SetHeader, holders: &[Holder]) -> Vec<io::Result<()>> {
+        let shares = Vec::from_iter(holders.iter().zip(set.split(&self.custody.keys)));
+        let results = in_parallel(&shares, |(holder, share)| holder.write(share));
+        if results.iter().all(Result::is_ok) {
+            let (drives, threshold) = (holders.len(), set.threshold);
+            tracing::info!(drives, threshold, "drew new shares of the master keys");
+        } else {
+            // A later pass erases any share that stays.
+            in_parallel(holders, |it| it.remove(&set.file_name()));
+        }
+        results
+    }
+
+    /// Erases what `current`, the result of [`Pass::share`], replaces, and brings the key file up to date.
+    pub(super) fn finish(&self, current: Option<&SetHeader>) -> Result<(), MasterKeysError> {
+        let (custody, file) = (&*self.custody, &self.custody.file);
+        let is_safe = current.is_some() || custody.keys.is_empty();
+        if is_safe {
+            self.erase_from_drives(current);
+        }
+        let in_file = file::read(file)?;
+        if !in_file.iter().all(|it| self.is_covered(it.id().as_str())) {
+            // The operator has just added a key, which the next pass gathers.
+            return Ok(());
+        }
+        let is_on_drive = self.is_file_on_drive();
+        if is_on_drive && is_safe && self.conditions.is_upgraded {
+            return file::erase(file).map_err(|it| MasterKeysError::Write(file.clone(), it));
+        }
+        // An offline drive may be on the data folder's disk.
+        let is_sure = self.online().len() == self.conditions.shape.drives;
+        if !in_file.is_empty() || (!is_on_drive && is_sure) {
+            self.write_file(in_file)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the file hold the kept keys. Those that the environment has too stay in it.
+    pub(super) fn write_file(&self, mut in_file: Vec<MasterKey>) -> Result<(), MasterKeysError> {
+        let Custody {
+            file,
+            keys,
+            supplied,
+            ..
+        } = &*self.custody;
+        let also_supplied = in_file.extract_if(.., |it| supplied.contains(it.id().as_str()));
+        let all = Vec::from_iter(keys.iter().cloned().chain(also_supplied));
+        if ids(&in_file) == ids(keys) {
+            return Ok(());
+        }
+        file::write(file, &all).map_err(|error| MasterKeysError::Write(file.clone(), error))
+    }
+
+    fn erase_from_drives(&self, current: Option<&SetHeader>) {
+        let is_obsolete = |set: &&SetHeader| {
+            let is_abandoned =
+                |key: &str| self.conditions.use_of(key).is_none() && self.survey.is_useless(set);
+            Some(*set) != current
+                && set
+                    .keys
+                    .iter()
+                    .all(|it| self.is_covered(it) || is_abandoned(it))
+        };
+        let sets = self.survey.sets.iter().map(|it| &it.header);
+        let obsolete = Vec::from_iter(sets.filter(is_obsolete));
+        let supplied = obsolete.iter().flat_map(|it| &it.keys);
+        for key in BTreeSet::from_iter(supplied.filter(|it| self.custody.supplied.contains(*it))) {
+            tracing::warn!(
+                "master key {key} comes from the environment now, so its shares are erased: keep supplying it"
+            );
+        }
+        let names = Vec::from_iter(obsolete.iter().map(|it| it.file_name()));
+        let drives = Vec::from_iter(self.online().iter().map(|it| &self.survey.drives[it]));
+        in_parallel(&drives, |drive| {
+            for name in drive.names.iter().filter(|it| names.contains(it)) {
+                succeeded(&drive.holder, &drive.holder.remove(name));
+            }
+            let is_covered = ids(&drive.copy).iter().all(|it| self.is_covered(it));
+            if self.conditions.is_upgraded && !drive.copy.is_empty() && is_covered {
+                succeeded(&drive.holder, &drive.holder.erase_copy());
+            }
+        });
+    }
+
+    /// Whether erasing a source of this key loses nothing. A key that was given up as lost may still protect objects.
+    fn is_covered(&self, key: &str) -> bool {
+        let known = self.conditions.use_of(key);
+        self.custody.has(key) || known.is_some_and(|it| it.retired && it.blobs + it.secrets == 0)
+    }
+
+    fn online(&self) -> BTreeSet<DriveId> {
+        let holders = self.conditions.holders.iter().map(|it| it.id);
+        holders
+            .filter(|it| self.survey.drives.contains_key(it))
+            .collect()
+    }
+
+    /// The data folder's disk, unless the operator has linked or mounted a key file from elsewhere.
+    fn file_disk(&self) -> Option<DiskId> {
+        let file = &self.custody.file;
+        let disk = disk_of(file.parent()?).ok()?;
+        let is_elsewhere =
+            file.is_symlink() || disk_of(file).is_ok_and(|it| !it.shares_disk_with(&disk));
+        (!is_elsewhere).then_some(disk)
+    }
+
+    /// Whether the file would let a drive's disk reveal the keys. On a disk with enough shares it changes nothing.
+    fn is_file_on_drive(&self) -> bool {
+        let online = self.online();
+        let threshold = self.wanted(online.clone()).threshold;
+        self.file_disk().is_some_and(|disk| {
+            self.custody.is_file_beside_drive
+                || (1..threshold).contains(&self.survey.count_on(&disk, &online))
+        })
+    }
+
+    /// What the drives hold after the pass.
+    pub(super) fn coverage(&self) -> Coverage {
+        let survey = Survey::take(self.custody.cluster, &self.conditions.holders);
+        let mut coverage = survey.coverage(&self.custody.keys);
+        coverage.is_revealed |= self.custody.file.exists() && self.is_file_on_drive();
+        coverage
+    }
+}
+
+/// A failure is only logged: the store must work with a full or broken drive.
+fn succeeded(holder: &Holder, result: &io::Result<()>) -> bool {
+    if let Err(error) = result {
+        let drive = holder.path.display();
+        tracing::warn!("can't update the shares of the master keys on {drive}: {error}");
+    }
+    result.is_ok()
+}
+
+#[cfg(test)]
+mod tests;

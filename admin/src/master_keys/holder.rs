@@ -1,0 +1,153 @@
+//! Reads and writes the shares on one drive.
+//!
+//! The keys are needed before the store opens its drives, so this works on the folder. Each call checks that the folder still
+//! holds the drive, and gives up on a disk that hangs. A share is written under its final name, which is never reused: a torn
+//! one fails its checksum.
+
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use holdfast_sealing::MasterKey;
+use holdfast_storage_node::disk::{Disk, RealDisk, Volume};
+use holdfast_storage_node::folders::{DiskId, FoundDrive, disk_of, look};
+use holdfast_types::DriveId;
+use zeroize::Zeroizing;
+
+use super::file;
+use super::share::Share;
+
+const FOLDER: &str = "keys";
+const IDENTITY: &str = "holdfast-drive";
+/// `server` up to release 0.23 kept a copy of the key file on each drive.
+const COPY: &str = "master-keys";
+/// Enough for 255 drives and 5,000 keys.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// A drive that may hold shares.
+#[derive(Clone)]
+pub(super) struct Holder {
+    pub(super) id: DriveId,
+    pub(super) path: PathBuf,
+    pub(super) disk: Arc<dyn Disk>,
+}
+
+/// What a drive holds.
+pub(super) struct Contents {
+    pub(super) holder: Holder,
+    pub(super) disk: Option<DiskId>,
+    /// The names of its share files, also of those that can't be read.
+    pub(super) names: Vec<String>,
+    pub(super) shares: Vec<Share>,
+    /// The keys in an older release's copy of the key file.
+    pub(super) copy: Vec<MasterKey>,
+}
+
+impl From<FoundDrive> for Holder {
+    fn from(FoundDrive { id, path }: FoundDrive) -> Self {
+        let disk = Arc::new(RealDisk::new(&path));
+        Self { id, path, disk }
+    }
+}
+
+impl Holder {
+    pub(super) fn read(&self) -> io::Result<Contents> {
+        let holder = self.clone();
+        self.on_volume(move |volume| {
+            let names = allow(volume.list(FOLDER), ErrorKind::NotFound)?;
+            let share = |name: &String| {
+                let share = Share::decode(&read(volume, &format!("{FOLDER}/{name}")).ok()?)?;
+                (share.set.file_name() == *name).then_some(share)
+            };
+            Ok(Contents {
+                disk: disk_of(&holder.path).ok(),
+                shares: names.iter().filter_map(share).collect(),
+                copy: file::read(&holder.path.join(COPY)).unwrap_or_default(),
+                names,
+                holder,
+            })
+        })
+    }
+
+    pub(super) fn write(&self, share: &Share) -> io::Result<()> {
+        let (name, text) = (share.set.file_name(), share.encode());
+        self.on_volume(move |volume| {
+            allow(volume.make_folder(FOLDER), ErrorKind::AlreadyExists)?;
+            let file = volume.create_new(&format!("{FOLDER}/{name}"))?;
+            file.write_at(text.as_bytes(), 0)?;
+            file.sync_data()?;
+            sync_folders(volume)
+        })
+    }
+
+    /// Makes a share durable. A process that was killed may have left it in the page cache.
+    pub(super) fn sync(&self, name: &str) -> io::Result<()> {
+        let path = format!("{FOLDER}/{name}");
+        self.on_volume(move |volume| {
+            volume.open(&path)?.sync_data()?;
+            sync_folders(volume)
+        })
+    }
+
+    pub(super) fn remove(&self, name: &str) -> io::Result<()> {
+        let path = format!("{FOLDER}/{name}");
+        self.on_volume(move |volume| {
+            let removed = volume.unlink(&path);
+            allow(
+                removed.and_then(|()| volume.sync_folder(FOLDER)),
+                ErrorKind::NotFound,
+            )
+        })
+    }
+
+    pub(super) fn erase_copy(&self) -> io::Result<()> {
+        let copy = self.path.join(COPY);
+        self.on_volume(move |_| file::erase(&copy))
+    }
+
+    fn on_volume<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&dyn Volume) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (disk, line) = (Arc::clone(&self.disk), format!("\ndrive {}\n", self.id));
+        look(&self.path, move || {
+            let volume = disk.attach()?;
+            if !String::from_utf8_lossy(&read(&*volume, IDENTITY)?).contains(&line) {
+                return Err(io::Error::other("the folder holds another drive"));
+            }
+            job(&*volume)
+        })?
+    }
+}
+
+/// Runs `job` for all items at once, so that slow disks are waited for only once.
+pub(super) fn in_parallel<I: Sync, T: Send>(items: &[I], job: impl Fn(&I) -> T + Sync) -> Vec<T> {
+    let job = &job;
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter(items.iter().map(|it| scope.spawn(move || job(it))));
+        let joined = threads.into_iter().map(|it| it.join());
+        joined
+            .map(|it| it.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
+    })
+}
+
+fn read(volume: &dyn Volume, path: &str) -> io::Result<Zeroizing<Vec<u8>>> {
+    let file = volume.open(path)?;
+    let mut bytes = Zeroizing::new(vec![0; file.len_bytes()?.min(MAX_FILE_BYTES) as usize]);
+    let len = file.read_at(&mut bytes, 0)?;
+    bytes.truncate(len);
+    Ok(bytes)
+}
+
+fn sync_folders(volume: &dyn Volume) -> io::Result<()> {
+    volume.sync_folder(FOLDER)?;
+    volume.sync_folder("")
+}
+
+fn allow<T: Default>(result: io::Result<T>, kind: ErrorKind) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == kind => Ok(T::default()),
+        other => other,
+    }
+}

@@ -1,0 +1,114 @@
+//! Chooses the threshold of a set of shares.
+//!
+//! It is one more than the loss that the store promises to survive, so drives that fail together reveal nothing. It is lower
+//! where the rest could not rebuild the keys otherwise, and 1 only where an object can be on every drive.
+
+use holdfast_types::Layout;
+
+use super::share::SetHeader;
+
+/// The drives and layouts that decide what the keys must survive.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Shape {
+    /// The store's drives, online or not.
+    pub(super) drives: usize,
+    /// Those that have been offline for so long that repair does without them.
+    pub(super) lost: usize,
+    pub(super) layouts: Vec<Layout>,
+    /// The highest parity of the stored objects; `None` until they are counted.
+    pub(super) stored_parity: Option<usize>,
+}
+
+/// What a [`Shape`] requires of the shares.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Plan {
+    pub(super) may_lose: usize,
+    /// Whether a single drive must be enough to rebuild the keys.
+    pub(super) is_whole: bool,
+}
+
+impl Plan {
+    pub(super) fn new(shape: &Shape, newest: Option<&SetHeader>) -> Self {
+        let stored = (shape.stored_parity).unwrap_or(newest.map_or(0, |it| it.may_lose));
+        // The K of stored objects is not known, and a guess must not put a whole key on a drive.
+        let stored_k = newest.map_or(2, |it| it.threshold.min(2));
+        // Most objects with one copy outlive any one drive, so their keys must too.
+        let layouts = (shape.layouts.iter()).map(|it| (it.k().into(), it.m().max(1).into()));
+        let layouts: Vec<(usize, usize)> = layouts.chain([(stored_k, stored)]).collect();
+        let survives = |(k, m): &(usize, usize)| shape.drives.saturating_sub(*k).min(*m);
+        let is_everywhere = |(k, m): &(usize, usize)| *k == 1 && m + 1 + shape.lost >= shape.drives;
+        Self {
+            may_lose: layouts.iter().map(survives).max().unwrap_or(0),
+            is_whole: layouts.iter().any(is_everywhere),
+        }
+    }
+
+    /// The threshold for so many holders, of which up to `on_one_disk` share a disk.
+    pub(super) fn threshold(self, holders: usize, on_one_disk: usize) -> usize {
+        let most = holders.saturating_sub(self.may_lose);
+        let above_a_disk = Some(on_one_disk + 1).filter(|it| *it <= most);
+        let wanted = (self.may_lose + 1).max(above_a_disk.unwrap_or(0));
+        if self.is_whole {
+            1
+        } else {
+            wanted.min(most).max(2)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan(layout: Layout, drives: usize, lost: usize) -> Plan {
+        let shape = Shape {
+            drives,
+            lost,
+            layouts: vec![layout],
+            stored_parity: Some(layout.m().into()),
+        };
+        Plan::new(&shape, None)
+    }
+
+    #[test]
+    fn the_thresholds_of_the_manual() {
+        for (layout, drives, threshold) in [
+            ("copies:1", 1, 1),
+            ("copies:2", 2, 1),
+            ("copies:2", 3, 2),
+            ("copies:3", 3, 1),
+            ("2+2", 4, 2),
+            ("3+2", 5, 3),
+            ("4+2", 6, 3),
+            ("4+2", 99, 3),
+            ("12+4", 16, 5),
+            // A drive was removed before its replacement was added.
+            ("2+2", 3, 2),
+        ] {
+            let plan = plan(layout.parse().unwrap(), drives, 0);
+            assert_eq!(plan.threshold(drives, 1), threshold, "{layout} on {drives}");
+        }
+    }
+
+    #[test]
+    fn the_keys_survive_what_the_objects_do_and_are_whole_only_if_they_must_be() {
+        let layouts = "copies:2 copies:3 copies:4 2+1 2+2 3+3 4+2 8+3".split(' ');
+        for layout in layouts.map(|it| it.parse::<Layout>().unwrap()) {
+            let (width, m) = (usize::from(layout.width()), usize::from(layout.m()));
+            for (drives, on_one_disk) in (width..30).flat_map(|it| [(it, 1), (it, 2), (it, it)]) {
+                let threshold = plan(layout, drives, 0).threshold(drives, on_one_disk);
+                assert!(drives - m >= threshold, "{layout} on {drives}");
+                let can_hide = drives - m > on_one_disk;
+                assert_eq!(threshold > on_one_disk, can_hide, "{layout} on {drives}");
+            }
+        }
+    }
+
+    #[test]
+    fn offline_drives_make_a_key_whole_only_once_repair_puts_objects_on_every_other_drive() {
+        let (copies, erasure) = ("copies:2".parse().unwrap(), "2+2".parse().unwrap());
+        assert_eq!(plan(copies, 3, 0).threshold(2, 1), 2);
+        assert_eq!(plan(copies, 3, 1).threshold(2, 1), 1);
+        assert_eq!(plan(erasure, 4, 2).threshold(2, 1), 2);
+    }
+}

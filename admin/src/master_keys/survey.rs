@@ -1,0 +1,148 @@
+//! The sets of shares that the reachable drives hold, and the keys that those give.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_sealing::MasterKey;
+use holdfast_storage_node::folders::DiskId;
+use holdfast_types::{ClusterId, DriveId};
+
+use super::holder::{Contents, Holder, in_parallel};
+use super::share::{SetHeader, ids};
+
+#[derive(Default)]
+pub(super) struct Survey {
+    /// The drives that responded.
+    pub(super) drives: BTreeMap<DriveId, Contents>,
+    /// Newest first.
+    pub(super) sets: Vec<Set>,
+}
+
+pub(super) struct Set {
+    pub(super) header: SetHeader,
+    /// The drives that have their own share.
+    pub(super) intact: BTreeSet<DriveId>,
+    /// `None` if too few shares were found.
+    pub(super) keys: Option<Vec<MasterKey>>,
+}
+
+impl Survey {
+    /// Blocks on the disks.
+    pub(super) fn take(cluster: ClusterId, holders: &[Holder]) -> Self {
+        let read = in_parallel(holders, Holder::read).into_iter().flatten();
+        let drives: BTreeMap<DriveId, Contents> = read.map(|it| (it.holder.id, it)).collect();
+        let shares = || {
+            let drives = drives.iter();
+            drives.flat_map(|(id, it)| it.shares.iter().map(move |share| (*id, share)))
+        };
+        let mut sets: Vec<Set> = Vec::new();
+        for (_, share) in shares() {
+            let header = &share.set;
+            if header.cluster != cluster || sets.iter().any(|it| it.header == *header) {
+                continue;
+            }
+            let of_set = || shares().filter(|it| it.1.set == *header);
+            let numbered = BTreeMap::from_iter(of_set().map(|it| (it.1.number, &it.1.bytes[..])));
+            let intact = of_set().filter(|it| it.1.drive() == Some(it.0));
+            sets.push(Set {
+                header: header.clone(),
+                intact: intact.map(|it| it.0).collect(),
+                keys: header.combine(&Vec::from_iter(numbered)),
+            });
+        }
+        sets.sort_by_key(|it| Reverse(it.header.generation));
+        Self { drives, sets }
+    }
+
+    /// Whether all drives of a set have responded, and too few have even a damaged share. A crash leaves such a set.
+    pub(super) fn is_useless(&self, set: &SetHeader) -> bool {
+        let name = set.file_name();
+        let holding = self.drives.values().filter(|it| it.names.contains(&name));
+        holding.count() < set.threshold && set.drives.iter().all(|it| self.drives.contains_key(it))
+    }
+
+    /// How many of `drives` lie on `disk`.
+    pub(super) fn count_on(&self, disk: &DiskId, drives: &BTreeSet<DriveId>) -> usize {
+        let found = drives.iter().filter_map(|it| self.drives.get(it));
+        let disks = found.filter_map(|it| it.disk.as_ref());
+        disks.filter(|it| it.shares_disk_with(disk)).count()
+    }
+
+    /// The most of `drives` that lie on one disk.
+    pub(super) fn most_on_one_disk(&self, drives: &BTreeSet<DriveId>) -> usize {
+        let disks = self.drives.values().filter_map(|it| it.disk.as_ref());
+        let most = disks.map(|disk| self.count_on(disk, drives)).max();
+        most.unwrap_or(0).max(drives.len().min(1))
+    }
+
+    /// The places from which `keys` can be rebuilt.
+    pub(super) fn coverage(&self, keys: &[MasterKey]) -> Coverage {
+        let sets = self.sets.iter().map(|it| Source {
+            keys: it.header.keys.clone(),
+            threshold: it.header.threshold,
+            drives: it.intact.clone(),
+        });
+        let copies = ids(keys).into_iter().map(|key| {
+            let holding = (self.drives.iter()).filter(|it| ids(&it.1.copy).contains(&key));
+            Source {
+                drives: holding.map(|it| *it.0).collect(),
+                threshold: 1,
+                keys: vec![key],
+            }
+        });
+        let (keys, sources) = (ids(keys), Vec::from_iter(sets.chain(copies)));
+        let reveals = |it: &Source| {
+            it.keys.iter().any(|key| keys.contains(key))
+                && self.most_on_one_disk(&it.drives) >= it.threshold
+        };
+        Coverage {
+            is_revealed: sources.iter().any(reveals),
+            keys,
+            sources,
+        }
+    }
+}
+
+/// What the drives can tell of the keys, without their secrets.
+#[derive(Default)]
+pub(super) struct Coverage {
+    keys: Vec<String>,
+    sources: Vec<Source>,
+    /// Whether a single disk is enough to read a key.
+    pub(super) is_revealed: bool,
+}
+
+struct Source {
+    keys: Vec<String>,
+    threshold: usize,
+    drives: BTreeSet<DriveId>,
+}
+
+impl Coverage {
+    /// The loss of `online` drives that all keys survive; negative if those drives can't rebuild one. `None` without keys.
+    pub(super) fn spares(&self, online: &BTreeSet<DriveId>) -> Option<isize> {
+        let spares = |it: &Source| {
+            it.drives.intersection(online).count().cast_signed() - it.threshold.cast_signed()
+        };
+        let of_key = |key: &String| {
+            let sources = self.sources.iter().filter(|it| it.keys.contains(key));
+            sources.map(spares).max().unwrap_or(-1)
+        };
+        self.keys.iter().map(of_key).min()
+    }
+}
+
+/// Adds the keys of `more` that `keys` lacks. The order of a list that has all of them is kept; otherwise their times decide.
+pub(super) fn merge(keys: &mut Vec<MasterKey>, mut more: Vec<MasterKey>) {
+    let has = |keys: &[MasterKey], key: &MasterKey| keys.iter().any(|it| it.id() == key.id());
+    if more.iter().all(|it| has(keys, it)) {
+        return;
+    }
+    if keys.iter().all(|it| has(&more, it)) {
+        *keys = more;
+        return;
+    }
+    more.retain(|it| !has(keys, it));
+    keys.extend(more);
+    keys.sort_by_key(|it| Reverse(it.created_ms()));
+}
