@@ -15,7 +15,6 @@ use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response};
 use http_body_util::{BodyExt as _, Empty};
-use sha2::{Digest, Sha256};
 
 use crate::Console;
 use crate::error::{ConsoleError, Reply};
@@ -49,11 +48,9 @@ impl User {
         &self.key.identity.access_key_id
     }
 
-    /// The owner of this key's links and jobs. A key that is created again with another secret inherits none.
+    /// The owner of this key's links and jobs. The metadata removes those when the key is created again.
     pub(crate) fn owner(&self) -> String {
-        let fingerprint =
-            Sha256::digest(format!("console\n{}\n{}", self.access_key(), self.secret));
-        format!("{} {}", self.access_key(), hex::encode(&fingerprint[..8]))
+        self.access_key().to_owned()
     }
 }
 
@@ -79,7 +76,7 @@ impl Console {
     pub(crate) async fn refreshed(&self, user: &User, client: Client) -> Reply<Option<User>> {
         let key = self.key(user.access_key()).await?;
         let current = key.and_then(|key| User::new(key, user.token.clone(), client));
-        Ok(current.filter(|it| it.owner() == user.owner()))
+        Ok(current.filter(|it| it.secret == user.secret))
     }
 
     async fn key(&self, access_key: &str) -> Reply<Option<Arc<Caller>>> {

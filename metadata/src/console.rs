@@ -40,7 +40,7 @@ pub struct ConsoleRecord {
     pub kind: RecordKind,
     /// Unique within its kind.
     pub id: String,
-    /// The access key that it belongs to. For links and jobs the console appends a fingerprint of the secret.
+    /// The access key that it belongs to.
     pub owner: String,
     /// When it expires, in milliseconds since 1970.
     pub expires_ms: u64,

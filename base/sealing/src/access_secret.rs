@@ -6,7 +6,6 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
-use ring::digest::{SHA256, digest};
 use zeroize::Zeroizing;
 
 use crate::key;
@@ -78,13 +77,6 @@ impl Keyring {
     }
 }
 
-/// Identifies an access key together with its secret: the hexadecimal SHA-256 of id, line feed and secret.
-#[must_use]
-pub fn secret_fingerprint(access_key: &str, secret: &str) -> String {
-    let pair = Zeroizing::new(format!("{access_key}\n{secret}"));
-    hex::encode(digest(&SHA256, pair.as_bytes()))
-}
-
 const VERSION: u8 = 1;
 const PURPOSE: &str = "holdfast 1: a master key encrypts an access key's secret";
 
@@ -115,9 +107,5 @@ mod tests {
         let ring = Keyring::new([master]).unwrap();
         let sealed = "450b25e9df484c70:AQAAAAAAAAAAAAAAALCExOggFbyV9l0Q7ear5eG2iZvMU6UBexI=";
         assert_eq!(ring.open_secret("KEY", sealed).unwrap(), "hush-hush");
-        assert_eq!(
-            secret_fingerprint("KEY", "hush-hush"),
-            "002552e93e3047ee0fefb1f2376a0aa3c76403f4a7d9094b24248d9568137ab4"
-        );
     }
 }

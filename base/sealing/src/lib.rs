@@ -14,6 +14,7 @@
 mod access_secret;
 mod chunk;
 mod customer;
+mod fingerprint;
 mod key;
 mod keyring;
 mod opening;
@@ -22,9 +23,10 @@ mod session_secret;
 pub mod shares;
 mod span;
 
-pub use access_secret::{SecretError, secret_fingerprint};
+pub use access_secret::SecretError;
 pub use chunk::Tampered;
 pub use customer::{CustomerKey, KeyVerifier};
+pub use fingerprint::Fingerprint;
 pub use key::{DataKey, NoKey, WrappedKey};
 pub use keyring::{BadKeyring, Keyring, MasterKey, MasterKeyId, NoWrappingKey, UnknownMasterKey};
 pub use opening::{Open, OpenError};

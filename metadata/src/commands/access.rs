@@ -1,16 +1,16 @@
 //! The root key of the cluster.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_sealing::secret_fingerprint;
+use holdfast_sealing::Fingerprint;
 
-use crate::error::{MetadataError, Result};
+use crate::error::Result;
+use crate::identity::fingerprints;
 use crate::identity::keys::{self, KeyRow};
 use crate::identity::secrets::Secrets;
 use crate::identity::writes;
 use crate::model::AccessKey;
-use crate::sql::{Tx, values};
+use crate::sql::Tx;
 
 /// Makes `key` the only key with its description, and retires the keys that had it. `false`: nothing was changed,
 /// because `key` is retired itself.
@@ -21,14 +21,21 @@ pub(crate) async fn set_root_key(
     may_revive: bool,
     secrets: Arc<Secrets>,
 ) -> Result<bool> {
-    let own = secret_fingerprint(&root.access_key, &root.secret_key);
-    let mut retired = lock_retired_root_keys(tx).await?;
+    let own = Fingerprint::of(&root.access_key, &root.secret_key);
+    let mut retired = fingerprints::lock_retired(tx).await?;
     writes::replace_version(tx, None).await?;
     let rows = keys::rows(tx).await?;
-    let fingerprint = |row: &KeyRow| secrets.fingerprint(&row.key.access_key, &row.secret);
-    let is_valid =
-        |row: &KeyRow| row.key.is_unlimited_root() && fingerprint(row).as_ref() == Some(&own);
-    if retired.remove(&own) && !may_revive && !rows.iter().any(is_valid) {
+    let secret_of = |row: &KeyRow| secrets.open(&row.key.access_key, &row.secret).ok();
+    let is_valid = |row: &KeyRow| {
+        row.key.is_unlimited_root()
+            && row.key.access_key == root.access_key
+            && match row.secret.columns().2 {
+                Some(stored) => own.matches(stored),
+                None => secret_of(row).as_ref() == Some(&root.secret_key),
+            }
+    };
+    let was_retired = retired.extract_if(.., |it| own.matches(it)).count() > 0;
+    if was_retired && !may_revive && !rows.iter().any(is_valid) {
         return Ok(false);
     }
     let mut exists = false;
@@ -39,36 +46,22 @@ pub(crate) async fn set_root_key(
         if was_root && is_valid(&row) {
             exists = true;
         } else if was_root || key.access_key == root.access_key {
-            retired.extend(fingerprint(&row).filter(|_| was_root));
+            match (row.secret.columns().2, secret_of(&row)) {
+                (Some(stored), _) if was_root => retired.push(stored.to_owned()),
+                (None, Some(secret)) if was_root => {
+                    let former = Fingerprint::of(&key.access_key, &secret);
+                    retired.push(fingerprints::stored_form(tx, &former, &retired).await?);
+                }
+                _ => {}
+            }
             keys::delete(tx, &key.access_key).await?;
         }
     }
     if !exists {
-        let secret = secrets.store_root(tx, &root).await?;
+        let fingerprint = fingerprints::stored_form(tx, &own, &retired).await?;
+        let secret = secrets.store_root(tx, &root, fingerprint).await?;
         keys::insert(tx, &root, &secret).await?;
     }
-    let retired = super::json(&retired)?;
-    tx.execute(
-        "UPDATE settings SET value = $1 WHERE name = 'retired_root_keys'",
-        values![&retired],
-    )
-    .await?;
+    fingerprints::write_retired(tx, &retired).await?;
     Ok(true)
-}
-
-/// The fingerprints of former root keys. The row's lock orders processes that start at the same moment.
-async fn lock_retired_root_keys(tx: &mut Tx<'_>) -> Result<BTreeSet<String>> {
-    tx.execute(
-        "INSERT INTO settings (name, value) VALUES ('retired_root_keys', '[]') \
-         ON CONFLICT (name) DO UPDATE SET value = settings.value",
-        values![],
-    )
-    .await?;
-    let row = tx
-        .fetch_one(
-            "SELECT value FROM settings WHERE name = 'retired_root_keys'",
-            values![],
-        )
-        .await?;
-    row.ok_or(MetadataError::NotFound("setting"))?.json(0)
 }

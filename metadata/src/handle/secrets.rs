@@ -1,12 +1,14 @@
 //! The encryption of the secrets of access keys.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_recursion::async_recursion as boxed;
 use holdfast_sealing::Keyring;
 
 use super::{Metadata, Result};
 use crate::commands::wrapping_key::{self, confirm_shared};
+use crate::identity::fingerprints::{self, slow_down};
 use crate::identity::resealing::{self, reseal};
 use crate::identity::{SecretsReport, keys};
 use crate::links::registry;
@@ -50,13 +52,17 @@ impl Metadata {
     }
 
     /// Puts a batch of secrets under the master key in use: plain ones, and those under another master key. Returns
-    /// how many. Writes nothing if there are none.
+    /// how many. Also converts the fingerprints of older releases. Writes nothing if there is nothing to do.
     ///
     /// # Errors
     /// `KeyRetired`; `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn reseal_secrets(&self) -> Result<u64> {
         let secrets = Arc::clone(&self.inner.secrets);
+        if !secrets.are_fingerprints_slow.load(Ordering::Relaxed) {
+            let is_done = self.slow_down_fingerprints().await?;
+            (secrets.are_fingerprints_slow).store(is_done, Ordering::Relaxed);
+        }
         let Ok(to) = secrets.wrapping() else {
             return Ok(0);
         };
@@ -66,6 +72,28 @@ impl Metadata {
             return Ok(0);
         }
         command!(self, reseal(secrets, to))
+    }
+
+    /// Takes a step in removing the fast hashes of secrets that older releases stored. Whether none is left.
+    async fn slow_down_fingerprints(&self) -> Result<bool> {
+        if !self.is_upgraded().await? {
+            return Ok(false);
+        }
+        if query!(self.reader, fingerprints::has_fast())? {
+            command!(self, slow_down())?;
+        }
+        if self.setting(fingerprints::IN_JOURNAL).await?.as_deref() != Some("1") {
+            return Ok(true);
+        }
+        // It takes an image of this process: an earlier one may have stopped before it removed the older files.
+        let secrets = &self.inner.secrets;
+        let since_ms = *secrets.image_wanted_ms.get_or_init(|| self.now_ms());
+        if (self.journal_status()).is_some_and(|it| it.image_ms <= Some(since_ms)) {
+            self.request_journal_image();
+            return Ok(false);
+        }
+        self.put_setting(fingerprints::IN_JOURNAL, "0").await?;
+        Ok(true)
     }
 
     /// The secrets that are not encrypted, or that this process can't decrypt.

@@ -35,7 +35,7 @@ pub struct ConsoleCredential {
 }
 
 /// The records of kind $1 in account $2 that are valid at $4. $3 is their key, the name of one, or NULL.
-/// An `owner` can end with a space and a fingerprint of 16 digits.
+/// Until the upgrade from 0.23 is finished, an `owner` can end with a space and a fingerprint of 16 digits.
 macro_rules! selected {
     () => {
         concat!(
@@ -49,12 +49,12 @@ macro_rules! selected {
     };
 }
 
-/// Ends those of a key.
+/// Ends those of a key, and its folder deletions.
 pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     // `!` is the character after the space.
     let sql = "DELETE FROM console_records WHERE kind = $1 AND owner >= $2 AND owner < $3";
     let end = format!("{access_key}!");
-    for kind in KINDS {
+    for kind in KINDS.into_iter().chain([RecordKind::Job]) {
         tx.execute(sql, values![kind.as_str(), access_key, &end])
             .await?;
     }

@@ -13,6 +13,7 @@ pub(crate) mod backup_objects;
 pub(crate) mod bucket_access;
 pub(crate) mod console_credentials;
 pub(crate) mod context_query;
+pub(crate) mod fingerprints;
 pub(crate) mod keys;
 pub(crate) mod object_acl;
 pub(crate) mod parsed;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use holdfast_identity::AccountId;
-use holdfast_sealing::{MasterKey, secret_fingerprint};
+use holdfast_sealing::{Fingerprint, MasterKey};
 
 use super::keys::{self, KeyRow, key_is_enabled};
 use super::secrets::{Secrets, SecretsReport, StoredSecret};
-use super::writes;
+use super::{fingerprints, writes};
 use crate::commands::sealing;
 use crate::error::Result;
 use crate::sql::{Tx, values};
@@ -19,7 +19,8 @@ const STEP: usize = 200;
 pub(crate) struct Pending {
     access_key: String,
     secret: String,
-    is_root: bool,
+    /// It is the root key, and has no fingerprint yet.
+    needs_fingerprint: bool,
 }
 
 /// The next keys to put under `to`. Keys whose secret can't be read are left out.
@@ -32,12 +33,12 @@ pub(crate) async fn pending(
     let rows = keys::not_sealed_by(tx, to.id().as_str(), with_plain).await?;
     let root = secrets.own_root.get();
     let readable = rows.into_iter().filter_map(|KeyRow { key, secret }| {
-        let is_root = secret.columns().2.is_some()
-            || root.is_some_and(|root| key.has_root_owner() && key.description == root.description);
+        let needs_fingerprint = secret.columns().2.is_none()
+            && root.is_some_and(|root| key.has_root_owner() && key.description == root.description);
         Some(Pending {
             secret: secrets.open(&key.access_key, &secret).ok()?,
             access_key: key.access_key,
-            is_root,
+            needs_fingerprint,
         })
     });
     Ok(readable.take(STEP).collect())
@@ -55,9 +56,12 @@ pub(crate) async fn reseal(
     for key in pending(tx, &secrets, &to).await? {
         let (id, secret) = (&key.access_key, &key.secret);
         let text = to.seal_secret(id, secret);
-        let fingerprint = key.is_root.then(|| secret_fingerprint(id, secret));
+        let fingerprint = match key.needs_fingerprint {
+            true => Some(fingerprints::stored_form(tx, &Fingerprint::of(id, secret), &[]).await?),
+            false => None,
+        };
         let sql = concat!(
-            "UPDATE access_keys SET secret_key = '', sealed_secret = $2, root_fingerprint = $3, \
+            "UPDATE access_keys SET secret_key = '', sealed_secret = $2, root_fingerprint = COALESCE(root_fingerprint, $3), \
              status = CASE WHEN ",
             key_is_enabled!(),
             " THEN 'active' ELSE 'inactive' END, account_id = COALESCE(account_id, $4), \

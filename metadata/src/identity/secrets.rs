@@ -3,9 +3,10 @@
 //! The root key must work without any master key. Its row therefore also holds a fingerprint, and a process that was
 //! started with the matching secret uses its own copy. A former root key does not match, so it stays invalid.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
-use holdfast_sealing::{Keyring, MasterKey, NoWrappingKey, SecretError, secret_fingerprint};
+use holdfast_sealing::{Fingerprint, Keyring, MasterKey, NoWrappingKey, SecretError};
 
 use crate::cluster::{ProcessRole, SeenProcess};
 use crate::commands::{sealing, wrapping_key};
@@ -91,6 +92,11 @@ pub(crate) struct Secrets {
     pub(crate) keyring: OnceLock<Keyring>,
     /// The root key that the process was started with. It may have been replaced since.
     pub(crate) own_root: OnceLock<AccessKey>,
+    own_fingerprint: OnceLock<Fingerprint>,
+    /// Set once neither the database nor its journal has a fast fingerprint.
+    pub(crate) are_fingerprints_slow: AtomicBool,
+    /// When this process first asked for an image of the journal without them.
+    pub(crate) image_wanted_ms: OnceLock<u64>,
 }
 
 impl Secrets {
@@ -106,28 +112,22 @@ impl Secrets {
                 root_fingerprint,
             } => (text, root_fingerprint),
         };
-        if let (Some(own), Some(expected)) = (self.own_root.get(), root_fingerprint)
-            && secret_fingerprint(access_key, &own.secret_key) == *expected
-        {
-            return Ok(own.secret_key.clone());
-        }
-        if text.is_empty() {
-            return Err(SecretFault::RootNotShared(access_key.to_owned()));
-        }
         let keyring = self.keyring.get().cloned();
-        keyring
-            .unwrap_or_else(|| Keyring::shared([]))
-            .open_secret(access_key, text)
-            .map_err(|cause| SecretFault::Unreadable(access_key.to_owned(), cause))
-    }
-
-    /// The fingerprint of a key. That of the root key is known even if its secret can't be read.
-    pub(crate) fn fingerprint(&self, access_key: &str, stored: &StoredSecret) -> Option<String> {
-        if let (_, _, Some(fingerprint)) = stored.columns() {
-            return Some(fingerprint.to_owned());
-        }
-        let secret = self.open(access_key, stored).ok()?;
-        Some(secret_fingerprint(access_key, &secret))
+        let keyring = keyring.unwrap_or_else(Keyring::empty);
+        // The master key comes first, because a fingerprint is slow to compute.
+        keyring.open_secret(access_key, text).or_else(|cause| {
+            let own = self.own_root.get().filter(|it| it.access_key == access_key);
+            if let (Some(own), Some(expected)) = (own, root_fingerprint) {
+                let compute = || Fingerprint::of(access_key, &own.secret_key);
+                if self.own_fingerprint.get_or_init(compute).matches(expected) {
+                    return Ok(own.secret_key.clone());
+                }
+            }
+            Err(match text.is_empty() {
+                true => SecretFault::RootNotShared(access_key.to_owned()),
+                false => SecretFault::Unreadable(access_key.to_owned(), cause),
+            })
+        })
     }
 
     /// The master key for new secrets.
@@ -140,7 +140,9 @@ impl Secrets {
     pub(crate) async fn plain_reason(&self, tx: &mut Tx<'_>) -> Result<Option<PlainReason>> {
         // After the first such secret a process without the master key is not ready, and must not weaken the others.
         let sql = "SELECT 1 FROM access_keys WHERE sealed_secret IS NOT NULL AND root_fingerprint IS NULL LIMIT 1";
-        if tx.exists(sql, values![]).await? {
+        // A single server that waits for the drives with its key must not store plain secrets meanwhile.
+        let is_alone = self.keyring.get().is_some_and(|it| !it.is_shared());
+        if (is_alone && self.wrapping().is_err()) || tx.exists(sql, values![]).await? {
             return Ok(None);
         }
         let processes = cluster::processes(tx).await?;
@@ -183,6 +185,7 @@ impl Secrets {
         &self,
         tx: &mut Tx<'_>,
         root: &AccessKey,
+        fingerprint: String,
     ) -> Result<StoredSecret> {
         // Processes that are stopped don't matter here: each is started with its own copy of the root key.
         if let Some(PlainReason::MasterKeyNotShared) = self.plain_reason(tx).await? {
@@ -194,7 +197,7 @@ impl Secrets {
         };
         Ok(StoredSecret::Sealed {
             text,
-            root_fingerprint: Some(secret_fingerprint(&root.access_key, &root.secret_key)),
+            root_fingerprint: Some(fingerprint),
         })
     }
 }
