@@ -13,6 +13,8 @@ from make_cluster import SIZES, body, create_versioned
 
 FIXTURES = sorted(pathlib.Path(__file__).parent.glob("server-*.tar.xz"))
 ONE_FOLDER, FOUR_DRIVES = "volumes/data", "volumes/disk{1...4}"
+FORMER_PASSWORD = "the-former-password"
+SUPPLIED_KEY = "450b25e9df484c70 AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8= 0"
 OBJECTS = {str(size): body("films", size) for size in SIZES} | {"encrypted": body("encrypted", 5000)}
 
 
@@ -28,7 +30,7 @@ class Server(BareServe):
         self.s3_url, self.admin_url = self.url(s3), self.url(self.admin_port)
         self.s3 = self.client("s3")
         self.run("serve", "env", "-u", "HOLDFAST_ACCESS_KEY", "-u", "HOLDFAST_SECRET_KEY",
-                 f"MINIO_ROOT_USER={self.key[0]}", f"MINIO_ROOT_PASSWORD={self.key[1]}",
+                 f"MINIO_ROOT_USER={self.key[0]}", f"MINIO_ROOT_PASSWORD={self.key[1]}", "MINIO_CI_CD=1",
                  self.binary, "server", self.folder / self.volumes,
                  "--address", f"127.0.0.1:{s3}", "--console-address", f"127.0.0.1:{self.admin_port}")
         self.wait_until_ready()
@@ -83,9 +85,16 @@ def test_hidden_folders_can_be_renamed_as_their_finding_advises(volumes):
 
 def make(binary, fixture):
     store = Server(ONE_FOLDER, binary=binary, environment={"MINIO_DEFAULT_BUCKETS": "films,public:download"})
+    # Since 0.24, a store on one folder encrypts only with a key from outside.
+    store.shell(f"mkdir -p {ONE_FOLDER}/_holdfast && echo '{SUPPLIED_KEY}' >{ONE_FOLDER}/_holdfast/master-keys")
     for volumes in [ONE_FOLDER, FOUR_DRIVES]:
-        store.volumes = volumes
+        store.volumes, root = volumes, store.key
+        store.key = (root[0], FORMER_PASSWORD)
         store.start()
+        store.key = root
+        assert store.stop() == 0
+        store.start()
+        store.admin("master-key rotate")
         for key, content in OBJECTS.items():
             options = {"ServerSideEncryption": "AES256"} if key == "encrypted" else {}
             store.s3.put_object(Bucket="films", Key=key, Body=content, **options)
