@@ -31,13 +31,13 @@ struct Times {
 }
 
 impl RequestTimer {
-    /// The request may have been `unread` for so long before its arrival was seen.
+    /// The wait begins with the arrival.
     #[must_use]
-    pub fn new(arrived: Instant, unread: Duration) -> Self {
+    pub fn new(arrived: Instant) -> Self {
         Self(Arc::new(Times {
             arrived,
             arrived_ms: OnceLock::new(),
-            waiting_since: Mutex::new(arrived.checked_sub(unread).unwrap_or(arrived)),
+            waiting_since: Mutex::new(arrived),
         }))
     }
 
@@ -80,12 +80,6 @@ pub(crate) struct WritePlace {
 }
 
 impl WritePlace {
-    /// The arrival for the statement that locks a key. That returns the later of this and the recorded one, so this one
-    /// must not look like an overtaking write. It is before `arrived_ms` only for a request that lay unread.
-    pub(crate) fn lock_ms(self) -> u64 {
-        self.arrived_ms.min(self.yields_after_ms)
-    }
-
     /// `last_arrived_ms` must be read under the lock that the command keeps until its commit.
     pub(crate) fn is_overtaken(self, last_arrived_ms: Option<u64>) -> bool {
         last_arrived_ms > Some(self.yields_after_ms) && self.waiting_since.elapsed() > MAX_WAIT
@@ -104,7 +98,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_queued_write_yields_only_to_one_that_arrived_after_it_was_queued() {
-        let timer = RequestTimer::new(Instant::now(), Duration::ZERO);
+        let timer = RequestTimer::new(Instant::now());
         advance(ms(600)).await;
         let place = timer.place(10_600);
         assert_eq!(place.arrived_ms, 10_000);
@@ -116,7 +110,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_write_yields_to_one_that_arrived_after_its_body() {
-        let timer = RequestTimer::new(Instant::now(), Duration::ZERO);
+        let timer = RequestTimer::new(Instant::now());
         advance(ms(9000)).await;
         timer.exclude(ms(7000));
         let place = timer.place(19_000);

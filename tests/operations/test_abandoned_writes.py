@@ -4,6 +4,7 @@ import contextlib
 import shutil
 import signal
 import socket
+import time
 import urllib.parse
 from concurrent import futures
 
@@ -49,7 +50,7 @@ def statuses(store, count):
 def test_on_sqlite_the_next_writes_wait_behind_the_abandoned_ones():
     with BareServe() as store, futures.ThreadPoolExecutor(8) as pool:
         store.wait_until_ready()
-        server, s3 = store.process, store.client("s3", retries={"max_attempts": 10})
+        server, s3 = store.process, store.client("s3", retries={"max_attempts": 0})
         s3.create_bucket(Bucket=BUCKET)
         proxied = store.client("s3", url=behind_haproxy(store, store.s3_url), signature_version="s3v4")
         keys = [f"deleted{it}" for it in range(4)]
@@ -62,6 +63,18 @@ def test_on_sqlite_the_next_writes_wait_behind_the_abandoned_ones():
             delete.result()
         statuses(store, 5)
         assert store.keys(BUCKET) == ["alone"]
+
+
+def test_a_client_that_writes_in_sequence_is_not_refused_after_a_freeze():
+    with BareServe() as store:
+        store.wait_until_ready()
+        s3 = store.client("s3", retries={"max_attempts": 0})
+        s3.create_bucket(Bucket=BUCKET)
+        store.process.send_signal(signal.SIGSTOP)
+        time.sleep(1.5)
+        store.process.send_signal(signal.SIGCONT)
+        for _ in range(5):
+            s3.put_object(Bucket=BUCKET, Key="playlist", Body=b"next")
 
 
 def test_in_a_cluster_a_gateway_freezes_with_every_kind_of_write():
@@ -97,7 +110,14 @@ def test_in_a_cluster_a_gateway_freezes_with_every_kind_of_write():
         for key in keys:
             s3.put_object(Bucket=BUCKET, Key=key, Body=b"newer", Tagging="keep=yes")
         etag = s3.upload_part(Bucket=BUCKET, PartNumber=1, Body=b"newer", **uploads["part"])["ETag"]
-        frozen.send_signal(signal.SIGCONT)
+        # This client waits, and its write is the later one.
+        s3.put_object(Bucket=BUCKET, Key="source", Body=b"old")
+        patient = store.client("s3", url=url, retries={"max_attempts": 0})
+        with futures.ThreadPoolExecutor() as pool:
+            waiting = pool.submit(patient.delete_object_tagging, Bucket=BUCKET, Key="source")
+            assert not futures.wait([waiting], timeout=1.5).done
+            frozen.send_signal(signal.SIGCONT)
+            waiting.result()
         responses = statuses(store, len(writes))
         assert [store.read(BUCKET, key) for key in keys] == [b"newer"] * len(keys)
         assert s3.get_object_tagging(Bucket=BUCKET, Key="tags")["TagSet"]

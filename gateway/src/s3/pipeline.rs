@@ -109,7 +109,6 @@ impl Pipeline {
     /// Puts a pipeline together.
     #[must_use]
     pub fn new(parts: PipelineParts) -> Self {
-        timing::watch_for_freezes();
         Self {
             service: parts.service,
             local_store: None,

@@ -10,11 +10,10 @@ use crate::model::{Bucket, VersionId};
 use crate::pin::Pin;
 use crate::regions::tables::copies::Policies;
 use crate::sql::{Dialect, Fetched, Reads, RowsHandle, Statement, Tx, values};
-use crate::tables::heads::{self, first_sequence};
+use crate::tables::heads::first_sequence;
 use crate::versions::write::{
     Existing, Head, Writing, existing_columns, locked_head, locked_heads, read_head,
 };
-use crate::write_order::WritePlace;
 
 /// The statements that PUT and DELETE begin with on PostgreSQL, for [`crate::sql::prepared`].
 pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
@@ -144,17 +143,8 @@ impl<'o> Open<'o> {
 
     /// Adds the key's lock and the read of its version. A [`BucketRead`] must come before.
     pub(crate) fn add_to(&self, tx: &Tx<'_>, reads: &mut Reads<'o>) -> KeyRead {
-        let lock_ms = tx.pin.place.map_or(0, WritePlace::lock_ms);
-        let head = reads.add(self.head(tx.dialect(), tx.now_ms(), lock_ms));
-        if lock_ms < tx.pin.arrived_ms() {
-            reads.push(heads::record_arrival(
-                self.bucket,
-                self.key,
-                tx.pin.arrived_ms(),
-            ));
-        }
         KeyRead {
-            head,
+            head: reads.add(self.head(tx.dialect(), tx.now_ms(), tx.pin.arrived_ms())),
             existing: reads.add(self.existing()),
             pin: tx.pin,
         }

@@ -18,13 +18,12 @@ use super::world::{HOUR_MS, START_MS, World, complete_of, copy_of, delete_of, if
 super::on_both! {
     every_kind_of_stalled_write_yields_to_a_later_one,
     a_stalled_write_yields_to_nothing_else,
-    of_the_writes_that_lay_unread_the_first_of_each_key_commits,
 }
 
 /// The handle of a request that arrived so long ago.
 fn request(world: &World, seconds: u64) -> Metadata {
     let arrived = Instant::now().checked_sub(Duration::from_secs(seconds));
-    let timer = arrived.map(|it| RequestTimer::new(it, Duration::ZERO));
+    let timer = arrived.map(RequestTimer::new);
     let clients = world.metadata.for_clients();
     clients.for_request(CancellationToken::new(), timer)
 }
@@ -121,18 +120,4 @@ async fn a_stalled_write_yields_to_nothing_else(world: World) {
     put(0, "dated by a wrong clock").await.unwrap();
     world.clock.set_ms(START_MS);
     put(30, "dated by a wrong clock").await.unwrap();
-}
-
-async fn of_the_writes_that_lay_unread_the_first_of_each_key_commits(world: World) {
-    world.bucket("b").await;
-    let put = async |key| {
-        let timer = RequestTimer::new(Instant::now(), Duration::from_secs(30));
-        let clients = world.metadata.for_clients();
-        let request = clients.for_request(CancellationToken::new(), Some(timer));
-        request.put_object(world.put_of("b", key, 10, "e")).await
-    };
-    for first in join_all(["a", "b"].map(&put)).await {
-        first.unwrap();
-    }
-    assert_overtaken(put("a").await);
 }

@@ -18,6 +18,7 @@ use super::activity::Activity;
 use super::connection::{self, Shared};
 use super::crowd::{Connections, Requests};
 use super::dates::Dates;
+use super::freezes;
 use super::limits::{ACCEPT_QUEUE, ACCEPT_RETRY, Limits, MAX_UNPLACED, OPEN_AND_CLOSING};
 use super::service::HttpService;
 use super::transport::Transport;
@@ -41,6 +42,9 @@ pub async fn serve<S: HttpService>(
     // Listening again only changes the length of the queue.
     if let Err(error) = SockRef::from(&listener).listen(ACCEPT_QUEUE) {
         warn!(%error, "can't lengthen the queue of new connections");
+    }
+    if let Err(error) = freezes::watch(&listener) {
+        warn!(%error, "can't have the kernel date incoming requests");
     }
     let stop_deadline = limits.stop_deadline;
     // Sockets, as opposed to places: those that gave way and those that are refused still have one.

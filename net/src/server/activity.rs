@@ -41,6 +41,8 @@ pub(super) struct Activity {
     /// When the first byte came that is part of no request yet.
     head_since: AtomicU64,
     head_bytes: AtomicU64,
+    /// When the first input since the end of the last request arrived. Only known just after a freeze.
+    pub(super) input_arrived: Mutex<Option<Instant>>,
     /// How fast the client takes what we send.
     taking: Mutex<Pace>,
     /// Heads and bodies can't be told apart in the bytes of HTTP/2.
@@ -62,6 +64,7 @@ impl Activity {
             is_answer_waiting: AtomicBool::new(false),
             head_since: AtomicU64::new(0),
             head_bytes: AtomicU64::new(0),
+            input_arrived: Mutex::new(None),
             taking: Mutex::new(Pace::default()),
             is_h2: AtomicBool::new(false),
             unread_input: AtomicBool::new(false),
@@ -104,6 +107,7 @@ impl Activity {
     }
 
     pub(super) fn request_ended(&self) {
+        *self.input_arrived.lock() = None;
         self.idle_since.store(self.now(), Ordering::Relaxed);
         self.requests_in_flight.fetch_sub(1, Ordering::Relaxed);
     }

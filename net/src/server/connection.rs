@@ -29,6 +29,7 @@ use super::activity::{Activity, Verdict};
 use super::crowd::{ClientKey, ConnectionPlace, Connections, Requests};
 use super::dates::Dates;
 use super::exchange::{Exchange, Place};
+use super::freezes::ArrivedAt;
 use super::head;
 use super::limits::{
     DRAIN_BYTES, DRAIN_TIMEOUT, H2_CONNECTION_WINDOW_BYTES, H2_MAX_LOCAL_RESETS,
@@ -241,6 +242,10 @@ async fn drive<S: HttpService>(
         }
         if is_first.swap(false, Ordering::Relaxed) {
             head.extensions.insert(AcceptedAt(activity.began));
+        }
+        let arrived = *activity.input_arrived.lock();
+        if let Some(arrived) = arrived {
+            head.extensions.insert(ArrivedAt(arrived));
         }
         let observer = Arc::clone(&shared.service);
         let client = shared.transport.client_of(&head.headers, peer);

@@ -16,6 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::activity::Activity;
+use super::freezes;
 use super::limits::{LINGER_BYTES, LINGER_TIMEOUT, TCP_KEEPALIVE, UNSENT_BYTES};
 
 /// A socket that outlives the HTTP connection that uses it.
@@ -155,8 +156,14 @@ impl AsyncRead for Socket {
         }
         loop {
             ready!(self.stream.poll_read_ready(cx))?;
+            let arrived = freezes::arrival_of_input(&self.stream);
             match self.try_read(buf) {
-                Ok(()) => return Poll::Ready(Ok(())),
+                Ok(()) => {
+                    if let Some(arrived) = arrived {
+                        self.activity.input_arrived.lock().get_or_insert(arrived);
+                    }
+                    return Poll::Ready(Ok(()));
+                }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Poll::Ready(Err(error)),
             }

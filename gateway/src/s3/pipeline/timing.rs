@@ -2,20 +2,15 @@
 //!
 //! A request can lie complete in the socket's buffers while nothing reads it. So the wait does not begin when the last
 //! byte is read. It begins with the request, and leaves out only the time in which the client was evidently sending.
-//! A request that is read just after the process was frozen may have waited for all of that time.
 
-use std::ops::Range;
 use std::pin::Pin;
-use std::sync::LazyLock;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_metadata::write_order::RequestTimer;
-use holdfast_net::server::BodyError;
+use holdfast_net::server::{ArrivedAt, BodyError, freeze_within};
 use http::request::Parts;
 use http_body::{Body, Frame, SizeHint};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Arrival, InternalBody};
@@ -23,23 +18,16 @@ use super::{Arrival, InternalBody};
 /// More than the buffers between a client and the gateway hold.
 const MAX_BUFFERED_BYTES: usize = 16 << 20;
 
-const TICK: Duration = Duration::from_millis(250);
-/// A longer time without a tick is a freeze.
-const MIN_FREEZE: Duration = Duration::from_secs(1);
-/// How long a process takes to read the requests that arrived while it was frozen.
-const CATCH_UP: Duration = Duration::from_secs(1);
-
 /// Gives a write its timer. The request must be served from the returned body.
 pub(super) fn start_timer(head: &mut Parts, body: InternalBody) -> InternalBody {
     if head.method.is_safe() {
         return body;
     }
     let now = Instant::now();
-    let timer = match head.extensions.get::<Arrival>() {
-        // Its client would not notice a refusal, and the gateway orders it by its connection.
-        Some(streamed) => RequestTimer::new(streamed.began(), Duration::ZERO),
-        None => RequestTimer::new(now, freeze_within(CATCH_UP).unwrap_or_default()),
-    };
+    let streamed = head.extensions.get().map(Arrival::began);
+    let unread = head.extensions.get::<ArrivedAt>().map(|it| it.0);
+    // A streamed upload's client would not notice a refusal, and the gateway orders it by its connection.
+    let timer = RequestTimer::new(streamed.or(unread).unwrap_or(now));
     head.extensions.insert(timer.clone());
     if body.is_end_stream() {
         return body;
@@ -50,42 +38,6 @@ pub(super) fn start_timer(head: &mut Parts, body: InternalBody) -> InternalBody 
         pending_since: None,
         checkpoint: (now, 0),
     })
-}
-
-/// Starts to notice when the process does not run, as in a paused container or on a machine that swaps.
-pub(super) fn watch_for_freezes() {
-    LazyLock::force(&TICKS);
-}
-
-struct Ticks {
-    last: std::time::Instant,
-    last_freeze: Option<Range<std::time::Instant>>,
-}
-
-/// A thread ticks, because a task would also be late when the runtime is only busy.
-static TICKS: LazyLock<Mutex<Ticks>> = LazyLock::new(|| {
-    std::thread::spawn(|| {
-        loop {
-            std::thread::sleep(TICK);
-            freeze_within(Duration::ZERO);
-        }
-    });
-    Mutex::new(Ticks {
-        last: std::time::Instant::now(),
-        last_freeze: None,
-    })
-});
-
-/// The time since the start of a freeze that ended within `recent`. It ticks too, because a request may run before the thread.
-fn freeze_within(recent: Duration) -> Option<Duration> {
-    let mut ticks = TICKS.lock();
-    let now = std::time::Instant::now();
-    if now - ticks.last > MIN_FREEZE {
-        ticks.last_freeze = Some(ticks.last..now);
-    }
-    ticks.last = now;
-    let freeze = ticks.last_freeze.as_ref()?;
-    (now - freeze.end <= recent).then(|| now - freeze.start)
 }
 
 struct TimedBody {
@@ -110,7 +62,7 @@ impl Body for TimedBody {
             return Poll::Pending;
         };
         if let Some(waited) = self.pending_since.take().map(|it| it.elapsed())
-            && (waited <= MIN_FREEZE || freeze_within(waited).is_none())
+            && freeze_within(waited).is_none()
         {
             self.timer.exclude(waited);
         }

@@ -1,0 +1,97 @@
+//! Dates the requests that lay unread while the process did not run, as in a paused container or on a machine that swaps.
+//!
+//! The kernel stamps each packet. Asking it takes a system call, so sockets do that only just after a freeze.
+
+use std::io::{self, IoSliceMut};
+use std::os::fd::AsRawFd as _;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use nix::sys::socket::sockopt::ReceiveTimestampns;
+use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg, setsockopt};
+use nix::sys::time::TimeSpec;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::Instant;
+
+const TICK: Duration = Duration::from_millis(250);
+/// A longer time without a tick is a freeze.
+const MIN_FREEZE: Duration = Duration::from_secs(1);
+/// How long a process takes to read the requests that arrived while it was frozen.
+const CATCH_UP: Duration = Duration::from_secs(1);
+
+/// In milliseconds since [`STARTED`]. Only the ticking thread writes them, and an end of 0 means no freeze.
+static LAST_TICK: AtomicU64 = AtomicU64::new(0);
+static FREEZE_START: AtomicU64 = AtomicU64::new(0);
+static FREEZE_END: AtomicU64 = AtomicU64::new(0);
+
+/// A thread ticks, because a task would also be late when the runtime is only busy.
+static STARTED: LazyLock<std::time::Instant> = LazyLock::new(|| {
+    std::thread::spawn(|| {
+        loop {
+            std::thread::sleep(TICK);
+            let (last, now) = (LAST_TICK.load(Ordering::SeqCst), now_ms());
+            if between(last, now) > MIN_FREEZE {
+                FREEZE_START.store(last, Ordering::SeqCst);
+                FREEZE_END.store(now, Ordering::SeqCst);
+            }
+            LAST_TICK.store(now, Ordering::SeqCst);
+        }
+    });
+    std::time::Instant::now()
+});
+
+/// An extension of a request that is read just after a freeze: when it reached this machine.
+#[derive(Debug, Clone, Copy)]
+pub struct ArrivedAt(pub Instant);
+
+fn now_ms() -> u64 {
+    STARTED.elapsed().as_millis() as u64
+}
+
+const fn between(from_ms: u64, to_ms: u64) -> Duration {
+    Duration::from_millis(to_ms.saturating_sub(from_ms))
+}
+
+/// Starts to notice freezes. The listener's connections inherit its option.
+pub(super) fn watch(listener: &TcpListener) -> io::Result<()> {
+    LazyLock::force(&STARTED);
+    Ok(setsockopt(listener, ReceiveTimestampns, &true)?)
+}
+
+/// The time since the start of a freeze that ended within `recent`.
+#[must_use]
+pub fn freeze_within(recent: Duration) -> Option<Duration> {
+    let (now, last) = (now_ms(), LAST_TICK.load(Ordering::SeqCst));
+    // A request may run before the thread does.
+    if between(last, now) > MIN_FREEZE {
+        return Some(between(last, now));
+    }
+    let end = FREEZE_END.load(Ordering::SeqCst);
+    (end > 0 && between(end, now) <= recent)
+        .then(|| between(FREEZE_START.load(Ordering::SeqCst), now))
+}
+
+/// When a socket's next bytes arrived, if the process was just frozen.
+pub(super) fn arrival_of_input(stream: &TcpStream) -> Option<Instant> {
+    let frozen = freeze_within(CATCH_UP)?;
+    // The kernel's stamp is by the wall clock, which may have been set since.
+    let unread = unread_for(stream).map_or(frozen, |it| it.min(frozen));
+    Instant::now().checked_sub(unread)
+}
+
+/// `None` if the kernel does not say.
+fn unread_for(stream: &TcpStream) -> Option<Duration> {
+    let (mut byte, mut control) = ([0], nix::cmsg_space!(TimeSpec));
+    let mut buffers = [IoSliceMut::new(&mut byte)];
+    let (socket, flags) = (stream.as_raw_fd(), MsgFlags::MSG_PEEK);
+    let Ok(peeked) = recvmsg::<()>(socket, &mut buffers, Some(&mut control[..]), flags) else {
+        // Nothing is waiting.
+        return Some(Duration::ZERO);
+    };
+    let Some(ControlMessageOwned::ScmTimestampns(stamp)) = peeked.cmsgs().ok()?.next() else {
+        return None;
+    };
+    let arrived = SystemTime::UNIX_EPOCH + Duration::from(stamp);
+    Some(arrived.elapsed().unwrap_or_default())
+}
