@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import ClientError
-from lab import ROOT, BareServe, Database, fetch, free_port, wait
+from lab import BareServe, Database, fetch, free_port, wait
 from lab.advice import Advice, findings
 from lab.machines import Machines
 
@@ -398,17 +398,15 @@ def test_requests_continue_while_a_migration_waits_for_a_vacuum_against_wraparou
         cluster.add("m1")
         cluster.s3 = cluster.client("s3", retries=ONCE)
         cluster.s3.create_bucket(Bucket="films")
-        # The running process stands for the earlier release. Its PUTs and GETs need nothing of the last step.
-        step = (ROOT / "metadata/src/schema/0021_far_regions.sql").read_text()
-        undo = [f"DROP TABLE {it}" for it in re.findall(r"(?m)^CREATE TABLE (\w+)", step)]
-        undo += ["ALTER TABLE {} DROP COLUMN {}".format(*it) for it in re.findall(r"(?m)^ALTER TABLE (\w+) ADD COLUMN (\w+)", step)]
-        sql(database, *undo, "UPDATE meta SET value = '20' WHERE name = 'schema_version'", "SET session_replication_role = replica",
-            "INSERT INTO object_parts SELECT '', it, 0, 1, repeat('x', 1000) FROM generate_series(1, 20000) AS it",
-            "ALTER TABLE object_parts SET (autovacuum_enabled = false, autovacuum_freeze_max_age = 100000, "
+        # The running process stands for the earlier release. It keeps the columns that it needs while the migration waits.
+        sql(database, "ALTER TABLE parts DROP COLUMN arrived_ms", "DROP FUNCTION holdfast_refuse_older CASCADE",
+            "UPDATE meta SET value = '21' WHERE name = 'schema_version'", "SET session_replication_role = replica",
+            "INSERT INTO parts SELECT '', it, int8send(it), 1, repeat('x', 1000), 0 FROM generate_series(1, 20000) AS it",
+            "ALTER TABLE parts SET (autovacuum_enabled = false, autovacuum_freeze_max_age = 100000, "
             "autovacuum_vacuum_cost_limit = 1, autovacuum_vacuum_cost_delay = 100)",
             "DO $$ BEGIN FOR i IN 0..100000 LOOP PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$",
             "ALTER SYSTEM SET autovacuum_naptime = 1", "SELECT pg_reload_conf()")
-        vacuum = "SELECT pid FROM pg_stat_activity WHERE query LIKE 'autovacuum%object_parts (to prevent wraparound)'"
+        vacuum = "SELECT pid FROM pg_stat_activity WHERE query LIKE 'autovacuum%.parts (to prevent wraparound)'"
         pid = wait("the vacuum", lambda: sql(database, vacuum))
 
         port, log = free_port(), cluster.folder / "new.log"
@@ -421,5 +419,6 @@ def test_requests_continue_while_a_migration_waits_for_a_vacuum_against_wraparou
             return re.search(rf"`(SELECT pg_cancel_backend\({pid}\))`", log.read_text())
 
         statement = wait("the advice", advice)[1]
-        wait("the migration", lambda: sql(database, statement, "SELECT value FROM meta WHERE name = 'schema_version'").endswith("21"))
+        sql(database, "ALTER TABLE layout_checks DROP COLUMN owner, DROP COLUMN is_underprotected", "ALTER TABLE heads DROP COLUMN last_arrived_ms")
+        wait("the migration", lambda: sql(database, statement, "SELECT value FROM meta WHERE name = 'schema_version'").endswith("22"))
         cluster.await_port("new", port, "/readyz?writes")

@@ -9,7 +9,7 @@ import tomllib
 
 import pytest
 from lab.cluster import BareCluster
-from lab.host import ROOT, days_ago, fetch, free_port, wait
+from lab.host import days_ago, fetch, free_port, wait
 from lab.store import Store
 
 # Used only inside certificates and generated files. All connections go to loopback.
