@@ -7,6 +7,7 @@ import json
 import pathlib
 import shutil
 import subprocess
+import tempfile
 
 import pytest
 from botocore.exceptions import ClientError
@@ -99,6 +100,16 @@ def test_serve_survives_its_system_disk_together_with_two_drives():
     assert not [it for number in range(1, 7) for it in files_with(store.folder / f"d{number}", forms(keys, store.key))]
     assert export(store, "d2", "d3", "d6") == keys
     store.close()
+
+
+def test_added_drives_rebuild_the_keys_without_the_first_six_on_the_system_disk():
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as other_disk, BareServe() as store:
+        keys = keys_in(store.folder / "data/master-keys")
+        added = [pathlib.Path(other_disk, str(it)) for it in range(6)]
+        for folder in added:
+            folder.mkdir()
+            store.admin(f"drive add {folder} --shared-disk")
+        assert export(store, *added) == keys
 
 
 def test_no_disk_of_server_reveals_a_key_and_any_two_rebuild_it():

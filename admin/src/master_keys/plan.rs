@@ -44,9 +44,12 @@ impl Plan {
     }
 
     /// The threshold for so many holders, of which up to `on_one_disk` share a disk.
+    ///
+    /// It hides the keys from that disk only if they survive its loss and the promised one. The disk may be the system's, and
+    /// hold no objects any more.
     pub(super) fn threshold(self, holders: usize, on_one_disk: usize) -> usize {
         let most = holders.saturating_sub(self.may_lose);
-        let above_a_disk = Some(on_one_disk + 1).filter(|it| *it <= most);
+        let above_a_disk = Some(on_one_disk + 1).filter(|it| it + on_one_disk <= most);
         let wanted = (self.may_lose + 1).max(above_a_disk.unwrap_or(0));
         if self.is_whole {
             1
@@ -98,9 +101,18 @@ mod tests {
             for (drives, on_one_disk) in (width..30).flat_map(|it| [(it, 1), (it, 2), (it, it)]) {
                 let threshold = plan(layout, drives, 0).threshold(drives, on_one_disk);
                 assert!(drives - m >= threshold, "{layout} on {drives}");
-                let can_hide = drives - m > on_one_disk;
+                let can_hide =
+                    (m + 1).min(drives - m) > on_one_disk || drives - m > 2 * on_one_disk;
                 assert_eq!(threshold > on_one_disk, can_hide, "{layout} on {drives}");
             }
+        }
+    }
+
+    #[test]
+    fn the_keys_outlive_a_disk_with_many_drives() {
+        let layout = "4+2".parse().unwrap();
+        for (drives, threshold) in [(9, 3), (12, 3), (14, 3), (15, 7)] {
+            assert_eq!(plan(layout, drives, 0).threshold(drives, 6), threshold);
         }
     }
 
