@@ -83,11 +83,10 @@ pub(crate) async fn prepare(
     drive_links::add_known(&data, &drives);
     drive_folders::warn_of_differences(&listed, &drives);
     first_start::default_policy(&metadata, &fixed).await?;
-    // The start must also work on a full disk.
-    if let Err(error) = metadata.finish_upgrade().await {
-        tracing::warn!(%error, "can't finish the upgrade before the next start");
-    }
-    let master_keys = master_keys(settings, &data, &fixed, &drives, &metadata, &clock).await?;
+    let present = present_drives(&data, &fixed)?;
+    finish_upgrade(&metadata, &drives, &present).await;
+    let master_keys =
+        master_keys(settings, &data, &fixed, &drives, present, &metadata, &clock).await?;
     if let Err(error) = metadata.enable_secret_encryption().await {
         tracing::warn!(%error, "the secrets of access keys are not encrypted yet");
     }
@@ -114,26 +113,43 @@ pub(crate) async fn prepare(
     })
 }
 
+/// The drives of this store that the data folder leads to, whether or not the metadata knows them.
+fn present_drives(data: &DataFolder, fixed: &Fixed) -> anyhow::Result<Vec<FoundDrive>> {
+    let found = identities(data.root())?.into_iter();
+    let own = found.filter(|(_, it)| it.cluster == fixed.cluster);
+    let drives = own.map(|(path, it)| FoundDrive { id: it.drive, path });
+    Ok(drives.collect())
+}
+
+/// The journal does not run yet, and a missing drive may have a commit that the database lacks. Another commit would then fork
+/// the history, so it is left to the running server.
+async fn finish_upgrade(metadata: &Metadata, drives: &[FoundDrive], present: &[FoundDrive]) {
+    let is_present = |drive: &FoundDrive| present.iter().any(|it| it.id == drive.id);
+    if metadata.is_embedded() && !drives.iter().all(is_present) {
+        return;
+    }
+    // The start must also work on a full disk.
+    if let Err(error) = metadata.finish_upgrade().await {
+        tracing::warn!(%error, "can't finish the upgrade yet");
+    }
+}
+
 async fn master_keys(
     settings: &Settings,
     data: &DataFolder,
     fixed: &Fixed,
     drives: &[FoundDrive],
+    mut present: Vec<FoundDrive>,
     metadata: &Metadata,
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<MasterKeys> {
-    let mut strangers = identities(data.root())?;
-    strangers
-        .retain(|_, it| it.cluster == fixed.cluster && drives.iter().all(|own| own.id != it.drive));
-    let strangers = strangers
-        .into_iter()
-        .map(|(path, it)| FoundDrive { id: it.drive, path });
+    present.retain(|it| drives.iter().all(|own| own.id != it.id));
     let folders = settings.server_folders.iter();
     let places = KeyPlaces {
         cluster: fixed.cluster,
         file: data.master_keys(),
         drives: drives.to_vec(),
-        strangers: strangers.collect(),
+        strangers: present,
         server_folders: folders.map(|it| drive_folders::real_path(it)).collect(),
     };
     let derived = settings.minio_kms_key.as_ref().map(master_key_of);

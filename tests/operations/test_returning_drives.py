@@ -5,6 +5,7 @@ import json
 import os
 import random
 import shutil
+import sqlite3
 import struct
 import subprocess
 
@@ -217,14 +218,17 @@ def forget_commits(log, count):
     log.with_name("holdfast.db-shm").unlink()
 
 
-@pytest.mark.parametrize("lost_commits", [1, 3])
-def test_a_start_before_the_drives_of_the_journal_are_mounted(lost_commits):
+@pytest.mark.parametrize(("lost_commits", "is_upgrade"), [(1, False), (1, True), (3, False)])
+def test_a_start_before_the_drives_of_the_journal_are_mounted(lost_commits, is_upgrade):
     with Lab(6, "4+2") as store:
         fill(store)
         holders = store.holders()
         store.s3.put_object(Bucket="films", Key="last")
         store.kill()
         forget_commits(store.folder / "data/metadata/holdfast.db-wal", lost_commits)
+        if is_upgrade:
+            with contextlib.closing(sqlite3.connect(store.folder / "data/metadata/holdfast.db")) as database, database:
+                database.execute("UPDATE meta SET value = '0.23.0' WHERE name = 'oldest_binary'")
         for folder in holders:
             unmount(folder)
         store.start()

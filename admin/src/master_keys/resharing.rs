@@ -53,7 +53,9 @@ impl Admin {
                 census: self.stored_layouts(),
             });
             if trigger != last || Instant::now() >= due {
-                let is_done = self.reshare_keys().await;
+                // A start with missing drives or a full disk has left this open, and the old key files wait for it.
+                let is_upgraded = self.metadata.finish_upgrade().await.unwrap_or(false);
+                let is_done = self.reshare_keys().await && is_upgraded;
                 (last, due) = (
                     trigger,
                     Instant::now() + if is_done { RECHECK } else { RETRY },
