@@ -37,8 +37,8 @@ pub enum MasterKeysError {
     /// Neither the file nor the drives have the keys that objects need.
     #[error(
         "{} is missing, the drives have no shares of it, and some objects can only be decrypted with its \
-         master keys ({}): restore it from a backup. If it is permanently lost, so are these objects; to start \
-         without them, set a new key in {VARIABLE}",
+         master keys ({}): if they were in {VARIABLE}, set it again, or else restore the file from a backup. \
+         If they are permanently lost, so are these objects; to start without them, set a new key in {VARIABLE}",
         .0.display(), .1
     )]
     Lost(PathBuf, String),
