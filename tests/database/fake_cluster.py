@@ -78,6 +78,7 @@ class Host:
     lag: object = 0
     has_replayed: bool = True
     trusts_us: bool = True
+    tags: dict = field(default_factory=dict)
     # The `application_name` of each connection that has set one.
     reports: dict = field(default_factory=dict)
 
@@ -354,7 +355,7 @@ class FakeCluster:
             with self.effect(f"configure {body}"):
                 merge(config, body)
         members = [
-            {"name": it, "host": host_of(it), "port": 5432}
+            {"name": it, "host": host_of(it), "port": 5432, "tags": self.hosts[it].tags}
             | ({"role": "leader", "state": "running"} if it == leader else {"role": "quorum_standby", "state": "streaming", "lag": self.hosts[it].lag})
             for it in self.running(store, PATRONI)
         ]

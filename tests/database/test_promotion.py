@@ -26,8 +26,10 @@ def standby(position, timeline=1, is_final=True, is_copy=False):
 def elect(cluster, monkeypatch):
     """m3 has won the election after m1's lead. Servers that are not named do not respond."""
 
-    def run(servers="m1 m2 m3", caught_up="earlier", former="m1", **standbys):
+    def run(servers="m1 m2 m3", caught_up="earlier", former="m1", m2_tags=None, **standbys):
         fake = cluster("m3", servers)
+        if m2_tags:
+            fake.hosts["m2"].tags = m2_tags
         fake.write("postgresql/holdfast.caught-up", caught_up)
         found = {f"{host_of(name)}:5432": it for name, it in ({"m3": standby(5)} | standbys).items()}
         monkeypatch.setattr(promotion, "read_standby", lambda _, address: found.get(address))
@@ -50,6 +52,8 @@ def elect(cluster, monkeypatch):
         {"former": "m3"},
         {"caught_up": "current"},
         {"caught_up": "current", "servers": "m1 m2 m3 m4 m5", "m2": standby(5), "m4": standby(5)},
+        {"caught_up": "current", "m2": standby(6), "m2_tags": {"nofailover": True}},
+        {"caught_up": "current", "m2": standby(6), "m2_tags": {"failover_priority": 0}},
     ],
 )
 def test_a_standby_with_all_commits_is_promoted(elect, state):
@@ -68,6 +72,8 @@ def test_a_standby_with_all_commits_is_promoted(elect, state):
         ({"former": "m3", "m3": standby(5, is_copy=True), "m2": standby(5)}, "too few servers"),
         ({"servers": "m1 m2 m3 m4 m5", "m2": standby(5), "m4": standby(5)}, "too few servers"),
         ({"caught_up": "current", "m2": standby(6)}, "m2 has more"),
+        ({"caught_up": "current", "m2": standby(6), "m2_tags": {"failover_priority": 1}}, "m2 has more"),
+        ({"m2": standby(6), "m2_tags": {"nofailover": True}}, "m2 has more"),
         ({"caught_up": "current", "m2": standby(4, is_final=False)}, "too few servers"),
     ],
 )

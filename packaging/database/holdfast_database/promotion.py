@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 import psycopg2
 
-from .clients import Unavailable
+from .clients import Json, Unavailable
 from .machine import Machine
 from .server import Server
 
@@ -101,22 +101,30 @@ def read_standby(server: Server, address: str) -> Standby | None:
     return Standby((int(timeline), high << 32 | low), is_final, is_copy) if is_standby else None
 
 
+def may_lead(tags: Json) -> bool:
+    priority = tags.get("failover_priority")
+    return not tags.get("nofailover", isinstance(priority, int) and priority <= 0)
+
+
 class Behind(Exception):
     """Another standby has more of the log, so waiting does not help."""
 
 
 def check(server: Server) -> None:
     """Raises Behind or Unavailable unless this server has every acknowledged commit."""
-    voters, addresses = read_voters(server), server.patroni.cluster().addresses()
+    voters, cluster = read_voters(server), server.patroni.cluster()
+    addresses = cluster.addresses()
     # The former leader is usually dead, so it is queried last and only if needed.
     others = {name: it for name, address in addresses.items() if name not in (server.name, voters.leader) and (it := read_standby(server, address))}
     own = read_standby(server, server.address)
     if own and not own.is_copy and voters.leader == server.name:
         return
+    # Patroni lets a server with `nofailover` neither confirm commits nor lead, so yielding to it would block every election.
+    rivals = [it for name, it in others.items() if may_lead(cluster.members[name].get("tags", {}))]
+    if has_caught_up(server, voters) and all(own and it.is_final and it.end <= own.end for it in rivals):
+        return
     if ahead := [name for name, it in others.items() if own and it.end > own.end]:
         raise Behind(f"{' and '.join(ahead)} has more of the log")
-    if has_caught_up(server, voters) and all(own and it.is_final for it in others.values()):
-        return
     compared = [name for name, it in others.items() if own and it.is_final and not it.is_copy]
     if len(compared) + bool(own and not own.is_copy) >= count_servers(server) - 1:
         return
