@@ -323,6 +323,24 @@ def test_the_limits_of_the_role_and_the_database_count(limited):
         wait("free connections", lambda: int(cluster.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'plain'")) <= 18)
 
 
+def test_a_backup_program_is_not_taken_for_an_asynchronous_standby():
+    store = BareServe("storage_node.reserve_bytes = 0")
+    database = Database(store.folder / "database", standbys=0)
+    try:
+        database.start()
+        use_plain_role(store, database)
+        stream = [*database.leader(), "--no-loop", "-d", "application_name=barman_receive_wal", "-D", database.folder]
+        barman = subprocess.Popen([*database.user, database.program("pg_receivewal"), *map(str, stream)], cwd=database.folder)
+        wait("the stream", lambda: sql(database, "SELECT count(*) FROM pg_stat_replication") == "1")
+        store.start()
+        store.wait_until_ready()
+        assert barman.poll() is None and not findings(store, "database-settings", "standbys")
+    finally:
+        database.stop()
+        store.close()
+    barman.wait()
+
+
 def make_asynchronous(database):
     for server in [0, 1]:
         configure(database, server, "synchronous_standby_names = ''")

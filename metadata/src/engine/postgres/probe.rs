@@ -10,6 +10,7 @@ use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, Row as _};
 use tokio::time::timeout;
 
+use super::warnings::backup_programs;
 use super::{standby_rule, vitals};
 use crate::postgres_url;
 use crate::servers::{
@@ -18,17 +19,21 @@ use crate::servers::{
 
 /// Logical replication has a database, and backups can't be promoted: neither counts as a standby.
 /// A server with `holdfast.monitored` must have a monitor, which needs some seconds to connect after a start.
-const ROLE: &str = "SELECT pg_is_in_recovery(), EXISTS (SELECT 1 FROM pg_stat_wal_receiver), \
+const ROLE: &str = concat!(
+    "SELECT pg_is_in_recovery(), EXISTS (SELECT 1 FROM pg_stat_wal_receiver), \
      current_setting('synchronous_standby_names'), \
      ARRAY(SELECT CAST(r.application_name AS TEXT) FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) \
-     WHERE a.datid IS NULL AND r.application_name NOT IN ('pg_basebackup', 'pg_receivewal') ORDER BY 1), \
+     WHERE a.datid IS NULL AND r.application_name NOT IN ",
+    backup_programs!(),
+    " ORDER BY 1), \
      NULLIF(current_setting('holdfast.single_site', true), ''), \
      NULLIF(concat_ws(' ', (SELECT string_agg(application_name, ' ') FROM pg_stat_activity \
      WHERE usename = 'postgres' AND application_name LIKE 'holdfast-disk=%'), \
      COALESCE((SELECT MAX(application_name) FROM pg_stat_activity \
      WHERE usename = 'postgres' AND application_name LIKE 'holdfast-monitor %'), \
      CASE WHEN current_setting('holdfast.monitored', true) = 'on' \
-     AND pg_postmaster_start_time() < now() - INTERVAL '30 s' THEN 'monitor=down' END)), '')";
+     AND pg_postmaster_start_time() < now() - INTERVAL '30 s' THEN 'monitor=down' END)), '')"
+);
 
 /// The columns of [`ROLE`].
 type Role = (

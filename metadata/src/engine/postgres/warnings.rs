@@ -18,12 +18,23 @@ const SPARE: i64 = 2;
 /// A snapshot, a command and a query can run together.
 const MIN_SHARE: u32 = 3;
 
+/// The default names of programs that stream the log or a backup. Only a privileged role could tell them from standbys otherwise.
+macro_rules! backup_programs {
+    () => {
+        "('pg_basebackup', 'pg_receivewal', 'barman_receive_wal', 'barman_streaming_backup')"
+    };
+}
+pub(super) use backup_programs;
+
 /// Every role may read these. Logical replication has a database, and backups can't be promoted.
 /// After a takeover, asynchronous standbys are expected.
 ///
 /// There is a row for each limit on connections: the server's, and those of the role and the database if they have one.
-const FACTS: &str = "SELECT (SELECT COUNT(*) FROM pg_stat_replication JOIN pg_stat_activity USING (pid) \
-     WHERE datid IS NULL AND pg_stat_replication.application_name NOT IN ('pg_basebackup', 'pg_receivewal')) \
+const FACTS: &str = concat!(
+    "SELECT (SELECT COUNT(*) FROM pg_stat_replication JOIN pg_stat_activity USING (pid) \
+     WHERE datid IS NULL AND pg_stat_replication.application_name NOT IN ",
+    backup_programs!(),
+    ") \
      AS standbys, btrim(current_setting('synchronous_standby_names')) <> '' \
      OR COALESCE(current_setting('holdfast.single_site', true), '') <> '' AS are_synchronous, \
      EXISTS (SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' \
@@ -42,7 +53,8 @@ const FACTS: &str = "SELECT (SELECT COUNT(*) FROM pg_stat_replication JOIN pg_st
      WHERE locktype = 'advisory' AND objsubid = 2 AND CAST(classid AS BIGINT) = $1) AS locks USING (pid) \
      WHERE datid IS NOT NULL) AS sessions \
      ON name = 'server' OR (name = 'role' AND usename = session_user) OR (name = 'database' AND datname = current_database()) \
-     GROUP BY name, allowed ORDER BY name";
+     GROUP BY name, allowed ORDER BY name"
+);
 
 /// The columns of [`FACTS`].
 type Facts = (i64, bool, bool, bool, String, i64, i64, i64, i64);
