@@ -24,8 +24,8 @@ pub use self::alone::KeyPlaces;
 use super::custody::Custody;
 use super::error::{KeeperError, MasterKeysError, VARIABLE, failed, whole};
 use super::file::{read, write};
+use super::plan::ShapeSource;
 use super::survey::Coverage;
-use crate::state::Admin;
 
 /// The keys, where they are kept, and who knows what they wrap.
 pub struct MasterKeys {
@@ -135,7 +135,10 @@ impl MasterKeys {
     }
 
     /// Makes a key that is the newest from now on, and keeps it durably before it is used.
-    pub(super) async fn rotate(&self, admin: &Admin) -> Result<MasterKeyId, KeeperError> {
+    pub(super) async fn rotate(
+        &self,
+        server: &dyn ShapeSource,
+    ) -> Result<MasterKeyId, KeeperError> {
         let _one_at_a_time = self.changing.lock().await;
         if self.is_in_cluster() {
             return Err(KeeperError::Refused(format!(
@@ -151,11 +154,15 @@ impl MasterKeys {
                  variable and restart"
             )));
         }
-        self.add_key(admin).await
+        self.add_key(server).await
     }
 
     /// Forgets a key, by which nothing is wrapped any more.
-    pub(super) async fn retire(&self, admin: &Admin, id: &MasterKeyId) -> Result<(), KeeperError> {
+    pub(super) async fn retire(
+        &self,
+        server: &dyn ShapeSource,
+        id: &MasterKeyId,
+    ) -> Result<(), KeeperError> {
         let _one_at_a_time = self.changing.lock().await;
         if self.keyring.wrapping().is_ok_and(|key| key.id() == id) {
             return Err(KeeperError::Refused(format!(
@@ -188,16 +195,20 @@ impl MasterKeys {
             }
             Err(error) => return Err(failed(&error)),
         }
-        let forgotten = self.forget(admin, id.clone()).await;
+        let forgotten = self.forget(server, id.clone()).await;
         forgotten.map_err(|error| KeeperError::Failed(whole(&error)))?;
         self.keyring.remove(id);
         tracing::info!(%id, "a master key was retired");
         Ok(())
     }
 
-    async fn forget(&self, admin: &Admin, id: MasterKeyId) -> Result<(), MasterKeysError> {
+    async fn forget(
+        &self,
+        server: &dyn ShapeSource,
+        id: MasterKeyId,
+    ) -> Result<(), MasterKeysError> {
         if !self.is_in_cluster() {
-            return self.remove_key(admin, id).await;
+            return self.remove_key(server, id).await;
         }
         let file = self.file.clone();
         let changed = tokio::task::spawn_blocking(move || {

@@ -3,6 +3,9 @@
 //! It is one more than the loss that the store promises to survive, so drives that fail together reveal nothing. It is lower
 //! where the rest could not rebuild the keys otherwise, and 1 only where an object can be on every drive.
 
+use async_trait::async_trait;
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_storage_node::folders::FoundDrive;
 use holdfast_types::Layout;
 
 use super::share::SetHeader;
@@ -19,7 +22,14 @@ pub(super) struct Shape {
     pub(super) stored_parity: Option<usize>,
 }
 
-/// What a [`Shape`] requires of the shares.
+/// A running server. Each pass reads its shape anew, once it is the only pass.
+#[async_trait]
+pub(super) trait ShapeSource: Sync {
+    /// The store's shape now, and its readable drives.
+    async fn shape_for_keys(&self) -> Result<(Shape, Vec<FoundDrive>), MetadataError>;
+}
+
+/// The requirements of a [`Shape`] for the shares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) may_lose: usize,
@@ -57,6 +67,27 @@ impl Plan {
             wanted.min(most).max(2)
         }
     }
+}
+
+/// The layouts of the policies, and that of the weakest stored object if no policy has it any more.
+///
+/// A policy keeps small objects as copies with the same parity. Those would outlast its other objects in a store that lacks
+/// drives, but that is not promised, and would put a whole key on each drive.
+pub(super) async fn promised_layouts(
+    metadata: &Metadata,
+    mut weakest: Option<Layout>,
+) -> Result<Vec<Layout>, MetadataError> {
+    let mut layouts = Vec::new();
+    for policy in metadata.policies().await? {
+        let schemes = policy.schemes_in(metadata.region());
+        let own = || schemes.iter().map(|it| it.layout);
+        weakest = weakest.filter(|weakest| own().all(|it| it != *weakest));
+        let is_for_small =
+            |it: &Layout| own().any(|other| other.k() > it.k() && other.m() >= it.m());
+        layouts.extend(own().filter(|it| !is_for_small(it)));
+    }
+    layouts.extend(weakest);
+    Ok(layouts)
 }
 
 #[cfg(test)]

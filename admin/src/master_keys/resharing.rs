@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use async_trait::async_trait;
 use holdfast_admin_api::promise::ProtectionView;
+use holdfast_metadata::MetadataError;
 use holdfast_metadata::drives::DriveDuty;
-use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_storage_node::folders::FoundDrive;
 use holdfast_types::{Drive, DriveId, Layout};
 use tokio::time::Instant;
 
 use super::error::{VARIABLE, whole};
-use super::plan::Shape;
+use super::plan::{Shape, ShapeSource, promised_layouts};
 use crate::state::Admin;
 
 /// Between two comparisons of the drives' states and the census, which are in memory.
@@ -83,39 +84,6 @@ impl Admin {
         (census.as_ref()).map(|it| (it.weakest.map(|it| it.1), it.most_parity))
     }
 
-    /// The store's shape now, and its readable drives.
-    pub(super) async fn shape_for_keys(&self) -> Result<(Shape, Vec<FoundDrive>), MetadataError> {
-        let (records, mut drives) = (self.metadata.drive_records().await?, self.drives.drives());
-        // A drive that was replaced or drained is not expected back.
-        drives.retain(|drive| {
-            match records
-                .iter()
-                .find(|it| it.id == drive.id)
-                .map(|it| it.duty)
-            {
-                Some(DriveDuty::Removed) => false,
-                Some(DriveDuty::Draining) => drive.state.readable(),
-                Some(DriveDuty::InUse) | None => true,
-            }
-        });
-        let stored = self.stored_layouts();
-        let layouts = promised_layouts(&self.metadata, stored.and_then(|it| it.0)).await?;
-        let lost = self.master_keys.lost_drives.lock().clone();
-        let is_lost = |it: &&Drive| !it.state.readable() && lost.contains(&it.id);
-        let shape = Shape {
-            drives: drives.len(),
-            lost: drives.iter().filter(is_lost).count(),
-            layouts,
-            stored_parity: stored.map(|it| it.1.into()),
-        };
-        let readable = drives.into_iter().filter(|it| it.state.readable());
-        let found = readable.map(|it| FoundDrive {
-            id: it.id,
-            path: it.path.into(),
-        });
-        Ok((shape, found.collect()))
-    }
-
     /// Adds to a promise where the master keys fall short of it.
     pub(crate) fn with_key_promise(&self, mut promise: ProtectionView) -> ProtectionView {
         let online = self.drives.drives().into_iter();
@@ -148,23 +116,37 @@ impl Admin {
     }
 }
 
-/// The layouts of the policies, and that of the weakest stored object if no policy has it any more.
-///
-/// A policy keeps small objects as copies with the same parity. Those would outlast its other objects in a store that lacks
-/// drives, but that is not promised, and would put a whole key on each drive.
-pub(super) async fn promised_layouts(
-    metadata: &Metadata,
-    mut weakest: Option<Layout>,
-) -> Result<Vec<Layout>, MetadataError> {
-    let mut layouts = Vec::new();
-    for policy in metadata.policies().await? {
-        let schemes = policy.schemes_in(metadata.region());
-        let own = || schemes.iter().map(|it| it.layout);
-        weakest = weakest.filter(|weakest| own().all(|it| it != *weakest));
-        let is_for_small =
-            |it: &Layout| own().any(|other| other.k() > it.k() && other.m() >= it.m());
-        layouts.extend(own().filter(|it| !is_for_small(it)));
+#[async_trait]
+impl ShapeSource for Admin {
+    async fn shape_for_keys(&self) -> Result<(Shape, Vec<FoundDrive>), MetadataError> {
+        let (records, mut drives) = (self.metadata.drive_records().await?, self.drives.drives());
+        // A drive that was replaced or drained is not expected back.
+        drives.retain(|drive| {
+            match records
+                .iter()
+                .find(|it| it.id == drive.id)
+                .map(|it| it.duty)
+            {
+                Some(DriveDuty::Removed) => false,
+                Some(DriveDuty::Draining) => drive.state.readable(),
+                Some(DriveDuty::InUse) | None => true,
+            }
+        });
+        let stored = self.stored_layouts();
+        let layouts = promised_layouts(&self.metadata, stored.and_then(|it| it.0)).await?;
+        let lost = self.master_keys.lost_drives.lock().clone();
+        let is_lost = |it: &&Drive| !it.state.readable() && lost.contains(&it.id);
+        let shape = Shape {
+            drives: drives.len(),
+            lost: drives.iter().filter(is_lost).count(),
+            layouts,
+            stored_parity: stored.map(|it| it.1.into()),
+        };
+        let readable = drives.into_iter().filter(|it| it.state.readable());
+        let found = readable.map(|it| FoundDrive {
+            id: it.id,
+            path: it.path.into(),
+        });
+        Ok((shape, found.collect()))
     }
-    layouts.extend(weakest);
-    Ok(layouts)
 }

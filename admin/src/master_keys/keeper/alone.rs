@@ -15,10 +15,8 @@ use super::{MasterKeys, environment_keys};
 use crate::master_keys::custody::{Conditions, Custody, Pass};
 use crate::master_keys::error::{KeeperError, MasterKeysError, VARIABLE, failed, whole};
 use crate::master_keys::holder::Holder;
-use crate::master_keys::plan::Shape;
-use crate::master_keys::resharing::promised_layouts;
+use crate::master_keys::plan::{Shape, ShapeSource, promised_layouts};
 use crate::master_keys::share::ids;
-use crate::state::Admin;
 
 /// The setting with the ids of the keys that encrypt no objects, separated by spaces.
 const RESERVED: &str = "master_keys_for_secrets";
@@ -142,7 +140,10 @@ impl MasterKeys {
     }
 
     /// Makes a key that wraps from now on.
-    pub(super) async fn add_key(&self, admin: &Admin) -> Result<MasterKeyId, KeeperError> {
+    pub(super) async fn add_key(
+        &self,
+        server: &dyn ShapeSource,
+    ) -> Result<MasterKeyId, KeeperError> {
         let key = MasterKey::random(self.clock.now_ms());
         let (id, new) = (key.id().clone(), key.clone());
         let kept = async {
@@ -150,7 +151,7 @@ impl MasterKeys {
             if is_revealed && !self.keys().is_empty() && self.keyring.wrapping_objects().is_err() {
                 self.reserve(&id).await?;
             }
-            let pass = self.pass(self.conditions_of(admin).await?, move |pass| {
+            let pass = self.pass(self.conditions_of(server).await?, move |pass| {
                 pass.custody.keys.insert(0, new);
                 let Some(set) = pass.share(false) else {
                     pass.custody.keys.remove(0);
@@ -180,10 +181,10 @@ impl MasterKeys {
     /// Forgets a key that the metadata has retired.
     pub(super) async fn remove_key(
         &self,
-        admin: &Admin,
+        server: &dyn ShapeSource,
         id: MasterKeyId,
     ) -> Result<(), MasterKeysError> {
-        let pass = self.pass(self.conditions_of(admin).await?, move |pass| {
+        let pass = self.pass(self.conditions_of(server).await?, move |pass| {
             pass.custody.keys.retain(|it| *it.id() != id);
             settle(pass).map(drop)
         });
@@ -193,13 +194,13 @@ impl MasterKeys {
     /// Brings the shares up to date, and takes up keys that returning drives have completed. Whether they meet the promise.
     pub(in crate::master_keys) async fn reshare(
         &self,
-        admin: &Admin,
+        server: &dyn ShapeSource,
     ) -> Result<bool, MasterKeysError> {
         if self.is_in_cluster() {
             return Ok(true);
         }
         let _one_at_a_time = self.changing.lock().await;
-        let conditions = self.conditions_of(admin).await?;
+        let conditions = self.conditions_of(server).await?;
         let known = Vec::from_iter(conditions.known.iter().map(|it| it.key.clone()));
         let pass = self.pass(conditions, |pass| {
             Ok((settle(pass), pass.custody.keys.clone()))
@@ -232,8 +233,8 @@ impl MasterKeys {
         passed.await?
     }
 
-    async fn conditions_of(&self, admin: &Admin) -> Result<Conditions, MetadataError> {
-        let (shape, drives) = admin.shape_for_keys().await?;
+    async fn conditions_of(&self, server: &dyn ShapeSource) -> Result<Conditions, MetadataError> {
+        let (shape, drives) = server.shape_for_keys().await?;
         conditions(&self.metadata, &self.clock, shape, drives).await
     }
 
