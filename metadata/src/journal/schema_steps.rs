@@ -312,7 +312,7 @@ async fn a_step_that_only_adds_is_made_below_those_who_run() {
     // What each process of a cluster holds.
     let together = "SELECT pg_advisory_lock_shared(7525352680829580148)";
     let registered = r#"INSERT INTO processes (id, detail, seen_ms)
-        VALUES ('', '{"version": "99.0.0"}', date_part('epoch', now()) * 1000)"#;
+        VALUES ('', '{"version":"99.0.0"}', date_part('epoch', now()) * 1000)"#;
     for statement in [together, registered, WITHOUT_LAST] {
         let done = sqlx::raw_sql(statement).execute(&mut running).await;
         done.unwrap();

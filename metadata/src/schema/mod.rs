@@ -202,7 +202,7 @@ const REFUSE_OLDER: &str = "\
     RETURN NEW; \
     END $body$; \
     CREATE TRIGGER refuse_older BEFORE INSERT ON processes FOR EACH ROW \
-    WHEN (CAST(NEW.detail AS JSON) ->> 'version' = '0.23.0') EXECUTE FUNCTION holdfast_refuse_older()";
+    WHEN (NEW.detail LIKE '%\"version\":\"0.23.0\"%') EXECUTE FUNCTION holdfast_refuse_older()";
 
 /// The lock under which PostgreSQL's schema is looked at and changed, by one start at a time.
 pub(crate) const ADVISORY_LOCK: &str = "SELECT pg_advisory_xact_lock(7524248894083756916)";
@@ -413,7 +413,7 @@ async fn make_way(connection: &mut sqlx::PgConnection, only_add: bool) -> Result
 
 /// Whether processes of a cluster may still run, and all of them can work beside this release.
 async fn is_rolling_upgrade(connection: &mut sqlx::PgConnection) -> Result<bool, sqlx::Error> {
-    let sql = "SELECT COALESCE(CAST(detail AS JSON) ->> 'version', '') FROM processes \
+    let sql = "SELECT COALESCE(substring(detail FROM '\"version\":\"([^\"]*)'), '') FROM processes \
                WHERE seen_ms > date_part('epoch', now()) * 1000 - $1";
     let query = sqlx::query_scalar(sql).bind(SILENT_COUNTS_MS.cast_signed());
     let releases: Vec<String> = query.fetch_all(connection).await?;
