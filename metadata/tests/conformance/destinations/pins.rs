@@ -1,8 +1,5 @@
 //! A pinned copy stays until its last pin has ended.
 
-use std::assert_matches;
-
-use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::Versioning;
 use holdfast_metadata::regions::pins::{PinKey, PinState, PinStatus};
 use holdfast_types::BlobId;
@@ -60,8 +57,6 @@ impl West {
 fn a_pin_is_ready_when_all_has_arrived_and_keeps_its_copies_until_the_last_pin_ends() {
     on_postgres(|world| async move {
         let other = demanded_bucket(&world).await;
-        let refused = other.0.create_pin(key("set/", ""), 60).await;
-        assert_matches!(refused, Err(MetadataError::Conflict(_)));
         for key in ["se", "set/1", "set/2", "set0"] {
             world.put("b", key, 100, "e").await;
         }

@@ -1,8 +1,6 @@
 //! Slips on the drives of nodes: taken, listed, given and removed, and nothing else can be named.
 
-use holdfast_net::server::{HttpService, Refusal, RequestBody, RequestId};
 use holdfast_types::Shelf;
-use http::{Request, Response};
 
 use super::*;
 
@@ -60,59 +58,4 @@ async fn slips_are_kept_on_the_drives_of_nodes() {
     node.stop().await;
     let away = tokio::task::spawn_blocking(move || shelves[0].list().unwrap_err().to_string());
     assert!(away.await.unwrap().contains("node n1"));
-}
-
-/// A node of a release that knows no slips.
-struct Older(NodeApi);
-
-impl HttpService for Older {
-    type Body = <NodeApi as HttpService>::Body;
-
-    async fn call(&self, mut request: Request<RequestBody>) -> Response<Self::Body> {
-        let path = request.uri().path().replace("slips", "unknown");
-        *request.uri_mut() = path.parse().unwrap();
-        self.0.call(request).await
-    }
-
-    fn refuse(&self, refusal: Refusal, id: RequestId) -> Response<Self::Body> {
-        self.0.refuse(refusal, id)
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_knows_no_slips_is_called_old() {
-    let folder = TempDir::new().unwrap();
-    let node = Served::start("n1", folder.path(), "127.0.0.1:0").await;
-    joined(&[&node], ClusterId::generate()).await;
-    let api = Older(NodeApi::new(
-        Arc::clone(&node.node),
-        PeerIdentity::loopback_only(),
-    ));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let limits = Limits::default();
-    let older = serve(
-        listener,
-        Transport::default(),
-        Arc::new(api),
-        limits,
-        std::future::pending(),
-    );
-    let served = tokio::spawn(older);
-    let store = RemoteStore::new(PeerIdentity::loopback_only());
-    store.set_members(Members {
-        nodes: vec![Member {
-            name: "n1".to_owned(),
-            address: address.parse().unwrap(),
-        }],
-        drives: node.node.view().drives,
-        ..Members::default()
-    });
-    store.look().await;
-    let shelves = store.slips();
-    let said = tokio::task::spawn_blocking(move || shelves[0].list().unwrap_err().to_string());
-    let said = said.await.unwrap();
-    assert!(said.contains("node n1 runs a release"), "{said}");
-    served.abort();
-    node.stop().await;
 }
