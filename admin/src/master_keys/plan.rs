@@ -12,7 +12,7 @@ use super::share::SetHeader;
 
 /// The drives and layouts that decide what the keys must survive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Shape {
+pub(crate) struct Shape {
     /// The store's drives, online or not.
     pub(super) drives: usize,
     /// Those that have been offline for so long that repair does without them.
@@ -24,7 +24,7 @@ pub(super) struct Shape {
 
 /// A running server. Each pass reads its shape anew, once it is the only pass.
 #[async_trait]
-pub(super) trait ShapeSource: Sync {
+pub(crate) trait ShapeSource: Sync {
     /// The store's shape now, and its readable drives.
     async fn shape_for_keys(&self) -> Result<(Shape, Vec<FoundDrive>), MetadataError>;
 }

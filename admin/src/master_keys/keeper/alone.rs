@@ -192,10 +192,7 @@ impl MasterKeys {
     }
 
     /// Brings the shares up to date, and takes up keys that returning drives have completed. Whether they meet the promise.
-    pub(in crate::master_keys) async fn reshare(
-        &self,
-        server: &dyn ShapeSource,
-    ) -> Result<bool, MasterKeysError> {
+    pub(crate) async fn reshare(&self, server: &dyn ShapeSource) -> Result<bool, MasterKeysError> {
         if self.is_in_cluster() {
             return Ok(true);
         }
