@@ -4,6 +4,9 @@
 //! records its arrival in the key's head, with the statement that locks the key. A write that has waited for over a second
 //! is refused if it finds a later arrival there. Parts and staged writes do the same in their own rows.
 //!
+//! Each gateway has its own queue for a key, and a short queue overtakes a long one. So the first seconds in a queue that keeps
+//! moving are no part of the wait.
+//!
 //! Arrivals are dated by the metadata's clock, which all gateways share. Waits are measured by the steady clock.
 
 use std::sync::{Arc, OnceLock};
@@ -13,7 +16,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A write that commits sooner is concurrent with those that it meets, and may follow them.
-const MAX_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(1);
+
+/// After a longer time in a queue, the client may have given up although the queue was moving.
+const MAX_QUEUE_TIME: Duration = Duration::from_secs(5);
 
 /// Arrivals this close have no order: tasks take turns, and the gateways' clocks differ a little.
 const TOLERANCE_MS: u64 = 100;
@@ -80,6 +86,15 @@ pub(crate) struct WritePlace {
 }
 
 impl WritePlace {
+    /// Leaves out a time behind other writers of the key, none of which stalled. A write that had stalled before keeps its place.
+    pub(crate) fn exclude_queue_time(&mut self, time: Duration) {
+        if self.waiting_since.elapsed().saturating_sub(time) <= MAX_WAIT {
+            let time = time.min(MAX_QUEUE_TIME);
+            self.waiting_since += time;
+            self.yields_after_ms += time.as_millis() as u64;
+        }
+    }
+
     /// `last_arrived_ms` must be read under the lock that the command keeps until its commit.
     pub(crate) fn is_overtaken(self, last_arrived_ms: Option<u64>) -> bool {
         last_arrived_ms > Some(self.yields_after_ms) && self.waiting_since.elapsed() > MAX_WAIT
@@ -106,6 +121,22 @@ mod tests {
         advance(ms(5000)).await;
         assert!(!place.is_overtaken(None) && !place.is_overtaken(Some(10_550)));
         assert!(place.is_overtaken(Some(10_900)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_short_time_in_a_moving_queue_is_no_wait() {
+        let is_overtaken = async |stalled, queued, by_ms: u64| {
+            let timer = RequestTimer::new(Instant::now());
+            advance(ms(stalled)).await;
+            let mut place = timer.place(stalled);
+            advance(ms(queued)).await;
+            place.exclude_queue_time(ms(queued));
+            place.is_overtaken(Some(by_ms))
+        };
+        assert!(!is_overtaken(0, 4000, 4000).await);
+        assert!(!is_overtaken(0, 9000, 4000).await);
+        assert!(is_overtaken(0, 9000, 6000).await);
+        assert!(is_overtaken(1500, 4000, 500).await);
     }
 
     #[tokio::test(start_paused = true)]

@@ -8,6 +8,7 @@ import time
 import urllib.parse
 from concurrent import futures
 
+from botocore.exceptions import ClientError
 from lab import BareCluster, BareServe, free_port, wait
 from lab.host import listens
 
@@ -77,14 +78,39 @@ def test_a_client_that_writes_in_sequence_is_not_refused_after_a_freeze():
             s3.put_object(Bucket=BUCKET, Key="playlist", Body=b"next")
 
 
-def test_in_a_cluster_a_gateway_freezes_with_every_kind_of_write():
+@contextlib.contextmanager
+def two_gateways():
+    """Yields a cluster, and the URL of its second gateway."""
     with BareCluster('[metadata]\nfailover = "standbys"') as store:
         port = free_port()
         store.admin_url = store.url(port)
         store.start_role("worker", "w1", port)
         store.add_node("n1", "a", disks=6)
         store.s3_url = store.start_gateway("g1")
-        url = store.start_gateway("g2")
+        yield store, store.start_gateway("g2")
+
+
+def test_a_short_queue_at_one_gateway_does_not_fail_a_long_one_at_another():
+    with two_gateways() as (store, url), futures.ThreadPoolExecutor(24) as pool:
+        store.s3.create_bucket(Bucket=BUCKET)
+        store.database.run("psql", *store.database.leader(), "-Xc", """
+            CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.04); RETURN NULL; END';
+            CREATE TRIGGER slow AFTER INSERT ON changes FOR EACH ROW EXECUTE FUNCTION slow()""")
+        crowd, lone = (store.client("s3", url=it, retries={"max_attempts": 0}, max_pool_connections=24) for it in [store.s3_url, url])
+
+        def all_succeed():
+            queued = [pool.submit(crowd.put_object, Bucket=BUCKET, Key="hot") for _ in range(24)]
+            while not all(it.done() for it in queued):
+                with contextlib.suppress(ClientError):
+                    lone.put_object(Bucket=BUCKET, Key="hot")
+            return not any(it.exception() for it in queued)
+
+        # On a busy machine a queue may really stall.
+        assert any(all_succeed() for _ in range(3))
+
+
+def test_in_a_cluster_a_gateway_freezes_with_every_kind_of_write():
+    with two_gateways() as (store, url):
         frozen, s3 = store.processes[-1], store.s3
         proxied = store.client("s3", url=behind_haproxy(store, url), signature_version="s3v4")
         s3.create_bucket(Bucket=BUCKET)

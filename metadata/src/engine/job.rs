@@ -1,6 +1,7 @@
 //! A command under way, with somebody waiting for it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::sync::oneshot;
@@ -36,6 +37,9 @@ pub(super) trait Job: Send {
 
     /// The keys in whose queues it waits: see [`Apply::locked_keys`].
     fn queued_keys(&self) -> Vec<(Option<BucketId>, &[u8])>;
+
+    /// See [`crate::write_order::WritePlace::exclude_queue_time`].
+    fn exclude_queue_time(&mut self, time: Duration);
 
     /// See [`Apply::set_key`].
     fn set_key(&self) -> Option<SetKey>;
@@ -158,6 +162,12 @@ impl<C: Apply> Job for Pending<C> {
         }
         let keys = self.command.locked_keys().into_iter();
         keys.map(|key| (self.pin.bucket, key)).collect()
+    }
+
+    fn exclude_queue_time(&mut self, time: Duration) {
+        if let Some(place) = &mut self.pin.place {
+            place.exclude_queue_time(time);
+        }
     }
 
     fn set_key(&self) -> Option<SetKey> {

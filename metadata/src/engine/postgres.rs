@@ -522,6 +522,7 @@ impl Shared {
             Ok(turns) => turns,
             Err(error) => return job.failed(error),
         };
+        job.exclude_queue_time(turns.iter().map(|it| it.moving_time).sum());
         let Some((mut job, first)) = self.attempt_in_set(job, deadline).await else {
             return;
         };

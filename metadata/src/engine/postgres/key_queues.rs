@@ -16,6 +16,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 use crate::error::{MetadataError, Result};
+use crate::write_order::MAX_WAIT;
 
 #[derive(Default)]
 pub(super) struct KeyQueues {
@@ -30,6 +31,10 @@ struct KeyQueue {
     finished_turns: usize,
     /// The most members, and until when that applies.
     limit: Option<(usize, Instant)>,
+    /// When the current turn began, or the queue.
+    turn_began: Option<Instant>,
+    /// When the last turn that took longer than [`MAX_WAIT`] ended.
+    stall_ended: Option<Instant>,
 }
 
 /// A place in a key's queue, until it is dropped.
@@ -40,6 +45,8 @@ pub(super) struct KeyTurn<'q> {
     joined: Instant,
     /// The queue's finished turns at that time.
     earlier_turns: usize,
+    /// The time that it waited, or zero if a turn before it stalled.
+    pub(super) moving_time: Duration,
 }
 
 impl KeyQueues {
@@ -57,8 +64,12 @@ impl KeyQueues {
                 guard: None,
                 joined: Instant::now(),
                 earlier_turns,
+                moving_time: Duration::ZERO,
             };
             turn.guard = Some(lock.lock_owned().await);
+            if let Some(queue) = self.queues.lock().get_mut(&hash) {
+                turn.moving_time = queue.begin_turn(turn.joined);
+            }
             turns.push(turn);
         }
         Ok(turns)
@@ -75,11 +86,24 @@ impl KeyQueues {
             return Err(MetadataError::KeyBusy);
         }
         queue.members += 1;
+        queue.turn_began.get_or_insert_with(Instant::now);
         Ok((Arc::clone(&queue.lock), queue.finished_turns))
     }
 }
 
 impl KeyQueue {
+    /// Returns [`KeyTurn::moving_time`].
+    fn begin_turn(&mut self, joined: Instant) -> Duration {
+        let now = Instant::now();
+        if (self.turn_began.replace(now)).is_some_and(|it| now - it > MAX_WAIT) {
+            self.stall_ended = Some(now);
+        }
+        match self.stall_ended >= Some(joined) {
+            true => Duration::ZERO,
+            false => now - joined,
+        }
+    }
+
     fn leave(&mut self, member: &KeyTurn<'_>) {
         self.members -= 1;
         let awaited_turns = self.finished_turns - member.earlier_turns;
@@ -148,6 +172,19 @@ mod tests {
         // Without a limit, only the first 22 are stored.
         let (stored, refused) = overload(Duration::from_secs(3)).await;
         assert!(stored > 75 && refused > 50, "{stored}, {refused}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_turn_counts_for_all_that_wait_behind_it() {
+        let queues = &KeyQueues::default();
+        let writes = [(0, 900), (1, 900), (2, 1100), (3, 500), (4, 500), (3000, 0)];
+        let moving_ms = writes.map(|(arrival_ms, turn_ms)| async move {
+            sleep(Duration::from_millis(arrival_ms)).await;
+            let turns = queues.wait_for(vec!["hot"]).await.unwrap();
+            sleep(Duration::from_millis(turn_ms)).await;
+            turns[0].moving_time.as_millis()
+        });
+        assert_eq!(join_all(moving_ms).await, [0, 899, 1798, 0, 0, 900]);
     }
 
     #[test]
