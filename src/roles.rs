@@ -68,6 +68,7 @@ pub(crate) struct Roles {
     alerts: Option<Alerts>,
     journal_size: Option<AbortOnDropHandle<()>>,
     key_shares: AbortOnDropHandle<()>,
+    deferred_changes: Option<AbortOnDropHandle<()>>,
 }
 
 impl Roles {
@@ -91,11 +92,11 @@ impl Roles {
             https,
         };
         let (data, drives) = (prepared.data, &settings.store);
-        let node = StorageNode::start(&cluster, &prepared.drives, data.drives(), drives).await?;
+        let node = StorageNode::start(&cluster, prepared.store, data.drives()).await;
         let marker = start_marker(&cluster, &node).await?;
         // Before any worker deletes: it also records from when on the clock is trusted.
         let clock_watch = ClockWatch::start(cluster.metadata.clone()).await;
-        let master_keys = Arc::new(prepared.master_keys);
+        let master_keys = prepared.master_keys;
         let gateway = Gateway::start(
             &cluster,
             None,
@@ -145,6 +146,7 @@ impl Roles {
         Ok(Self {
             run,
             key_shares: AbortOnDropHandle::new(key_shares),
+            deferred_changes: prepared.deferred_changes,
             journal_size,
             alerts: alerts.inspect(|it| it.watch_worker(&admin)),
             data,
@@ -186,6 +188,7 @@ impl Roles {
     /// left running, then the metadata. An error if the drives belong to another database.
     pub(crate) async fn stop(self) -> Result<(), MarkError> {
         drop((self.alerts, self.journal_size, self.key_shares));
+        drop(self.deferred_changes);
         self.admin.verification.close();
         self.worker.stop().await;
         self.gateway.drain().await;

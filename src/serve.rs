@@ -52,10 +52,18 @@ pub(crate) fn run_with(settings: Settings, server: Option<MinioServer>) -> anyho
 
 async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyhow::Result<()> {
     let stop = stop::on_signals()?;
+    settings.server_folders = server
+        .iter()
+        .flat_map(MinioServer::folders)
+        .cloned()
+        .collect();
     // What can't work is refused before the first folder is made.
     check_plan(&settings.data, &settings.asked)?;
     let quiet = (!has_store(&settings.data)).then(crate::logging::Quiet::begin);
     let environment_key = root_key::from_environment()?.or_else(|| settings.minio_key.clone());
+    if environment_key.is_none() {
+        root_key::check_place(&settings)?;
+    }
     let https = Https::load(settings.tls.clone(), &settings.data).context("can't serve HTTPS")?;
     let tls = https.tls();
     // Addresses first: a port that is taken must not leave a half-made store behind.
@@ -66,11 +74,6 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         admin: admin_listener.local_addr()?,
     };
 
-    settings.server_folders = server
-        .iter()
-        .flat_map(MinioServer::folders)
-        .cloned()
-        .collect();
     let mut prepared = prepare(&settings, environment_key).await?;
     let sole = prepared.sole.take();
     if let Some(sole) = &sole {
@@ -91,7 +94,14 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
     let mut banner = Banner::new(&prepared, &settings, addresses).await;
     banner.is_in_place_of_minio = server.is_some();
     let (metadata, root) = (prepared.metadata.clone(), prepared.root.pair.clone());
+    let root_key_finding = root_key::finding(&prepared, &settings);
     let roles = Roles::start(prepared, &settings, https).await?;
+    roles
+        .admin
+        .findings
+        .of_start
+        .lock()
+        .extend(root_key_finding);
     roles.stop_when_refused(&stop);
     if let Some(server) = &mut server {
         match Box::pin(server.start(&roles.admin, &root)).await {

@@ -4,6 +4,7 @@
 mod adoption;
 mod banner;
 pub(crate) mod buckets;
+mod changes;
 mod data_folder;
 mod database;
 mod drive_folders;
@@ -16,6 +17,7 @@ mod machine_clock;
 mod machine_memory;
 mod marker;
 mod original;
+mod own_drives;
 pub(crate) mod prepare;
 pub(crate) mod process;
 pub(crate) mod relocation;

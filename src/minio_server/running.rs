@@ -114,10 +114,7 @@ impl MinioServer {
             tracing::warn!("{}. {} {}", finding.cause, finding.risk, finding.next_step);
         }
         self.findings.extend(differences);
-        let _set_only_here = admin
-            .findings
-            .of_start
-            .set(std::mem::take(&mut self.findings));
+        admin.findings.of_start.lock().append(&mut self.findings);
         Ok(lines)
     }
 

@@ -4,15 +4,14 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, bail};
 use holdfast_admin::drives::{DriveHost, LocalDrives};
 use holdfast_replication::{DriveWatch, Workers};
-use holdfast_storage_node::folders::{FileSystems, FoundDrive, Whereabouts};
-use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig};
+use holdfast_storage_node::folders::{FileSystems, Whereabouts};
+use holdfast_storage_node::{LocalStore, StoreConfig};
 use holdfast_types::FragmentStore;
 
 use super::Cluster;
-use crate::start::{drive_links, journal};
+use crate::start::drive_links;
 
 /// See the module.
 pub(crate) struct StorageNode {
@@ -22,27 +21,8 @@ pub(crate) struct StorageNode {
 }
 
 impl StorageNode {
-    /// Opens the drives. With an embedded database they also keep its journal from now on. A drive
-    /// that is not where it was is looked for in `folder`.
-    pub(crate) async fn start(
-        cluster: &Cluster,
-        drives: &[FoundDrive],
-        folder: PathBuf,
-        config: &StoreConfig,
-    ) -> anyhow::Result<Self> {
-        if let Some(region) = config.region.as_ref().filter(|it| **it != cluster.region) {
-            bail!(
-                "storage_node.region is {region}, but this store's region is {}: correct or remove the setting",
-                cluster.region
-            );
-        }
-        let store = open(cluster, drives, config).await?;
-        store.count_time();
-        if cluster.metadata.is_embedded() {
-            journal::keep(&cluster.metadata, &store, cluster.id).await?;
-        } else {
-            journal::end(&cluster.metadata, &store, cluster.id).await?;
-        }
+    /// A drive that is not where it was is looked for in `folder`.
+    pub(crate) async fn start(cluster: &Cluster, store: Arc<LocalStore>, folder: PathBuf) -> Self {
         let file_systems = Arc::new(FileSystems::default());
         let watch = DriveWatch::start(
             Arc::clone(&store),
@@ -51,11 +31,11 @@ impl StorageNode {
             Arc::clone(&file_systems),
         )
         .await;
-        Ok(Self {
+        Self {
             store,
             file_systems,
             watch,
-        })
+        }
     }
 
     /// Scrubs the drives, and lets their set change while it serves.
@@ -95,28 +75,4 @@ impl StorageNode {
     pub(crate) async fn stop(self) {
         self.watch.stop().await;
     }
-}
-
-async fn open(
-    cluster: &Cluster,
-    drives: &[FoundDrive],
-    config: &StoreConfig,
-) -> anyhow::Result<Arc<LocalStore>> {
-    let drives = drives
-        .iter()
-        .map(|drive| DriveConfig {
-            id: drive.id,
-            path: drive.path.clone(),
-            region: cluster.region.clone(),
-            zone: config.zone.clone(),
-            node: config.node.clone(),
-        })
-        .collect();
-    let store = LocalStore::open(cluster.id, drives, config.clone())
-        .await
-        .context("can't open the drives")?;
-    for recorded in cluster.metadata.drives().await? {
-        store.set_class(recorded.id, recorded.class);
-    }
-    Ok(Arc::new(store))
 }

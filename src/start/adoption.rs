@@ -1,12 +1,12 @@
 //! Finds the drives of `serve` that restored metadata does not know, because they were added after its backup.
 //!
-//! They are adopted before the journal starts, which may need them for its quorum.
+//! They are opened with the others, because the journal may need them for its quorum.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use holdfast_admin::drives::DriveSet;
-use holdfast_metadata::Metadata;
+use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_storage_node::folders::{FoundDrive, identities};
 use holdfast_storage_node::read_identity;
 use holdfast_types::{ClusterId, Drive, DriveClass, DriveState};
@@ -44,23 +44,34 @@ pub(super) async fn unknown_drives(
     Ok(described.collect())
 }
 
-/// Records the `unknown` drives with the folders in which they were `found`.
-pub(super) async fn adopt(
-    metadata: &Metadata,
-    mut unknown: Vec<Drive>,
-    known: &[Drive],
-    found: &[FoundDrive],
-) -> anyhow::Result<()> {
-    if unknown.is_empty() {
-        return Ok(());
-    }
-    let mut offline = known.to_vec();
-    for FoundDrive { id, path } in found {
-        if let Some(drive) = unknown.iter_mut().find(|it| it.id == *id) {
-            drive.path = path.display().to_string();
-        } else if read_identity(path).is_ok_and(|it| it.drive == *id) {
-            offline.retain(|it| it.id != *id);
+/// Drives to be recorded, and the recorded ones that they may have replaced.
+#[derive(Default)]
+pub(super) struct Adoption {
+    drives: Vec<Drive>,
+    offline: Vec<Drive>,
+}
+
+impl Adoption {
+    /// Of the `unknown` drives, with the folders in which they were `found`.
+    pub(super) fn new(mut unknown: Vec<Drive>, known: &[Drive], found: &[FoundDrive]) -> Self {
+        if unknown.is_empty() {
+            return Self::default();
+        }
+        let mut offline = known.to_vec();
+        for FoundDrive { id, path } in found {
+            if let Some(drive) = unknown.iter_mut().find(|it| it.id == *id) {
+                drive.path = path.display().to_string();
+            } else if read_identity(path).is_ok_and(|it| it.drive == *id) {
+                offline.retain(|it| it.id != *id);
+            }
+        }
+        Self {
+            drives: unknown,
+            offline,
         }
     }
-    Ok(DriveSet::record_adopted(metadata, unknown, &offline).await?)
+
+    pub(super) async fn record(&self, metadata: &Metadata) -> Result<(), MetadataError> {
+        DriveSet::record_adopted(metadata, self.drives.clone(), &self.offline).await
+    }
 }

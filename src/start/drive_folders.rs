@@ -143,6 +143,18 @@ fn disk_under(path: &Path) -> anyhow::Result<DiskId> {
     disk.with_context(|| format!("can't tell which disk {} is on", path.display()))
 }
 
+/// Whether the data folder `root` is on the disk of some `drives`, but not of all. The system disk does not count: it holds the
+/// server's secrets in any case.
+pub(super) fn is_on_one_of(root: &Path, drives: &[PathBuf]) -> bool {
+    let disk_of = |path: &Path| disk_under(&real_path(path)).ok();
+    let Some(own) = disk_of(root) else {
+        return false;
+    };
+    let is_beside = |path: &Path| disk_of(path).is_some_and(|it| it.shares_disk_with(&own));
+    let beside = drives.iter().filter(|it| is_beside(it)).count();
+    (1..drives.len()).contains(&beside) && !is_beside(Path::new("/"))
+}
+
 /// Refuses a mix of drives on the system disk and drives on other disks. All on one disk is a trial, and the
 /// banner says so. The data folder's disk counts too: in a container it is the host's system disk.
 fn refuse_system_disk(root: &Path, folders: &[PathBuf], disks: &[DiskId]) -> anyhow::Result<()> {

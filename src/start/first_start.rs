@@ -28,9 +28,10 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::adoption::{self, Adoption};
 use super::data_folder::{DataFolder, has_store};
 use super::settings::Asked;
-use super::{adoption, drive_folders, drive_links, original};
+use super::{drive_folders, drive_links, original};
 use crate::config::{DEFAULT_DRIVES, MAX_DRIVES, check_drives, layout_for};
 
 /// What is fixed for good.
@@ -50,11 +51,15 @@ pub(crate) const SETTING: &str = "cluster";
 /// Refuses a first start in the data folder `root` that can't work, before anything is created. Accepts
 /// everything for an existing store, also one of which only the listed drives are left.
 pub(crate) fn check_plan(root: &Path, asked: &Asked) -> anyhow::Result<()> {
-    let is_drive = |folder: &PathBuf| read_identity(folder).is_ok();
-    if !has_store(root) && !asked.folders.iter().any(is_drive) {
+    if is_new(root, asked) {
         plan_store(root, asked)?;
     }
     Ok(())
+}
+
+pub(super) fn is_new(root: &Path, asked: &Asked) -> bool {
+    let is_drive = |folder: &PathBuf| read_identity(folder).is_ok();
+    !has_store(root) && !asked.folders.iter().any(is_drive)
 }
 
 /// The settings that a first start of `serve` in the data folder `root` would fix.
@@ -330,11 +335,11 @@ fn refuse_changes(fixed: &Fixed, asked: &Asked, root: &Path) -> anyhow::Result<(
 
 /// The drives of this cluster: formats and records them if the first start was not finished, else
 /// finds them, wherever below DATA/drives each is now.
-pub(crate) async fn drives(
+pub(super) async fn drives(
     metadata: &Metadata,
     data: &DataFolder,
     fixed: &Fixed,
-) -> anyhow::Result<Vec<FoundDrive>> {
+) -> anyhow::Result<(Vec<FoundDrive>, DriveChanges)> {
     let known = metadata.drives().await?;
     if !known.is_empty() {
         let last_served = original::last_served(metadata, data, fixed.cluster, &known).await?;
@@ -345,12 +350,14 @@ pub(crate) async fn drives(
         let all = [&known[..], &unknown].concat();
         let found = find(data.root(), fixed.cluster, &all, &last_served)?;
         let found = drive_links::resolve(data, found);
-        adoption::adopt(metadata, unknown, &known, &found).await?;
-        if last_served != LastServed::Here {
-            record_places(metadata, known, &found).await?;
-        }
-        original::remember(metadata, data).await?;
-        return Ok(found);
+        let changes = DriveChanges {
+            adoption: Adoption::new(unknown, &known, &found),
+            moved: match last_served {
+                LastServed::Here => Vec::new(),
+                _ => moved_drives(known, &found),
+            },
+        };
+        return Ok((found, changes));
     }
     let mut folders = drive_links::targets(data);
     if folders.is_empty() {
@@ -362,8 +369,8 @@ pub(crate) async fn drives(
         .collect::<anyhow::Result<Vec<FoundDrive>>>()?;
     refuse_twins(&made)?;
     record(metadata, fixed, &made).await?;
-    original::remember(metadata, data).await?;
-    Ok(made)
+    original::remember(metadata, data.root()).await?;
+    Ok((made, DriveChanges::default()))
 }
 
 /// Refuses a data folder that is not the one whose drives the database knows. An embedded database
@@ -398,13 +405,30 @@ fn refuse_shared_metadata(
     Ok(())
 }
 
-/// Records where drives are now, so that the next start does not look for them in the folder that
-/// this one was copied or moved from.
-async fn record_places(
-    metadata: &Metadata,
-    known: Vec<Drive>,
-    found: &[FoundDrive],
-) -> anyhow::Result<()> {
+/// What a start has found out about the drives of an existing store.
+#[derive(Default)]
+pub(super) struct DriveChanges {
+    adoption: Adoption,
+    /// With their new paths, so that the next start does not look for them in the folder that this one was copied or moved from.
+    moved: Vec<Drive>,
+}
+
+impl DriveChanges {
+    /// Also records that the store is now served from `data_folder`.
+    pub(super) async fn record(
+        &self,
+        metadata: &Metadata,
+        data_folder: &Path,
+    ) -> anyhow::Result<()> {
+        self.adoption.record(metadata).await?;
+        if !self.moved.is_empty() {
+            metadata.upsert_drives(self.moved.clone()).await?;
+        }
+        original::remember(metadata, data_folder).await
+    }
+}
+
+fn moved_drives(known: Vec<Drive>, found: &[FoundDrive]) -> Vec<Drive> {
     let places: BTreeMap<DriveId, String> = found
         .iter()
         .map(|drive| (drive.id, drive.path.display().to_string()))
@@ -416,11 +440,7 @@ async fn record_places(
             ..drive
         })
     });
-    let moved: Vec<Drive> = moved.collect();
-    if !moved.is_empty() {
-        metadata.upsert_drives(moved).await?;
-    }
-    Ok(())
+    moved.collect()
 }
 
 /// The settings and drives of a store whose first start was finished. Makes nothing.

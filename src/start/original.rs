@@ -46,9 +46,9 @@ pub(crate) async fn last_served(
 
 /// Records that the store is served from this folder. To be called when the metadata has the paths
 /// of the drives that are used: until then it is still the copy that it was.
-pub(crate) async fn remember(metadata: &Metadata, data: &DataFolder) -> anyhow::Result<()> {
+pub(crate) async fn remember(metadata: &Metadata, data_folder: &Path) -> anyhow::Result<()> {
     // A path that is no text can't be recorded; the drives' paths are as good.
-    let Some(root) = data.root().to_str() else {
+    let Some(root) = data_folder.to_str() else {
         return Ok(());
     };
     if metadata.setting(SETTING).await?.as_deref() != Some(root) {

@@ -9,16 +9,19 @@ use holdfast_admin::master_keys::{KeyPlaces, MasterKeys};
 use holdfast_metadata::journal::{Permission, Recovered};
 use holdfast_metadata::{Metadata, MetadataConfig, SoleServer};
 use holdfast_sealing::NoWrappingKey;
+use holdfast_storage_node::LocalStore;
 use holdfast_storage_node::folders::{FoundDrive, identities};
 use holdfast_types::{Clock, Region};
+use tokio_util::task::AbortOnDropHandle;
 
+use super::changes::Changes;
 use super::data_folder::DataFolder;
 use super::database::Database;
 use super::first_start::{self, Fixed};
 use super::machine_clock::MachineClock;
 use super::root_key::{self, RootKey};
 use super::settings::Settings;
-use super::{drive_folders, drive_links, journal, lifecycle_day, relocation};
+use super::{drive_folders, drive_links, journal, lifecycle_day, own_drives, relocation};
 use crate::minio_server::variables::master_key_of;
 
 /// See the module.
@@ -30,12 +33,16 @@ pub(crate) struct Prepared {
     pub(crate) sole: Option<SoleServer>,
     pub(crate) fixed: Fixed,
     pub(crate) drives: Vec<FoundDrive>,
+    /// The drives, opened.
+    pub(crate) store: Arc<LocalStore>,
     pub(crate) root: RootKey,
-    pub(crate) master_keys: MasterKeys,
+    pub(crate) master_keys: Arc<MasterKeys>,
+    /// Set if the store is read-only: see [`Changes::apply`].
+    pub(crate) deferred_changes: Option<AbortOnDropHandle<()>>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// Makes or finds the store: data folder, metadata, drives and root key.
+/// Makes or finds the store: data folder, metadata, drives and root key. A commit to an existing store belongs in [`Changes`].
 pub(crate) async fn prepare(
     settings: &Settings,
     environment_key: Option<KeyPair>,
@@ -78,24 +85,28 @@ pub(crate) async fn prepare(
     // setting was written, which the first of several starts makes.
     let sole = metadata.serve_alone().await?;
     relocation::admit(&metadata, &data).await?;
-    let drives = first_start::drives(&metadata, &data, &fixed).await?;
+    let (drives, drive_changes) = first_start::drives(&metadata, &data, &fixed).await?;
     drive_links::prune(&data, &drives);
     drive_links::add_known(&data, &drives);
     drive_folders::warn_of_differences(&listed, &drives);
     first_start::default_policy(&metadata, &fixed).await?;
-    let present = present_drives(&data, &fixed)?;
-    finish_upgrade(&metadata, &drives, &present).await;
-    let master_keys =
-        master_keys(settings, &data, &fixed, &drives, present, &metadata, &clock).await?;
-    if let Err(error) = metadata.enable_secret_encryption().await {
-        tracing::warn!(%error, "the secrets of access keys are not encrypted yet");
-    }
+    let master_keys = master_keys(settings, &data, &fixed, &drives, &metadata, &clock).await?;
+    let master_keys = Arc::new(master_keys);
     let environment_key = environment_key.filter(|_| root_key::is_for(fixed.cluster));
     if matches!(recovered, Recovered::Restored { .. }) && environment_key.is_none() {
         root_key::restore(&metadata, &data.root_key(), fixed.cluster).await?;
     }
     let root = root_key::find_or_make(environment_key, &data.root_key(), fixed.cluster)?;
-    root_key::record(&metadata, &root.pair, clock.now_ms()).await?;
+    let store = own_drives::open(&metadata, &fixed, &drives, &settings.store).await?;
+    let changes = Changes {
+        metadata: metadata.clone(),
+        store: Arc::clone(&store),
+        drives: drive_changes,
+        data_folder: data.root().to_owned(),
+        master_keys: Arc::clone(&master_keys),
+        root: root_key::row(&root.pair, clock.now_ms()),
+    };
+    let deferred_changes = changes.apply().await?;
     let marker = data.marker();
     marker
         .write(fixed.cluster, !metadata.is_embedded())
@@ -107,8 +118,10 @@ pub(crate) async fn prepare(
         sole,
         fixed,
         drives,
+        store,
         root,
         master_keys,
+        deferred_changes,
         clock,
     })
 }
@@ -121,28 +134,15 @@ fn present_drives(data: &DataFolder, fixed: &Fixed) -> anyhow::Result<Vec<FoundD
     Ok(drives.collect())
 }
 
-/// The journal does not run yet, and a missing drive may have a commit that the database lacks. Another commit would then fork
-/// the history, so it is left to the running server.
-async fn finish_upgrade(metadata: &Metadata, drives: &[FoundDrive], present: &[FoundDrive]) {
-    let is_present = |drive: &FoundDrive| present.iter().any(|it| it.id == drive.id);
-    if metadata.is_embedded() && !drives.iter().all(is_present) {
-        return;
-    }
-    // The start must also work on a full disk.
-    if let Err(error) = metadata.finish_upgrade().await {
-        tracing::warn!(%error, "can't finish the upgrade yet");
-    }
-}
-
 async fn master_keys(
     settings: &Settings,
     data: &DataFolder,
     fixed: &Fixed,
     drives: &[FoundDrive],
-    mut present: Vec<FoundDrive>,
     metadata: &Metadata,
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<MasterKeys> {
+    let mut present = present_drives(data, fixed)?;
     present.retain(|it| drives.iter().all(|own| own.id != it.id));
     let folders = settings.server_folders.iter();
     let places = KeyPlaces {

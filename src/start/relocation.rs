@@ -287,7 +287,7 @@ impl Stopped {
                 data.root().display()
             );
         };
-        let found = first_start::drives(metadata, data, &fixed).await?;
+        let (found, changes) = first_start::drives(metadata, data, &fixed).await?;
         let described = found.iter().map(|drive| DriveConfig {
             id: drive.id,
             path: drive.path.clone(),
@@ -301,12 +301,17 @@ impl Stopped {
         let size = journal_size::required(metadata).await?;
         let shelves = drives.shelves(ShelfFolder::Metadata);
         let to_be_told = tokio::task::spawn_blocking(move || notices_needed(&size, &shelves));
-        Ok(Self {
+        let store = Self {
             fixed,
             found,
             drives,
             to_be_told: to_be_told.await?,
-        })
+        };
+        // A move that is refused must leave the database as its journal has it.
+        if !metadata.is_embedded() || store.refuse_too_few().is_ok() {
+            changes.record(metadata, data.root()).await?;
+        }
+        Ok(store)
     }
 
     /// Refuses to move while so few drives can be told of it that those which are away would be believed

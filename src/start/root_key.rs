@@ -14,10 +14,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use holdfast_admin::{KeyPair, ROOT_KEY_DESCRIPTION};
+use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_metadata::model::AccessKey;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::durable::NewFile;
 use holdfast_types::ClusterId;
+
+use super::{Prepared, Settings, drive_folders, first_start, root_key_file};
+use crate::minio_server::variables::ROOT_KEY;
 
 /// The variables that set it.
 pub(crate) const ACCESS_KEY: &str = "HOLDFAST_ACCESS_KEY";
@@ -84,6 +88,51 @@ pub(crate) fn is_for(cluster: ClusterId) -> bool {
     is_for
 }
 
+/// Refuses to generate the key of a new store on the disk of a drive, where it would open the store to anyone who gets that disk.
+pub(crate) fn check_place(settings: &Settings) -> anyhow::Result<()> {
+    let (data, asked) = (&settings.data, &settings.asked);
+    if first_start::is_new(data, asked)
+        && !root_key_file(data).exists()
+        && drive_folders::is_on_one_of(data, &asked.folders)
+    {
+        let [user, password] = variables_of(settings);
+        bail!(
+            "a generated root key would lie unencrypted in {}, on the disk of a drive: choose a root key, and set {user} and \
+             {password}",
+            data.display()
+        );
+    }
+    Ok(())
+}
+
+/// Reports a key file on the disk of a drive. Scripts may read it, so only the operator can remove it.
+pub(crate) fn finding(prepared: &Prepared, settings: &Settings) -> Option<Finding> {
+    let (Source::Kept(file) | Source::Made(file)) = &prepared.root.source else {
+        return None;
+    };
+    let drives = Vec::from_iter(prepared.drives.iter().map(|it| it.path.clone()));
+    let [user, password] = variables_of(settings);
+    drive_folders::is_on_one_of(file, &drives).then(|| {
+        Finding::new(
+            Severity::Warning,
+            Code::Secrets,
+            format!(
+                "{} holds the root key unencrypted, on the disk of a drive",
+                file.display()
+            ),
+            "Anyone who gets that disk has every permission in this store.",
+            format!("Set a new root key in {user} and {password}, delete the file, and restart."),
+        )
+    })
+}
+
+fn variables_of(settings: &Settings) -> [&'static str; 2] {
+    match settings.server_folders.is_empty() {
+        true => [ACCESS_KEY, SECRET_KEY],
+        false => ROOT_KEY,
+    }
+}
+
 /// The root key of this start: the environment's, else the file's, else a new one in the file.
 pub(crate) fn find_or_make(
     environment: Option<KeyPair>,
@@ -106,20 +155,28 @@ pub(crate) fn find_or_make(
 }
 
 /// Makes the metadata know this root key and no other. For `serve`, whose key is the only one given.
-pub(crate) async fn record(
-    metadata: &Metadata,
-    root: &KeyPair,
-    now_ms: u64,
-) -> Result<(), MetadataError> {
-    let key = row(root, now_ms);
-    metadata.use_root_key(key.clone());
-    if !is_recorded(metadata, &key).await? {
-        metadata.set_root_key(key, true).await?;
+pub(super) async fn record(metadata: &Metadata, root: &AccessKey) -> Result<(), MetadataError> {
+    metadata.use_root_key(root.clone());
+    if !is_recorded(metadata, root).await? {
+        metadata.set_root_key(root.clone(), true).await?;
     }
     Ok(())
 }
 
-/// The same for a process of a cluster, unless the key was replaced since this process was configured. The process
+/// Gives this root key the effect of [`record`] while the store is read-only. The operator needs it to replace lost drives.
+pub(super) async fn use_unrecorded(
+    metadata: &Metadata,
+    root: &AccessKey,
+) -> Result<(), MetadataError> {
+    metadata.use_root_key(root.clone());
+    if !is_recorded(metadata, root).await? {
+        let recorded = metadata.keys().await?.into_iter().filter(is_root_key);
+        metadata.replace_root_keys_in_memory(recorded.map(|it| it.access_key).collect());
+    }
+    Ok(())
+}
+
+/// [`record`] for a process of a cluster, unless the key was replaced since this process was configured. The process
 /// then runs with the cluster's key: it needs none of its own.
 pub(crate) async fn record_in_cluster(
     metadata: &Metadata,

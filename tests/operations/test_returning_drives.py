@@ -1,5 +1,6 @@
 """Disks that are not mounted, share their hardware, were replaced, or return late."""
 
+import base64
 import contextlib
 import json
 import os
@@ -10,6 +11,7 @@ import struct
 import subprocess
 
 import pytest
+from botocore.exceptions import ClientError
 from lab import fetch, free_port, wait
 from lab.machines import Machines
 from lab.store import BareServe, Store
@@ -218,21 +220,40 @@ def forget_commits(log, count):
     log.with_name("holdfast.db-shm").unlink()
 
 
-@pytest.mark.parametrize(("lost_commits", "is_upgrade"), [(1, False), (1, True), (3, False)])
-def test_a_start_before_the_drives_of_the_journal_are_mounted(lost_commits, is_upgrade):
+def change_everything(store):
+    """Gives the next start all that it records: an upgrade, other keys, and a moved data folder."""
+    with contextlib.closing(sqlite3.connect(store.folder / "data/metadata/holdfast.db")) as database, database:
+        database.execute("UPDATE meta SET value = '0.23.0' WHERE name = 'oldest_binary'")
+        database.execute("UPDATE settings SET value = '/moved/from/here' WHERE name = 'data_folder'")
+    store.key = ("NEWROOTKEY", "the-secret-of-the-new-root-key")
+    store.environment |= {"HOLDFAST_ACCESS_KEY": store.key[0], "HOLDFAST_SECRET_KEY": store.key[1],
+                          "HOLDFAST_MASTER_KEYS": base64.b64encode(bytes(range(32))).decode()}
+
+
+def assert_unknown_key(s3):
+    with pytest.raises(ClientError, match="InvalidAccessKeyId"):
+        s3.list_buckets()
+
+
+@pytest.mark.parametrize(("lost_commits", "has_changes"), [(1, False), (1, True), (3, False)])
+def test_a_start_before_the_drives_of_the_journal_are_mounted(lost_commits, has_changes):
     with Lab(6, "4+2") as store:
         fill(store)
         holders = store.holders()
         store.s3.put_object(Bucket="films", Key="last")
+        former_key = store.key
         store.kill()
         forget_commits(store.folder / "data/metadata/holdfast.db-wal", lost_commits)
-        if is_upgrade:
-            with contextlib.closing(sqlite3.connect(store.folder / "data/metadata/holdfast.db")) as database, database:
-                database.execute("UPDATE meta SET value = '0.23.0' WHERE name = 'oldest_binary'")
+        if has_changes:
+            change_everything(store)
         for folder in holders:
             unmount(folder)
         store.start()
         assert store.probe("?writes") == 503
+        assert "film-0" in store.keys("films")
+        assert status(store)["journal"]["state"] == "stopped"
+        if has_changes:
+            assert_unknown_key(store.client("s3", key=former_key))
         for folder in holders:
             folder.with_suffix(".away").rename(folder)
         if lost_commits > 1:
@@ -242,6 +263,10 @@ def test_a_start_before_the_drives_of_the_journal_are_mounted(lost_commits, is_u
             return
         wait("writes", lambda: store.probe("?writes") == 200, 30)
         store.s3.delete_object(Bucket="films", Key="last")
+        if has_changes:
+            wait("the new root key's row", lambda: store.key[0] in store.admin("key list"))
+            assert_unknown_key(store.client("s3", key=former_key))
+            store.s3.put_object(Bucket="films", Key="film-1", Body=BODIES["film-1"], ServerSideEncryption="AES256")
         store.kill()
         shutil.rmtree(store.folder / "data/metadata")
         store.start()
@@ -292,3 +317,30 @@ def test_partitions_of_one_disk_count_as_one_disk():
         assert "All drives are on one disk: if it fails, everything is lost." in seen["promise"]["sentences"]
         assert seen["space"]["capacity_bytes"] == sum(it["capacity_bytes"] for it in seen["drives"])
         assert "is on the same disk as" in store.admin(f"drive add {spare} 2>&1 || true")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="it needs root")
+def test_no_root_key_is_generated_on_the_disk_of_a_drive():
+    store = Lab(3, "2+1")
+    with contextlib.closing(store), contextlib.ExitStack() as undo:
+        for folder in store.drives:
+            store.shell(f"mount -t tmpfs disk {folder} && mkdir {folder}/drive")
+            undo.callback(store.shell, f"umount -l {folder}")
+        undo.callback(store.stop)
+        variables = {name: store.environment.pop(name) for name in ["HOLDFAST_ACCESS_KEY", "HOLDFAST_SECRET_KEY"]}
+        assert "set MINIO_ROOT_USER and MINIO_ROOT_PASSWORD" in refusal(store, "server", "d{1...3}", *addresses())
+        store.drives = [it / "drive" for it in store.drives]
+        assert "set HOLDFAST_ACCESS_KEY and HOLDFAST_SECRET_KEY" in refusal(store, "serve", "--data", "d1/data", *addresses(), *store.arguments())
+        assert not [it for it in store.folder.glob("d?/**/*") if it.is_file()]
+
+        def findings(environment):
+            store.stop()
+            store.environment = {name: value for name, value in store.environment.items() if name not in variables} | environment
+            BareServe.start(store, *store.arguments(), data="d1/data")
+            found = json.loads(store.admin("--data d1/data status --json || true"))["findings"]
+            return [it["cause"] for it in found if it["code"] == "secrets"]
+
+        assert not findings(variables)
+        # An existing store must start, even if it has lost its root key.
+        assert findings({}) == [f"{store.folder}/d1/data/root-key.env holds the root key unencrypted, on the disk of a drive"]
+        assert not findings(variables)

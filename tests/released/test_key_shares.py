@@ -233,7 +233,7 @@ def test_a_released_server_replaces_its_key_files_and_fast_hashes():
         assert store.stop() == 0
         store.shell("mv late volumes/disk4")
         store.start()
-        assert not list(store.folder.glob("volumes/disk*/*/master-keys"))
+        wait("the key files are erased", lambda: not list(store.folder.glob("volumes/disk*/*/master-keys")))
         wait("a new journal", lambda: not files_with_hashes_in_journals(store, secrets))
         assert store.stop() == 0
         assert not [it for disk in disks(store) for it in files_with(disk, secrets)]

@@ -156,7 +156,7 @@ pub(crate) struct Background {
 /// State that only the findings need.
 pub struct Sources {
     /// The findings that the start of the process has made.
-    pub of_start: OnceLock<Vec<holdfast_admin_api::findings::Finding>>,
+    pub of_start: parking_lot::Mutex<Vec<holdfast_admin_api::findings::Finding>>,
     pub(super) timer: RepairTimer,
     /// Set if this process posts alerts.
     pub(crate) webhook: OnceLock<Arc<Webhook>>,
@@ -177,7 +177,7 @@ impl Sources {
     pub fn start(drives: &Arc<dyn FragmentStore>, config: &WorkerConfig) -> Self {
         Self {
             timer: RepairTimer::start(drives),
-            of_start: OnceLock::new(),
+            of_start: parking_lot::Mutex::default(),
             webhook: OnceLock::new(),
             availability: AvailabilitySource::default(),
             drive_gone_seconds: config.drive_gone_seconds,

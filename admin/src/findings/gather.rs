@@ -111,7 +111,7 @@ impl Admin {
             damaged_writes: self.metrics.samples.borrow().failed,
             lags,
             access_policies,
-            of_start: sources.of_start.get().cloned().unwrap_or_default(),
+            of_start: sources.of_start.lock().clone(),
             history,
             links,
             passed_denies,

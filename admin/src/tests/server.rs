@@ -182,6 +182,7 @@ impl Server {
         };
         let master_keys = MasterKeys::open(places, None, &metadata, &clock).await;
         let master_keys = Arc::new(master_keys.unwrap());
+        master_keys.admit().await.unwrap();
         let metrics = Metrics::new();
         let gateway = Gateway::new(GatewayParts {
             metadata: metadata.clone(),

@@ -27,6 +27,12 @@ impl Metadata {
         self.inner.secrets.own_root.get_or_init(|| root);
     }
 
+    /// Until [`Metadata::set_root_key`] succeeds, accepts requests with the key of [`Metadata::use_root_key`], and none with the
+    /// `recorded` keys or their sessions. For a read-only store with one process, before its first request.
+    pub fn replace_root_keys_in_memory(&self, recorded: Vec<String>) {
+        *self.inner.secrets.replaced_roots.write() = Some(recorded);
+    }
+
     /// Takes stopped gateways and workers to have the master key. New secrets are encrypted from then on, and
     /// [`Metadata::reseal_secrets`] encrypts the existing ones.
     ///

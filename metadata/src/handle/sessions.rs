@@ -15,6 +15,11 @@ impl Metadata {
     /// `NotFound` if the key or session that it was obtained with has been revoked.
     #[boxed]
     pub async fn create_session(&self, session: SessionRecord, salt: SessionSalt) -> Result<bool> {
+        // Its key may have no row yet, and would count as revoked.
+        if self.inner.secrets.replaced_roots.read().is_some() {
+            let reason = "the store is read-only".to_owned();
+            return Err(crate::MetadataError::Unavailable(reason));
+        }
         self.run(CreateSession(session, salt)).await
     }
 

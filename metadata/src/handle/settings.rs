@@ -108,7 +108,9 @@ impl Metadata {
     #[boxed]
     pub async fn set_root_key(&self, key: AccessKey, may_revive: bool) -> Result<bool> {
         let secrets = Arc::clone(&self.inner.secrets);
-        command!(self, set_root_key(key, may_revive, secrets))
+        let is_set = command!(self, set_root_key(key, may_revive, secrets))?;
+        *self.inner.secrets.replaced_roots.write() = None;
+        Ok(is_set)
     }
 
     /// The access key of this name, of any account or user, even if disabled or expired. To authenticate a request,

@@ -97,6 +97,13 @@ const BY_HOLDER: &str = context!(
      CAST(NULL AS BIGINT) AS expires_ms FROM iam_entities WHERE entity_id = $1 AND kind IN ('user', 'role')"
 );
 
+/// A root key of the first account whose secret is $1.
+const BY_ROOT_SECRET: &str = context!(
+    "SELECT CAST($1 AS TEXT) AS secret_key, CAST(NULL AS TEXT) AS sealed_secret, CAST(NULL AS TEXT) AS root_fingerprint, \
+     CAST(NULL AS TEXT) AS key_limit, CAST(NULL AS TEXT) AS account_id, CAST(NULL AS TEXT) AS user_id, \
+     CAST(NULL AS BIGINT) AS expires_ms"
+);
+
 /// The context of a request. An expired key is still in it.
 pub(crate) async fn context(
     tx: &mut Tx<'_>,
@@ -105,14 +112,26 @@ pub(crate) async fn context(
     parsed: &ParsedPolicies,
     secrets: &Secrets,
 ) -> Result<Context> {
+    let replaced_roots = secrets.replaced_roots.read().clone();
     let mut of_session = None;
     if access_key.is_some_and(|key| key.starts_with(SESSION_KEY_PREFIX)) {
         of_session = Some(Parts::fetch(tx, BY_SESSION, access_key, bucket).await?);
     }
-    let parts = match of_session.filter(|parts| parts.session.is_some()) {
+    let mut parts = match of_session.filter(|parts| parts.session.is_some()) {
         Some(parts) => parts,
         None => Parts::fetch(tx, BY_KEY, access_key, bucket).await?,
     };
+    if let (Some(replaced), Some(root)) = (replaced_roots, secrets.own_root.get()) {
+        let permanent_key = match parts.session.as_ref().map(|it| &it.source) {
+            Some(SessionSource::Key(parent)) => Some(parent.as_str()),
+            _ => access_key,
+        };
+        if access_key == Some(&root.access_key) {
+            parts = Parts::fetch(tx, BY_ROOT_SECRET, Some(&root.secret_key), bucket).await?;
+        } else if replaced.iter().any(|it| permanent_key == Some(it)) {
+            parts.key = None;
+        }
+    }
     let missing = || MetadataError::Corrupt("meta.context_generation is missing".to_owned());
     Ok(Context {
         key_has_expired: false,

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use holdfast_sealing::{Fingerprint, Keyring, MasterKey, NoWrappingKey, SecretError};
+use parking_lot::RwLock;
 
 use crate::cluster::{ProcessRole, SeenProcess};
 use crate::commands::{sealing, wrapping_key};
@@ -92,6 +93,8 @@ pub(crate) struct Secrets {
     pub(crate) keyring: OnceLock<Keyring>,
     /// The root key that the process was started with. It may have been replaced since.
     pub(crate) own_root: OnceLock<AccessKey>,
+    /// The recorded root keys that `own_root` replaces, while that can't be committed.
+    pub(crate) replaced_roots: RwLock<Option<Vec<String>>>,
     own_fingerprint: OnceLock<Fingerprint>,
     /// Set once neither the database nor its journal has a fast fingerprint.
     pub(crate) are_fingerprints_slow: AtomicBool,

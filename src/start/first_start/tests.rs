@@ -39,7 +39,8 @@ impl Store {
     /// What `serve` does with it, in one go.
     async fn start(&self, asked: &Asked) -> anyhow::Result<(Fixed, Vec<FoundDrive>)> {
         let fixed = settle(&self.metadata, &self.data, asked).await?;
-        let drives = drives(&self.metadata, &self.data, &fixed).await?;
+        let (drives, changes) = drives(&self.metadata, &self.data, &fixed).await?;
+        changes.record(&self.metadata, self.data.root()).await?;
         default_policy(&self.metadata, &fixed).await?;
         Ok((fixed, drives))
     }

@@ -66,25 +66,10 @@ impl Store {
         let key = KeyPair::import("ROOTKEY".to_owned(), "a-secret-for-the-tests".to_owned())?;
         let prepared = retried(async || prepare(&settings, Some(key.clone())).await).await?;
         let metadata = &prepared.metadata;
-        let fixed = &prepared.fixed;
-        let described = prepared.drives.iter().map(|drive| DriveConfig {
-            id: drive.id,
-            path: drive.path.clone(),
-            region: fixed.region.clone(),
-            zone: "local".to_owned(),
-            node: "local".to_owned(),
-        });
-        let drives = LocalStore::open(fixed.cluster, described.collect(), StoreConfig::default());
-        let drives = Arc::new(drives.await?);
         if in_postgres {
-            let shelves = drives.shelves(ShelfFolder::Metadata);
-            let epoch = metadata.epoch().await?;
-            assert_eq!(
-                drives_journal::end(shelves, fixed.cluster, epoch).await,
-                [""; 0]
-            );
-        } else {
-            journal::keep(metadata, &drives, fixed.cluster).await?;
+            let shelves = prepared.store.shelves(ShelfFolder::Metadata);
+            let (cluster, epoch) = (prepared.fixed.cluster, metadata.epoch().await?);
+            assert_eq!(drives_journal::end(shelves, cluster, epoch).await, [""; 0]);
         }
         for bucket in &self.made {
             metadata.bucket(bucket).await?;

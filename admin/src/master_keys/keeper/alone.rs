@@ -37,7 +37,7 @@ pub struct KeyPlaces {
 
 impl MasterKeys {
     /// The keys of this start: the environment's, `derived` from MinIO's, then those of the file and the drives. Creates one
-    /// if there is none, unless offline drives may complete the shares of one.
+    /// if there is none, unless offline drives may complete the shares of one. None can wrap before [`MasterKeys::admit`].
     ///
     /// # Errors
     /// Why they can't be used, for an operator.
@@ -104,15 +104,23 @@ impl MasterKeys {
         check_newest(&this.keyring, &known)?;
         warn_of_missing(&this.keyring, &known);
         this.keyring.reserve_for_secrets(this.reserved().await?);
-        // The journal does not run yet, so an ordinary start commits nothing. Later passes admit the other kept keys.
-        let mut unknown = this.names();
-        unknown.truncate(this.from_environment.len().max(1));
-        unknown.retain(|key| known.iter().all(|it| it.key != *key));
-        if !unknown.is_empty() {
-            metadata.admit_master_keys(unknown).await?;
-        }
         metadata.use_keyring(this.keyring.clone());
         Ok(this)
+    }
+
+    /// Records the keys that may wrap, unless the metadata knows them. Later passes record the other kept keys.
+    ///
+    /// # Errors
+    /// The metadata could not be read or changed.
+    #[boxed]
+    pub async fn admit(&self) -> Result<(), MetadataError> {
+        let (mut unknown, known) = (self.names(), self.metadata.master_keys().await?);
+        unknown.truncate(self.from_environment.len().max(1));
+        unknown.retain(|key| known.iter().all(|it| it.key != *key));
+        if !unknown.is_empty() {
+            self.metadata.admit_master_keys(unknown).await?;
+        }
+        Ok(())
     }
 
     async fn make_first_key(
