@@ -12,13 +12,14 @@ use std::path::PathBuf;
 use clap::builder::{BoolishValueParser, PathBufValueParser, Resettable, TypedValueParser};
 use clap::{Args, Command as Line, CommandFactory, FromArgMatches, Parser, Subcommand};
 use holdfast_admin_cli::command::{StoreCommand, TopicCommand};
+use holdfast_net::server::Network;
 use holdfast_types::{Layout, Region};
 
 use crate::admin::{CertsArgs, MasterKeyCommand, MetadataCommand};
 use crate::bench::BenchArgs;
 use crate::check_config::CheckConfigArgs;
 use crate::cluster::ClusterCommand;
-use crate::config::{listener, with_home};
+use crate::config::{ClientAddress, listener, with_home};
 use crate::generate::{CompletionsArgs, ManArgs};
 use crate::minio_server::ServerArgs;
 use crate::verify::VerifyArgs;
@@ -198,6 +199,17 @@ pub(crate) struct S3Args {
     /// Where users reach S3, such as https://s3.example.com. The console's share links use it.
     #[arg(long, value_name = "URL", env = "HOLDFAST_PUBLIC_URL")]
     pub(crate) public_url: Option<String>,
+    /// How the trusted proxies name the client's address [default: peer].
+    #[arg(long, value_name = "METHOD", env = "HOLDFAST_CLIENT_ADDRESS")]
+    pub(crate) client_address: Option<ClientAddress>,
+    /// Addresses or networks of the proxies that may name the client, separated by commas. Needs --client-address.
+    #[arg(
+        long,
+        value_name = "NETWORKS",
+        env = "HOLDFAST_TRUSTED_PROXIES",
+        value_delimiter = ','
+    )]
+    pub(crate) trusted_proxies: Vec<Network>,
     /// Accept the requests of applications that were written for MinIO. Implies --signature-v2, --any-region and
     /// --drop-leading-slashes, allows every origin, and creates buckets without a public access block.
     #[arg(

@@ -79,7 +79,8 @@ impl Roles {
         https: Https,
     ) -> anyhow::Result<Self> {
         let run = RunRecord::begin(prepared.data.root());
-        let requests = RequestHealth::new(this_process(), settings.alerts.delay());
+        let requests =
+            RequestHealth::new(this_process(), settings.alerts.delay()).behind(&settings.proxies);
         let cluster = Cluster {
             id: prepared.fixed.cluster,
             first_region: prepared.fixed.region.clone(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Context;
 use holdfast_admin::https::Https;
 use holdfast_gateway::listeners;
-use holdfast_net::server::{Limits, Proxies, Transport};
+use holdfast_net::server::{Limits, Transport};
 use tokio::net::TcpListener;
 
 use crate::cli::ServeArgs;
@@ -140,8 +140,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
     );
     let admin = holdfast_admin::serve_admin(
         admin_listener,
-        // Who asks from this machine may ask without a key: nobody else is believed to.
-        transport(Proxies::default()),
+        transport(settings.proxies.without_proxy_protocol()),
         admin_service,
         limits,
         stop,

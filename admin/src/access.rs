@@ -1,6 +1,5 @@
 //! Authorization: whether the caller of an admin request has the route's action.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,7 +7,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::route::Route;
 use holdfast_gateway::audit::Trail;
 use holdfast_identity::{Conditions, Identity, Lookup, builtin, covers, evaluate_identity};
-use holdfast_net::server::Scheme;
+use holdfast_net::server::UnknownClient;
 
 use crate::error::AdminError;
 use crate::open::Openness;
@@ -30,10 +29,19 @@ pub(crate) struct Caller {
     pub(crate) trail: Trail,
 }
 
+impl Caller {
+    pub(crate) fn unknown_client(&self) -> Option<UnknownClient> {
+        self.origin?.unknown_client()
+    }
+}
+
 impl Conditions for Caller {
     fn get(&self, key: &str) -> Lookup<'_> {
         let value = match key {
-            "aws:sourceip" => self.origin.map(|origin| origin.address.to_string()),
+            "aws:sourceip" => self
+                .origin
+                .and_then(Origin::client)
+                .map(|it| it.to_string()),
             "aws:securetransport" => self.origin.map(|origin| origin.is_tls.to_string()),
             "aws:requestedregion" => Some(self.region.clone()),
             "aws:currenttime" | "aws:epochtime" => Some((self.now_ms / 1000).to_string()),
@@ -53,21 +61,17 @@ pub(crate) fn authorize(route: &Route, request: &Checked) -> Result<(), AdminErr
     authorize_caller(route, caller)
 }
 
-/// The actions of all routes that `identity` may call from `address`.
+/// The actions of all routes that `identity` may call from `origin`.
 #[must_use]
 pub fn allowed_actions(
     identity: &Arc<Identity>,
-    address: IpAddr,
-    scheme: Scheme,
+    origin: Origin,
     now_ms: u64,
     region: &str,
 ) -> Vec<&'static str> {
     let caller = Caller {
         identity: Arc::clone(identity),
-        origin: Some(Origin {
-            address: address.to_canonical(),
-            is_tls: scheme == Scheme::Https,
-        }),
+        origin: Some(origin),
         now_ms,
         region: region.to_owned(),
         trail: Trail::default(),
@@ -98,7 +102,8 @@ fn authorize_caller(route: &Route, caller: &Caller) -> Result<(), AdminError> {
     let decision = evaluate_identity(identity, action, RESOURCE, caller);
     caller.trail.decision(&decision);
     if !decision.is_allowed() {
-        return Err(denied(&decision.to_string()));
+        let reason = decision.with_address_note(decision.to_string(), caller.unknown_client());
+        return Err(denied(&reason));
     }
     if route.options.needs_all_rights && !has_all_rights(identity) {
         return Err(refusal(format!(

@@ -106,12 +106,8 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
         findings.extend(links::findings(facts));
         findings.extend(minio_volume::findings(facts));
         findings.extend(samples::finding(facts));
-        findings.extend(
-            facts
-                .background
-                .iter()
-                .flat_map(|it| it.access_policies.iter().chain(&it.of_start).cloned()),
-        );
+        findings.extend(access_policies::findings(facts));
+        findings.extend(facts.background.iter().flat_map(|it| it.of_start.clone()));
         findings.extend(maintenance::failing_workers(facts));
     }
     findings.extend(restarts::findings(facts));

@@ -80,6 +80,7 @@ pub use self::front::{BalancerCheck, GatewayFront, LocalWorker, WaitingFront, wa
 pub use self::keys::{KeyPair, ROOT_KEY_DESCRIPTION};
 pub use self::listener::{AdminService, serve_admin};
 pub use self::open::{MetricsReaders, check_token_file};
+pub use self::origin::Origin;
 pub use self::outcomes::RequestHealth;
 pub use self::outcomes::prober::Prober;
 pub use self::server::Api;

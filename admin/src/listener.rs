@@ -42,6 +42,8 @@ struct Served(Arc<dyn AdminService>);
 impl HttpService for Served {
     type Body = Body;
 
+    const FAVORS_LOOPBACK: bool = true;
+
     async fn call(&self, request: Request<RequestBody>) -> Response<Body> {
         self.0.respond(request.map(Body::new)).await
     }

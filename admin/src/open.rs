@@ -47,7 +47,7 @@ impl MetricsReaders {
         if ![Method::GET, Method::HEAD].contains(&head.method) {
             return Openness::Signed;
         }
-        let peer = origin.map(|origin| origin.address);
+        let peer = origin.and_then(Origin::client);
         let is_here = peer.is_some_and(|peer| peer.is_loopback());
         match head.uri.path() {
             GetHealth::PATH => Openness::Whole,

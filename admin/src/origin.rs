@@ -8,27 +8,43 @@ use std::net::{IpAddr, SocketAddr};
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_net::server::Scheme;
+use holdfast_net::server::{Scheme, UnknownClient};
 use http::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use http::request::Parts;
 use sha2::Sha256;
 
-/// Its value is `ACCESS_KEY ADDRESS SCHEME HMAC`.
+/// Its value is `ACCESS_KEY ADDRESS SCHEME HMAC`, with `proxy` before the HMAC if the address is a proxy's.
 pub(crate) const FORWARDED: HeaderName = HeaderName::from_static("holdfast-forwarded");
 
 /// The client's side of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Origin {
-    pub(crate) address: IpAddr,
-    pub(crate) is_tls: bool,
+pub struct Origin {
+    /// The address of the sender, in its canonical form.
+    pub address: IpAddr,
+    /// Whether the client used HTTPS.
+    pub is_tls: bool,
+    /// Whether the sender is a proxy that is not trusted to name the client.
+    pub is_proxy: bool,
 }
 
 impl Origin {
+    /// The client's address, if it is known.
+    pub(crate) fn client(self) -> Option<IpAddr> {
+        (!self.is_proxy).then_some(self.address)
+    }
+
+    /// Set if it is not.
+    #[must_use]
+    pub fn unknown_client(self) -> Option<UnknownClient> {
+        self.is_proxy.then(|| UnknownClient::behind(self.address))
+    }
+
     /// The client of the connection, as the listener reports it.
     pub(crate) fn of_connection(head: &Parts) -> Option<Self> {
         Some(Self {
             address: head.extensions.get::<SocketAddr>()?.ip().to_canonical(),
             is_tls: head.extensions.get::<Scheme>() == Some(&Scheme::Https),
+            is_proxy: head.extensions.get::<UnknownClient>().is_some(),
         })
     }
 
@@ -44,6 +60,7 @@ impl Origin {
         let origin = Self {
             address: fields.next()?.parse().ok()?,
             is_tls: fields.next()? == "https",
+            is_proxy: fields.next() == Some("proxy"),
         };
         let signature = hex::decode(signature).ok()?;
         let secret = root_secret(metadata, access_key).await.ok()??;
@@ -62,7 +79,8 @@ pub(crate) async fn name_client(
     let signed = key.zip(Origin::of_connection(head));
     let value = signed.and_then(|((access_key, secret), origin)| {
         let scheme = if origin.is_tls { "https" } else { "http" };
-        let claim = format!("{access_key} {} {scheme}", origin.address);
+        let proxy = if origin.is_proxy { " proxy" } else { "" };
+        let claim = format!("{access_key} {} {scheme}{proxy}", origin.address);
         let signature = hex::encode(mac(&secret, &claim, head).finalize().into_bytes());
         HeaderValue::from_bytes(format!("{claim} {signature}").as_bytes()).ok()
     });

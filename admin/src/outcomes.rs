@@ -18,6 +18,7 @@ use holdfast_admin_api::probes::Readiness;
 use holdfast_gateway::metrics::Metrics;
 use holdfast_gateway::outcomes::{Fault, METADATA_FULL, Tally};
 use holdfast_metadata::cluster::{RequestFailure, ServiceReport};
+use holdfast_net::server::{NamedBy, Proxies};
 use holdfast_types::{Clock as _, Region, SystemClock};
 use parking_lot::Mutex;
 
@@ -43,6 +44,7 @@ pub struct RequestHealth {
     window: Duration,
     began: Instant,
     unclean_restarts: u64,
+    trusts_proxies: bool,
     state: Arc<Mutex<State>>,
     pub(crate) has_left_balancer: Arc<AtomicBool>,
     /// Whether this machine's clock is so far from the majority's that it refuses signatures, or soon will.
@@ -80,6 +82,7 @@ impl RequestHealth {
             window: alert_delay.min(LONGEST_WINDOW),
             began: Instant::now(),
             unclean_restarts: 0,
+            trusts_proxies: false,
             state: Arc::default(),
             has_left_balancer: Arc::default(),
             has_wrong_clock: Arc::default(),
@@ -93,6 +96,15 @@ impl RequestHealth {
     pub fn after_crashes(self, unclean_restarts: u64) -> Self {
         Self {
             unclean_restarts,
+            ..self
+        }
+    }
+
+    /// The same for a process with these proxies in front.
+    #[must_use]
+    pub fn behind(self, proxies: &Proxies) -> Self {
+        Self {
+            trusts_proxies: proxies.named_by != NamedBy::Nothing,
             ..self
         }
     }
@@ -167,6 +179,7 @@ impl RequestHealth {
             reaches_address: address.is_some_and(|it| !it.is_open()),
             has_left_balancer: self.has_left_balancer.load(Ordering::Relaxed),
             lacks_master_key: false,
+            trusts_proxies: self.trusts_proxies,
             unclean_restarts: match self.began.elapsed() < STABLE_AFTER {
                 true => self.unclean_restarts,
                 false => 0,

@@ -113,7 +113,14 @@ impl Api {
         }
         let openness = catalog.facts.metrics_readers.openness(&head, origin).await;
         let (caller, body) = if openness == Openness::Signed {
-            let (identity, payload) = authenticate(&catalog.verifier, &head).await?;
+            let unknown = origin.and_then(Origin::unknown_client);
+            let authenticated = authenticate(&catalog.verifier, &head).await;
+            let (identity, payload) = authenticated.map_err(|mut error| {
+                if let Some(note) = unknown.filter(|_| crate::open::is_probe(&head)) {
+                    error.message = format!("{}. {note}", error.message.trim_end_matches('.'));
+                }
+                error
+            })?;
             trail.identity(&identity);
             let body = verified_body(body, payload).await?;
             let caller = Caller {

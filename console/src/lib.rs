@@ -32,7 +32,7 @@ use holdfast_gateway::s3::pipeline::Pipeline;
 use holdfast_iam::Iam;
 use holdfast_metadata::Metadata;
 use holdfast_net::HttpUrl;
-use holdfast_net::server::{Proxies, RequestId, Routine, Scheme};
+use holdfast_net::server::{RequestId, Routine, Scheme};
 use holdfast_runtime::{Backoff, TaskSet};
 use http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, LOCATION};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
@@ -73,8 +73,6 @@ pub struct ConsoleParts {
     pub s3_listener: (Scheme, SocketAddr),
     /// Where users reach it, if the operator has said so.
     pub public_url: Option<HttpUrl>,
-    /// The proxies whose headers name the client.
-    pub proxies: Proxies,
     /// Stops the jobs.
     pub stop: CancellationToken,
 }
@@ -131,7 +129,7 @@ impl Console {
     }
 
     async fn api(&self, path: &str, request: Request<Body>) -> Reply {
-        let (request, body) = ApiRequest::new(request, &self.parts.proxies)?;
+        let (request, body) = ApiRequest::new(request)?;
         let method = request.head.method.clone();
         match (method.as_str(), path) {
             ("POST", "session") => return self.sign_in(&request, body).await,

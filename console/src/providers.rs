@@ -2,10 +2,9 @@
 
 use axum::body::Body;
 use holdfast_gateway::iam_api::connection_of;
+use holdfast_iam::IamError;
 use holdfast_iam::oidc::{AuthorizationCode, OidcError};
-use holdfast_iam::{Connection, IamError};
 use holdfast_metadata::console::SESSION_SECONDS;
-use holdfast_net::server::Scheme;
 use serde::Deserialize;
 
 use crate::Console;
@@ -46,11 +45,7 @@ impl Console {
         seed: &str,
         request: &ApiRequest,
     ) -> Reply<User> {
-        let connection = Connection {
-            source: Some(request.client.address.ip().to_canonical()),
-            is_secure: request.client.scheme() == Scheme::Https,
-            ..connection_of(&request.head)
-        };
+        let connection = connection_of(&request.head);
         let issued = self
             .parts
             .iam

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
+use holdfast_admin::Origin;
 use holdfast_gateway::audit::Trail;
-use holdfast_net::server::{Proxies, Scheme};
+use holdfast_net::server::{Scheme, UnknownClient};
 use http::header::AsHeaderName;
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
@@ -25,9 +26,20 @@ const MAX_JSON_LEN: usize = 64 << 10;
 pub(crate) struct Client {
     pub(crate) address: SocketAddr,
     is_tls: bool,
+    /// Whether `address` is that of a proxy which is not trusted to name the browser.
+    #[serde(default)]
+    is_proxy: bool,
 }
 
 impl Client {
+    pub(crate) const fn origin(self) -> Origin {
+        Origin {
+            address: self.address.ip().to_canonical(),
+            is_tls: self.is_tls,
+            is_proxy: self.is_proxy,
+        }
+    }
+
     pub(crate) const fn scheme(self) -> Scheme {
         if self.is_tls {
             Scheme::Https
@@ -43,19 +55,19 @@ pub(crate) struct ApiRequest {
 }
 
 impl ApiRequest {
-    pub(crate) fn new(request: Request<Body>, proxies: &Proxies) -> Reply<(Self, Body)> {
+    pub(crate) fn new(request: Request<Body>) -> Reply<(Self, Body)> {
         let (head, body) = request.into_parts();
         let peer = head
             .extensions
             .get()
             .copied()
             .zip(head.extensions.get().copied());
-        let (address, scheme) =
+        let (address, scheme): (SocketAddr, Scheme) =
             peer.ok_or_else(|| ConsoleError::internal("the request has no peer"))?;
-        let (address, scheme) = proxies.client(&head.headers, address, scheme);
         let client = Client {
             address,
             is_tls: scheme == Scheme::Https,
+            is_proxy: head.extensions.get::<UnknownClient>().is_some(),
         };
         let request = Self { head, client };
         request.trail().client(address.ip(), client.is_tls);

@@ -104,6 +104,9 @@ impl Console {
             .insert(HOST, HeaderValue::from_static("127.0.0.1"));
         head.extensions.insert(user.client.address);
         head.extensions.insert(user.client.scheme());
+        if let Some(unknown) = user.client.origin().unknown_client() {
+            head.extensions.insert(unknown);
+        }
         head.extensions.insert(ViaConsole);
         let signer = Signer {
             access_key: user.access_key(),

@@ -30,7 +30,7 @@ pub struct Request {
     pub bucket: Option<Arc<BucketContext>>,
     /// The bucket of a copy's source, if it is another one and exists.
     pub source_bucket: Option<Arc<BucketContext>>,
-    /// The client's address. Only a trusted proxy can state another than its own.
+    /// The client's address, or that of a proxy which is not trusted to name the client.
     pub client: IpAddr,
     /// When its head was read.
     pub received: Timestamp,

@@ -129,6 +129,13 @@ impl ConditionValues {
         self.0.entry(normalize(key)).or_default().push(value.into());
         self
     }
+
+    /// Gives a key the value [`Lookup::Unknown`].
+    #[must_use]
+    pub fn with_unknown(mut self, key: &str) -> Self {
+        self.0.insert(normalize(key), Vec::new());
+        self
+    }
 }
 
 impl FromIterator<(String, String)> for ConditionValues {
@@ -150,6 +157,7 @@ impl Conditions for ConditionValues {
         }
         match self.0.get(key).map(Vec::as_slice) {
             None => Lookup::Absent,
+            Some([]) => Lookup::Unknown,
             Some([value]) => Lookup::One(value.into()),
             Some(values) => Lookup::Many(values.iter().map(Cow::from).collect()),
         }

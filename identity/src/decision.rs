@@ -106,6 +106,31 @@ impl Decision<'_> {
         )
     }
 
+    /// Whether a statement with a condition on the client's address may have caused the refusal.
+    fn tests_address(&self) -> bool {
+        match self.reason {
+            Reason::UnevaluableDeny(cited)
+            | Reason::PartialDeny(cited)
+            | Reason::BaseDeny(cited, _)
+            | Reason::NoIdentityAllow(Some((cited, _)))
+            | Reason::NoResourceAllow(Some((cited, _)))
+            | Reason::NotTrusted(Some((cited, _)))
+            | Reason::OutsideKeyLimit(Some((cited, _))) => {
+                cited.statement.keys().any(|it| it == "aws:sourceip")
+            }
+            _ => false,
+        }
+    }
+
+    /// `text`, followed by the reason why the client's address is unknown if it is and the refusal depends on it.
+    #[must_use]
+    pub fn with_address_note(&self, text: String, unknown: Option<impl fmt::Display>) -> String {
+        match unknown.filter(|_| self.tests_address()) {
+            Some(note) => format!("{}. {note}", text.trim_end_matches('.')),
+            None => text,
+        }
+    }
+
     /// The deciding statement or the missing right, without the action and the outcome.
     #[must_use]
     pub fn explanation(&self) -> String {

@@ -96,6 +96,8 @@ pub struct ServiceReport {
     pub unclean_restarts: u64,
     /// Whether it lacks a master key that is in use. Only heartbeats report this.
     pub lacks_master_key: bool,
+    /// Whether its configuration has trusted proxies.
+    pub trusts_proxies: bool,
 }
 
 /// Requests of one kind that keep failing at a gateway.

@@ -39,7 +39,7 @@ pub use freezes::{ArrivedAt, freeze_within};
 pub use hyper::ext::ReasonPhrase;
 pub use limits::Limits;
 pub use pressure::Pressure;
-pub use proxies::{NamedBy, Network, Networks, Proxies};
+pub use proxies::{NamedBy, Network, Networks, Proxies, UnknownClient, client_address};
 pub use request_body::{BodyError, RequestBody};
 pub use service::{AcceptedAt, HttpService, Outcome, Refusal, RequestId, Routine};
 pub use splice::{Pipe, Splicer};

@@ -241,6 +241,7 @@ impl Joined {
             https.catch_up(&metadata).await;
         }
         let requests = RequestHealth::new(this_process(), settings.alerts.delay())
+            .behind(&settings.proxies)
             .after_crashes(joining.run.unclean_restarts);
         let mut presence = Presence {
             requests: requests.clone(),

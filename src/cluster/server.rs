@@ -10,7 +10,7 @@ use holdfast_admin::https::Https;
 use holdfast_admin::{LocalWorker, serve_admin, watch_peers};
 use holdfast_iam::oidc::Watched;
 use holdfast_metadata::Metadata;
-use holdfast_net::server::{Limits, Tls, Transport};
+use holdfast_net::server::{Limits, Proxies, Tls, Transport};
 use holdfast_replication::ClockWatch;
 use holdfast_replication::journal::{JournalDrives, JournalWriter};
 use tokio::net::TcpListener;
@@ -62,6 +62,7 @@ pub(super) struct Listeners {
     pub(super) admin_address: SocketAddr,
     pub(super) https: Https,
     pub(super) limits: Limits,
+    proxies: Proxies,
     /// They run for as long as the admin listener, whose response tells other processes to leave the posting to this one.
     pub(super) alerts: Option<Alerts>,
 }
@@ -77,6 +78,7 @@ impl Listeners {
             admin,
             https,
             limits,
+            proxies: settings.proxies.without_proxy_protocol(),
         })
     }
 
@@ -87,6 +89,7 @@ impl Listeners {
             admin_address: self.admin_address,
             https: self.https.clone(),
             limits: self.limits.clone(),
+            proxies: self.proxies.clone(),
             alerts: None,
         })
     }
@@ -102,7 +105,7 @@ impl Listeners {
     pub(super) fn admin_transport(&self) -> Transport {
         Transport {
             tls: self.https.admin_tls(),
-            ..Transport::default()
+            proxies: self.proxies.clone(),
         }
     }
 

@@ -52,18 +52,18 @@ impl TlsConfig {
     }
 }
 
-/// `gateway.client_address`: who is taken for the client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
+/// `gateway.client_address`: the source of the client's address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClientAddress {
-    /// Who connects.
+    /// The address of the connection.
     #[default]
     Peer,
-    /// Whom a trusted proxy names by the PROXY protocol.
+    /// The PROXY protocol, version 1 or 2.
     ProxyProtocol,
-    /// Whom a trusted proxy names in `Forwarded`.
+    /// The header `Forwarded`.
     Forwarded,
-    /// Whom a trusted proxy names in `X-Forwarded-For`.
+    /// The header `X-Forwarded-For`.
     XForwardedFor,
 }
 

@@ -214,6 +214,7 @@ const USAGE: &[Group] = &[
         names: "gateway.listen gateway.domains gateway.website_domains gateway.signature_v2 gateway.any_region \
                 gateway.drop_leading_slashes HOLDFAST_DROP_LEADING_SLASHES gateway.minio_compat HOLDFAST_MINIO_COMPAT \
                 gateway.new_bucket_acls gateway.client_address gateway.trusted_proxies \
+                HOLDFAST_CLIENT_ADDRESS HOLDFAST_TRUSTED_PROXIES \
                 gateway.idle_timeout_seconds gateway.stop_timeout_seconds HOLDFAST_DOMAIN \
                 HOLDFAST_WEBSITE_DOMAIN HOLDFAST_SIGNATURE_V2 HOLDFAST_ANY_REGION HOLDFAST_NEW_BUCKET_ACLS \
                 gateway.public_url HOLDFAST_PUBLIC_URL admin.console gateway.oidc_secrets",

@@ -60,7 +60,6 @@ impl Gateway {
             cluster: self.cluster.id.to_string(),
             s3_listener: (scheme, addresses.s3),
             public_url: settings.s3.public_url.clone(),
-            proxies: settings.proxies.clone(),
             stop: stop.clone(),
         });
         (s3, Arc::new(console))

@@ -128,16 +128,21 @@ impl Settings {
         }
         // A mistake must stop the start before it creates anything.
         config.alerts.poster()?;
+        let proxies = proxies(
+            (args.s3.client_address).unwrap_or(config.gateway.client_address),
+            match args.s3.trusted_proxies.is_empty() {
+                true => &config.gateway.trusted_proxies,
+                false => &args.s3.trusted_proxies,
+            },
+        )
+        .map_err(|(field, reason)| {
+            anyhow!("gateway.{field} (--{}): {reason}", field.replace('_', "-"))
+        })?;
         let s3 = S3Settings::new(args.s3, &config.gateway)?;
         let env = std::env::var_os;
         let tls = TlsConfig::over(env(TLS_CERT), env(TLS_KEY), config.tls)
             .files()
             .map_err(|(field, reason)| anyhow!("tls.{field}: {reason}"))?;
-        let proxies = proxies(
-            config.gateway.client_address,
-            &config.gateway.trusted_proxies,
-        )
-        .map_err(|(field, reason)| anyhow!("gateway.{field}: {reason}"))?;
         let data = args.data.unwrap_or(config.cluster.data);
         let region_variable = region_variable(env(REGION), &data)?;
         if let (None, Some(file), Some(variable)) =

@@ -8,11 +8,13 @@ import random
 import shutil
 import subprocess
 import time
+import types
 
 import pytest
 from botocore.exceptions import ClientError
 from lab import ROOT, ROOT_KEY, Store, fetch, free_port, wait
 from lab.advice import Advice, findings
+from lab.proxies import get_from, start_proxy
 from minio_lab import Probe, key_of_user
 from stores import (
     code,
@@ -167,8 +169,22 @@ def test_the_answers_are_those_of_minio(release, folders, variables):
         # The older release has no GetObjectAttributes, and takes it for a GET.
         return habits(store, user), {it for it in allowed if release == "minio" or "attributes" not in it}
 
+    def answers_through_proxy():
+        return answers(types.SimpleNamespace(s3=store.client("s3", url=proxy)), 7)
+
+    def reads_through_proxy():
+        return {it: get_from(it, f"{proxy}/office/a")[0] for it in ["127.0.0.7", "127.9.9.9"]}
+
+    # Half of the cases trust the proxy.
+    is_trusted = folders == "data"
     with Volume(folders, release, **variables) as store:
+        proxy = start_proxy(store, "nginx" if release == "minio" else "haproxy", store.s3_url)
         with store.minio():
+            new_bucket(store, "office", versioned=False)
+            store.s3.put_object(Bucket="office", Key="a", Body=b"content")
+            store.s3.put_bucket_policy(Bucket="office", Policy=json.dumps({"Version": "2012-10-17", "Statement": [{
+                "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::office/*",
+                "Condition": {"IpAddress": {"aws:SourceIp": "127.0.0.0/24"}}}]}))
             new_bucket(store, "plain", versioned=False)
             new_bucket(store, "versions")
             new_bucket(store, "locked", versioned=False, ObjectLockEnabledForBucket=True)
@@ -186,13 +202,15 @@ def test_the_answers_are_those_of_minio(release, folders, variables):
                             f"mc admin policy attach old {user} --user {user}")
             probe = Probe(store, "rights")
             rights = list(map(rights_of, POLICIES))
-            expected = answers(store, 7)
+            expected = answers_through_proxy()
+            assert reads_through_proxy() == {"127.0.0.7": 200, "127.9.9.9": 403}
         if folders != "data":
             shutil.rmtree(store.folder / "d2")
             for shard in (store.folder / "d3").glob("plain/**/part.1"):
                 shard.write_bytes(shard.read_bytes()[:-1] + b"?")
-        store.start()
-        assert answers(store, 7) == expected
+        store.start(*["--client-address", "x-forwarded-for", "--trusted-proxies", "127.0.0.1"] if is_trusted else [])
+        assert answers_through_proxy() == expected
+        assert reads_through_proxy() == {"127.0.0.7": 200 if is_trusted else 403, "127.9.9.9": 403}
         assert list(map(rights_of, POLICIES)) == rights
         store.admin("import status --watch")
         assert code(store.s3.delete_object, Bucket="locked", Key="k", VersionId=held["VersionId"], BypassGovernanceRetention=True) == "AccessDenied"

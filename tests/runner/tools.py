@@ -53,7 +53,7 @@ DEBIAN = {
     "xz": ("xz", "xz-utils"),
 }
 # Installing these packages would start a server.
-UNPACKED = {"docker-registry": "docker-registry", "etcd": "etcd-server", "mariadb-s3": "mariadb-plugin-s3", "prometheus": "prometheus"}
+UNPACKED = {"nginx": "nginx", "docker-registry": "docker-registry", "etcd": "etcd-server", "mariadb-s3": "mariadb-plugin-s3", "prometheus": "prometheus"}
 CONDA = {
     "kubelets": "kubernetes-node=1.34.3 coredns=1.8.4",
     "kubernetes": "etcd=3.4.16 kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0",

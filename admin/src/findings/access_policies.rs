@@ -1,4 +1,4 @@
-//! Findings about stored access policies with parts that can never match.
+//! Findings about stored access policies with parts that can never match, or that a proxy can defeat.
 
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 use tokio::sync::Mutex;
 
+use super::facts::Facts;
 use super::text::listed;
 use crate::sampled::{QUERY_LIMIT, Sampled};
 
@@ -24,21 +25,55 @@ const PLACES: [(PolicyPlace, &str); 5] = [
 /// Of each severity, this many policies get a finding of their own. The others share one.
 const MAX_SINGLE: usize = 10;
 
+/// The result of checking all policies.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PolicyFacts {
+    flaws: Vec<Finding>,
+    /// The policies that test the client's address.
+    with_address: Vec<String>,
+}
+
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    let Some(policies) = facts.background.as_ref().map(|it| &it.access_policies) else {
+        return Vec::new();
+    };
+    let mut findings = policies.flaws.clone();
+    let has_proxies = || {
+        facts
+            .service_reports()
+            .values()
+            .any(|it| it.1.trusts_proxies)
+    };
+    if !policies.with_address.is_empty() && !has_proxies() {
+        findings.push(Finding::new(
+            Severity::Info,
+            Code::AccessPolicyIneffective,
+            format!(
+                "no trusted proxy is configured, and these policies test the client's address: {}",
+                listed(&policies.with_address)
+            ),
+            "Behind a proxy that sends no forwarding header, such as a TCP load balancer, they test the proxy's address.",
+            "If a proxy is in front, set client_address and trusted_proxies in [gateway]. Otherwise nothing is wrong.",
+        ));
+    }
+    findings
+}
+
 /// Checks all policies again only after a change of the records that requests are authorized by.
 #[derive(Default)]
 pub(super) struct PolicySource {
-    pub(super) sampled: Sampled<Vec<Finding>>,
-    last: Arc<Mutex<(Generation, Vec<Finding>)>>,
+    pub(super) sampled: Sampled<PolicyFacts>,
+    last: Arc<Mutex<(Generation, PolicyFacts)>>,
 }
 
 impl PolicySource {
-    pub(super) async fn read(&self, metadata: &Metadata, region: &Region) -> Vec<Finding> {
+    pub(super) async fn read(&self, metadata: &Metadata, region: &Region) -> PolicyFacts {
         let (metadata, region, last) = (metadata.clone(), region.clone(), Arc::clone(&self.last));
         let query = async move {
             let mut last = last.lock().await;
             let generation = metadata.request_context(None, None).await?.generation;
             if last.0 != generation {
-                *last = (generation, findings(&check_all(&metadata, &region).await?));
+                *last = (generation, check_all(&metadata, &region).await?);
             }
             Ok::<_, MetadataError>(last.1.clone())
         };
@@ -53,7 +88,8 @@ struct Flawed {
     severity: Severity,
 }
 
-async fn check_all(metadata: &Metadata, region: &Region) -> Result<Vec<Flawed>, MetadataError> {
+async fn check_all(metadata: &Metadata, region: &Region) -> Result<PolicyFacts, MetadataError> {
+    let mut with_address = Vec::new();
     let (root, mut flawed) = (Identity::root(Account::first(), ""), Vec::new());
     for (place, title) in PLACES {
         let mut page = metadata.stored_policies(place, "").await?;
@@ -67,8 +103,12 @@ async fn check_all(metadata: &Metadata, region: &Region) -> Result<Vec<Flawed>, 
                 };
                 let policy = AccessPolicy::parse_stored(&stored.text, place.kind());
                 let warnings = policy.warnings(&checker.facts(&policy).await?);
+                let name = format!("{title} {} in account {}", stored.name, stored.account);
+                if policy.condition_keys().any(|it| it == "aws:sourceip") {
+                    with_address.push(name.clone());
+                }
                 flawed.extend(warnings.first().map(|first| Flawed {
-                    name: format!("{title} {} in account {}", stored.name, stored.account),
+                    name,
                     warning: match warnings.len() - 1 {
                         0 => first.to_string(),
                         more => format!("{first} (and {more} more)"),
@@ -82,10 +122,13 @@ async fn check_all(metadata: &Metadata, region: &Region) -> Result<Vec<Flawed>, 
             page = metadata.stored_policies(place, &last.cursor).await?;
         }
     }
-    Ok(flawed)
+    Ok(PolicyFacts {
+        flaws: flaws(&flawed),
+        with_address,
+    })
 }
 
-fn findings(flawed: &[Flawed]) -> Vec<Finding> {
+fn flaws(flawed: &[Flawed]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (severity, risk) in [
         (

@@ -29,7 +29,7 @@ use holdfast_replication::verify::Inconsistencies;
 use holdfast_replication::{Risk, WorkerConfig};
 use holdfast_types::{Drive, DriveId, FragmentStore, Region};
 
-use super::access_policies::PolicySource;
+use super::access_policies::{PolicyFacts, PolicySource};
 use super::history::{HistoryFacts, HistorySource};
 use super::links::LinkFacts;
 use super::peers::PeerFacts;
@@ -142,7 +142,7 @@ pub(crate) struct Background {
     pub(crate) lags: Lags,
     pub(crate) history: HistoryFacts,
     pub(crate) links: LinkFacts,
-    pub(crate) access_policies: Vec<holdfast_admin_api::findings::Finding>,
+    pub(crate) access_policies: PolicyFacts,
     /// Those that `holdfast server` has made at its start.
     pub(crate) of_start: Vec<holdfast_admin_api::findings::Finding>,
     pub(crate) passed_denies: PassedDenies,

@@ -265,5 +265,6 @@ pub(crate) async fn authorize(
     if decision.is_allowed() {
         return Ok(());
     }
-    Err(AdminError::denied(decision.client_message()))
+    let message = decision.with_address_note(decision.client_message(), caller.unknown_client());
+    Err(AdminError::denied(message))
 }

@@ -38,7 +38,7 @@ impl Catalog {
         caller: &Caller,
         account: Option<&str>,
     ) -> Reply<Session> {
-        // The IAM service would take an unknown address for an absent one, and skip a Deny that names it.
+        // The IAM service would take an unknown scheme for plain HTTP.
         let origin = match caller.origin {
             None if !caller.identity.is_cluster_root() => {
                 return Err(AdminError::denied(
@@ -48,7 +48,8 @@ impl Catalog {
             origin => origin,
         };
         let connection = Connection {
-            source: origin.map(|origin| origin.address),
+            source: origin.and_then(|origin| origin.client()),
+            unknown_client: caller.unknown_client(),
             is_secure: origin.is_some_and(|origin| origin.is_tls),
             user_agent: None,
             referer: None,

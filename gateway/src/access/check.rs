@@ -57,6 +57,15 @@ pub(super) fn refusal(message: String, reason: String) -> S3Error {
     S3Error::message(ErrorCode::AccessDenied, message).because(Denial(reason))
 }
 
+/// The 403 for a decision. It names a proxy that hides the address which a policy tests.
+pub(super) fn denial(request: &Request, decision: &Decision<'_>) -> S3Error {
+    let noted = |text| decision.with_address_note(text, request.facts.unknown_client);
+    refusal(
+        noted(decision.client_message()),
+        noted(decision.to_string()),
+    )
+}
+
 const BACKUP_GUARD: &str =
     "the object is a metadata backup, which only unlimited root keys of the first account can read";
 
@@ -163,7 +172,7 @@ impl<'a> Check<'a> {
             let trail = &self.request.trail;
             trail.decision(&decision);
             if !self.passes(decision.outcome) {
-                return Err(refusal(decision.client_message(), decision.to_string()));
+                return Err(denial(self.request, &decision));
             }
             if decision.outcome == Outcome::DependsOnObject {
                 self.is_provisional.set(true);

@@ -91,6 +91,7 @@ impl Check<'_> {
         let writes = self.scope.get() == Scope::Key;
         let creates_bucket = operation == Op::CreateBucket;
         match key {
+            "aws:sourceip" if facts.unknown_client.is_some() => Lookup::Unknown,
             "aws:sourceip" => {
                 let text = || request.client.to_canonical().to_string();
                 Lookup::One(self.source_ip.get_or_init(text).into())

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_identity::{CannedAcl, ConditionValues, Grantee};
-use holdfast_net::server::{Scheme, TlsVersion};
+use holdfast_net::server::{Scheme, TlsVersion, UnknownClient};
 use holdfast_s3::error::S3Error;
 use holdfast_s3::head::Headers;
 use holdfast_s3::header;
@@ -41,6 +41,8 @@ pub(crate) struct Facts {
     pub(super) query: Query,
     pub(super) is_secure: bool,
     pub(super) tls_version: Option<TlsVersion>,
+    /// Set if the request's address is that of a proxy.
+    pub(crate) unknown_client: Option<UnknownClient>,
     /// The region that clients know the store by; `None` if it is unknown.
     pub(crate) region: Option<Arc<str>>,
     /// Whether the key `/a` means `a`.
@@ -81,6 +83,7 @@ impl Facts {
         let mut facts = Self::new(operation, headers, query);
         facts.is_secure = head.extensions.get() == Some(&Scheme::Https);
         facts.tls_version = head.extensions.get().copied();
+        facts.unknown_client = head.extensions.get().copied();
         facts
     }
 
@@ -91,6 +94,7 @@ impl Facts {
             query,
             is_secure: false,
             tls_version: None,
+            unknown_client: None,
             region: None,
             drops_leading_slashes: false,
             is_like_minio: false,

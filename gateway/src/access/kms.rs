@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use holdfast_identity::{Conditions, Identity, Lookup, Query, arn, evaluate};
 use holdfast_s3::error::S3Error;
 
-use super::check::{Check, refusal};
+use super::check::{Check, denial};
 use crate::request::Request;
 
 const CONTEXT: &str = "kms:encryptioncontext:";
@@ -48,7 +48,7 @@ pub(crate) fn authorize_key_use(
     request.trail.decision(&decision);
     match decision.is_allowed() {
         true => Ok(()),
-        false => Err(refusal(decision.client_message(), decision.to_string())),
+        false => Err(denial(request, &decision)),
     }
 }
 

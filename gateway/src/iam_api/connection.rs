@@ -1,11 +1,10 @@
 //! Passes the facts of an HTTP request to the IAM service, and the service's notes to the audit log.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use holdfast_iam::{AuditNotes, Connection};
 use holdfast_identity::Decision;
-use holdfast_net::server::Scheme;
+use holdfast_net::server::{Scheme, client_address};
 use http::header::{REFERER, USER_AGENT};
 use http::request::Parts;
 
@@ -17,10 +16,8 @@ pub fn connection_of(head: &Parts) -> Connection {
     let text =
         |name| Some(String::from_utf8_lossy(head.headers.get(name)?.as_bytes()).into_owned());
     Connection {
-        source: head
-            .extensions
-            .get::<SocketAddr>()
-            .map(|it| it.ip().to_canonical()),
+        source: client_address(head),
+        unknown_client: head.extensions.get().copied(),
         is_secure: head.extensions.get() == Some(&Scheme::Https),
         user_agent: text(USER_AGENT),
         referer: text(REFERER),

@@ -27,10 +27,9 @@ impl Handler {
         let bucket = self.bucket(&input.bucket).await?;
         for route in input.routes.iter_mut().filter(|it| !it.is_disabled()) {
             route.author = self.authorize_route(&input.bucket, route).await?;
-            route.author_address = route
-                .author
-                .is_some()
-                .then(|| self.request.client.to_canonical());
+            route.author_address = (route.author.is_some()
+                && self.request.facts.unknown_client.is_none())
+            .then(|| self.request.client.to_canonical());
         }
         let added = self.metadata.regions().await.map_err(|e| target.error(e))?;
         let mut regions = vec![self.region.clone()];

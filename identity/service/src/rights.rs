@@ -12,6 +12,7 @@ use holdfast_identity::{
 use holdfast_metadata::identity::{IamRole, IamUser};
 use holdfast_metadata::model::AccessKey;
 use holdfast_model::timestamp::Timestamp;
+use holdfast_net::server::UnknownClient;
 
 use super::bucket_grants::Subject;
 use super::error::{IamError, Result};
@@ -33,8 +34,10 @@ pub trait AuditNotes: std::fmt::Debug + Send + Sync {
 /// How a call arrived, for the condition keys of policies.
 #[derive(Debug, Clone)]
 pub struct Connection {
-    /// `aws:SourceIp`.
+    /// `aws:SourceIp`, if it is known.
     pub source: Option<IpAddr>,
+    /// Set if a proxy is the reason why it is not.
+    pub unknown_client: Option<UnknownClient>,
     /// `aws:SecureTransport`.
     pub is_secure: bool,
     /// `aws:UserAgent`.
@@ -64,9 +67,13 @@ impl Connection {
         let own = own
             .iter()
             .map(|(key, value)| (*key, value.map(str::to_owned)));
-        (values.into_iter().chain(own))
+        let known: ConditionValues = (values.into_iter().chain(own))
             .filter_map(|(key, value)| Some((key.to_owned(), value?)))
-            .collect()
+            .collect();
+        match self.source {
+            Some(_) => known,
+            None => known.with_unknown("aws:SourceIp"),
+        }
     }
 
     /// The condition keys of a call that assumes `role`.
@@ -90,9 +97,15 @@ impl Connection {
     pub(super) fn passes(&self, decision: &Decision<'_>) -> bool {
         self.trail.decision(decision);
         if !decision.is_allowed() {
-            tracing::Span::current().record("reason", tracing::field::display(decision));
+            let reason = decision.with_address_note(decision.to_string(), self.unknown_client);
+            tracing::Span::current().record("reason", tracing::field::display(reason));
         }
         decision.is_allowed()
+    }
+
+    /// The refusal that a decision causes.
+    pub(super) fn denied(&self, decision: &Decision<'_>, message: String) -> IamError {
+        IamError::AccessDenied(decision.with_address_note(message, self.unknown_client))
     }
 }
 
@@ -143,7 +156,7 @@ impl Session {
         if self.connection.passes(&decision) {
             return Ok(());
         }
-        Err(IamError::AccessDenied(decision.client_message()))
+        Err(self.connection.denied(&decision, decision.client_message()))
     }
 
     /// For a call that needs no Allow.
@@ -151,7 +164,7 @@ impl Session {
         let conditions = self.connection.conditions(&self.iam, &[]);
         let decision = evaluate_identity(&self.caller, action, "*", &conditions);
         match decision.is_explicit_deny() && !self.connection.passes(&decision) {
-            true => Err(IamError::AccessDenied(decision.client_message())),
+            true => Err(self.connection.denied(&decision, decision.client_message())),
             false => Ok(()),
         }
     }

@@ -116,6 +116,7 @@ impl AuditNotes for NoAudit {
 fn connection() -> Connection {
     Connection {
         source: None,
+        unknown_client: None,
         is_secure: false,
         user_agent: None,
         referer: None,

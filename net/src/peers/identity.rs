@@ -1,7 +1,7 @@
 //! This process among its peers.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,6 +22,7 @@ use super::signature::{self, Stamp};
 use super::tls::TlsProof;
 use super::{NotAdmitted, Peer, PeerError, PeerRole, PeersConfig};
 use crate::server::Tls;
+use crate::server::client_address;
 use crate::wire::{TlsError, Wire};
 
 /// This process among its peers: proves it to others, and judges who asks. Cheap to clone.
@@ -111,7 +112,7 @@ impl PeerIdentity {
         let judged = match &self.0.proof {
             Proof::Tls(proof) => proof.admit(head),
             Proof::Secret(proof) => proof.admit(head),
-            Proof::Loopback => admit_loopback(client),
+            Proof::Loopback => admit_loopback(client_address(head)),
         };
         let admitted = judged.and_then(|peer| match peer.role {
             PeerRole::Gateway | PeerRole::Worker => Ok(peer),
@@ -302,9 +303,8 @@ impl Held {
     }
 }
 
-fn admit_loopback(client: Option<SocketAddr>) -> Result<Peer, Cause> {
-    let is_loopback = |client: SocketAddr| client.ip().to_canonical().is_loopback();
-    if client.is_some_and(is_loopback) {
+fn admit_loopback(client: Option<IpAddr>) -> Result<Peer, Cause> {
+    if client.is_some_and(|it| it.is_loopback()) {
         Ok(Peer {
             role: PeerRole::Gateway,
             name: "loopback".to_owned(),

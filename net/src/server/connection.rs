@@ -248,7 +248,13 @@ async fn drive<S: HttpService>(
             head.extensions.insert(ArrivedAt(arrived));
         }
         let observer = Arc::clone(&shared.service);
-        let client = shared.transport.client_of(&head.headers, peer);
+        let (mut client, unknown) = shared.transport.proxies.client_of(&head.headers, peer);
+        if let Some(unknown) = unknown {
+            head.extensions.insert(unknown);
+        }
+        if S::FAVORS_LOOPBACK && client.address.ip().to_canonical().is_loopback() {
+            client.address = peer.address;
+        }
         // Begins before the first await: from here on input belongs to this request.
         let exchange = Exchange::begin(
             Arc::clone(&activity),

@@ -1,16 +1,18 @@
-//! Proxies in front, and what is believed of what they say of the client.
+//! Proxies in front of a listener, and the address of the client behind them.
 //!
-//! Off by default: then the client is who connects, and no header and no first line changes that.
-//! An operator names the proxies' addresses and the *one* way in which they name the client: were
-//! several believed, a client could use the one that its proxy does not set.
+//! An operator names the proxies' addresses and the *one* way in which they name the client: if several were trusted, a
+//! client could use the one that its proxy does not set. Any other forwarding header can only take rights away: it makes
+//! the client's address [unknown](UnknownClient).
 
 mod forwarded;
 mod header;
 mod networks;
 
-use std::net::SocketAddr;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 
 use http::HeaderMap;
+use http::request::Parts;
 
 pub(super) use header::{HeaderError, MAX_LEN as MAX_HEADER_LEN, Parsed, parse as parse_header};
 pub use networks::{Network, Networks};
@@ -52,52 +54,100 @@ impl Proxies {
         self.named_by != NamedBy::Nothing && self.trusted.contains(address.ip())
     }
 
-    /// Whom a request is from, given whom its connection is with.
-    pub(super) fn client_of(&self, headers: &HeaderMap, peer: Peer) -> Peer {
-        if !self.trusted.contains(peer.address.ip()) {
-            return peer;
-        }
+    /// The same for a listener that does not read the PROXY protocol.
+    #[must_use]
+    pub fn without_proxy_protocol(&self) -> Self {
         match self.named_by {
-            NamedBy::Nothing | NamedBy::ProxyProtocol => peer,
-            NamedBy::Forwarded => self.nearest_untrusted(&forwarded::elements(headers), peer),
-            NamedBy::XForwardedFor => {
-                let mut peer = self.nearest_untrusted(&forwarded::x_forwarded_for(headers), peer);
-                peer.scheme = forwarded::x_forwarded_proto(headers).unwrap_or(peer.scheme);
-                peer
-            }
+            NamedBy::ProxyProtocol => Self::default(),
+            _ => self.clone(),
         }
     }
 
-    /// The client of a request that arrived on a listener without proxies, and the scheme that the client used.
-    #[must_use]
-    pub fn client(
+    /// The sender of a request, given the peer of its connection. If the sender has only forwarded the request, the
+    /// second value says so.
+    pub(super) fn client_of(
         &self,
         headers: &HeaderMap,
-        address: SocketAddr,
-        scheme: Scheme,
-    ) -> (SocketAddr, Scheme) {
-        let peer = self.client_of(headers, Peer { address, scheme });
-        (peer.address, peer.scheme)
+        peer: Peer,
+    ) -> (Peer, Option<UnknownClient>) {
+        let is_trusted = self.trust(peer.address);
+        let hops = match self.named_by {
+            NamedBy::Forwarded if is_trusted => forwarded::elements(headers),
+            NamedBy::XForwardedFor if is_trusted => forwarded::x_forwarded_for(headers),
+            _ => Vec::new(),
+        };
+        let (mut sender, is_proxy) = match self.named_by {
+            NamedBy::ProxyProtocol => (peer, names_another(&forwarded::all(headers), peer)),
+            _ if hops.is_empty() => (peer, !forwarded::all(headers).is_empty()),
+            _ => self.nearest_untrusted(hops, peer),
+        };
+        if is_trusted && self.named_by == NamedBy::XForwardedFor {
+            sender.scheme = forwarded::x_forwarded_proto(headers).unwrap_or(sender.scheme);
+        }
+        (
+            sender,
+            is_proxy.then(|| UnknownClient::behind(sender.address.ip())),
+        )
     }
 
-    /// Each proxy appends whom it got the request from. What stands before the first address that
-    /// is not a proxy's was written by who knows whom.
-    fn nearest_untrusted(&self, hops: &[forwarded::Hop], peer: Peer) -> Peer {
+    /// The nearest sender that is not trusted, and whether it is a proxy. Each proxy appends its own peer, so that
+    /// sender wrote the hops before it.
+    fn nearest_untrusted(&self, mut hops: Vec<forwarded::Hop>, peer: Peer) -> (Peer, bool) {
         let mut found = peer;
-        for hop in hops.iter().rev() {
-            if !self.trusted.contains(found.address.ip()) {
-                break;
-            }
-            if let Some(scheme) = hop.scheme {
-                found.scheme = scheme;
-            }
+        while self.trusted.contains(found.address.ip())
+            && let Some(hop) = hops.pop()
+        {
+            found.scheme = hop.scheme.unwrap_or(found.scheme);
             match hop.address {
                 Some(address) => found.address = address,
-                None => break,
+                None => return (found, true),
             }
         }
-        found
+        (found, names_another(&hops, found))
     }
+}
+
+/// A trusted proxy may name its client twice, as HAProxy does with `send-proxy` and `option forwardfor`.
+fn names_another(hops: &[forwarded::Hop], client: Peer) -> bool {
+    let own = client.address.ip().to_canonical();
+    hops.iter()
+        .any(|hop| hop.address.is_none_or(|it| it.ip().to_canonical() != own))
+}
+
+/// An extension of a request that a proxy has forwarded without being trusted to name the client. The request's
+/// `SocketAddr` is then the proxy's, and must not give any right.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UnknownClient {
+    proxy: IpAddr,
+}
+
+impl UnknownClient {
+    /// A client of this proxy.
+    #[must_use]
+    pub const fn behind(proxy: IpAddr) -> Self {
+        Self {
+            proxy: proxy.to_canonical(),
+        }
+    }
+}
+
+impl fmt::Display for UnknownClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "The client's address is unknown, because the request came through the proxy {}. To trust that proxy, \
+             set client_address and trusted_proxies in [gateway], or --client-address and --trusted-proxies.",
+            self.proxy
+        )
+    }
+}
+
+/// The address of a request's client, if it is known.
+#[must_use]
+pub fn client_address(head: &Parts) -> Option<IpAddr> {
+    let is_known = head.extensions.get::<UnknownClient>().is_none();
+    let address = head.extensions.get::<SocketAddr>().filter(|_| is_known);
+    address.map(|it| it.ip().to_canonical())
 }
 
 fn scheme(text: &str) -> Option<Scheme> {

@@ -109,6 +109,10 @@ pub trait HttpService: Send + Sync + 'static {
     /// Whether HTTP/1 responses spell header names as AWS does, instead of in lower case.
     const SPELLS_AS_AWS: bool = false;
 
+    /// Whether clients on this machine have more rights. A proxy's loopback client then gets the proxy's address,
+    /// because it is on the proxy's machine.
+    const FAVORS_LOOPBACK: bool = false;
+
     /// Whether the service queues this write itself, so that it is not refused at the limit of writes.
     fn queues_write(&self, _head: &Parts) -> bool {
         false

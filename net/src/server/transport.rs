@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use http::HeaderMap;
 use tokio::io::AsyncReadExt;
 
 use super::activity::Activity;
@@ -129,11 +128,6 @@ impl Transport {
             ..announced
         };
         Ok((Wire::tls(stream, activity), peer))
-    }
-
-    /// Whom a request is from, given whom its connection is with.
-    pub(super) fn client_of(&self, headers: &HeaderMap, peer: Peer) -> Peer {
-        self.proxies.client_of(headers, peer)
     }
 
     /// Whose share of connections and requests this is; `None` for a proxy that has many clients.

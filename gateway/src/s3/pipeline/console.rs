@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use holdfast_metadata::console::RecordKind;
-use holdfast_net::server::Scheme;
+use holdfast_net::server::{Scheme, client_address};
 use holdfast_s3::address::{Target, host, without_port};
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::response::{ResponseBody, bare, full};
@@ -56,10 +56,7 @@ impl Pipeline {
         {
             return None;
         }
-        let is_local = head
-            .extensions
-            .get::<SocketAddr>()
-            .is_some_and(|it| it.ip().to_canonical().is_loopback());
+        let is_local = client_address(head).is_some_and(|it| it.is_loopback());
         let authority = match console.ip() {
             ip if ip.is_unspecified() => {
                 Some(format!("{}:{}", without_port(host(head)?), console.port()))

@@ -1,12 +1,15 @@
-//! `Forwarded` and `X-Forwarded-For`: the hops of a request, the farthest first.
+//! `Forwarded`, `X-Forwarded-For` and `X-Real-IP`: the hops of a request, the farthest first.
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::HeaderMap;
 use http::header::FORWARDED;
+use http::{HeaderMap, HeaderName};
 
 use super::super::transport::Scheme;
 use super::scheme;
+
+const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// What one proxy says of the connection on which it got a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +17,14 @@ pub(super) struct Hop {
     /// `None` where it does not say, or in words that mean nothing to us (`unknown`, `_hidden`).
     pub(super) address: Option<SocketAddr>,
     pub(super) scheme: Option<Scheme>,
+}
+
+/// The hops of all three headers, in no useful order.
+pub(super) fn all(headers: &HeaderMap) -> Vec<Hop> {
+    let mut hops = elements(headers);
+    hops.extend(x_forwarded_for(headers));
+    hops.extend(addresses(headers, X_REAL_IP));
+    hops
 }
 
 /// The elements of all `Forwarded` headers.
@@ -48,8 +59,12 @@ fn element(text: &str) -> Hop {
 
 /// The addresses of all `X-Forwarded-For` headers.
 pub(super) fn x_forwarded_for(headers: &HeaderMap) -> Vec<Hop> {
+    addresses(headers, X_FORWARDED_FOR)
+}
+
+fn addresses(headers: &HeaderMap, name: HeaderName) -> Vec<Hop> {
     let mut hops = Vec::new();
-    for value in headers.get_all("x-forwarded-for") {
+    for value in headers.get_all(name) {
         let text = value.to_str().unwrap_or_default();
         hops.extend(text.split(',').map(|one| Hop {
             address: node(one.trim()),

@@ -21,6 +21,15 @@ fn client(
     trusted: &[&str],
     headers: &[(&'static str, &str)],
 ) -> (String, Scheme) {
+    let (found, _) = sender(named_by, trusted, headers);
+    (found.address.to_string(), found.scheme)
+}
+
+fn sender(
+    named_by: NamedBy,
+    trusted: &[&str],
+    headers: &[(&'static str, &str)],
+) -> (Peer, Option<UnknownClient>) {
     let proxies = Proxies {
         named_by,
         trusted: networks(trusted),
@@ -29,8 +38,7 @@ fn client(
     for (name, value) in headers {
         map.append(*name, value.parse().unwrap());
     }
-    let found = proxies.client_of(&map, peer("10.0.0.1:55"));
-    (found.address.to_string(), found.scheme)
+    proxies.client_of(&map, peer("10.0.0.1:55"))
 }
 
 #[test]
@@ -78,7 +86,7 @@ const SPOOFED: [(&str, &str); 5] = [
 ];
 
 #[test]
-fn headers_change_nothing_when_nobody_is_trusted() {
+fn headers_name_no_client_when_nobody_is_trusted() {
     let unchanged = ("10.0.0.1:55".to_owned(), Scheme::Http);
     for named_by in [
         NamedBy::Nothing,
@@ -173,6 +181,33 @@ fn what_stands_before_the_nearest_stranger_is_not_believed() {
         client(NamedBy::XForwardedFor, &trusted, &twice),
         ("192.0.2.1:0".to_owned(), Scheme::Https)
     );
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_forwarding_header_that_is_not_trusted_makes_the_client_unknown() {
+    use NamedBy::{Forwarded, Nothing, ProxyProtocol, XForwardedFor};
+    let (list, real) = ("x-forwarded-for", "x-real-ip");
+    for (named_by, trusted, headers, proxy) in [
+        (Nothing, "10.0.0.1", &[SPOOFED[0]][..], Some("10.0.0.1")),
+        (Nothing, "10.0.0.1", &[(list, "10.0.0.1")], Some("10.0.0.1")),
+        (Nothing, "10.0.0.1", &[(real, "")], Some("10.0.0.1")),
+        (Nothing, "10.0.0.1", &[SPOOFED[2], SPOOFED[4], ("via", "1.1 cache")], None),
+        (XForwardedFor, "10.0.0.2", &[SPOOFED[1]], Some("10.0.0.1")),
+        (XForwardedFor, "10.0.0.1", &[], None),
+        (XForwardedFor, "10.0.0.1", &[SPOOFED[1], SPOOFED[3]], None),
+        (XForwardedFor, "10.0.0.1", &[SPOOFED[3]], Some("10.0.0.1")),
+        (XForwardedFor, "10.0.0.1", &[(list, "unknown")], Some("10.0.0.1")),
+        (XForwardedFor, "10.0.0.1", &[(list, "192.0.2.9, 10.0.0.2")], Some("10.0.0.2")),
+        (XForwardedFor, "10.0.0.0/8", &[(list, "192.0.2.9, 10.0.0.2")], None),
+        (XForwardedFor, "10.0.0.1", &[(list, "192.0.2.9, 192.0.2.9")], None),
+        (Forwarded, "10.0.0.1", &[("forwarded", "proto=https")], Some("10.0.0.1")),
+        (ProxyProtocol, "10.0.0.2", &[(list, "10.0.0.1")], None),
+        (ProxyProtocol, "10.0.0.2", &[(list, "10.0.0.1"), SPOOFED[3]], Some("10.0.0.1")),
+    ] {
+        let expected = proxy.map(|it| UnknownClient::behind(it.parse().unwrap()));
+        assert_eq!(sender(named_by, &[trusted], headers).1, expected, "{named_by:?} {trusted} {headers:?}");
+    }
 }
 
 fn complete(len: usize, client: Option<&str>) -> Result<Parsed, HeaderError> {
