@@ -28,7 +28,7 @@ mod settings;
 pub(crate) mod stop;
 
 pub(crate) use self::banner::Banner;
-pub(crate) use self::data_folder::{DataFolder, has_store, root_key_file};
+pub(crate) use self::data_folder::{DataFolder, has_store, ignore_in_git, root_key_file};
 pub(crate) use self::first_start::{check_plan, cluster_of};
 pub(crate) use self::journal::closed_shelves;
 pub(crate) use self::machine_clock::MachineClock;

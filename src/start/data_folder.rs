@@ -1,6 +1,7 @@
 //! The data folder: where things are in it, and that one process at a time has it.
 //!
 //! ```text
+//! DATA/.gitignore       keeps the keys out of a Git repository around the folder
 //! DATA/lock             held while a process serves
 //! DATA/running          left behind by a crash; lists the recent ones
 //! DATA/store            which store this is; left by the first start that was finished
@@ -51,6 +52,9 @@ impl DataFolder {
         let root = fs::canonicalize(root)
             .with_context(|| format!("can't open the data folder {}", root.display()))?;
         let lock = lock(&root)?;
+        if !has_store(&root) {
+            ignore_in_git(&root);
+        }
         Ok(Self { root, lock })
     }
 
@@ -123,6 +127,18 @@ pub(crate) fn database_file(root: &Path) -> PathBuf {
 /// The file of the root key in a data folder, for those who only read it.
 pub(crate) fn root_key_file(root: &Path) -> PathBuf {
     root.join("root-key.env")
+}
+
+/// Keeps `git add` from taking the keys in a new folder. An existing `.gitignore` stays. A failure is only logged,
+/// because nothing else needs the file.
+pub(crate) fn ignore_in_git(folder: &Path) {
+    let file = folder.join(".gitignore");
+    let text = "# Written by Holdfast: this folder has secret keys.\n*\n";
+    if !file.exists()
+        && let Err(error) = durable::replace(&file, text.as_bytes(), 0o600)
+    {
+        tracing::warn!("can't write {}: {error}", file.display());
+    }
 }
 
 /// Makes a folder that only we may enter (it holds keys and other people's data), durably.

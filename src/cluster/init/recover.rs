@@ -49,6 +49,7 @@ pub(crate) fn run(args: &RecoverArgs) -> anyhow::Result<()> {
     let staging = staging.with_context(|| format!("can't write to {}", parent.display()))?;
     let folder = staging.path().join("folder");
     write(&folder, &sources)?;
+    crate::start::ignore_in_git(&folder);
     let plan = super::rewrite(&folder)
         .context("the machines that were reached do not have the whole plan")?;
     fs::rename(&folder, out).with_context(|| format!("can't create {}", out.display()))?;

@@ -27,6 +27,7 @@ impl Secrets {
     /// `out` must have passed [`check_unused`].
     pub(super) fn create(out: &Path, plan: &Plan, url: Option<&str>) -> anyhow::Result<()> {
         make_folder(out)?;
+        crate::start::ignore_in_git(out);
         CertsFolder::new(out.join(CERTS)).make_authority()?;
         let url = match url {
             Some(url) => url.to_owned(),
