@@ -9,6 +9,7 @@ use http::header::Entry;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
+use super::checksum::ChecksumHasher;
 use super::error::S3Error;
 use super::header;
 use super::op::ChecksumAlgorithm;
@@ -42,7 +43,7 @@ impl Headers {
         let is_presigned = query.is_presigned();
         for (name, value) in query.iter() {
             let name = name.to_ascii_lowercase();
-            let of_aws = name.starts_with("x-amz-") && !is_not_hoisted(&name);
+            let of_aws = name.starts_with("x-amz-") && !is_not_hoisted(&name, value);
             let counts = of_aws || (is_presigned && is_hoisted(&name));
             if !counts {
                 continue;
@@ -272,9 +273,9 @@ pub fn is_hoisted(name: &str) -> bool {
     HOISTED.contains(&name)
 }
 
-/// What the signature's check reads itself, and what AWS ignores in a query: a presigner that has
-/// no body at hand signs the checksum of an empty one there.
-fn is_not_hoisted(name: &str) -> bool {
+/// The parameters of the signature, and the checksum of an empty body with its announcement: presigners that have no
+/// body at hand add these to every link.
+fn is_not_hoisted(name: &str, value: &str) -> bool {
     const OF_THE_SIGNATURE: [&str; 8] = [
         "x-amz-algorithm",
         "x-amz-content-sha256",
@@ -286,7 +287,8 @@ fn is_not_hoisted(name: &str) -> bool {
         "x-amz-signedheaders",
     ];
     OF_THE_SIGNATURE.contains(&name)
-        || (name.starts_with("x-amz-checksum-") && name != header::CHECKSUM_MODE.as_str())
+        || ChecksumAlgorithm::from_header(name)
+            .is_some_and(|it| ChecksumHasher::checksum(it, &[]).text() == value)
         || name == header::SDK_CHECKSUM_ALGORITHM.as_str()
 }
 
@@ -455,10 +457,8 @@ mod tests {
             assert_eq!(error.extra("Header"), Some(name));
             let hoisted = format!("/b/k?{}={value}", name.replace("x-amz", "X-Amz"));
             let hoisted = hoisted.replace(' ', "%20");
-            if !name.starts_with("x-amz-checksum") {
-                let error = headers(&hoisted, &[]).unwrap_err();
-                assert_eq!(error.code(), ErrorCode::NotImplemented, "{hoisted}");
-            }
+            let error = headers(&hoisted, &[]).unwrap_err();
+            assert_eq!(error.code(), ErrorCode::NotImplemented, "{hoisted}");
         }
     }
 
