@@ -30,3 +30,20 @@ def test_an_upload_link_takes_only_the_bytes_of_its_checksum(store, bucket, algo
         assert fetch(url, "PUT", b"signed")[0] == 200
     assert store.read(bucket, "a") == b"signed"
     assert fetch(link(b""), "PUT", b"any")[0] == 200 and store.read(bucket, "a") == b"any"
+
+
+def test_a_type_that_the_holder_of_a_version_2_link_sets_runs_no_scripts(store, bucket):
+    def link(version, **parameters):
+        return store.client("s3", signature_version=version).generate_presigned_url("get_object", {"Bucket": bucket, "Key": "a", **parameters})
+
+    def response_to(url):
+        status, headers, _ = fetch(url)
+        return status, headers["Content-Type"], headers["Content-Security-Policy"]
+
+    hidden = "&response-content-type="
+    for parameter in ["ResponseContentDisposition", "ResponseCacheControl", "ResponseContentLanguage"]:
+        forged = link("s3", **{parameter: f"inline; filename=a{hidden}text/html"}).replace(urllib.parse.quote(hidden, safe=""), hidden)
+        assert response_to(forged) == (200, "text/html", "script-src 'none'; form-action 'none'")
+    # Only the signer can have chosen these types.
+    for url in [link("s3", ResponseContentType="text/html"), link("s3v4", ResponseContentType="text/html", ResponseContentDisposition="inline")]:
+        assert response_to(url) == (200, "text/html", None)

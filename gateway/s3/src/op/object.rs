@@ -107,6 +107,8 @@ pub enum ChecksumMode {
 /// `response-content-type` and its like: what the answer's headers shall say instead.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResponseOverrides {
+    /// Whether the link's holder may have chosen the type, so that the response must run no script.
+    pub forbids_scripts: bool,
     /// Content-Type.
     pub content_type: Option<String>,
     /// Cache-Control.

@@ -188,6 +188,7 @@ fn overrides(request: &Request<'_>) -> Result<ResponseOverrides, S3Error> {
         Ok(Some(text.to_owned()))
     };
     Ok(ResponseOverrides {
+        forbids_scripts: crate::sigv2::may_have_forged_type(request.query),
         content_type: value("response-content-type")?,
         cache_control: value("response-cache-control")?,
         content_disposition: value("response-content-disposition")?,

@@ -5,7 +5,8 @@ use std::ops::Range;
 use futures::TryStreamExt;
 use http::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
-    CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, EXPIRES, LAST_MODIFIED, VARY,
+    CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, EXPIRES,
+    LAST_MODIFIED, VARY,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use http_body::Frame;
@@ -129,6 +130,13 @@ fn content(headers: &mut HeaderMap, stored: &ContentHeaders, overrides: &Respons
         &stored.content_language,
     );
     put(EXPIRES, &overrides.expires, &stored.expires);
+    if overrides.forbids_scripts {
+        // Not `sandbox`, under which browsers may refuse to show a PDF.
+        headers.put(
+            CONTENT_SECURITY_POLICY,
+            "script-src 'none'; form-action 'none'",
+        );
+    }
     let redirect = stored.website_redirect_location.as_deref();
     headers.put_if(header::WEBSITE_REDIRECT_LOCATION, redirect);
 }

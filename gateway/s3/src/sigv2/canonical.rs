@@ -218,7 +218,7 @@ fn ends_inside_quotes(value: &str) -> bool {
 }
 
 /// No client signs `list-type`. It selects between two formats of the same listing.
-fn is_signed_parameter(name: &str) -> bool {
+pub(super) fn is_signed_parameter(name: &str) -> bool {
     let mut names = WORDS.iter().chain(&OTHER_PARAMETERS);
     name != "list-type" && names.any(|known| known.eq_ignore_ascii_case(name))
 }

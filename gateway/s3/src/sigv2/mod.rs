@@ -62,6 +62,14 @@ impl Version2 {
     }
 }
 
+/// Whether a link's `response-content-type` may have been split off the value that is signed before it. Values are
+/// signed unescaped, so the file name `a&response-content-type=text/html` and the two parameters have one signature.
+pub(super) fn may_have_forged_type(query: &Query) -> bool {
+    const TYPE: &str = "response-content-type";
+    let is_before = |name: &str| name < TYPE && canonical::is_signed_parameter(name);
+    query.has("AWSAccessKeyId") && query.has(TYPE) && query.iter().any(|(name, _)| is_before(name))
+}
+
 /// The access key that a request with Signature Version 2 names.
 pub(super) fn claimed_access_key(head: &Parts) -> Option<String> {
     let query = query_of(head).ok()?;
