@@ -12,7 +12,7 @@ use std::fmt;
 
 use self::names::{UNUSED_ACTIONS, USED_ACTIONS};
 use super::principals::Entry;
-use super::{AccessPolicy, Effect, Pattern, PolicyError, Statement};
+use super::{AccessPolicy, Effect, Pattern, PolicyError, Statement, trust};
 use crate::arn;
 use crate::claims::{claim_in, may_be_claim};
 use crate::conditions::normalize;
@@ -139,6 +139,9 @@ fn check<'a>(
         checker.check_principals();
         checker.check_resources();
         checker.check_conditions();
+        if let Some(cause) = trust::other_owners(statement, trust::may_be_configured) {
+            checker.warn("Condition", Impact::Unprotected, &cause);
+        }
     }
     warnings.dedup();
     warnings.sort_by_key(|it| std::cmp::Reverse(it.impact));

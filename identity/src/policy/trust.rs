@@ -21,7 +21,7 @@ const COMMON_PREFIXES: [&str; 2] = ["repo:", "project_path:"];
 
 impl AccessPolicy {
     /// Checks that a trust policy names the subjects of each provider by a standard claim, or by one for which
-    /// `is_configured(provider, claim)` holds.
+    /// `is_configured(provider, claim)` holds, and that it names the owner of each repository.
     ///
     /// # Errors
     /// The first statement that does not.
@@ -29,29 +29,85 @@ impl AccessPolicy {
         &self,
         is_configured: impl Fn(&str, &str) -> bool,
     ) -> Result<(), PolicyError> {
-        check(&self.statements, is_configured)
+        check(&self.statements, &is_configured)?;
+        let mut statements = self.statements.iter().enumerate();
+        match statements.find_map(|(index, it)| Some((index, other_owners(it, &is_configured)?))) {
+            Some((index, cause)) => Err(PolicyError::malformed(
+                &format!("Statement[{index}].Condition"),
+                cause,
+            )),
+            None => Ok(()),
+        }
     }
 }
 
 pub(super) fn check_subjects(statements: &[Statement]) -> Result<(), PolicyError> {
-    check(statements, |_, claim| !SHARED_CLAIMS.contains(&claim))
+    check(statements, may_be_configured)
+}
+
+/// Whether a provider's settings could make the claim name subjects.
+pub(super) fn may_be_configured(_provider: &str, claim: &str) -> bool {
+    !SHARED_CLAIMS.contains(&claim)
+}
+
+/// The mistake in a statement that names its subjects only by patterns with a wildcard in the repository's owner. The
+/// parser accepts it, so that a stored policy keeps working.
+pub(super) fn other_owners(
+    statement: &Statement,
+    is_configured: impl Fn(&str, &str) -> bool,
+) -> Option<String> {
+    let mut providers = statement.principals.iter().flat_map(|it| it.providers());
+    let pattern = providers.find_map(|name| {
+        let open: Option<Vec<_>> = subject_conditions(statement, name, &is_configured)
+            .map(|it| it.patterns().find(|it| has_open_owner(it)))
+            .collect();
+        open?.first().map(|it| it.text())
+    });
+    let pattern = pattern.filter(|_| admits_tokens(statement))?;
+    Some(format!(
+        "`{pattern}` also matches the repositories of other owners, and anyone can register such a name; write the \
+         whole owner, as in `repo:acme/app:*`, or `repo:acme@123/app@456:*` if GitHub's subjects have ids"
+    ))
+}
+
+fn has_open_owner(pattern: &Pattern) -> bool {
+    let start = pattern.text().split(['*', '?']).next().unwrap_or_default();
+    let rest = COMMON_PREFIXES.iter().find_map(|it| start.strip_prefix(it));
+    start != pattern.text()
+        && !pattern.is_fixed()
+        && rest.is_some_and(|it| !it.contains(['/', '@', ':']))
+}
+
+fn admits_tokens(statement: &Statement) -> bool {
+    statement.effect == Effect::Allow && statement.has_action("sts:AssumeRoleWithWebIdentity")
+}
+
+/// The conditions that restrict a statement to some of the provider's subjects.
+fn subject_conditions<'s>(
+    statement: &'s Statement,
+    provider: &str,
+    is_configured: impl Fn(&str, &str) -> bool,
+) -> impl Iterator<Item = &'s Condition> {
+    statement.conditions.iter().filter(move |it| {
+        restricted_claim(it, provider)
+            .is_some_and(|claim| SUBJECT_CLAIMS.contains(&claim) || is_configured(provider, claim))
+    })
 }
 
 fn check(
     statements: &[Statement],
     is_configured: impl Fn(&str, &str) -> bool,
 ) -> Result<(), PolicyError> {
-    let admits = |it: &Statement| {
-        it.effect == Effect::Allow && it.has_action("sts:AssumeRoleWithWebIdentity")
-    };
-    for (index, statement) in statements.iter().enumerate().filter(|(_, it)| admits(it)) {
+    for (index, statement) in statements
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| admits_tokens(it))
+    {
         let mut providers = statement.principals.iter().flat_map(|it| it.providers());
         let is_open = |name: &&str| {
-            let mut claims = statement
-                .conditions
-                .iter()
-                .filter_map(|it| restricted_claim(it, name));
-            !claims.any(|claim| SUBJECT_CLAIMS.contains(&claim) || is_configured(name, claim))
+            subject_conditions(statement, name, &is_configured)
+                .next()
+                .is_none()
         };
         if let Some(name) = providers.find(is_open) {
             return Err(PolicyError::malformed(

@@ -132,6 +132,31 @@ fn a_trust_policy_must_name_subjects() {
 }
 
 #[test]
+fn a_subject_must_have_the_whole_owner() {
+    let like = |subjects: Value| json!({"StringLike": {"id.example:sub": subjects}});
+    let with_id =
+        json!({"StringLike": {"id.example:sub": "repo:acme*", "id.example:owner_id": "123"}});
+    for (condition, is_open) in [
+        (like(json!("repo:acme*/app*")), true),
+        (like(json!(["repo:acme/app:*", "repo:acm?/app:*"])), true),
+        (like(json!("project_path:acme*")), true),
+        (like(json!("repo:acme/app*")), false),
+        (like(json!("repo:acme@*/app@*:ref:*")), false),
+        (like(json!("system:serviceaccount:team*")), false),
+        (with_id, false),
+    ] {
+        let trust = policy(&web_trust(&condition), PolicyKind::Trust);
+        let checked = trust.check_subject_claims(|_, claim| claim == "owner_id");
+        let warnings = trust.warnings(&crate::StoreFacts::default());
+        assert_eq!(
+            (checked.is_err(), warnings.len()),
+            (is_open, usize::from(is_open)),
+            "{condition}"
+        );
+    }
+}
+
+#[test]
 fn a_token_needs_the_trusted_provider_and_subject() {
     let trust = policy(
         &web_trust(&json!({"StringLike": {"id.example:sub": "repo:acme/*"}})),
