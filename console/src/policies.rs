@@ -15,7 +15,7 @@ struct Draft {
     document: String,
     /// Set for a bucket policy.
     bucket: Option<String>,
-    /// The bucket policy that it is to replace.
+    /// The policy that it is to replace.
     stored: Option<String>,
     /// Set for the trust policy of a role.
     #[serde(default)]
@@ -38,12 +38,15 @@ pub(crate) async fn check(console: &Console, user: &User, body: Body) -> Reply {
         stored,
         is_trust,
     } = read_json(body).await?;
-    let parsed = match &bucket {
-        Some(bucket) => AccessPolicy::parse(&document, PolicyKind::Bucket)
-            .and_then(|policy| policy.check_bucket(bucket).map(|()| policy)),
-        None if is_trust => AccessPolicy::parse(&document, PolicyKind::Trust),
-        None => AccessPolicy::parse(&document, PolicyKind::Identity),
+    let kind = match &bucket {
+        Some(_) => PolicyKind::Bucket,
+        None if is_trust => PolicyKind::Trust,
+        None => PolicyKind::Identity,
     };
+    let parsed = AccessPolicy::parse(&document, kind).and_then(|policy| match &bucket {
+        Some(bucket) => policy.check_bucket(bucket).map(|()| policy),
+        None => Ok(policy),
+    });
     let policy = match parsed {
         Ok(policy) => policy,
         Err(mistake) => {
@@ -60,10 +63,13 @@ pub(crate) async fn check(console: &Console, user: &User, body: Body) -> Reply {
         reader: Some(&user.key.identity),
     };
     let facts = checker.facts(&policy).await?;
-    let stored = stored.map(|it| AccessPolicy::parse_stored(&it, PolicyKind::Bucket));
-    let refusal = bucket.and_then(|_| policy.check_new_denies(stored.as_ref(), &facts).err());
+    let stored = stored.map(|it| AccessPolicy::parse_stored(&it, kind));
+    let checked = match kind {
+        PolicyKind::Bucket => policy.check_new_denies(stored.as_ref(), &facts),
+        _ => policy.check_denies_can_match(stored.as_ref()),
+    };
     Ok(json(&CheckView {
-        mistake: refusal.map(|it| it.to_string()),
+        mistake: checked.err().map(|it| it.to_string()),
         is_public: policy.is_public(),
         warnings: policy
             .warnings(&facts)

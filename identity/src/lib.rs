@@ -41,7 +41,7 @@ pub use evaluate::{
 pub use key_limit::{KeyLimit, KeyPolicy};
 pub use policy::{
     AccessPolicy, Impact, PolicyError, PolicyErrorKind, PolicyKind, PolicyWarning, StoreFacts,
-    action_matches,
+    action_matches, escape_invisible,
 };
 pub use principal::{GrantedPolicy, Identity, Principal, SessionFacts, SessionOrigin};
 pub use session_token::{session_token, token_expiry_seconds};

@@ -3,6 +3,7 @@
 mod check;
 mod condition;
 mod exposure;
+mod invisible;
 mod json;
 mod operator;
 mod parse;
@@ -14,6 +15,7 @@ mod trust;
 mod truth;
 
 pub use check::{Impact, PolicyWarning, StoreFacts};
+pub use invisible::escape_invisible;
 pub(crate) use pattern::Pattern;
 pub use pattern::action_matches;
 pub(crate) use principals::Named;

@@ -191,11 +191,12 @@ def test_a_deny_in_a_trust_policy_applies_or_gets_a_warning(role):
         (deny(f"{role.provider}:sub", "jo*"), "StringLike"),
         (deny(f"{role.provider}:sub", "job "), "white space"),
         (deny("sts:ExternalId", "xx"), "never matches"),
-        ({"Effect": "Deny", "Principal": {"AWS": ACCOUNT}, "Action": WEB}, "Federated"),
         ({"Effect": "Deny", "Principal": {"Federated": arn.replace(ACCOUNT, "111122223333")}}, "does not exist"),
         ({"Principal": {"Federated": "iam:8443/a"}} | equals("iam:8443/a:sub", "job"), "no provider"),
     ]:
         assert warning in role.trust(role.subjects, statement)
+    with pytest.raises(ClientError, match="can never match.*Federated"):
+        role.trust(role.subjects, {"Effect": "Deny", "Principal": {"AWS": ACCOUNT}, "Action": WEB})
     for provider, expected in [(arn, False), (f"{arn}/other", True)]:
         assert not role.trust(role.subjects, {"Action": TAG}, deny("aws:FederatedProvider", provider))
         assert passes(role.assume) == expected

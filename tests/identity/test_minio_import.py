@@ -130,6 +130,15 @@ def test_no_key_is_created_with_more_rights_than_it_had(store, name, tmp_path):
         f"{name}-plain": None, f"{name}-1970": None, f"{name}-2200": 7_258_118_400_000}
 
 
+def test_a_deny_that_can_never_match_is_imported(store, name, tmp_path):
+    document = {"Statement": [{"Effect": "Deny", "Action": ["s3:DeleteObject"], "Resource": ["arn:aws:s3:::films/* "]}]}
+    key = {"secretKey": "a-long-secret", "status": "enabled"}
+    report = run_import(store, write_export(
+        tmp_path / "export.zip", policies={name: document}, users={name: key}, user_mappings={name: {"policy": name}},
+        svcaccts={f"{name}-key": {**key, "parent": name, "sessionPolicy": document}}))
+    assert report["skipped"] == {} and {f"policy {name}", f"key {name}-key"} <= set(report["imported"])
+
+
 def test_a_newer_export_changes_no_rights_of_existing_keys_and_says_so(store, tmp_path):
     def run(users, **files):
         return run_import(store, write_export(

@@ -16,7 +16,8 @@ from calls import (
 )
 from lab import Serve, wait
 
-TYPO, SUGGESTION = deny("s3:DeleteObjects"), "did you mean `s3:DeleteObject`?"
+# With its valid action, only a bucket policy is refused for it.
+TYPO, SUGGESTION = deny(["s3:DeleteObjects", "s3:RestoreObject"]), "did you mean `s3:DeleteObject`?"
 
 
 def for_all(*statements):

@@ -129,7 +129,7 @@ fn edited(bucket: &BucketContext, old: &Parts, request: &BucketAccessRequest) ->
                     "the policy has the statement HoldfastPublish; remove it, and publish its prefixes instead",
                 ));
             }
-            new.rest = given.rest;
+            (new.rest, new.has_invisible) = (given.rest, given.has_invisible);
         }
     }
     for prefix in &request.unpublish {

@@ -92,10 +92,11 @@ async fn make(
         R::DeleteRole { name } => iam.delete_role(name).await?,
         R::PutOidcProvider { settings } => warnings.extend(put_provider(iam, settings).await?),
         R::DeleteOidcProvider { name } => iam.delete_provider(name).await?,
-        R::CreatePolicy { name, document } => {
+        R::CreatePolicy { name, document } | R::ImportPolicy { name, document } => {
             let new = NewPolicy {
                 name,
                 document,
+                is_imported: matches!(request, R::ImportPolicy { .. }),
                 ..NewPolicy::default()
             };
             iam.create_policy(new).await?;

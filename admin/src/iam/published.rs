@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_identity::{AccessPolicy, PolicyKind, arn};
+use holdfast_identity::{AccessPolicy, PolicyKind, arn, escape_invisible};
 use serde_json::{Value, json};
 
 use crate::error::AdminError;
@@ -19,6 +19,8 @@ pub(super) struct Parts {
     pub(super) prefixes: BTreeSet<String>,
     /// The document with the other statements, as a list; `None` if there are none.
     pub(super) rest: Option<Value>,
+    /// Whether the document has invisible characters without escapes. Otherwise it is written with escapes again.
+    pub(super) has_invisible: bool,
 }
 
 impl Parts {
@@ -32,8 +34,8 @@ impl Parts {
         AccessPolicy::parse(text, PolicyKind::Bucket)
             .and_then(|policy| policy.check_bucket(bucket))
             .map_err(|error| malformed(&error))?;
-        let mut document: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))
-            .map_err(|error| malformed(&error))?;
+        let text = text.trim_start_matches('\u{feff}');
+        let mut document: Value = serde_json::from_str(text).map_err(|error| malformed(&error))?;
         let (mut prefixes, mut others) = (BTreeSet::new(), Vec::new());
         for statement in list(&document["Statement"]) {
             match prefixes_of(bucket, statement) {
@@ -44,13 +46,17 @@ impl Parts {
         let has_others = !others.is_empty();
         document["Statement"] = others.into();
         let rest = has_others.then_some(document);
-        Ok(Self { prefixes, rest })
+        Ok(Self {
+            prefixes,
+            rest,
+            has_invisible: escape_invisible(text) != text,
+        })
     }
 
     /// The whole document; `None` if it has no statement.
     pub(super) fn join(&self, bucket: &str) -> Reply<Option<String>> {
         if self.prefixes.is_empty() {
-            return Ok(self.rest.as_ref().map(Value::to_string));
+            return Ok(self.rest.as_ref().map(|it| self.text_of(it)));
         }
         let empty = || json!({"Version": VERSION, "Statement": []});
         let mut document = self.rest.clone().unwrap_or_else(empty);
@@ -68,7 +74,14 @@ impl Parts {
         }
         statements.push(statement(bucket, &self.prefixes));
         document["Statement"] = statements.into();
-        Ok(Some(document.to_string()))
+        Ok(Some(self.text_of(&document)))
+    }
+
+    fn text_of(&self, document: &Value) -> String {
+        match self.has_invisible {
+            true => document.to_string(),
+            false => escape_invisible(&document.to_string()),
+        }
     }
 
     /// Whether the other statements grant something to everyone.
@@ -158,7 +171,7 @@ mod tests {
         ];
         let parts = Parts {
             prefixes: prefixes.map(str::to_owned).into(),
-            rest: None,
+            ..Parts::default()
         };
         let text = parts.join("films").unwrap().unwrap();
         assert!(text.contains("films/${$}{aws:username}/*"), "{text}");

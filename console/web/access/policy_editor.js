@@ -15,6 +15,9 @@ export function pretty(document) {
   }
 }
 
+/** The editor shows these as JSON escapes, which is the only form that a Deny may have. */
+const INVISIBLE = /[^\S \t\r\n]|[\u0085\u00ad\u200b-\u200f\u202a-\u202e\u2060-\u2069]/g;
+
 /** A policy that allows reading and writing one bucket. */
 export function example(bucket, Principal) {
   const allow = (Action, resource) => ({ Effect: "Allow", Principal, Action, Resource: `arn:aws:s3:::${resource}` });
@@ -32,7 +35,7 @@ export function editPolicy({ document = example("my-bucket"), bucket, stored, is
     name: "document",
     type: "textarea",
     label: "Policy document (JSON)",
-    value: pretty(document),
+    value: pretty(document).replace(INVISIBLE, (it) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`),
     required: true,
   };
   const form = ask({ submit: "Save", ...dialog, fields: [...fields, editor], extra: verdict });
@@ -41,7 +44,7 @@ export function editPolicy({ document = example("my-bucket"), bucket, stored, is
 
   async function check() {
     const draft = input.value;
-    const body = { document: draft, bucket, is_trust, stored };
+    const body = { document: draft, bucket, is_trust, stored: stored ?? document };
     const result = await api("POST", "policy-check", { body }).then(describe, errorNotice);
     if (draft === input.value) fill(verdict, result);
   }

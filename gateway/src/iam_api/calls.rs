@@ -250,6 +250,7 @@ impl<'a> Request<'a> {
             description: self.form.get("Description").unwrap_or_default(),
             document: self.form.required("PolicyDocument")?,
             tags: &tags,
+            is_imported: false,
         };
         Ok(xml::one(
             "Policy",

@@ -1,6 +1,7 @@
 //! Inline policies of users and groups.
 
 use async_recursion::async_recursion as boxed;
+use holdfast_identity::PolicyKind;
 use holdfast_metadata::identity::{IamChange, InlinePolicy};
 
 use super::error::{IamError, Result};
@@ -24,6 +25,8 @@ impl Session {
             let mut others = self.metadata().inline_policies(&holder_id).await?;
             let replaced = take(&mut others, name);
             check_total_size(holder, &others, document)?;
+            let old = replaced.as_ref().map(|it| it.document.as_str());
+            rights::check_denies(document, old, PolicyKind::Identity)?;
             match &replaced {
                 Some(old) => self.check_may_replace(&old.document, document)?,
                 None => self.check_may_add(document)?,

@@ -5,7 +5,7 @@
 //! the role counts: otherwise no administrator who signs in could create a lasting key.
 
 use async_recursion::async_recursion as boxed;
-use holdfast_identity::{AccountId, arn};
+use holdfast_identity::{AccountId, PolicyKind, arn};
 use holdfast_metadata::identity::{IamChange, IamUser, KeyUse, SessionRights};
 use holdfast_metadata::model::AccessKey;
 use holdfast_model::timestamp::Timestamp;
@@ -225,6 +225,10 @@ impl Session {
                 limits::KEY_LIMIT_CHARS,
             )?;
             rights::check_syntax(policy)?;
+            // An imported key is in use with this policy.
+            if new.pair.is_none() {
+                rights::check_denies(policy, None, PolicyKind::Identity)?;
+            }
         }
         let maker = self.key_bounds().await?;
         let pair = new.pair.clone().unwrap_or_else(KeyPair::generate);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
+use holdfast_identity::PolicyKind;
 use holdfast_identity::arn::BUILTIN_PREFIX;
 use holdfast_identity::builtin::{self, Builtin};
 use holdfast_metadata::identity::{IamChange, ManagedPolicy, PolicyVersion};
@@ -29,6 +30,8 @@ pub struct NewPolicy<'a> {
     pub document: &'a str,
     /// Its tags. They also need `iam:TagPolicy`.
     pub tags: &'a [(String, String)],
+    /// Whether it is in force in another store. A Deny without effect is then no reason to refuse its other statements.
+    pub is_imported: bool,
 }
 
 /// A managed or built-in policy.
@@ -82,6 +85,9 @@ impl Session {
             self.authorize_on("iam:TagPolicy", &policy)?;
         }
         check_document(new.document)?;
+        if !new.is_imported {
+            rights::check_denies(new.document, None, PolicyKind::Identity)?;
+        }
         self.change(ACTION, &policy.arn, || async {
             self.check_name_is_free::<ManagedPolicy>(new.name).await?;
             let count = self

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_identity::{
-    AccessPolicy, ConditionValues, Decision, Identity, NotCovered, PolicyErrorKind, PolicyKind,
-    User, UserKind, arn, builtin, covers, covers_change, covers_identity, covers_removal,
-    evaluate_identity,
+    AccessPolicy, ConditionValues, Decision, Identity, NotCovered, PolicyError, PolicyErrorKind,
+    PolicyKind, User, UserKind, arn, builtin, covers, covers_change, covers_identity,
+    covers_removal, evaluate_identity,
 };
 use holdfast_metadata::identity::{IamRole, IamUser};
 use holdfast_metadata::model::AccessKey;
@@ -343,10 +343,23 @@ pub(super) fn check_syntax(document: &str) -> Result<()> {
 pub(super) fn check_syntax_as(document: &str, kind: PolicyKind) -> Result<()> {
     AccessPolicy::parse(document, kind)
         .map(drop)
-        .map_err(|error| match error.kind {
-            PolicyErrorKind::Malformed => IamError::MalformedPolicyDocument(error.to_string()),
-            PolicyErrorKind::TooLarge => IamError::LimitExceeded(error.to_string()),
-        })
+        .map_err(refused)
+}
+
+/// Refuses a valid document that has a Deny without effect, unless the document that it replaces has that Deny too.
+pub(super) fn check_denies(document: &str, replaced: Option<&str>, kind: PolicyKind) -> Result<()> {
+    let replaced = replaced.map(|it| AccessPolicy::parse_stored(it, kind));
+    let policy = AccessPolicy::parse_stored(document, kind);
+    policy
+        .check_denies_can_match(replaced.as_ref())
+        .map_err(refused)
+}
+
+fn refused(error: PolicyError) -> IamError {
+    match error.kind {
+        PolicyErrorKind::Malformed => IamError::MalformedPolicyDocument(error.to_string()),
+        PolicyErrorKind::TooLarge => IamError::LimitExceeded(error.to_string()),
+    }
 }
 
 /// A document as requests evaluate it: an unreadable one denies everything.

@@ -52,6 +52,7 @@ impl RoleUpdate<'_> {
     fn applied_to(self, mut role: IamRole) -> Result<IamRole> {
         if let Some(trust) = self.trust {
             rights::check_syntax_as(trust, PolicyKind::Trust)?;
+            rights::check_denies(trust, Some(&role.trust), PolicyKind::Trust)?;
             trust.clone_into(&mut role.trust);
         }
         if let Some(description) = self.description {

@@ -483,6 +483,7 @@ fn inline_policy(policy: &str) -> Result<String> {
         limits::KEY_LIMIT_CHARS,
     )?;
     rights::check_syntax(policy)?;
+    rights::check_denies(policy, None, PolicyKind::Identity)?;
     Ok(compact(policy))
 }
 

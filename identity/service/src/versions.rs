@@ -1,11 +1,12 @@
 //! Versions of managed policies. Changing the default version changes the rights of all holders.
 
 use async_recursion::async_recursion as boxed;
+use holdfast_identity::PolicyKind;
 use holdfast_metadata::identity::{IamChange, ManagedPolicy, PolicyVersion};
 
 use super::error::{IamError, Result};
 use super::policies::{built_in_document, check_document};
-use super::{Page, PageRequest, Session, limits};
+use super::{Page, PageRequest, Session, limits, rights};
 
 /// Whether a new version takes effect at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,8 +48,17 @@ impl Session {
         self.change(ACTION, arn, || async {
             let mut policy = self.find_own_policy(ACTION, arn).await?;
             check_document(document)?;
-            let count = self.versions(&policy).await?.len();
-            limits::check("VersionsPerPolicy", count + 1, limits::POLICY_VERSIONS)?;
+            let versions = self.versions(&policy).await?;
+            let current = versions
+                .iter()
+                .find(|it| it.number == policy.default_version);
+            let current = current.map(|it| it.document.as_str());
+            rights::check_denies(document, current, PolicyKind::Identity)?;
+            limits::check(
+                "VersionsPerPolicy",
+                versions.len() + 1,
+                limits::POLICY_VERSIONS,
+            )?;
             let version = PolicyVersion {
                 number: policy.last_version.saturating_add(1),
                 document: document.to_owned(),

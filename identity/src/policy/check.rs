@@ -4,9 +4,11 @@
 //! only the text is checked.
 
 mod conditions;
+mod impossible;
 mod names;
 mod resources;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -69,23 +71,58 @@ impl AccessPolicy {
         check(self.statements.iter().enumerate(), store)
     }
 
-    /// Checks a bucket policy that is to replace `stored`. Statements that are already stored pass.
+    /// Checks a policy that is to replace `stored`. Statements that are already stored pass.
     ///
     /// # Errors
-    /// The first warning that is [`Impact::Invalid`].
+    /// The first Deny that has an invisible character, or that can match no request here or at AWS.
+    pub fn check_denies_can_match(&self, stored: Option<&Self>) -> Result<(), PolicyError> {
+        let store = StoreFacts::default();
+        for (index, deny) in self.new_denies(stored) {
+            let mut warnings = Vec::new();
+            let mut checker = Checker::new(index, deny, &store, &mut warnings);
+            checker.check_characters();
+            if let Some(it) = checker.warnings.first() {
+                return Err(PolicyError::malformed(&it.place, &it.cause));
+            }
+            let Some(element) = checker.impossible_element() else {
+                continue;
+            };
+            checker.check_all();
+            warnings.sort_by_key(|it| (!it.place.ends_with(element), Reverse(it.impact)));
+            let cause = warnings.first().map_or(
+                "no request has this action, resource and condition together; correct or remove the statement",
+                |it| &it.cause,
+            );
+            let place = format!("Statement[{index}].{element}");
+            return Err(PolicyError::malformed(
+                &place,
+                format!("the Deny can never match: {cause}"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// [`Self::check_denies_can_match`] for a bucket policy.
+    ///
+    /// # Errors
+    /// Also the first warning that is [`Impact::Invalid`].
     pub fn check_new_denies(
         &self,
         stored: Option<&Self>,
         store: &StoreFacts,
     ) -> Result<(), PolicyError> {
-        let denies = self.with_effect(Effect::Deny);
-        let added = denies.filter(|(_, deny)| !stored.is_some_and(|it| it.contains(deny)));
-        match check(added, store).first() {
+        self.check_denies_can_match(stored)?;
+        match check(self.new_denies(stored), store).first() {
             Some(it) if it.impact == Impact::Invalid => {
                 Err(PolicyError::malformed(&it.place, &it.cause))
             }
             _ => Ok(()),
         }
+    }
+
+    fn new_denies(&self, stored: Option<&Self>) -> impl Iterator<Item = (usize, &Statement)> {
+        let denies = self.with_effect(Effect::Deny);
+        denies.filter(move |(_, deny)| !stored.is_some_and(|it| it.contains(deny)))
     }
 
     /// The ARNs of the accounts, users and roles in its principals and conditions, and of its resources' accounts.
@@ -127,24 +164,10 @@ fn check<'a>(
 ) -> Vec<PolicyWarning> {
     let mut warnings = Vec::new();
     for (index, statement) in statements {
-        let used = USED_ACTIONS.iter().copied();
-        let mut checker = Checker {
-            index,
-            statement,
-            store,
-            actions: used.filter(|it| statement.has_action(it)).collect(),
-            warnings: &mut warnings,
-        };
-        checker.check_actions();
-        checker.check_principals();
-        checker.check_resources();
-        checker.check_conditions();
-        if let Some(cause) = trust::other_owners(statement, trust::may_be_configured) {
-            checker.warn("Condition", Impact::Unprotected, &cause);
-        }
+        Checker::new(index, statement, store, &mut warnings).check_all();
     }
     warnings.dedup();
-    warnings.sort_by_key(|it| std::cmp::Reverse(it.impact));
+    warnings.sort_by_key(|it| Reverse(it.impact));
     warnings
 }
 
@@ -158,11 +181,48 @@ struct Checker<'a> {
     warnings: &'a mut Vec<PolicyWarning>,
 }
 
-impl Checker<'_> {
+impl<'a> Checker<'a> {
+    fn new(
+        index: usize,
+        statement: &'a Statement,
+        store: &'a StoreFacts,
+        warnings: &'a mut Vec<PolicyWarning>,
+    ) -> Self {
+        let used = USED_ACTIONS.iter().copied();
+        Self {
+            index,
+            statement,
+            store,
+            actions: used.filter(|it| statement.has_action(it)).collect(),
+            warnings,
+        }
+    }
+
+    fn check_all(&mut self) {
+        self.check_characters();
+        self.check_actions();
+        self.check_principals();
+        self.check_resources();
+        self.check_conditions();
+        if let Some(cause) = trust::other_owners(self.statement, trust::may_be_configured) {
+            self.warn("Condition", Impact::Unprotected, &cause);
+        }
+    }
+
+    fn check_characters(&mut self) {
+        let statement = self.statement;
+        if let (Effect::Deny, Some(text)) = (statement.effect, &statement.invisible) {
+            self.warn("", Impact::Unprotected, &format!(
+                "`{text}` has an invisible character, which is shown here as an escape; remove it, or write that escape if the name has it"
+            ));
+        }
+    }
+
     fn warn(&mut self, element: &str, impact: Impact, cause: &str) {
         // The cause quotes the policy, and is printed on terminals.
         let cause = cause.replace(char::is_control, "\u{fffd}");
-        let place = format!("Statement[{}].{element}", self.index);
+        let dot = if element.is_empty() { "" } else { "." };
+        let place = format!("Statement[{}]{dot}{element}", self.index);
         self.warnings.push(PolicyWarning {
             place,
             cause,

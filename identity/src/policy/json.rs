@@ -36,6 +36,14 @@ impl Json {
         }
     }
 
+    /// The items of a list, or the value itself.
+    pub(super) fn items(&self) -> &[Self] {
+        match self {
+            Self::List(items) => items,
+            single => std::slice::from_ref(single),
+        }
+    }
+
     /// The members of an object in which no key is repeated.
     pub(super) fn members(&self, place: &str) -> Result<&[(String, Self)], PolicyError> {
         let Self::Object(members) = self else {

@@ -14,18 +14,15 @@ const TOP: &str = "policy";
 
 pub(super) fn document(text: &str, kind: PolicyKind) -> Result<Vec<Statement>, PolicyError> {
     check_size(text, kind)?;
-    let json = Json::parse(text.strip_prefix('\u{feff}').unwrap_or(text))?;
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let json = Json::parse(text)?;
     let [version, id, statements] = json.fields(TOP, ["Version", "Id", "Statement"])?;
     id.map(|id| id.text("Id")).transpose()?;
     let parser = Parser {
         kind,
         variables: has_variables(version)?,
     };
-    let items = match statements {
-        Some(Json::List(items)) => items.as_slice(),
-        Some(single) => std::slice::from_ref(single),
-        None => &[],
-    };
+    let items = statements.map(Json::items).unwrap_or_default();
     if items.is_empty() {
         let cause = "`Statement` is missing or empty; give at least one statement";
         return Err(PolicyError::malformed(TOP, cause));
@@ -33,6 +30,12 @@ pub(super) fn document(text: &str, kind: PolicyKind) -> Result<Vec<Statement>, P
     let mut statements = (items.iter().enumerate())
         .map(|(index, item)| parser.statement(item, &format!("Statement[{index}]")))
         .collect::<Result<Vec<_>, _>>()?;
+    for (statement, found) in statements
+        .iter_mut()
+        .zip(super::invisible::in_statements(text, items))
+    {
+        statement.invisible = found;
+    }
     let variables = statements.iter().flat_map(Statement::variables).count();
     check_limit(variables, POLICY_VARIABLES, "variables")?;
     statements
@@ -121,6 +124,7 @@ impl Parser {
             actions: actions.patterns(|text| self.action(text))?,
             resources: resources.patterns(|text| self.resource(text))?,
             conditions: conditions.transpose()?.unwrap_or_default(),
+            invisible: None,
         })
     }
 

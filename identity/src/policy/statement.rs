@@ -45,6 +45,8 @@ pub(crate) struct Statement {
     pub(crate) actions: PatternSet,
     pub(crate) resources: PatternSet,
     pub(crate) conditions: Vec<Condition>,
+    /// Its first text with an invisible character that was not written as an escape.
+    pub(crate) invisible: Option<String>,
 }
 
 impl Statement {
@@ -61,6 +63,7 @@ impl Statement {
             actions: everything.clone(),
             resources: everything,
             conditions: Vec::new(),
+            invisible: None,
         }
     }
 

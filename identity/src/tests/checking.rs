@@ -107,6 +107,55 @@ fn principals() {
 }
 
 #[test]
+#[rustfmt::skip]
+fn only_a_deny_that_can_match_nowhere_is_refused() {
+    let on = |action: &str, resource: &str| deny(action, &format!("arn:aws:s3:{resource}"));
+    let when = |action: &str, operator: &str, key: &str, value: &str| with(deny(action, "*"), "Condition", json!({operator: {key: value}}));
+    let on_both = |one: &str, other: &str| with(deny("s3:DeleteObject", "*"), "Resource", json!([one, other]));
+    let tag = "s3:ExistingObjectTag/keep";
+    for (wrong, right, part) in [
+        (deny("s3:DeleteObjects", "*"), deny("s3:GetObjectTorrent", "*"), "mean `s3:DeleteObject`"),
+        (deny("aim:*", "*"), deny("ec2:RunInstances", "*"), "not an action"),
+        (on("s3:*", "::films/* "), on("s3:*", "::films/a b"), "white space"),
+        (on("s3:*", "::films/"), on("s3:*", "::films/a/"), "add `*`"),
+        (on("s3:GetObject", "home:100000000001:films/*"), on("s3:GetObject", "home:100000000001:accesspoint/a/object/*"), "no region"),
+        (on("s3:DeleteObject", "::films"), deny("s3:DeleteObject", "arn:aws-cn:s3:::films/*"), "none of the resources"),
+        (on_both("arn:aws:s3:::films", "arn:aws:s3:::films/* "), on_both("arn:aws:s3:::a/*", "arn:aws:s3:::films/* "), "white space"),
+        (when("s3:DeleteObject", "StringEquals", tag, "yes"), when("s3:DeleteObject*", "StringEquals", tag, "yes"), "does not have"),
+        (when("s3:PutObject", "Null", tag, "false"), when("s3:PutObject", "StringNotEquals", tag, "no"), "does not have"),
+        (when("*", "Bool", "aws:SecureTransprot", "false"), when("*", "StringEquals", "aws:SourceVpc", "v"), "mean `aws:SecureTransport`"),
+        (when("*", "Null", "s3:prefx", "false"), when("*", "Null", "later:sub", "false"), "mean `s3:prefix`"),
+        (when("*", "StringEquals", "s3:x-amz-acl", "public"), when("*", "StringEquals", "s3:x-amz-server-side-encryption", "aws:kms:dsse"), "can only be"),
+        (when("*", "StringLike", "aws:SourceIp", "10.0.0.0/8"), when("*", "StringLike", "aws:SourceIp", "10.*"), "IpAddress"),
+    ] {
+        let [wrong, right] = [wrong, right].map(|it| policy(&it, PolicyKind::Identity));
+        let error = wrong.check_denies_can_match(Some(&right)).unwrap_err();
+        assert!(error.cause.contains(part), "{part}: {error}");
+        assert_eq!(wrong.check_denies_can_match(Some(&wrong)), Ok(()), "{part}");
+        assert_eq!(right.check_denies_can_match(None), Ok(()), "{part}");
+    }
+}
+
+#[test]
+fn an_invisible_character_in_a_deny_needs_an_escape() {
+    let check = |text: &str| {
+        AccessPolicy::parse(text, PolicyKind::Identity)
+            .unwrap()
+            .check_denies_can_match(None)
+    };
+    let resource = "arn:aws:s3:::films/a\u{a0}b\u{200b}";
+    let text = json!({"Statement": [allow("s3:*", resource), deny("s3:*", resource)]}).to_string();
+    let error = check(&format!("\u{feff}{text}")).unwrap_err().to_string();
+    assert!(
+        error.starts_with(r"Statement[1]: `arn:aws:s3:::films/a\u00a0b\u200b`"),
+        "{error}"
+    );
+    assert_eq!(check(&crate::escape_invisible(&text)), Ok(()));
+    let named = with(deny("s3:*", "*"), "Sid", json!("a\u{a0}b"));
+    assert_eq!(check(&json!({"Statement": named}).to_string()), Ok(()));
+}
+
+#[test]
 fn a_key_that_is_denied_by_its_alias_cannot_be_granted() {
     let granter = alice(&json!([
         allow("*", "*"),

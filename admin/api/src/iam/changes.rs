@@ -88,6 +88,8 @@ pub enum IamRequest {
     DeleteOidcProvider { name: String },
     /// Creates a managed policy.
     CreatePolicy { name: String, document: String },
+    /// Creates a managed policy that is in force in another store, even if it has a Deny that can never match.
+    ImportPolicy { name: String, document: String },
     /// Puts a new version in force, and deletes the oldest one if the policy then has the maximum number.
     UpdatePolicy { policy: String, document: String },
     /// Deletes a policy that is not attached, with all its versions.
@@ -158,6 +160,7 @@ impl IamRequest {
                 return Some((settings.trust.as_deref()?, PolicyKind::Trust));
             }
             Self::CreatePolicy { document, .. }
+            | Self::ImportPolicy { document, .. }
             | Self::UpdatePolicy { document, .. }
             | Self::PutInline { document, .. } => document,
             Self::CreateKey { document, .. } => document.as_ref()?,
@@ -200,7 +203,9 @@ impl fmt::Display for IamRequest {
                 write!(f, "set OpenID Connect provider {}", settings.issuer)
             }
             Self::DeleteOidcProvider { name } => write!(f, "delete OpenID Connect provider {name}"),
-            Self::CreatePolicy { name, .. } => write!(f, "create IAM policy {name}"),
+            Self::CreatePolicy { name, .. } | Self::ImportPolicy { name, .. } => {
+                write!(f, "create IAM policy {name}")
+            }
             Self::UpdatePolicy { policy, .. } => write!(f, "update IAM policy {policy}"),
             Self::DeletePolicy { policy } => write!(f, "delete IAM policy {policy}"),
             Self::Attach { holder, policy } => write!(f, "attach policy {policy} to {holder}"),

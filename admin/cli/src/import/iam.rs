@@ -125,7 +125,7 @@ impl<'a> Importer<'a> {
         match self.existing.get(&entry("policy", &name)) {
             Some(found) => ensure!(found.document == Some(document), "as {name}, {DIFFERS}"),
             None => {
-                self.change(IamRequest::CreatePolicy {
+                self.change(IamRequest::ImportPolicy {
                     name: name.clone(),
                     document,
                 })

@@ -51,10 +51,7 @@ impl Checker<'_> {
         holds_if_absent: bool,
     ) -> Option<&'static Key> {
         let (key, is_claim) = (Key::find(text), self.is_claim(text));
-        // An issuer has a domain, a path, a scheme or a port.
-        let (start, rest) = text.split_once(':').unwrap_or_default();
-        let has_issuer = start.contains(['.', '/'])
-            || rest.starts_with(|c: char| c == '/' || c.is_ascii_digit());
+        let has_issuer = has_issuer(text);
         if key.is_some_and(|it| !it.actions.is_empty()) || is_claim.unwrap_or(has_issuer) {
             return key.or_else(|| Key::find("jwt:CLAIM"));
         }
@@ -191,6 +188,12 @@ impl Checker<'_> {
         let cause = format!("`{}` {reason}", condition.written_key());
         self.warn(ELEMENT, self.unmatched(condition.test.is_negated), &cause);
     }
+}
+
+/// Whether a key begins with an issuer, which has a domain, a path, a scheme or a port.
+pub(super) fn has_issuer(key: &str) -> bool {
+    let (start, rest) = key.split_once(':').unwrap_or_default();
+    start.contains(['.', '/']) || rest.starts_with(|c: char| c == '/' || c.is_ascii_digit())
 }
 
 /// The IAM ARNs without wildcards that a condition compares the principal with.

@@ -144,7 +144,7 @@ fn is_key_arn(text: &str, region: &str) -> bool {
 }
 
 /// The forms of resources that a pattern can match.
-fn forms_of(resource: &Pattern) -> impl Iterator<Item = &'static str> {
+pub(super) fn forms_of(resource: &Pattern) -> impl Iterator<Item = &'static str> {
     let overlaps = |glob| Pattern::glob(glob).may_overlap(resource);
     let is_for_all = resource.matches_text(STORE);
     let forms = [
@@ -162,7 +162,7 @@ fn forms_of(resource: &Pattern) -> impl Iterator<Item = &'static str> {
 }
 
 /// The form of an action's resources.
-fn form_for(action: &str) -> &'static str {
+pub(super) fn form_for(action: &str) -> &'static str {
     match action.split_once(':').unwrap_or_default() {
         ("admin", _) => STORE,
         ("kms", _) => KEY,

@@ -201,11 +201,16 @@ pub(super) fn load(
     }
     let policy =
         AccessPolicy::parse(document, kind).map_err(|error| anyhow!("{title}: {error}"))?;
+    let refused = |reason: &dyn std::fmt::Display| {
+        format!("{title} will be refused, unless it already has this statement: {reason}")
+    };
+    if let Err(error) = policy.check_denies_can_match(None) {
+        warnings.push(refused(&error));
+        return Ok(policy);
+    }
     warnings.extend(policy.warnings(&StoreFacts::default()).iter().map(|it| {
         match (kind, it.impact) {
-            (PolicyKind::Bucket, Impact::Invalid) => {
-                format!("{title} will be refused, unless it already has this statement: {it}")
-            }
+            (PolicyKind::Bucket, Impact::Invalid) => refused(it),
             _ => format!("{title}: {it}"),
         }
     }));

@@ -1,0 +1,134 @@
+//! Statements that can match no request, here or at AWS.
+//!
+//! The decision needs only the text. A user, provider or bucket may exist later, and a statement about something that
+//! only AWS has may be shared with it, so neither counts.
+
+use super::conditions::has_issuer;
+use super::names::{self, Key, UNUSED_ACTIONS, USED_ACTIONS};
+use super::resources::{form_for, forms_of};
+use super::{Checker, WEB_IDENTITY, malformed, matched};
+use crate::NoConditions;
+use crate::minio_habits::has_refused_action;
+use crate::policy::condition::Condition;
+use crate::policy::principals::Entry;
+use crate::policy::{Effect, Pattern, Truth};
+
+/// The services whose condition keys are all listed.
+const LISTED_SERVICES: [&str; 6] = ["aws:", "holdfast:", "iam:", "kms:", "s3:", "sts:"];
+
+/// The keys that have no further values at AWS.
+const CLOSED_KEYS: [&str; 5] = [
+    "s3:object-lock-legal-hold",
+    "s3:object-lock-mode",
+    "s3:x-amz-acl",
+    "s3:x-amz-metadata-directive",
+    "s3:x-amz-object-ownership",
+];
+
+/// AWS's S3 resources whose ARNs have a region and an account.
+const REGIONAL_RESOURCES: [&str; 4] = ["access*", "async-request/*", "job/*", "storage-lens*"];
+
+impl Checker<'_> {
+    /// The element because of which the statement can never match.
+    pub(super) fn impossible_element(&self) -> Option<&'static str> {
+        let statement = self.statement;
+        let (actions, resources) = (&statement.actions, &statement.resources);
+        // Nothing is known about the resources and keys of an action that Holdfast does not use.
+        let has_other_actions =
+            actions.is_negated || actions.patterns.iter().any(has_unused_action);
+        let mut left = self.actions.clone();
+        let is_dead = |left: &[&str]| left.is_empty() && !has_other_actions;
+        if is_dead(&left) {
+            return Some("Action");
+        }
+        let is_nobody = |entry: &Entry| {
+            let is_provider = matches!(entry, Entry::Provider(..));
+            let is_own = matches!(
+                entry,
+                Entry::Account(_) | Entry::User(..) | Entry::Role(..) | Entry::Session(_)
+            );
+            (!is_provider && malformed(entry).is_some())
+                || (is_own && !has_other_actions && left == [WEB_IDENTITY])
+        };
+        if (statement.principals.iter())
+            .any(|it| !it.is_negated && it.entries.iter().all(is_nobody))
+        {
+            return Some("Principal");
+        }
+        if !resources.is_negated {
+            let possible =
+                Vec::from_iter(resources.patterns.iter().filter(|it| !names_nothing(it)));
+            let forms = Vec::from_iter(possible.iter().copied().flat_map(forms_of));
+            // A resource without a form is one of AWS's, such as an access point or one in another partition.
+            if possible.iter().all(|it| forms_of(it).next().is_some()) {
+                left.retain(|it| forms.contains(&form_for(it)));
+            }
+            if possible.is_empty() || is_dead(&left) {
+                return Some("Resource");
+            }
+        }
+        for condition in &statement.conditions {
+            if condition.holds(&NoConditions, Effect::Allow) == Truth::Yes {
+                continue;
+            }
+            let key = Key::find(condition.written_key());
+            // AWS has its global keys and those of IAM for more actions than Holdfast.
+            let is_bound = |it: &&Key| {
+                !it.actions.is_empty()
+                    && !["aws:", "iam:"].iter().any(|all| it.name.starts_with(all))
+            };
+            if let Some(key) = key.filter(is_bound) {
+                left.retain(|it| key.applies_to(it));
+            }
+            if is_dead(&left) || never_holds(condition, key) {
+                return Some("Condition");
+            }
+        }
+        None
+    }
+}
+
+fn has_unused_action(action: &Pattern) -> bool {
+    let text = action.text();
+    matched(action, &UNUSED_ACTIONS).next().is_some()
+        || (matched(action, &USED_ACTIONS).next().is_none()
+            && (names::is_of_other_service(text) || has_refused_action(text)))
+}
+
+fn names_nothing(resource: &Pattern) -> bool {
+    let has_text = |part: &str| part.contains(|it| it != '*');
+    match resource.text().splitn(6, ':').collect::<Vec<_>>()[..] {
+        _ if resource.text().ends_with(' ') => true,
+        [_, _, "s3", region, account, path] if has_text(region) || has_text(account) => {
+            let path = Pattern::glob(path);
+            !REGIONAL_RESOURCES
+                .iter()
+                .any(|it| Pattern::glob(it).may_overlap(&path))
+        }
+        [_, _, "s3", "", "", path] => {
+            let (bucket, key) = path.split_once('/').unwrap_or((path, "*"));
+            bucket.is_empty() || (key.is_empty() && !bucket.contains(['*', '$']))
+        }
+        _ => false,
+    }
+}
+
+/// For a condition that needs its key to be present.
+fn never_holds(condition: &Condition, key: Option<&Key>) -> bool {
+    let Some(key) = key else {
+        let name = condition.key();
+        return LISTED_SERVICES.iter().any(|it| name.starts_with(it)) && !has_issuer(name);
+    };
+    let Some(patterns) = condition.required_patterns() else {
+        return false;
+    };
+    let operator = condition.test.operator;
+    let is_unlisted = |value: &&str| {
+        let mut operands = condition.operands.iter();
+        operands.all(|it| matches!(operator.compare(value, it, &NoConditions), Ok(false)))
+    };
+    match key.name {
+        "aws:SourceIp" => patterns.iter().all(|it| it.has_char('/')),
+        name => CLOSED_KEYS.contains(&name) && key.values.iter().all(is_unlisted),
+    }
+}

@@ -1,0 +1,62 @@
+//! Characters that look like a space or like nothing, and come with text that is copied from a page.
+//!
+//! A key may contain one, so a Deny may have it as a JSON escape, which shows that it is meant.
+
+use std::fmt::Write as _;
+
+use super::json::Json;
+
+/// The same JSON document with escapes for its invisible characters.
+#[must_use]
+pub fn escape_invisible(document: &str) -> String {
+    replace(document, "\\")
+}
+
+/// For each statement, its first text that has such a character without an escape. The text is returned with escapes.
+pub(super) fn in_statements(document: &str, statements: &[Json]) -> Vec<Option<String>> {
+    if !document.contains(is_invisible) {
+        return Vec::new();
+    }
+    // With two backslashes the escape is parsed as text, so the two trees differ only at those characters.
+    let Ok(marked) = Json::parse(&replace(document, "\\\\")) else {
+        return Vec::new();
+    };
+    let members = marked.members("").unwrap_or_default();
+    let marked = members
+        .iter()
+        .filter(|it| it.0 == "Statement")
+        .flat_map(|it| it.1.items());
+    let first = |(own, marked): (&Json, &Json)| {
+        let mut pairs = texts(own).into_iter().zip(texts(marked));
+        pairs.find(|it| it.0 != it.1).map(|it| it.1.to_owned())
+    };
+    statements.iter().zip(marked).map(first).collect()
+}
+
+/// All names and values but the `Sid`, which nothing is compared with.
+fn texts(json: &Json) -> Vec<&str> {
+    match json {
+        Json::Null => Vec::new(),
+        Json::Text(text) => vec![text.as_str()],
+        Json::List(items) => items.iter().flat_map(texts).collect(),
+        Json::Object(members) => (members.iter().filter(|it| it.0 != "Sid"))
+            .flat_map(|(name, value)| [name.as_str()].into_iter().chain(texts(value)))
+            .collect(),
+    }
+}
+
+fn replace(document: &str, backslash: &str) -> String {
+    let mut text = String::with_capacity(document.len());
+    for c in document.chars() {
+        match is_invisible(c) {
+            true => _ = write!(text, "{backslash}u{:04x}", u32::from(c)),
+            false => text.push(c),
+        }
+    }
+    text
+}
+
+fn is_invisible(c: char) -> bool {
+    (c.is_whitespace() && !c.is_ascii())
+        || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+}
