@@ -23,7 +23,7 @@ def minio():
 
 @pytest.fixture
 def serve(config):
-    """A new one for each test, because an import reports the users of other imports."""
+    """A new one for each test, because an import disables the keys of other imports."""
     with Serve(config) as store:
         yield store
 
@@ -149,9 +149,32 @@ def test_a_newer_export_changes_no_rights_of_existing_keys_and_says_so(store, tm
     assert run(["ann", "bob", "gone"])["skipped"] == {}
     grant = {"policy": "all"}
     report = run(["ann", "bob", "new"], group_mappings={"staff": grant}, user_mappings={"bob": grant, "new": grant})
-    assert set(report["skipped"]) == {"group staff", "user ann", "user bob", "user gone"}
+    assert set(report["skipped"]) == {"group staff", "user ann", "user bob"}
     probe = Probe(store, "data")
     assert [probe.status(key_of_user(it), it, "GET", "/a") for it in ["ann", "bob", "new"]] == [403, 403, 200]
+
+
+def test_a_newer_export_disables_the_keys_that_minio_has_revoked(store, tmp_path):
+    def run(users, accounts, options=""):
+        key = lambda name, status: {"secretKey": key_of_user(name)[1], "status": status}
+        return run_import(store, write_export(
+            tmp_path / "export.zip", users={name: key(name, status) for name, status in users.items()},
+            svcaccts={name: key(name, "on") | {"parent": parent} for name, parent in accounts.items()},
+            policies={"all": {"Statement": [{"Effect": "Allow", "Action": ["s3:*"], "Resource": [ANY]}]}},
+            user_mappings={it: {"policy": "all"} for it in users}), options)
+
+    def working():
+        return {it for it in everybody if probe.status(key_of_user(it), it, "GET", "/a") == 200}
+
+    probe, everybody = Probe(store, "data"), {"ann", "bob", "gone", "of-ann", "of-bob"}
+    run(dict.fromkeys(["ann", "bob", "gone"], "enabled"), {"of-ann": "ann", "of-bob": "bob"})
+    own = store.new_user("local", ("s3:*", "*"))
+    for options, left in [("--dry-run", everybody), ("", {"ann"})]:
+        report = run({"ann": "enabled", "bob": "disabled"}, {"of-bob": "bob"}, options)
+        assert (set(report["notes"]), report["skipped"]) == ({f"key {it}" for it in everybody - {"ann"}}, {})
+        assert working() == left
+    assert probe.status(own, "local", "GET", "/a") == 200
+    assert run({"ann": "enabled", "bob": "disabled"}, {"of-bob": "bob"})["changes"] == 0
 
 
 def test_a_damaged_export_is_refused_without_quoting_it(store, tmp_path):

@@ -3,7 +3,8 @@
 //! A key is created only after all policies and groups of its user, so neither a refusal nor an interruption leaves
 //! a key without a Deny. Nothing is replaced or deleted. An existing entry is completed only if it has nothing that the
 //! export lacks: otherwise it may be another person's, and the two would get each other's rights. The rights of
-//! a user with keys and of a group with members never change, because they could not change in one step.
+//! a user with keys and of a group with members never change, because they could not change in one step. Only a
+//! revocation is taken over: an imported key that no longer works in MinIO is disabled, before anything else.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,6 +48,8 @@ struct Importer<'a> {
     /// The name here of each imported policy, by its name in MinIO.
     policies: BTreeMap<&'a str, String>,
     skipped: BTreeSet<String>,
+    /// The keys that this run has disabled, or would disable.
+    disabled: BTreeSet<String>,
     report: Report,
 }
 
@@ -57,6 +60,7 @@ pub(super) async fn import(
 ) -> anyhow::Result<Report> {
     let progress = Progress::start(admin.json, "reading the store's users");
     let mut importer = Importer::new(admin, args).await?;
+    importer.disable_revoked_keys(export).await?;
     let show = |step, done: usize, total: usize| {
         progress.set(Position::new(step, done as u64, total as u64))
     };
@@ -80,7 +84,6 @@ pub(super) async fn import(
         text: "it has service accounts or policies, but is not in the export. If it is MinIO's root user, give \
                --root-user. LDAP and OpenID Connect identities need new keys or a role".to_owned(),
     }));
-    importer.report_deleted_users(export).await?;
     Ok(importer.report)
 }
 
@@ -107,6 +110,7 @@ impl<'a> Importer<'a> {
             existing,
             policies: BTreeMap::new(),
             skipped: BTreeSet::new(),
+            disabled: BTreeSet::new(),
             report: Report {
                 dry_run: args.dry_run,
                 ..Report::default()
@@ -188,7 +192,8 @@ impl<'a> Importer<'a> {
         let (found, keys) = self.find_or_create_user(name).await?;
         ensure!(found.groups.iter().all(|it| groups.contains(it)), DIFFERS);
         ensure!(
-            keys.iter().all(|it| user.keys.contains_key(&it.access_key)),
+            keys.iter().all(|it| user.keys.contains_key(&it.access_key)
+                || is_imported(it) && it.state != "enabled"),
             DIFFERS
         );
         let is_complete =
@@ -222,7 +227,15 @@ impl<'a> Importer<'a> {
             .await?;
             return Ok(Default::default());
         };
-        Ok((found, self.keys_of(name).await?))
+        let mut keys = self.keys_of(name).await?;
+        for key in keys
+            .iter_mut()
+            .filter(|it| self.disabled.contains(&it.access_key))
+        {
+            // A dry run has not changed it.
+            "disabled".clone_into(&mut key.state);
+        }
+        Ok((found, keys))
     }
 
     async fn keys_of(&self, user: &str) -> anyhow::Result<Vec<IamKeyView>> {
@@ -237,22 +250,37 @@ impl<'a> Importer<'a> {
             .keys)
     }
 
-    /// Reports users that an earlier run imported and that MinIO has deleted since.
-    async fn report_deleted_users(&mut self, export: &Export) -> anyhow::Result<()> {
-        for name in self
+    /// Disables the keys that an earlier run imported, and that MinIO has disabled, deleted or let expire since.
+    async fn disable_revoked_keys(&mut self, export: &Export) -> anyhow::Result<()> {
+        let names = self
             .existing
             .keys()
-            .filter_map(|it| it.strip_prefix("user "))
-        {
-            let is_imported =
-                |key: &IamKeyView| key.state == "enabled" && key.description.starts_with(ORIGIN);
-            if !export.users.contains_key(name) && self.keys_of(name).await?.iter().any(is_imported)
-            {
-                self.report.skipped.push(Remark {
-                    entry: entry("user", name),
-                    text: "it is not in this export, but its keys from MinIO still work here. If it was deleted there, \
-                           disable them with `holdfast admin iam key disable`".to_owned(),
-                });
+            .filter_map(|it| it.strip_prefix("user "));
+        // Without --root-user, the export does not show the state of the root user's service accounts.
+        let names = Vec::from_iter(
+            names
+                .filter(|it| !export.external.contains(*it))
+                .map(str::to_owned),
+        );
+        for name in names {
+            for here in self.keys_of(&name).await? {
+                let (id, user) = (here.access_key.clone(), export.users.get(&name));
+                let reason = match user.and_then(|user| Some((user, user.keys.get(&id)?))) {
+                    _ if here.state != "enabled" || !is_imported(&here) => continue,
+                    None => "is not in this export",
+                    Some((user, key)) if user.is_disabled || key.is_disabled() => {
+                        "is disabled in MinIO"
+                    }
+                    Some((_, key)) if has_expired(key) => "has expired in MinIO",
+                    Some(_) => continue,
+                };
+                self.note(
+                    entry("key", &id),
+                    format!("it {reason}, so it is disabled here"),
+                );
+                self.disabled.insert(id.clone());
+                self.change(IamRequest::DisableKey { access_key: id })
+                    .await?;
             }
         }
         Ok(())
@@ -269,7 +297,7 @@ impl<'a> Importer<'a> {
             Ok(Outcome::Unneeded(reason))
         };
         let expiry = expiry(key)?;
-        if expiry.is_some_and(|at| at <= OffsetDateTime::now_utc()) {
+        if has_expired(key) {
             return unneeded("it has expired");
         }
         let document = match key.policy() {
@@ -428,6 +456,14 @@ fn expiry(key: &Key) -> anyhow::Result<Option<OffsetDateTime>> {
         .map(|it| OffsetDateTime::parse(it, &Rfc3339));
     let expiry = parsed.transpose().context("its expiration is not a date")?;
     Ok(expiry.filter(|at| at.unix_timestamp() > 0))
+}
+
+fn has_expired(key: &Key) -> bool {
+    expiry(key).is_ok_and(|it| it.is_some_and(|at| at <= OffsetDateTime::now_utc()))
+}
+
+fn is_imported(key: &IamKeyView) -> bool {
+    key.description.starts_with(ORIGIN)
 }
 
 fn description(key: &Key) -> String {
