@@ -50,9 +50,9 @@ def test_sse_s3(s3, bucket):
     assert (got["Body"].read(), got["ServerSideEncryption"]) == (body[65530:65546], "AES256")
     assert s3.head_object(Bucket=bucket, Key="k")["ContentLength"] == len(body)
     assert s3.list_objects_v2(Bucket=bucket)["Contents"][0]["Size"] == len(body)
-    copied = s3.copy_object(Bucket=bucket, Key="plain", CopySource=f"{bucket}/k")
-    assert "ServerSideEncryption" not in copied
-    assert s3.get_object(Bucket=bucket, Key="plain")["Body"].read() == body
+    copied = s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/k")
+    assert copied["ServerSideEncryption"] == "AES256"
+    assert s3.get_object(Bucket=bucket, Key="copy")["Body"].read() == body
     kms = refused(s3.put_object, Bucket=bucket, Key="k", Body=b"", ServerSideEncryption="aws:kms")
     assert kms == (501, "NotImplemented")
 

@@ -11,7 +11,7 @@ use std::ops::Range;
 use futures::TryStreamExt;
 use holdfast_identity::ObjectAccess;
 use holdfast_metadata::command::{CopyObject, Published};
-use holdfast_metadata::model::{Attributes, Bucket, OpId, Version};
+use holdfast_metadata::model::{Attributes, Bucket, Encryption, OpId, Version};
 use holdfast_metadata::regions::BytesOf;
 use holdfast_metadata::regions::destinations::Candidate;
 use holdfast_metadata::{MetadataError, may_have_committed};
@@ -65,14 +65,12 @@ impl Handler {
             // Also from the bucket's own past.
             let is_itself = input.source.bucket.as_str() == input.bucket.as_str()
                 && input.source.key == input.key;
-            // By a copy onto itself an object is encrypted as its bucket was told since; what is
-            // encrypted is not written in the clear because nobody said anything.
-            let chosen = if chosen == Chosen::Plain && is_itself {
-                &self
-                    .kept_encryption(&found.version.attributes, &target)
-                    .await?
-            } else {
-                &chosen
+            let chosen = match stored {
+                // A copy onto itself keeps the object's KMS key, unless the request or the bucket names an encryption.
+                Some(Encryption::Kms(own)) if chosen == Chosen::Plain && is_itself => {
+                    &self.with_same_kms_key(own, &target).await?
+                }
+                _ => chosen.for_copy_of(stored),
             };
             let is_as = chosen.is_as(stored) && bucket.shares_with(&found.bucket);
             if changes_nothing && is_as {

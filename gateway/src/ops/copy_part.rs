@@ -53,7 +53,9 @@ impl Handler {
             .await?;
         for _ in 0..ATTEMPTS {
             let (found, range) = self.part_source(&input).await?;
-            let is_as = chosen.is_as(found.version.attributes.encryption.as_ref());
+            let stored = found.version.attributes.encryption.as_ref();
+            let chosen = chosen.for_copy_of(stored);
+            let is_as = chosen.is_as(stored);
             let sizes = range.end - range.start..=u64::MAX;
             let plan = self
                 .plan_upload(&input.bucket, (&bucket, &upload), sizes)
@@ -67,7 +69,7 @@ impl Handler {
             {
                 let source = (&found, range);
                 let copied = self
-                    .copy_part_bytes(&input, (&plan, &upload), source, algorithm, &chosen)
+                    .copy_part_bytes(&input, (&plan, &upload), source, algorithm, chosen)
                     .await?;
                 match copied {
                     Some(output) => return Ok(output),

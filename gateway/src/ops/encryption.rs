@@ -67,6 +67,14 @@ impl Chosen {
         }
     }
 
+    /// The encryption of copied bytes: those of an encrypted `source` get at least SSE-S3.
+    pub(super) const fn for_copy_of(&self, source: Option<&StoredEncryption>) -> &Self {
+        match (self, source) {
+            (Self::Plain, Some(_)) => &Self::Server,
+            _ => self,
+        }
+    }
+
     /// Whether bytes that are kept as `stored` says are already as they shall be.
     pub(super) const fn is_as(&self, stored: Option<&StoredEncryption>) -> bool {
         matches!(
@@ -194,22 +202,16 @@ impl Handler {
         }
     }
 
-    /// The encryption that keeps an object encrypted as it is, when it is copied onto itself.
-    pub(super) async fn kept_encryption(
+    /// A new data key under the KMS key and the context of an existing object.
+    pub(super) async fn with_same_kms_key(
         &self,
-        source: &Attributes,
+        stored: &KmsEncryption,
         object: &Target<'_>,
     ) -> Result<Chosen, S3Error> {
-        match &source.encryption {
-            Some(StoredEncryption::ServerKey) => Ok(Chosen::Server),
-            Some(StoredEncryption::Kms(stored)) => {
-                let (key_id, context) = (Some(stored.key_id.clone()), stored.context.clone());
-                self.new_kms_encryption(KmsRequest { key_id, context }, object)
-                    .boxed()
-                    .await
-            }
-            None | Some(StoredEncryption::CustomerKey { .. }) => Ok(Chosen::Plain),
-        }
+        let (key_id, context) = (Some(stored.key_id.clone()), stored.context.clone());
+        self.new_kms_encryption(KmsRequest { key_id, context }, object)
+            .boxed()
+            .await
     }
 
     /// The key that a read of a version's content needs, other than a master key. `given` has been checked.

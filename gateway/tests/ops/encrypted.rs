@@ -214,7 +214,9 @@ async fn copies_share_what_may_be_shared_and_change_the_rest() {
                 ..copy_input(&name, &copy)
             };
             let output = lab.gateway.copy_object(&lab.context, input).await.unwrap();
-            let shares = from == to && from < 2;
+            // Without a named encryption, an encrypted source gives SSE-S3.
+            let shares = matches!((from, to), (0, 0) | (1, 0 | 1));
+            assert_eq!(output.encryption.is_some(), from + to > 0);
             let moved = lab.drives.fragment_count() - fragments;
             assert_eq!(moved == 0, shares, "{from} to {to} wrote {moved} fragments");
             assert_eq!(output.etag == etag_of(&bytes), to < 2, "{from} to {to}");
@@ -289,7 +291,7 @@ async fn an_object_can_be_encrypted_in_its_place() {
     }
     assert_eq!(
         lab.head(get_input("k")).await.unwrap().head.encryption,
-        None
+        Some(AppliedEncryption::ServerKey)
     );
 }
 

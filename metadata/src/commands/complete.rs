@@ -22,7 +22,7 @@ use crate::commands::release::{self, Place};
 use crate::commands::{condition, locks, multipart, object_lock};
 use crate::error::{MetadataError, Result};
 use crate::groups::GroupWrite;
-use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId};
+use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, Encryption, LockState, OpId};
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
@@ -76,13 +76,13 @@ impl Apply for CompleteUpload {
         let policies = Policies::all(tx).map(|read| reads.add(read));
         let mut rows = tx.fetch_batch(&reads).await?;
         let opened = Opened::read(&mut rows, bucket, key)?;
+        let parts = rows.take(parts);
         let OpenUpload {
             created_ms,
             attributes,
             lock: asked,
-        } = self.read_upload(rows.row(upload))?;
+        } = self.read_upload(rows.row(upload), &parts)?;
         let last_change = last_change.and_then(|read| rows.row(read));
-        let parts = rows.take(parts);
         if let Some(lost) = lost {
             self.check_none_listed(&rows.take(lost))?;
         }
@@ -163,11 +163,12 @@ impl Apply for Staged<CompleteUpload> {
         let lost = reads.add(complete.lost_parts());
         let mut rows = tx.fetch_batch(&reads).await?;
         let staging = staging.read(&mut rows)?;
-        let upload = complete.read_upload(rows.row(upload))?;
+        let parts = rows.take(parts);
+        let upload = complete.read_upload(rows.row(upload), &parts)?;
         complete.check_none_listed(&rows.take(lost))?;
         let write = GroupWrite {
             size: complete
-                .keep_listed_parts(tx, &staging.bucket, &rows.take(parts))
+                .keep_listed_parts(tx, &staging.bucket, &parts)
                 .await?,
             etag: complete.etag.clone(),
             parts: Some(complete.parts.len() as u32),
@@ -198,12 +199,11 @@ impl CompleteUpload {
         let [upload, parts, lost] =
             [self.upload_row(), self.stored_parts(), self.lost_parts()].map(|it| reads.add(it));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let upload = self.read_upload(rows.row(upload))?;
+        let parts = rows.take(parts);
+        let upload = self.read_upload(rows.row(upload), &parts)?;
         self.check_none_listed(&rows.take(lost))?;
         Ok(Content {
-            size: self
-                .keep_listed_parts(tx, bucket, &rows.take(parts))
-                .await?,
+            size: self.keep_listed_parts(tx, bucket, &parts).await?,
             parts: Some(self.parts.len() as u32),
             etag: self.etag.clone(),
             attributes: upload.attributes,
@@ -220,9 +220,12 @@ impl CompleteUpload {
         )
     }
 
+    /// The last column is 1 if master keys encrypt all bytes of the part, and NULL if it has no bytes.
     fn stored_parts(&self) -> Statement<'_> {
         Statement::new(
-            "SELECT part_number, uid, size FROM parts WHERE upload_id = $1 ORDER BY part_number",
+            "SELECT part_number, uid, size, (SELECT MIN((SELECT COUNT(master_key) FROM blobs \
+             WHERE blobs.blob_id = slices.blob_id)) FROM slices WHERE slices.owner = parts.uid) \
+             FROM parts WHERE upload_id = $1 ORDER BY part_number",
             values![&self.upload],
         )
     }
@@ -248,7 +251,7 @@ impl CompleteUpload {
     }
 
     /// The upload, which must be open.
-    fn read_upload(&self, row: Option<Row>) -> Result<OpenUpload> {
+    fn read_upload(&self, row: Option<Row>, parts: &[Row]) -> Result<OpenUpload> {
         if !mutant::active(Mutant::CompleteTwice) {
             multipart::check_open(row.as_ref())?;
         }
@@ -257,11 +260,29 @@ impl CompleteUpload {
         let asked: Option<LockState> = row.optional_json(2)?;
         attributes.checksum.clone_from(&self.checksum);
         attributes.initiator = None;
+        if attributes.encryption.is_none() && self.has_only_encrypted(parts)? {
+            attributes.encryption = Some(Encryption::ServerKey);
+        }
         Ok(OpenUpload {
             created_ms: row.number(3)?,
             attributes,
             lock: asked.unwrap_or_default(),
         })
+    }
+
+    /// A part that is copied from an encrypted object gets SSE-S3, also in an upload without encryption.
+    fn has_only_encrypted(&self, parts: &[Row]) -> Result<bool> {
+        let listed: HashSet<Uuid> = self.parts.iter().map(|it| it.1).collect();
+        let mut is_encrypted = false;
+        for part in parts {
+            match part.optional_number(3)? {
+                _ if !listed.contains(&part.uuid(1)?) => {}
+                Some(0) => return Ok(false),
+                Some(_) => is_encrypted = true,
+                None => {}
+            }
+        }
+        Ok(is_encrypted)
     }
 
     /// Drops the parts that are not listed; the bytes of those that are.

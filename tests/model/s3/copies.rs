@@ -95,16 +95,17 @@ impl Run {
         if refusals.done(&answer) {
             let source = source.expect("a source is there");
             let mut copy = copy;
-            // What is encrypted stays so where nobody says anything of it.
-            if split_alias(&from).map_or(&*from, |it| it.0) == to
-                && source_key == key
-                && copy.wish.customer_key.is_none()
+            // Encrypted bytes stay at least SSE-S3, and a copy onto itself keeps its KMS key.
+            if copy.wish.customer_key.is_none()
                 && !self.kept_headers(&to, &copy.wish).contains_key(ENCRYPTION)
+                && (source.customer_key.is_some() || source.headers.contains_key(ENCRYPTION))
             {
-                let kept = source.headers.clone().into_iter();
-                copy.wish
-                    .headers
-                    .extend(kept.filter(|it| it.0.starts_with(ENCRYPTION)));
+                let headers = &mut copy.wish.headers;
+                headers.insert(ENCRYPTION.to_owned(), "AES256".to_owned());
+                if split_alias(&from).map_or(&*from, |it| it.0) == to && source_key == key {
+                    let kept = source.headers.clone().into_iter();
+                    headers.extend(kept.filter(|it| it.0.starts_with(ENCRYPTION)));
+                }
             }
             self.copied(&from, source, (&to, &key), copy, &answer);
         }
