@@ -289,7 +289,7 @@ def test_a_damaged_object_with_sse_s3_is_not_copied(store, aws, name, respond, i
         put_parts(aws, name, key, [5 << 20, 10])
     respond(damage)
     with Vendor(aws) as proxy:
-        start(store, proxy if is_behind_proxy else aws, name)
+        start(store, proxy if is_behind_proxy else aws, name, "--skip-setting kms")
         assert list(problems(store, name, "status --watch")) == keys
         respond(lambda _: None)
         store.admin(f"import sync {name}")

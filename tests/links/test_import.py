@@ -189,7 +189,7 @@ def test_settings_come_along_and_locks_and_lifecycle_wait(store, other, name):
         "Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]})
     put_public_policy(other, name, json.dumps({"Version": "2012-10-17", "Statement": [
         {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{name}/tmp/*"}]}))
-    assert "public access" in start(store, other, name)
+    assert "public access" in start(store, other, name, "--skip-setting kms")
     for call, field in [("get_bucket_lifecycle_configuration", "Rules"), ("get_bucket_tagging", "TagSet"),
                         ("get_object_lock_configuration", "ObjectLockConfiguration")]:
         assert getattr(store.s3, call)(**at)[field] == getattr(s3, call)(**at)[field]

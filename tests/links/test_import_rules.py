@@ -348,7 +348,7 @@ def test_a_changed_byte_is_reported_until_it_is_repaired(store, other, proxy, na
     s3.put_object(Bucket=name, Key="x-opaque", Body=b"1", ServerSideEncryption="aws:kms", SSEKMSKeyId="main")
     put_parts(other, name, "x-parts", [10])
     proxy.fault = lambda _, path: "flip" if path.startswith(f"/{name}/x") else None
-    start(store, proxy, name)
+    start(store, proxy, name, "--skip-setting kms")
     assert problems(store, name, "status --watch") == ["x-md5", "x-parts"]
     store.admin(f"link resolve {name} --key x-md5 --keep there")
     assert problems(store, name, "status --watch") == ["x-parts"]

@@ -176,10 +176,15 @@ impl Owner {
         self.handler.check_region(bucket)
     }
 
+    /// Whether the bucket has a default KMS key.
+    pub fn has_default_key(&self, bucket: &Bucket) -> Result<bool, S3Error> {
+        Ok(self.handler.default_kms_key(bucket)?.is_some())
+    }
+
     /// Whether the bucket has a default KMS key, and the version has no KMS key at all.
     pub fn lacks_kms_key(&self, bucket: &Bucket, version: &Version) -> Result<bool, S3Error> {
         let has_key = super::encryption::kms_of(&version.attributes).is_some();
-        Ok(!has_key && self.handler.default_kms_key(bucket)?.is_some())
+        Ok(!has_key && self.has_default_key(bucket)?)
     }
 
     /// `None` if the version is gone.

@@ -41,6 +41,9 @@ pub struct LinkRule {
     pub from_ms: Option<u64>,
     /// Objects with SSE-KMS are left out.
     pub skips_kms: bool,
+    /// Objects with SSE-KMS are sent even if they get only SSE-S3 at the destination.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_drop_kms: bool,
     /// It sends nothing, but keeps its start and the route's receipts.
     pub is_disabled: bool,
 }

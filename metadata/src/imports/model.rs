@@ -92,6 +92,20 @@ pub struct SourceFacts {
     pub volume: Option<VolumeFacts>,
 }
 
+impl SourceFacts {
+    /// Among the skipped settings, it gives up the guard of KMS keys.
+    pub const KMS: &str = "kms";
+
+    /// Whether an object with SSE-KMS may get SSE-S3 on the other side. MinIO demands no right to the key, so its users
+    /// must keep their objects. For other stores the operator chooses.
+    #[must_use]
+    pub fn may_drop_kms(&self) -> bool {
+        self.hides_keys
+            || self.volume.is_some()
+            || self.skipped_settings.iter().any(|it| it == Self::KMS)
+    }
+}
+
 /// The state of an import from MinIO's folders.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

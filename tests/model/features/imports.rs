@@ -67,7 +67,7 @@ impl Run {
         self.admin(
             "PUT",
             &format!("imports/{name}"),
-            json!({"link": LINK, "source_bucket": source, "mirror_back": has_mirror}),
+            json!({"link": LINK, "source_bucket": source, "mirror_back": has_mirror, "skip_settings": ["kms"]}),
         );
 
         self.buckets.insert(name.to_owned(), bucket);

@@ -74,6 +74,7 @@ impl Run {
         let rule = format!(
             "<ReplicationConfiguration><Role></Role><Rule><Priority>1</Priority><Status>Enabled</Status><Filter/>\
              <ExistingObjectReplication><Status>Enabled</Status></ExistingObjectReplication>\
+             <SourceSelectionCriteria><SseKmsEncryptedObjects><Status>Enabled</Status></SseKmsEncryptedObjects></SourceSelectionCriteria>\
              <DeleteMarkerReplication><Status>Enabled</Status></DeleteMarkerReplication>\
              <Destination><Bucket>arn:aws:s3:::{route}{destination}</Bucket></Destination></Rule></ReplicationConfiguration>"
         );

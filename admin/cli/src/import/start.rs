@@ -37,7 +37,7 @@ pub struct ImportStartArgs {
     /// Also send writes and deletes to the source, so that you can go back.
     #[arg(long)]
     mirror_back: bool,
-    /// Leave out a setting of the buckets, such as `lifecycle` or `policy`.
+    /// Leave out a setting of the buckets, such as `lifecycle` or `policy`. With `kms`, objects with SSE-KMS may become SSE-S3.
     #[arg(long, value_name = "SETTING", value_delimiter = ',')]
     skip_setting: Vec<String>,
     /// List what can't be imported, and change nothing.

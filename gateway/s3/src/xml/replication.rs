@@ -153,10 +153,10 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
     let existing_objects = switch(&mut element, "ExistingObjectReplication")?;
     let deletes = optional_switch(&mut element, "DeleteMarkerReplication")?;
     let (keeps_deleted, deletes) = (deletes == Some(false), deletes == Some(true));
-    let (mut modifies_replicas, mut skips_kms) = (false, false);
+    let (mut modifies_replicas, mut sends_kms) = (false, None);
     if let Some(mut criteria) = element.take("SourceSelectionCriteria")? {
         if let Some(mut kms) = criteria.take("SseKmsEncryptedObjects")? {
-            skips_kms = !status(&mut kms)?;
+            sends_kms = Some(status(&mut kms)?);
             kms.finish()?;
         }
         modifies_replicas = switch(&mut criteria, "ReplicaModifications")?;
@@ -185,7 +185,8 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
         tags,
         deletes_from_ms: deletes.then_some(0),
         from_ms: (!existing_objects).then_some(0),
-        skips_kms,
+        skips_kms: sends_kms == Some(false),
+        may_drop_kms: sends_kms == Some(true),
         is_disabled: !is_enabled,
         ..rule
     };

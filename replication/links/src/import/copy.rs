@@ -100,6 +100,9 @@ impl Engine {
             true => None,
             false => Some(source.open(method, version).await?),
         };
+        if object.as_ref().is_some_and(|it| it.0.has_kms_key) {
+            source.check_kms_key(self).await?;
+        }
         let is_from_aws = object.as_ref().is_some_and(|it| it.0.is_from_aws);
         let has_md5_of_parts = checks_parts && (is_from_aws || source.is_minio().await?);
         for tag in object.iter().flat_map(|it| &it.0.reserved_tags) {

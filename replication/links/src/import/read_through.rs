@@ -176,10 +176,12 @@ impl Engine {
         range: std::ops::Range<u64>,
     ) -> Result<Option<ByteStream>> {
         let read = async {
-            self.source(version.bucket)
-                .await?
-                .read(version, range)
-                .await
+            let source = self.source(version.bucket).await?;
+            let (bytes, has_kms_key) = source.read_with_kms(version, range).await?;
+            if has_kms_key {
+                source.check_kms_key(self).await?;
+            }
+            Ok::<_, TransferError>(bytes)
         };
         Ok(unless_ended(read.await)?.map(|it| {
             it.map_err(|error| TransferError::Local(error).into())

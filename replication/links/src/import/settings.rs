@@ -2,7 +2,7 @@
 
 use holdfast_identity::limits::BUCKET_POLICY_BYTES;
 use holdfast_identity::{PolicyKind, minio_habits, minio_policy};
-use holdfast_metadata::imports::{SeenSetting, SeenSettings};
+use holdfast_metadata::imports::{SeenSetting, SeenSettings, SourceFacts};
 use holdfast_metadata::model::BucketId;
 use holdfast_s3_client::xml;
 use http::Method;
@@ -216,13 +216,25 @@ impl Source {
             && setting.meaning(self, here.as_deref()) != setting.meaning(self, there))
     }
 
+    async fn needs_kms_key(&self, engine: &Engine, existing: Option<BucketId>) -> Result<bool> {
+        if self.facts.may_drop_kms() || self.remote.volume.is_some() || self.is_minio().await? {
+            return Ok(false);
+        }
+        let Some(bucket) = existing else {
+            return Ok(true);
+        };
+        let (owner, context) = engine.gateway.as_owner(&self.name, bucket).await?;
+        Ok(!owner.has_default_key(&context.bucket)?)
+    }
+
     /// `existing` is the bucket here, if there is one.
     pub(super) async fn read_settings(
         &self,
         engine: &Engine,
         existing: Option<BucketId>,
     ) -> Result<Settings> {
-        let (names, skipped) = (SETTINGS.map(|it| it.name), &self.facts.skipped_settings);
+        let names = Vec::from_iter(SETTINGS.iter().map(|it| it.name).chain([SourceFacts::KMS]));
+        let skipped = &self.facts.skipped_settings;
         if let Some(unknown) = skipped.iter().find(|it| !names.contains(&it.as_str())) {
             return Err(TransferError::Refused(format!(
                 "there is no setting {unknown}: use {}",
@@ -258,6 +270,16 @@ impl Source {
                 settings.obstacles.push(format!(
                     "the bucket here has the setting {name}, which differs from the source's: delete it here, or keep it with --skip-setting {name}"
                 ));
+            }
+            if name == "encryption"
+                && document.as_ref().is_some_and(|it| it.contains("aws:kms"))
+                && self.needs_kms_key(engine, existing).await?
+            {
+                settings.obstacles.push(
+                    "the bucket has SSE-KMS at the source, and here its objects could be read without kms:Decrypt: create it \
+                     here with a default KMS key, or accept SSE-S3 with --skip-setting kms"
+                        .to_owned(),
+                );
             }
             let note = match (name, &document) {
                 ("cors", None) if is_unlike_source => Some(

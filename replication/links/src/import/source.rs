@@ -371,9 +371,35 @@ impl Source {
         ))
     }
 
+    /// Refuses an object with SSE-KMS if no key would guard it here, unless the operator has accepted that.
+    pub(super) async fn check_kms_key(&self, engine: &Engine) -> Result<()> {
+        // `--keep there` for an object that was left out turns the checks off.
+        if self.facts.may_drop_kms() || !self.checks_etags {
+            return Ok(());
+        }
+        let (owner, context) = engine.gateway.as_owner(&self.name, self.bucket).await?;
+        if owner.has_default_key(&context.bucket)? {
+            return Ok(());
+        }
+        Err(TransferError::Local(S3Error::message(
+            ErrorCode::InvalidObjectState,
+            "The object has SSE-KMS at the source of the import, and here it could be read without kms:Decrypt. Give the \
+             bucket a default KMS key and run `import sync`, or accept SSE-S3 with `import resolve --keep there`.",
+        )))
+    }
+
     pub(crate) async fn read(&self, version: &Version, range: Range<u64>) -> Result<ByteStream> {
+        Ok(self.read_with_kms(version, range).await?.0)
+    }
+
+    /// The bytes, and whether they have SSE-KMS at the source.
+    pub(super) async fn read_with_kms(
+        &self,
+        version: &Version,
+        range: Range<u64>,
+    ) -> Result<(ByteStream, bool)> {
         if range.is_empty() {
-            return Ok(stream::empty().boxed());
+            return Ok((stream::empty().boxed(), false));
         }
         let transfer = self.admit(range.end - range.start).await;
         let is_whole = range == (0..version.size);
@@ -394,7 +420,9 @@ impl Source {
             )
             .into());
         }
-        Ok(self.exactly(response.body, range.end - range.start, transfer))
+        let has_kms_key = Description::names_kms(&response.headers);
+        let bytes = self.exactly(response.body, range.end - range.start, transfer);
+        Ok((bytes, has_kms_key))
     }
 
     /// Ends with an error unless the body has `len` bytes.

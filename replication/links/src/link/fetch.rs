@@ -177,6 +177,20 @@ impl Visit<'_> {
             Err(error) if error.status() == Some(404) => false,
             response => response?.text().await?.contains(">aws:kms"),
         };
+        let is_accepted = (self.to.route.plan.enabled_rules())
+            .any(|it| it.may_drop_kms && self.key.starts_with(&it.prefix));
+        if there.description.has_kms_key
+            && !has_default
+            && !is_accepted
+            && !self.mirror_may_drop_kms().await?
+            && !self.to.is_minio().await?
+        {
+            return Err(TransferError::Refused(
+                "it has SSE-KMS there, and here it could be read without kms:Decrypt. Give this bucket a default KMS key, or \
+                 accept SSE-S3 by enabling SseKmsEncryptedObjects in the rule"
+                    .to_owned(),
+            ));
+        }
         let needs_header = !has_default && (encryption.is_some() || there.description.is_encrypted);
         Ok(if needs_header {
             encrypted_like(None)

@@ -10,6 +10,7 @@ use holdfast_s3_client::{ListRequest, Listed, Marker, Request, xml};
 use http::Method;
 
 use super::report::digest;
+use super::send::LOSES_KMS_KEY;
 use super::visit::Visit;
 use crate::remote::{Description, Result, TransferError, is_ambiguous};
 
@@ -247,6 +248,8 @@ impl Visit<'_> {
             "it is a metadata backup, which holds secrets and is not replicated"
         } else if has_customer_key(version) {
             "it is encrypted with a customer's key (SSE-C), which the server does not have"
+        } else if self.loses_kms_key(version).await? {
+            LOSES_KMS_KEY
         } else if self.may_hit_another_key() {
             "the destination may take it for another key: it has a backslash, or an empty, `.` or `..` segment"
         } else if is_new && (self.to.route.plan.is_mirror() || self.to.is_minio().await?) {

@@ -255,6 +255,27 @@ impl Visit<'_> {
         Ok(Self::receipt_of(&result?))
     }
 
+    /// Whether the version has SSE-KMS and would get only SSE-S3 at the destination, without the operator's consent.
+    pub(super) async fn loses_kms_key(&self, version: &Version) -> Result<bool> {
+        let plan = &self.to.route.plan;
+        Ok(
+            matches!(version.attributes.encryption, Some(Encryption::Kms(_)))
+                && plan.destination.link.is_some()
+                && !version.matching_rules(plan).any(|it| it.may_drop_kms)
+                && !self.to.has_default_kms().await?
+                && !self.mirror_may_drop_kms().await?,
+        )
+    }
+
+    pub(super) async fn mirror_may_drop_kms(&self) -> Result<bool> {
+        let route = &self.to.route;
+        if !route.plan.is_mirror() {
+            return Ok(false);
+        }
+        let imports = self.to.engine.metadata.imports(Some(route.bucket)).await?;
+        Ok(imports.iter().any(|it| it.job.source.may_drop_kms()))
+    }
+
     async fn encryption_headers(&self, version: &Version) -> Result<Vec<(String, String)>> {
         // The destination's default KMS key comes first, then within this store the version's own, then SSE-S3.
         Ok(match &version.attributes.encryption {
@@ -305,6 +326,9 @@ impl Visit<'_> {
         headers
     }
 }
+
+pub(super) const LOSES_KMS_KEY: &str = "it has SSE-KMS, and at the destination it could be read without kms:Decrypt. Give that \
+    bucket a default KMS key which the link's key may see, or accept SSE-S3 by enabling SseKmsEncryptedObjects in the rule";
 
 /// The headers for the KMS key of `own`, or for SSE-S3 if it has none.
 pub(super) fn encrypted_like(own: Option<&Encryption>) -> Vec<(String, String)> {

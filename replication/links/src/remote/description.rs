@@ -26,6 +26,7 @@ pub(crate) struct Description {
     pub(crate) is_encrypted: bool,
     /// Encrypted with SSE-S3.
     pub(crate) has_server_key: bool,
+    pub(crate) has_kms_key: bool,
     pub(crate) is_from_aws: bool,
     /// Of all its bytes.
     pub(crate) checksum: Option<Checksum>,
@@ -72,11 +73,18 @@ impl Description {
             lock,
             is_encrypted: headers.contains_key("x-amz-server-side-encryption"),
             has_server_key: text("x-amz-server-side-encryption") == Some("AES256"),
+            has_kms_key: Self::names_kms(headers),
             is_from_aws: is_from_aws(headers),
             unknown_lock,
             checksum,
             reserved_tags,
         })
+    }
+
+    /// Whether a response is about an object with SSE-KMS.
+    pub(crate) fn names_kms(headers: &HeaderMap) -> bool {
+        let method = headers.get(header::ENCRYPTION);
+        method.is_some_and(|it| it.as_bytes().starts_with(b"aws:kms"))
     }
 
     /// Whether an ETag that looks like an MD5 is known to be computed from the plain bytes.
