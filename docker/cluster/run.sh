@@ -64,8 +64,9 @@ recover)
     ;;
 restore)
     . /data/cluster.env
+    shift
     cat >/tmp/metadata.image
-    exec holdfast admin metadata restore /tmp/metadata.image --into "$HOLDFAST_METADATA_URL"
+    exec holdfast admin metadata restore /tmp/metadata.image --into "$HOLDFAST_METADATA_URL" "$@"
     ;;
 *)
     echo "run.sh: unknown command $1" >&2

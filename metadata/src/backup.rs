@@ -4,9 +4,11 @@
 //! knows is destroyed. A restore raises the cluster's epoch, so that what was before it can't come
 //! back unnoticed, and destroys nothing until an operator has compared and confirmed.
 
+mod access;
 mod restore;
 mod slip;
 
+pub use access::{AccessPlan, NewerState, Revocations, plan_access};
 pub use restore::{Restore, RestoreError, RestoreInto, Restored, restore};
 pub use slip::{Slip, SlipPiece, SlipSeal, Slips};
 

@@ -1,5 +1,6 @@
 //! `holdfast admin metadata`: backups while it is served, and what is done with one while it is not.
 
+mod access;
 mod take_over;
 
 use std::fs::File;
@@ -21,6 +22,7 @@ use holdfast_metadata::row_journal::rfc3339;
 use holdfast_storage_node::ShelfFolder;
 use holdfast_types::{Clock as _, SystemClock};
 
+pub(super) use self::access::newest_beside;
 use self::take_over::TakeOverArgs;
 use super::recover::command as recover;
 use super::recover::command::RecoverArgs;
@@ -46,7 +48,7 @@ pub(crate) enum MetadataCommand {
     /// Check a backup file completely and summarise its content. Needs no server.
     Verify(FileArgs),
     /// Restore a stopped store's metadata from a backup, into DATA or an empty PostgreSQL database.
-    /// Afterwards no data is deleted from the drives until `reconcile --confirm`.
+    /// Later revocations stay. Afterwards no data is deleted from the drives until `reconcile --confirm`.
     Restore(RestoreArgs),
     /// Move a stopped store's metadata from DATA to PostgreSQL, or back. With --node and --zone,
     /// also turn the store into a cluster.
@@ -74,6 +76,16 @@ pub(crate) struct RestoreArgs {
     /// Restore into this empty PostgreSQL database (`postgres://...`) instead of DATA.
     #[arg(long, value_name = "URL")]
     into: Option<PostgresUrl>,
+    /// Restore access as it was: keys, rights and public buckets that were revoked since work again.
+    #[arg(long)]
+    old_access: bool,
+    /// The state with the later revocations: a newer backup, an SQLite database or `postgres://...` [default: the
+    /// newest in DATA, in FILE.newest or on the server of --into].
+    #[arg(long, value_name = "FILE|URL", conflicts_with = "old_access")]
+    access_from: Option<access::Place>,
+    /// Restore although later revocations are unknown. Without this, only list what would be open.
+    #[arg(long)]
+    yes: bool,
 }
 
 pub(super) async fn run(
@@ -148,6 +160,7 @@ async fn restore_into(
         shelves = closed_shelves(data, ShelfFolder::Metadata).await?;
         cluster = cluster_of(data)?;
     }
+    let plan = access::plan(&args, &content, data.as_ref(), as_json).await?;
     let into = match (args.into, &data) {
         (Some(url), _) => RestoreInto::Postgres(url.secret().to_owned()),
         (None, Some(data)) => {
@@ -164,6 +177,7 @@ async fn restore_into(
         cluster,
         shelves,
         now_ms: SystemClock.now_ms(),
+        revocations: plan.revocations,
     })
     .await?;
     progress.stop();
@@ -178,6 +192,7 @@ async fn restore_into(
         data.marker().write(cluster, is_into_postgres)?;
     }
     tell(&restored.info, as_json)?;
+    eprint!("{}", plan.report);
     if let Some(aside) = restored.set_aside {
         eprintln!("the previous database was moved to {}", aside.display());
     }

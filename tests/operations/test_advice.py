@@ -167,7 +167,7 @@ def test_an_expired_backup_is_forgotten_or_renewed_and_a_restore_is_reconciled(s
     advice.run_advised("metadata backup --to FILE", FILE=serve.folder / "new.image")
     serve.stop()
     shutil.rmtree(serve.folder / "data/metadata")
-    serve.shell("holdfast admin metadata restore new.image --data data")
+    serve.shell("holdfast admin metadata restore new.image --data data --yes")
     restart(serve)
     advice = Advice(serve, "reconcile-pending")
     assert "--confirm" in advice.run_advised("metadata reconcile")

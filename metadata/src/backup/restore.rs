@@ -11,6 +11,7 @@ use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection};
 use uuid::Uuid;
 
+use super::Revocations;
 use crate::engine::postgres::Hosts;
 use crate::error::OpenError;
 use crate::image::{ImageError, ImageInfo, ImageReader, Target, load};
@@ -36,6 +37,8 @@ pub struct Restore {
     pub cluster: Option<ClusterId>,
     /// What time it is.
     pub now_ms: u64,
+    /// The later revocations that stay: see [`super::plan_access`].
+    pub revocations: Revocations,
 }
 
 /// Where the metadata shall be.
@@ -114,12 +117,13 @@ async fn restore_now(request: Restore) -> Result<Restored, RestoreError> {
         .await
         .map_err(io::Error::other)?;
     let above = on_drives.max(image.header().epoch);
+    let (now_ms, revocations) = (request.now_ms, &request.revocations);
     match &request.into {
         RestoreInto::Sqlite(database) => {
-            into_sqlite(image, database.clone(), &place, above, request.now_ms).await
+            into_sqlite(image, database.clone(), &place, above, now_ms, revocations).await
         }
         RestoreInto::Postgres(url) => {
-            into_postgres(image, url, &place, above, request.now_ms).await
+            into_postgres(image, url, &place, above, now_ms, revocations).await
         }
     }
 }
@@ -184,6 +188,7 @@ async fn into_sqlite(
     place: &str,
     above: u64,
     now_ms: u64,
+    revocations: &Revocations,
 ) -> Result<Restored, RestoreError> {
     let above = above.max(epoch_of(&database).await);
     let fresh = database.with_added_extension("restoring");
@@ -194,6 +199,7 @@ async fn into_sqlite(
     let mut transaction = connection.begin().await?;
     let info = load(image, Target::Sqlite(&mut transaction)).await?;
     schema::migrate_within_sqlite(&mut transaction, schema::NEWEST).await?;
+    revocations.apply(Target::Sqlite(&mut transaction)).await?;
     let marks = marks(&info, group, above, now_ms);
     for (name, value) in &marks {
         sqlx::query(SET)
@@ -252,6 +258,7 @@ async fn into_postgres(
     place: &str,
     above: u64,
     now_ms: u64,
+    revocations: &Revocations,
 ) -> Result<Restored, RestoreError> {
     let mut connection = Hosts::parse(url)?.connect().await?;
     schema::migrate_postgres(&mut connection).await?;
@@ -268,6 +275,9 @@ async fn into_postgres(
     schema::make_anew_postgres(&mut transaction, version).await?;
     let info = load(image, Target::Postgres(&mut transaction)).await?;
     schema::migrate_within_postgres(&mut transaction, schema::NEWEST).await?;
+    revocations
+        .apply(Target::Postgres(&mut transaction))
+        .await?;
     // It describes the servers of the backup's time.
     sqlx::query("DELETE FROM meta WHERE name = $1")
         .bind(ASYNCHRONOUS_ROW)

@@ -21,9 +21,9 @@ use crate::sql::{Tx, values};
 
 pub(crate) const POLICY: &str = "bucket_policy";
 pub(crate) const WEBSITE: &str = "website";
-const ACL: &str = "acl";
-const OWNERSHIP: &str = "ownership_controls";
-const BLOCK: &str = "public_access_block";
+pub(crate) const ACL: &str = "acl";
+pub(crate) const OWNERSHIP: &str = "ownership_controls";
+pub(crate) const BLOCK: &str = "public_access_block";
 
 /// The names above as an SQL list.
 macro_rules! access_setting_names {

@@ -3,6 +3,7 @@
 //! The key's sequence and time stay, and the change log gets no row: the object's content has not changed.
 
 use async_trait::async_trait;
+use holdfast_identity::{Acl, Grant, Grantee, ObjectAccess, Permission};
 
 use super::{SetObjectAcl, bucket_access};
 use crate::commands::{Apply, buckets};
@@ -56,4 +57,38 @@ impl Apply for SetObjectAcl {
         let kind = Kind::Update(&version, Edit::Acl(&self.access));
         KeyChange::apply(tx, Writing { bucket, key, head }, kind).await
     }
+}
+
+/// The owner and ACL of an object that is restored, without the grants that its `later` state lacks. `None` is private
+/// to the bucket's owner.
+pub(crate) fn common_access(
+    old: Option<&ObjectAccess>,
+    later: Option<&ObjectAccess>,
+) -> Option<ObjectAccess> {
+    let (old, later) = old.zip(later).filter(|it| it.0.owner.id == it.1.owner.id)?;
+    Some(ObjectAccess {
+        owner: old.owner.clone(),
+        acl: common_acl(&old.acl, &later.acl),
+    })
+}
+
+/// The grants that both give. Equal to `old` if `later` gives all of those.
+pub(crate) fn common_acl(old: &Acl, later: &Acl) -> Acl {
+    let gives = |grants: &[Grant], wanted: &Grant| {
+        grants.iter().any(|it| {
+            let is_same = match (&it.grantee, &wanted.grantee) {
+                (Grantee::Account(a), Grantee::Account(b)) => a.id == b.id,
+                (a, b) => a == b,
+            };
+            is_same && [wanted.permission, Permission::FullControl].contains(&it.permission)
+        })
+    };
+    let mut grants = old.grants.clone();
+    grants.retain(|it| gives(&later.grants, it));
+    for grant in &later.grants {
+        if gives(&old.grants, grant) && !gives(&grants, grant) {
+            grants.push(grant.clone());
+        }
+    }
+    Acl { grants }
 }

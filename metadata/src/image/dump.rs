@@ -199,7 +199,7 @@ async fn counters_of_postgres(
     Ok(counters)
 }
 
-fn of_postgres(row: &PgRow, column: usize) -> Result<Cell, sqlx::Error> {
+pub(crate) fn of_postgres(row: &PgRow, column: usize) -> Result<Cell, sqlx::Error> {
     let kind = row.column(column).type_info().name().to_owned();
     let cell = match kind.as_str() {
         "INT8" => row.try_get::<Option<i64>, _>(column)?.map(Cell::Integer),

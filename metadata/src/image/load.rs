@@ -164,7 +164,7 @@ impl Target<'_> {
         self.run(state.to_owned()).await
     }
 
-    async fn run(&mut self, sql: String) -> Result<(), sqlx::Error> {
+    pub(crate) async fn run(&mut self, sql: String) -> Result<(), sqlx::Error> {
         let sql = AssertSqlSafe(sql);
         match self {
             Self::Sqlite(connection) => sqlx::raw_sql(sql)

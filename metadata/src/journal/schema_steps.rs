@@ -20,7 +20,7 @@ use super::segment::{About, SegmentWriter};
 use super::{
     Capture, Permission, Position, Recovered, Recovery, Shelf, ShelfFile, ShelfRead, recover,
 };
-use crate::backup::{Restore, RestoreInto, restore};
+use crate::backup::{Restore, RestoreInto, Revocations, restore};
 use crate::engine::Snapshot;
 use crate::sql::embedded::{self, Embedded, RunOn};
 use crate::{image, schema};
@@ -253,6 +253,7 @@ async fn old_backup(folder: &Path) -> PathBuf {
 
 fn restore_of(file: PathBuf, into: RestoreInto) -> Restore {
     Restore {
+        revocations: Revocations::default(),
         content: std::fs::File::open(&file).unwrap(),
         file,
         into,

@@ -23,7 +23,7 @@ pub(crate) const RESTORED_ROW: &str = "restored_state_ms";
 pub(crate) const ASYNCHRONOUS_ROW: &str = "asynchronous_standby";
 /// Its value during [`super::Hold::Promoted`].
 pub(crate) const PROMOTED: &str = "promoted";
-const LEDGER_ROW: &str = "restore_points";
+pub(crate) const LEDGER_ROW: &str = "restore_points";
 
 /// The condition of [`super::Hold::NoDrives`].
 macro_rules! is_empty {

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_metadata::backup::{Restore, RestoreError, RestoreInto, Restored, restore};
+use holdfast_metadata::backup::{
+    Restore, RestoreError, RestoreInto, Restored, Revocations, restore,
+};
 use holdfast_metadata::command::SweepOutcome;
 use holdfast_metadata::journal::{Permission, RecoverError};
 use holdfast_metadata::lease::{LeaseAnswer, TakeLease};
@@ -94,6 +96,7 @@ async fn it_is_known_how_much_each_backup_holds(world: World) {
 
 async fn restored(file: &Path, into: RestoreInto) -> Result<Restored, RestoreError> {
     restore(Restore {
+        revocations: Revocations::default(),
         content: std::fs::File::open(file).unwrap(),
         file: file.to_owned(),
         into,
@@ -264,6 +267,7 @@ fn a_damaged_backup_or_one_of_another_cluster_changes_nothing() {
         let target = folder.path().join("kept.db");
         fs::write(&target, "kept").unwrap();
         let other = restore(Restore {
+            revocations: Revocations::default(),
             content: std::fs::File::open(&file).unwrap(),
             file: file.clone(),
             into: RestoreInto::Sqlite(target.clone()),
@@ -321,6 +325,7 @@ fn f56_what_was_before_a_restore_does_not_come_back() {
         let newer = fs::read(store.database()).unwrap();
 
         let back = restore(Restore {
+            revocations: Revocations::default(),
             content: std::fs::File::open(&file).unwrap(),
             file,
             into: RestoreInto::Sqlite(store.database()),

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_metadata::backup::{Restore, RestoreInto, restore};
+use holdfast_metadata::backup::{Restore, RestoreInto, Revocations, restore};
 use holdfast_metadata::row_journal::{RebuildProgress, Run, Survey, rebuild};
 use holdfast_types::DriveId;
 use sqlx::{Connection as _, PgConnection};
@@ -37,6 +37,7 @@ async fn recover(
     .await
     .unwrap();
     let request = Restore {
+        revocations: Revocations::default(),
         content: File::open(&file).unwrap(),
         file,
         into: RestoreInto::Sqlite(database.clone()),

@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use super::nodes::{Nodes, NodesArgs};
 use super::{Drives, backup_from_drives, create_output};
-use crate::admin::metadata::{read, tell};
+use crate::admin::metadata::{newest_beside, read, tell};
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
@@ -114,6 +114,14 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
     let info = tokio::task::spawn_blocking(move || read(&file, as_json)).await??;
     tell(&info, as_json)?;
     warn_of_unread_nodes(&drives, &info);
+    if (point.is_some() || args.until.is_some() || args.id.is_some())
+        && let (files, survey) = drives.journal().await?
+        && let Err(error) = recover_newest(&*files, survey, &info, &newest_beside(&to)).await
+    {
+        eprintln!(
+            "the journal's newest state can't be recovered, so its revocations are unknown: {error:#}"
+        );
+    }
     if let Some(point) = point.filter(|it| it.taken_ms > info.taken_ms) {
         eprintln!(
             "! {} continues until {}, but its last files are not on the reachable drives",
@@ -217,6 +225,30 @@ async fn from_journal(
     }
     new.finish()
         .with_context(|| format!("can't create {}", to.display()))
+}
+
+/// Recovers the journal's newest state if it is later than `recovered`, so that the restore keeps its revocations.
+async fn recover_newest(
+    files: &dyn JournalStore,
+    survey: Survey,
+    recovered: &ImageInfo,
+    to: &Path,
+) -> anyhow::Result<()> {
+    if survey.newest_ms(u64::MAX) <= Some(recovered.taken_ms) {
+        return Ok(());
+    }
+    // It belongs to an earlier file of the same name.
+    if to.exists() {
+        std::fs::remove_file(to)?;
+    }
+    eprintln!(
+        "recovering the newest state too, into {}: the restore keeps its revocations",
+        to.display()
+    );
+    let (new, staging) = (create_output(to)?, to.with_added_extension("staging"));
+    let image = new.file.try_clone()?;
+    rebuild(files, survey, u64::MAX, &staging, image, Arc::default()).await?;
+    Ok(new.finish()?)
 }
 
 /// The end of the journal leaves no gap if all its holders are missing.

@@ -86,7 +86,7 @@ impl Run {
             .server
             .environment()
             .find(|it| it.0 == "HOLDFAST_METADATA_URL");
-        let mut command = vec!["restore", file];
+        let mut command = vec!["restore", file, "--old-access"];
         if let Some((_, url)) = &url {
             let database = url
                 .split(['/', '?'])

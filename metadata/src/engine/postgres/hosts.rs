@@ -230,6 +230,14 @@ impl Hosts {
         Ok(self.wait_for_leader().await?.connection)
     }
 
+    /// The same, with the options that reach the leader.
+    pub(crate) async fn connect_with_options(
+        &self,
+    ) -> Result<(PgConnection, PgConnectOptions), OpenError> {
+        let leader = self.wait_for_leader().await?;
+        Ok((leader.connection, leader.options))
+    }
+
     fn may_come(&self, error: &NoLeader) -> bool {
         match error {
             // Starting up, or out of connections. A wrong password stays wrong.

@@ -1,0 +1,154 @@
+//! Writes the kept revocations into the database that is being restored.
+
+use std::sync::Arc;
+
+use futures::TryStreamExt as _;
+use holdfast_identity::ObjectAccess;
+use sqlx::{AssertSqlSafe, Row as _};
+use uuid::Uuid;
+
+use super::state::{CHANGED, Row, State, text};
+use crate::image::{Cell, Target, arguments, of_postgres, of_sqlite, quoted_names};
+use crate::model::{Attributes, BucketId, VersionId};
+use crate::queries::row_check::{self, Columns};
+
+/// The changes to the rows of a backup that keep later revocations. The default has none.
+#[derive(Debug, Default)]
+pub struct Revocations {
+    statements: Vec<(String, Vec<Cell>)>,
+    /// The new ACL of each version, by `uid`.
+    acls: Vec<(Cell, Option<Arc<ObjectAccess>>)>,
+}
+
+impl Revocations {
+    pub(super) fn between(old: &State, restored: &State) -> Self {
+        let (mut deletes, mut inserts) = (Vec::new(), Vec::new());
+        for (table, key_columns) in CHANGED {
+            let (before, after) = (old.rows(table), restored.rows(table));
+            let conditions = (1..).zip(key_columns).map(|(n, it)| format!("{it} = ${n}"));
+            let condition = Vec::from_iter(conditions).join(" AND ");
+            for (key, _) in before.iter().filter(|it| after.get(it.0) != Some(it.1)) {
+                deletes.push((
+                    format!("DELETE FROM {table} WHERE {condition}"),
+                    key.clone(),
+                ));
+            }
+            for (_, Row(row)) in after.iter().filter(|it| before.get(it.0) != Some(it.1)) {
+                let columns = quoted_names(&Vec::from_iter(row.keys().cloned()));
+                let places = Vec::from_iter((1..=row.len()).map(|n| format!("${n}"))).join(", ");
+                let sql = format!("INSERT INTO {table} ({columns}) VALUES ({places})");
+                inserts.push((sql, row.values().cloned().collect()));
+            }
+        }
+        // Deletes come first, because two entities may have swapped their names.
+        let mut statements = [deletes, inserts].concat();
+        if !statements.is_empty() {
+            let sql = "UPDATE meta SET value = $1 WHERE name = 'iam_version'";
+            statements.push((
+                sql.to_owned(),
+                vec![text(Uuid::new_v4().simple().to_string())],
+            ));
+        }
+        let mut acls = Vec::new();
+        for (key, versions) in &restored.objects {
+            let pairs = versions.iter().zip(&old.objects[key]);
+            let changed = pairs.filter(|(after, before)| after.access != before.access);
+            acls.extend(changed.map(|(it, _)| (it.uid.clone(), it.access.clone())));
+        }
+        Self { statements, acls }
+    }
+
+    /// The database has the backup's rows and the newest schema.
+    pub(in crate::backup) async fn apply(&self, mut database: Target<'_>) -> sqlx::Result<()> {
+        for (sql, cells) in &self.statements {
+            each_row(&mut database, sql.clone(), cells, &mut drop).await?;
+        }
+        for (uid, access) in &self.acls {
+            let sql = format!("SELECT {} FROM versions WHERE uid = $1", CHECKED.join(", "));
+            let mut sealed = None;
+            let seal = &mut |cells: Vec<Cell>| {
+                let row = Row(CHECKED.into_iter().map(str::to_owned).zip(cells).collect());
+                sealed = with_access(&row, access.as_deref());
+            };
+            each_row(&mut database, sql, std::slice::from_ref(uid), seal).await?;
+            if let Some(sealed) = sealed {
+                let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1".to_owned();
+                each_row(&mut database, sql, &[uid.clone(), text(sealed)], &mut drop).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The columns that the checksum of a version's row covers.
+const CHECKED: [&str; 10] = [
+    "uid",
+    "bucket_id",
+    "key",
+    "sequence",
+    "version_id",
+    "size",
+    "etag",
+    "last_modified_ms",
+    "parts",
+    "attributes",
+];
+
+/// The stored attributes with another ACL. `None` for a damaged row, which can't be read and must stay so.
+fn with_access(row: &Row, access: Option<&ObjectAccess>) -> Option<String> {
+    let number = |column| row.number(column).cast_unsigned();
+    let columns = Columns {
+        uid: &Uuid::from_slice(row.bytes("uid")).ok()?,
+        bucket: BucketId(row.number("bucket_id")),
+        key: row.bytes("key"),
+        sequence: number("sequence"),
+        version_id: &VersionId(row.text("version_id").to_owned()),
+        is_marker: false,
+        size: number("size"),
+        etag: row.text("etag"),
+        last_modified_ms: number("last_modified_ms"),
+        parts: (row.cell("parts") != Cell::Null).then(|| number("parts") as u32),
+    };
+    let stored = Some(row.text("attributes")).filter(|it| columns.agree_with(it))?;
+    let attributes = Attributes {
+        access: access.cloned(),
+        ..serde_json::from_str(stored).ok()?
+    };
+    row_check::sealed(&columns, &attributes).ok()
+}
+
+/// Runs a statement, and passes on its rows as they arrive.
+pub(super) async fn each_row(
+    database: &mut Target<'_>,
+    sql: String,
+    values: &[Cell],
+    take: &mut (dyn FnMut(Vec<Cell>) + Send),
+) -> sqlx::Result<()> {
+    let sql = AssertSqlSafe(sql);
+    match database {
+        Target::Sqlite(connection) => {
+            let mut rows = sqlx::query_with(sql, arguments(values)?).fetch(&mut **connection);
+            while let Some(row) = rows.try_next().await? {
+                let cells = (0..row.len()).map(|at| of_sqlite(&row, at));
+                take(cells.collect::<Result<_, _>>()?);
+            }
+        }
+        Target::Postgres(connection) => {
+            let mut query = sqlx::query(sql);
+            for value in values {
+                query = match value {
+                    Cell::Null => query.bind(None::<i64>),
+                    Cell::Integer(number) => query.bind(*number),
+                    Cell::Text(text) => query.bind(text.clone()),
+                    Cell::Bytes(bytes) => query.bind(bytes.clone()),
+                };
+            }
+            let mut rows = query.fetch(&mut **connection);
+            while let Some(row) = rows.try_next().await? {
+                let cells = (0..row.len()).map(|at| of_postgres(&row, at));
+                take(cells.collect::<Result<_, _>>()?);
+            }
+        }
+    }
+    Ok(())
+}

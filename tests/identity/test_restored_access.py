@@ -1,0 +1,231 @@
+"""A restore of the metadata keeps later revocations."""
+
+import json
+import shutil
+
+import pytest
+from botocore.exceptions import ClientError
+from calls import ACCOUNT, client, deny, policy, role_arn
+from lab import BareServe, Database, fetch, wait
+
+READ = {"Action": "s3:GetObject", "Resource": "*"}
+BOTH = {"Action": ["s3:GetObject", "s3:PutObject"], "Resource": "*"}
+SWITCHES = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"]
+
+
+class Lab(BareServe):
+    """`serve` on SQLite or PostgreSQL. Each of its buckets has the objects `a` and `secret`."""
+
+    def __init__(self, kind):
+        super().__init__()
+        self.database, self.users, self.replaced = None, {}, 0
+        if kind == "postgres":
+            self.database = Database(self.folder / "database", standbys=0)
+            self.database.start()
+            self.environment["HOLDFAST_METADATA_URL"] = self.database.url
+
+    def start(self):
+        super().start()
+        self.wait_until_ready()
+        self.s3, self.iam = client(self, "s3"), client(self, "iam")
+
+    def close(self):
+        if self.database:
+            self.database.stop()
+        super().close()
+
+    def sql(self, text, database="holdfast"):
+        return self.database.run("psql", *self.database.leader(), "-XAtc", text, database)
+
+    def bucket(self, name, is_public=False):
+        self.s3.create_bucket(Bucket=name, ObjectOwnership="ObjectWriter")
+        self.s3.delete_public_access_block(Bucket=name)
+        for key in ["a", "secret"]:
+            self.s3.put_object(Bucket=name, Key=key, Body=b"x")
+        if is_public:
+            self.s3.put_bucket_policy(Bucket=name, Policy=policy(READ | {"Principal": "*", "Resource": f"arn:aws:s3:::{name}/*"}))
+
+    def user(self, name):
+        self.users[name] = self.new_user(name, (BOTH["Action"], "*"))
+
+    def backup(self):
+        self.admin(f"metadata backup --to {self.folder}/image")
+
+    def empty_database(self):
+        self.stop()
+        if self.database:
+            self.replaced += 1
+            self.sql(f"ALTER DATABASE holdfast RENAME TO replaced_{self.replaced}", "postgres")
+            self.sql("CREATE DATABASE holdfast", "postgres")
+
+    def restore_command(self, options):
+        into = '--into "$HOLDFAST_METADATA_URL"' if self.database else ""
+        return f"holdfast admin --data data metadata restore image {into} {options} 2>&1"
+
+    def restore(self, options=""):
+        """Returns the listed lines."""
+        self.empty_database()
+        output = self.shell(self.restore_command(options))
+        if self.replaced > 1:
+            self.shell('holdfast admin metadata claim-drives "$HOLDFAST_METADATA_URL"')
+        self.start()
+        return listed(output)
+
+    def rights(self, name):
+        s3 = client(self, "s3", self.users[name])
+        calls = {"a": lambda: s3.get_object(Bucket="data", Key="a"), "secret": lambda: s3.get_object(Bucket="data", Key="secret"),
+                 "put": lambda: s3.put_object(Bucket="data", Key="new")}
+        return {it for it, call in calls.items() if works(call)}
+
+    def public(self, *buckets):
+        paths = [f"{bucket}/{key}" for bucket in buckets for key in ["a", "secret"]]
+        return {it for it in paths if fetch(f"{self.s3_url}/{it}")[0] == 200}
+
+
+def works(call):
+    try:
+        call()
+    except ClientError as error:
+        assert error.response["ResponseMetadata"]["HTTPStatusCode"] == 403, error
+        return False
+    return True
+
+
+def listed(output):
+    return [it[2:] for it in output.splitlines() if it.startswith("  ") and it[2:3].strip()]
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "postgres"])
+def test_a_restore_keeps_revocations_and_drops_later_grants(kind):
+    everything = {"a", "secret", "put"}
+    with Lab(kind) as lab:
+        iam, s3, buckets = lab.iam, lab.s3, ["site", "blocked", "kept", "data"]
+        for name in buckets:
+            lab.bucket(name, is_public=name != "data")
+        for key in ["a", "secret"]:
+            s3.put_object_acl(Bucket="data", Key=key, ACL="public-read")
+        for name in ["disabled", "deleted", "narrowed", "quarantined", "moved", "emptied", "same", "escaped"]:
+            lab.user(name)
+        managed = iam.create_policy(PolicyName="shared", PolicyDocument=policy(BOTH))["Policy"]["Arn"]
+        iam.create_group(GroupName="staff")
+        iam.put_group_policy(GroupName="staff", PolicyName="own", PolicyDocument=policy(BOTH))
+        iam.add_user_to_group(GroupName="staff", UserName="moved")
+        iam.attach_user_policy(UserName="emptied", PolicyArn=managed)
+        for name in ["moved", "emptied"]:
+            iam.delete_user_policy(UserName=name, PolicyName="own")
+        iam.put_user_policy(UserName="escaped", PolicyName="limit", PolicyDocument=policy(deny("s3:PutObject")))
+        trust = lambda user: policy({"Action": "sts:AssumeRole", "Principal": {"AWS": f"arn:aws:iam::{ACCOUNT}:user/{user}"}})
+        iam.create_role(RoleName="deploy", AssumeRolePolicyDocument=trust("same"))
+        assumes = lambda: works(lambda: client(lab, "sts", lab.users["same"]).assume_role(RoleArn=role_arn("deploy"), RoleSessionName="test"))
+        state = lambda: ({it: lab.rights(it) for it in lab.users}, lab.public(*buckets), assumes())
+        lab.backup()
+        as_it_was = ({it: everything for it in lab.users} | {"escaped": {"a", "secret"}},
+                     {f"{bucket}/{key}" for bucket in buckets for key in ["a", "secret"]}, True)
+        assert state() == as_it_was
+
+        iam.update_access_key(UserName="disabled", AccessKeyId=lab.users["disabled"][0], Status="Inactive")
+        iam.delete_access_key(UserName="deleted", AccessKeyId=lab.users["deleted"][0])
+        iam.put_user_policy(UserName="narrowed", PolicyName="own", PolicyDocument=policy({"Action": "s3:Get*", "Resource": "*"}))
+        iam.create_group(GroupName="quarantine")
+        iam.put_group_policy(GroupName="quarantine", PolicyName="own", PolicyDocument=policy(deny("s3:PutObject")))
+        iam.add_user_to_group(GroupName="quarantine", UserName="quarantined")
+        iam.remove_user_from_group(GroupName="staff", UserName="moved")
+        lab.admin("iam user attach moved read-only")
+        iam.create_policy_version(PolicyArn=managed, PolicyDocument=policy({"Action": "s3:ListBucket", "Resource": "*"}), SetAsDefault=True)
+        iam.delete_user_policy(UserName="escaped", PolicyName="limit")
+        iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=trust("escaped"))
+        s3.delete_bucket_policy(Bucket="site")
+        s3.put_public_access_block(Bucket="blocked", PublicAccessBlockConfiguration=dict.fromkeys(SWITCHES, True))
+        s3.put_bucket_policy(Bucket="kept", Policy=policy(
+            {"Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::kept/*"},
+            deny("s3:GetObject", "arn:aws:s3:::kept/secret") | {"Principal": "*"}))
+        s3.put_object_acl(Bucket="data", Key="secret", ACL="private")
+        intruder = lab.new_user("intruder", ("*", "*"))
+
+        key = lambda name: f"key {lab.users[name][0]} of user {name}"
+        assert set(lab.restore()) == {
+            f"{key('disabled')} stays disabled", f"{key('deleted')} stays deleted",
+            "the policy own of user narrowed allows no more than it did last",
+            "user quarantined keeps its Denies in the inline policy kept-by-restore",
+            "user moved stays out of group staff", "user moved keeps its remaining rights in the inline policy kept-by-restore",
+            "policy shared allows no more than it did last",
+            "user escaped stays without its policy limit", "user escaped keeps its Denies in the inline policy kept-by-restore",
+            "the trust policy of role deploy allows no more than it did last",
+            "the policy of bucket site allows no more than it did last", "bucket blocked keeps its public access block",
+            "the policy of bucket kept keeps its later Denies", "bucket data keeps the later, narrower ACLs of its objects: 1"}
+        reads = {"a", "secret"}
+        narrowed = ({"disabled": set(), "deleted": set(), "narrowed": reads, "quarantined": reads, "moved": reads, "emptied": {"a"},
+                     "same": everything, "escaped": reads}, {"kept/a", "data/a"}, False)
+        assert state() == narrowed
+        assert lab.read("data", "secret") == b"x" and not works(client(lab, "s3", intruder).list_buckets)
+        assert fetch(f"{lab.s3_url}/kept/a", method="DELETE")[0] == 403
+        assert "unreadable" not in (lab.folder / "serve.log").read_text()
+        lab.restore()
+        assert state() == narrowed
+        assert lab.restore("--old-access") == [] and state() == as_it_was
+
+
+def test_without_a_newer_state_the_preview_lists_all_that_will_be_open():
+    with Lab("sqlite") as lab:
+        lab.bucket("data", is_public=True)
+        lab.user("ann")
+        lab.backup()
+        lab.s3.delete_bucket_policy(Bucket="data")
+        lab.admin(f"metadata backup --to {lab.folder}/later")
+        lab.stop()
+        everything = ["bucket data, to the public by its policy", f"key {lab.users['ann'][0]} of user ann"]
+        shutil.rmtree(lab.folder / "data/metadata")
+        preview = lab.shell(f"! {lab.restore_command('')}")
+        assert listed(preview) == everything and "nothing was changed" in preview
+        assert not (lab.folder / "data/metadata/holdfast.db").exists()
+        assert lab.restore("--access-from later") == ["the policy of bucket data allows no more than it did last"]
+        assert lab.public("data") == set()
+        lab.stop()
+        shutil.rmtree(lab.folder / "data/metadata")
+        assert lab.restore("--yes") == everything and lab.public("data") == {"data/a", "data/secret"}
+
+
+def test_rows_that_postgres_lost_are_no_revocations():
+    with Lab("postgres") as lab:
+        dump = lab.database.run("pg_dump", *lab.database.leader(), "holdfast")
+        lab.bucket("data")
+        lab.bucket("site", is_public=True)
+        lab.user("ann")
+        wait("the journal", lambda: lab.sql("SELECT 1 FROM journal_regions WHERE base > 0"))
+        lab.backup()
+        lab.user("later")
+        lab.s3.delete_bucket_policy(Bucket="site")
+        lab.stop()
+        lab.sql("TRUNCATE access_keys")
+        ann = f"key {lab.users['ann'][0]} of user ann"
+        assert lab.restore() == ["the policy of bucket site allows no more than it did last", ann]
+        assert (lab.rights("ann"), lab.public("site")) == ({"a", "secret", "put"}, set())
+
+        lab.empty_database()
+        for number in [1, 2]:
+            lab.sql(f"DROP DATABASE replaced_{number}", "postgres")
+        lab.database.run("psql", *lab.database.leader(), "-X1", "-f", "-", "holdfast", input=dump)
+        assert lab.restore("--yes") == ["the database replaced_3 is older than the backup", "bucket site, to the public by its policy", ann]
+        assert lab.rights("ann") == {"a", "secret", "put"}
+
+
+def test_an_earlier_state_of_the_journal_gets_the_revocations_of_the_newest():
+    def await_journal():
+        now_ms = lab.sql("SELECT (extract(epoch FROM now()) * 1000)::bigint")
+        lab.sql("INSERT INTO settings VALUES (gen_random_uuid(), '')")
+        wait("the journal", lambda: lab.sql(f"SELECT 1 FROM journal_regions WHERE base > 0 AND stamp > {now_ms}"))
+
+    with Lab("postgres") as lab:
+        lab.bucket("data")
+        lab.user("ann")
+        await_journal()
+        until = json.loads(lab.sql("SELECT to_json(now())"))
+        lab.iam.delete_access_key(UserName="ann", AccessKeyId=lab.users["ann"][0])
+        lab.s3.delete_object(Bucket="data", Key="a")
+        await_journal()
+        lab.stop()
+        lab.sql("DROP DATABASE holdfast", "postgres")
+        lab.sql("CREATE DATABASE holdfast", "postgres")
+        lab.shell(f"holdfast admin --data data metadata recover-backup --until {until} --to image")
+        assert lab.restore() == [f"key {lab.users['ann'][0]} of user ann stays deleted"]
+        assert (lab.rights("ann"), lab.read("data", "a")) == (set(), b"x")
