@@ -278,12 +278,12 @@ def test_the_preview_and_explain_name_protections_that_history_lacks(store, buck
     preview = store.admin(f"snapshot restore {bucket} v1 --dry-run")
     assert "ACL of 2 objects" in preview
     for key, lost in {"tagged": "tags", "encrypted": "encryption", "a": ""}.items():
-        assert (f" {key}\n  warning: it loses its current {lost}" in preview) == bool(lost)
+        assert (f" {key}\n  warning: the old state lacks its current {lost}" in preview) == bool(lost)
         for name in [bucket, f"{bucket}--v1-s3alias"]:
             explained = store.admin(f"iam explain --as {ACCOUNT} GetObject s3://{name}/{key} 2>&1")
             assert (f"without its current {lost}" in explained) == bool(lost)
     assert "warning" not in store.admin(f"snapshot restore {bucket} v1 --prefix a --yes 2>&1")
-    assert "ACL of 2 objects" in store.admin(f"snapshot restore {bucket} v1 --yes 2>&1")
+    assert "ACL of 2 objects" in store.admin(f"snapshot restore {bucket} v1 --old-access --yes 2>&1")
 
 
 def test_an_older_process_that_may_only_hang_holds_up_a_fork_that_keeps_denies():

@@ -65,6 +65,7 @@ async fn start(catalog: &Catalog, call: &Call<api::StartRestore>) -> Reply<Resto
         point: Point::parse(&new.point)?,
         prefix: new.prefix,
         keep_new: new.keep_new,
+        old_access: new.old_access,
         origin: Origin {
             principal: Some(caller.identity.access_key_id.clone()),
             ..Origin::default()

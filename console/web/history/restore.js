@@ -15,8 +15,9 @@ const DRY_RUN_PAGES = 20;
 const EXAMPLES = 3;
 const STATES = { running: ["Running", "info"], done: ["Done", "good"], cancelled: ["Cancelled", "warning"] };
 
-function restoreCommand(bucket, { point, prefix, keep_new }, options) {
-  return holdfast("snapshot", "restore", bucket, point, { prefix, "keep-new": keep_new, ...options });
+function restoreCommand(bucket, { point, prefix, keep_new, old_access }, options) {
+  const flags = { prefix, "keep-new": keep_new, "old-access": old_access };
+  return holdfast("snapshot", "restore", bucket, point, { ...flags, ...options });
 }
 
 export async function restore(bucket, point, prefix = "") {
@@ -29,6 +30,7 @@ export async function restore(bucket, point, prefix = "") {
       pointField(points, { name: "point", label: "Go back to", value: point }),
       { ...PREFIX, value: prefix },
       { name: "keep_new", type: "checkbox", label: "Keep objects that were added since" },
+      { name: "old_access", type: "checkbox", label: "Also undo later ACLs and encryption" },
     ],
     submit: "Dry run",
     command: (request) => restoreCommand(bucket, request, { "dry-run": true }),
@@ -88,7 +90,13 @@ function confirmRestore(bucket, { request, changed, added, removed, opened, isCo
       opened.objects > 0 && notice(
         "warning",
         "Users who are denied access now may get it",
-        ["The restore undoes later changes to the tags, encryption or ACL of ", amount(opened)],
+        [
+          request.old_access
+            ? "The restore puts back old tags, ACLs and encryption. "
+            : "The restore puts back old tags, but keeps narrower ACLs and skips objects that were encrypted since. ",
+          "There were later changes to the tags, encryption or ACL of ",
+          amount(opened),
+        ],
       ),
       !isComplete && notice(
         "warning",
@@ -103,7 +111,11 @@ function confirmRestore(bucket, { request, changed, added, removed, opened, isCo
     submit: "Restore",
     danger: true,
     command: () => restoreCommand(bucket, request, { yes: true }),
-    run: () => admin("POST", bucketPath(bucket, "restore"), { body: request }),
+    // The previous release refuses the field, so it is sent only if it is set.
+    run: () => {
+      const body = { ...request, old_access: request.old_access || undefined };
+      return admin("POST", bucketPath(bucket, "restore"), { body });
+    },
     then: () => go("history", { bucket }),
   });
 }

@@ -1,7 +1,7 @@
 //! A past state keeps the tags, encryption and ACL of its time, so a later protection does not cover it.
 
-use holdfast_metadata::model::{Attributes, Bucket, Encryption, Version};
-use holdfast_metadata::snapshots::Point;
+use holdfast_metadata::model::{Attributes, Bucket, Version};
+use holdfast_metadata::snapshots::{Point, loses_encryption};
 use holdfast_metadata::{Metadata, MetadataError};
 
 /// The most past states of a key that an explanation examines. Each costs a query.
@@ -10,19 +10,12 @@ const MAX_STATES: usize = 100;
 /// The attributes that can restrict access to `later`, and that `earlier` lacks: `tags`, `encryption` and `ACL`.
 #[must_use]
 pub fn lost_protection(earlier: &Attributes, later: &Attributes) -> Vec<&'static str> {
-    let loses_key = match (&earlier.encryption, &later.encryption) {
-        (_, None) | (Some(_), Some(Encryption::ServerKey)) => false,
-        (Some(Encryption::Kms(old)), Some(Encryption::Kms(new))) => {
-            old.key_name != new.key_name || old.context != new.context
-        }
-        (old, new) => old != new,
-    };
     let had_grants =
         (earlier.access.as_ref()).is_some_and(|it| it.acl.grants_to_others(it.owner.id));
     // A policy can depend on the absence of a tag too.
     let lost = [
         (earlier.tags != later.tags).then_some("tags"),
-        loses_key.then_some("encryption"),
+        loses_encryption(earlier, later).then_some("encryption"),
         (had_grants && earlier.access != later.access).then_some("ACL"),
     ];
     lost.into_iter().flatten().collect()
@@ -51,8 +44,8 @@ pub(super) async fn warning(
     lost.dedup();
     Ok((!lost.is_empty()).then(|| {
         format!(
-            "the bucket's history has this object without its current {}. Readers of snapshots get that state, and a \
-             restore makes it current. To keep those readers out, deny holdfast:ReadHistory on the key",
+            "the bucket's history has this object without its current {}. Readers of snapshots get that state. To \
+             keep them out, deny holdfast:ReadHistory on the key",
             lost.join(" and ")
         )
     }))

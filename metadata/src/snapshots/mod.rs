@@ -35,6 +35,7 @@ pub use model::{
     DiffCursor, DiffEntry, DiffPage, Fork, ForkState, History, Kept, NewSnapshot, Restore,
     RestoreRequest, RestoreState, SkippedKey,
 };
+pub use restore::loses_encryption;
 pub use safe_points::advance::{Arrival, DuePoints};
 pub use safe_points::recover::{LossPoint, Recovered, Recovery, Returned};
 pub use safe_points::{Reach, SafePoint};

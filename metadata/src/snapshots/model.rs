@@ -132,6 +132,8 @@ pub struct RestoreRequest {
     pub prefix: String,
     /// Objects that did not exist then stay.
     pub keep_new: bool,
+    /// Objects get the ACL and the encryption of that time, even if they were restricted since.
+    pub old_access: bool,
     /// Who asked, for the change log.
     pub origin: Origin,
 }

@@ -21,8 +21,10 @@ use crate::commands::publish::HistoryLimit;
 use crate::commands::{Apply, buckets, json};
 use crate::error::{MetadataError, Result};
 use crate::identity::bucket_access::check_object_acl;
+use crate::identity::object_acl::common_access;
 use crate::model::{
-    Bucket, BucketId, Bypass, ChangeCause, LockState, OpId, Origin, Version, VersionSelector,
+    Attributes, Bucket, BucketId, Bypass, ChangeCause, Encryption, LockState, OpId, Origin,
+    Version, VersionSelector,
 };
 use crate::protection;
 use crate::queries::versions;
@@ -34,6 +36,10 @@ const ROWS_AT_ONCE: usize = 50;
 const COUNTED_AT_ONCE: usize = 20_000;
 
 const MAX_SKIPPED_KEYS: usize = 100;
+
+/// A restore shares the old bytes, so it can't encrypt them.
+const ENCRYPTED_SINCE: &str = "it was encrypted since, or got another key. Copy it from the snapshot with that \
+                               encryption, or restore with --old-access";
 
 /// The column `progress`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +55,8 @@ struct Progress {
     #[serde(default)]
     shrinks_first: bool,
     counted: u64,
+    #[serde(default)]
+    old_access: bool,
 }
 
 /// A row of `restores`.
@@ -147,6 +155,7 @@ impl Apply for RestoreRequest {
             is_deleting: true,
             shrinks_first: true,
             counted: 0,
+            old_access: self.old_access,
         };
         Job {
             cut,
@@ -328,8 +337,16 @@ impl RestoreStep {
         };
         let written = match &entry.from {
             Some(old) => {
+                let mut old = old.clone();
+                if let Some(later) = self.later_protection(tx, entry).await? {
+                    if loses_encryption(&old.attributes, &later) {
+                        return Ok(Err(ENCRYPTED_SINCE.to_owned()));
+                    }
+                    old.attributes.access =
+                        common_access(old.attributes.access.as_ref(), later.access.as_ref());
+                }
                 let read = versions::by_uid(&old.uid);
-                copy_back(tx, bucket, old, read, origin(ChangeCause::Copy)).await
+                copy_back(tx, bucket, &old, read, origin(ChangeCause::Copy)).await
             }
             None => {
                 let delete = DeleteObject {
@@ -353,6 +370,42 @@ impl RestoreStep {
             ) => Ok(Err(refusal.to_string())),
             written => written.map(Ok),
         }
+    }
+
+    /// The attributes whose ACL and encryption limit the restored object: the present ones, or for a deleted key the
+    /// last that history has.
+    async fn later_protection(
+        &self,
+        tx: &mut Tx<'_>,
+        entry: &DiffEntry,
+    ) -> Result<Option<Attributes>> {
+        if self.before.progress.old_access {
+            return Ok(None);
+        }
+        if let Some(present) = &entry.to {
+            return Ok(Some(present.attributes.clone()));
+        }
+        let sql = "SELECT attributes FROM history WHERE bucket_id = $1 AND key = $2 AND cut >= $3 \
+                   AND attributes IS NOT NULL ORDER BY key DESC, cut DESC LIMIT 1";
+        let row = tx
+            .fetch_one(sql, values![self.bucket.0, &entry.key, self.before.cut])
+            .await?;
+        row.map(|it| it.json(0)).transpose()
+    }
+}
+
+/// Whether `later` is encrypted, and `earlier` is plain or can be read without its key. A customer's key always guards
+/// an object, and two of those can't be compared.
+#[must_use]
+pub fn loses_encryption(earlier: &Attributes, later: &Attributes) -> bool {
+    match (&earlier.encryption, &later.encryption) {
+        (_, None)
+        | (Some(_), Some(Encryption::ServerKey))
+        | (Some(Encryption::CustomerKey { .. }), _) => false,
+        (Some(Encryption::Kms(old)), Some(Encryption::Kms(new))) => {
+            old.key_name != new.key_name || old.context != new.context
+        }
+        _ => true,
     }
 }
 

@@ -118,6 +118,7 @@ fn restore_of(bucket: &str, point: Point) -> RestoreRequest {
         point,
         prefix: String::new(),
         keep_new: false,
+        old_access: false,
         origin: Origin::default(),
     }
 }

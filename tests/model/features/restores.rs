@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
+use super::kms::KMS_KEY;
 use super::snapshots::{are_alike, split_alias};
 use crate::outcome::Span;
 use crate::reference::{Bucket, Version, Versioning};
 use crate::requests::{items, text};
-use crate::run::Run;
+use crate::run::{ENCRYPTION, Run};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Scope {
@@ -66,11 +67,15 @@ impl Run {
         let mut keys: BTreeSet<&String> = past.keys.keys().chain(before.keys.keys()).collect();
         assert_eq!(report["skipped"], items(&report["skipped_keys"]).len());
         for skipped in items(&report["skipped_keys"]) {
+            let (key, reason) = (text(&skipped["key"]), text(&skipped["reason"]));
+            // The reference does not know the last state of a deleted key.
+            let may_be_encrypted = before.current(&key).is_none_or(is_encrypted);
             assert!(
-                before.has_quota() && text(&skipped["reason"]).contains("is limited to"),
+                before.has_quota() && reason.contains("is limited to")
+                    || may_be_encrypted && reason.contains("encrypted since"),
                 "{report}"
             );
-            keys.remove(&text(&skipped["key"]));
+            keys.remove(&key);
         }
         let listed = self.all_versions(bucket, "");
         let (mut deleted, mut restored, mut maybe_restored) = (0, 0, 0);
@@ -96,7 +101,11 @@ impl Run {
                         kept.checksum.clone_from(&old.checksum);
                     }
                 }
-                (Some(old), _) => {
+                (Some(old), new) => {
+                    assert!(
+                        new.is_none_or(|new| is_as_guarded(old, new)),
+                        "the restore has undone the encryption of {key}"
+                    );
                     restored += 1;
                     self.span = span;
                     self.publish(
@@ -125,4 +134,14 @@ impl Run {
         }
         undo
     }
+}
+
+fn is_encrypted(version: &Version) -> bool {
+    version.customer_key.is_some() || version.headers.contains_key(ENCRYPTION)
+}
+
+/// Whether a reader of `old` needs a key if a reader of `new` does, and `old` is encrypted if `new` is.
+fn is_as_guarded(old: &Version, new: &Version) -> bool {
+    let needs_key = |it: &Version| it.customer_key.is_some() || it.headers.contains_key(KMS_KEY);
+    (is_encrypted(old) || !is_encrypted(new)) && (needs_key(old) || !needs_key(new))
 }

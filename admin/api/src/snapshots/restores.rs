@@ -30,6 +30,9 @@ pub struct NewRestore {
     /// Whether objects that did not exist then stay.
     #[serde(default)]
     pub keep_new: bool,
+    /// Whether objects get the ACL and the encryption of that time, even if they were restricted since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub old_access: bool,
 }
 
 /// The newest restore of a bucket.

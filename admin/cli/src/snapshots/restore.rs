@@ -21,7 +21,7 @@ use crate::{Admin, out};
 #[command(
     group = ArgGroup::new("action").required(true).args(["point", "newest_in", "status", "wait", "cancel"]),
     group = ArgGroup::new("existing").args(["status", "wait", "cancel"])
-        .conflicts_with_all(["prefix", "keep_new", "dry_run", "yes", "no_wait"]),
+        .conflicts_with_all(["prefix", "keep_new", "old_access", "dry_run", "yes", "no_wait"]),
     override_usage = "holdfast admin snapshot restore [OPTIONS] <BUCKET> <POINT|--newest-in <REGION>>\n       \
                       holdfast admin snapshot restore <BUCKET> <--status|--wait|--cancel>"
 )]
@@ -39,6 +39,9 @@ pub struct RestoreArgs {
     /// Keep the objects that did not exist at that point. Without this they are deleted.
     #[arg(long)]
     keep_new: bool,
+    /// Restore access as it was: objects that were made private or encrypted since lose that protection.
+    #[arg(long)]
+    old_access: bool,
     /// List the keys that would change, and exit 0.
     #[arg(long, conflicts_with_all = ["yes", "no_wait"])]
     dry_run: bool,
@@ -71,7 +74,7 @@ impl Admin {
             Some(point) => {
                 // The warning must not keep a restore from starting.
                 match self.planned_changes(&args, &point).await {
-                    Ok(totals) => eprint!("{}", protection_warning(&totals, "the restore will")),
+                    Ok(totals) => eprint!("{}", protection_warning(&totals, args.old_access)),
                     Err(error) => eprintln!(
                         "warning: could not check whether objects lose a protection: {error}"
                     ),
@@ -80,6 +83,7 @@ impl Admin {
                     point,
                     prefix: args.prefix.clone().unwrap_or_default(),
                     keep_new: args.keep_new,
+                    old_access: args.old_access,
                 };
                 self.fetch(api::StartRestore::new(bucket).with(&new))
                     .await?
@@ -139,7 +143,7 @@ impl Admin {
                 totals.changed,
                 totals.added
             ))?;
-            out(&protection_warning(&totals, "it would"))?;
+            out(&protection_warning(&totals, args.old_access))?;
         }
         if !args.dry_run {
             bail!("nothing was changed: add --yes to restore, or --dry-run to list the keys");
@@ -174,16 +178,18 @@ impl Admin {
     }
 }
 
-/// Empty if no object loses a protection.
-fn protection_warning(totals: &Totals, subject: &str) -> String {
-    if totals.protected == 0 {
-        return String::new();
-    }
-    format!(
-        "warning: {subject} undo later changes to the tags, encryption or ACL of {}, which can give access to users who \
-         are denied it now\n",
-        count(totals.protected, "object")
-    )
+/// Empty if no object was restricted since.
+fn protection_warning(totals: &Totals, old_access: bool) -> String {
+    let objects = count(totals.protected, "object");
+    let effect = match old_access {
+        _ if totals.protected == 0 => return String::new(),
+        true => "The restore undoes that, which can give access to users who are denied it now",
+        false => {
+            "The restore puts back the old tags, which policies may test. It gives no grant that an object lacks now, and \
+             skips objects that were encrypted since; --old-access restores those too"
+        }
+    };
+    format!("warning: the tags, encryption or ACL of {objects} changed since. {effect}\n")
 }
 
 /// The diff goes from the point to the present, and a restore reverses it.
@@ -197,7 +203,7 @@ fn planned_line(entry: &DiffEntryView) -> String {
     match entry.protections.as_slice() {
         [] => line,
         lost => format!(
-            "{line}  warning: it loses its current {}\n",
+            "{line}  warning: the old state lacks its current {}\n",
             lost.join(" and ")
         ),
     }

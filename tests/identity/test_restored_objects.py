@@ -1,0 +1,39 @@
+"""A restore of a snapshot keeps later ACLs and encryption."""
+
+import json
+
+from calls import everywhere
+from lab import fetch
+
+
+@everywhere
+def test_a_snapshot_restore_keeps_later_protections(store, name):
+    s3, keys = store.s3, ["private", "encrypted", "deleted", "hidden", "edited"]
+
+    def put(key, body=b"old", **options):
+        s3.put_object(Bucket=name, Key=key, Body=body, **options)
+
+    def state():
+        objects = {it: s3.get_object(Bucket=name, Key=it) for it in keys}
+        return {key: (it["Body"].read(), it.get("ServerSideEncryption"), fetch(f"{store.s3_url}/{name}/{key}")[0])
+                for key, it in objects.items()}
+
+    s3.create_bucket(Bucket=name, ObjectOwnership="ObjectWriter")
+    s3.delete_public_access_block(Bucket=name)
+    for key in keys:
+        put(key, ACL="public-read")
+    store.admin(f"snapshot create {name} v1")
+    for key in ["private", "hidden"]:
+        s3.put_object_acl(Bucket=name, Key=key, ACL="private")
+    put("encrypted", b"new", ServerSideEncryption="AES256")
+    put("edited", b"new", ACL="public-read")
+    store.admin(f"snapshot create {name} v2")
+    for key in ["deleted", "hidden"]:
+        s3.delete_object(Bucket=name, Key=key)
+
+    report = json.loads(store.admin(f"snapshot restore {name} v1 --yes --json; test $? = 1"))
+    assert [(it["key"], "encrypted since" in it["reason"]) for it in report["skipped_keys"]] == [("encrypted", True)]
+    public, private = (b"old", None, 200), (b"old", None, 403)
+    assert state() == {"private": private, "encrypted": (b"new", "AES256", 403), "deleted": public, "hidden": private, "edited": public}
+    store.admin(f"snapshot restore {name} v1 --old-access --yes")
+    assert state() == dict.fromkeys(keys, public)
