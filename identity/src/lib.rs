@@ -17,6 +17,7 @@ mod conditions;
 mod covers;
 mod decision;
 mod evaluate;
+mod former_names;
 mod key_limit;
 pub mod limits;
 pub mod minio_habits;
@@ -38,6 +39,7 @@ pub use evaluate::{
     Query, TrustedRole, evaluate, evaluate_assume_role, evaluate_identity, evaluate_new_object,
     evaluate_prefix, evaluate_web_identity,
 };
+pub use former_names::without_grants_to;
 pub use key_limit::{KeyLimit, KeyPolicy};
 pub use policy::{
     AccessPolicy, Impact, PolicyError, PolicyErrorKind, PolicyKind, PolicyWarning, StoreFacts,

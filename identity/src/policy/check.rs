@@ -310,6 +310,10 @@ impl<'a> Checker<'a> {
             self.actions.contains(&WEB_IDENTITY) || self.actions == ["sts:TagSession"];
         for entry in &principals.entries {
             let (impact, cause) = match (entry, malformed(entry)) {
+                (Entry::Other(text), _) if crate::former_names::is_former(text) => (
+                    self.unmatched(is_negated),
+                    format!("`{text}` was a user or role that was deleted or renamed; remove it"),
+                ),
                 (_, Some(text)) => (
                     self.invalid(is_negated),
                     format!(

@@ -16,6 +16,8 @@ pub struct IamVersion(pub(crate) String);
 ///
 /// `Put…` creates a record or replaces the one with the same id. A name that is taken fails with `Exists`. A record
 /// that is referred to or deleted and does not exist, or is in another account, fails with `NotFound`.
+///
+/// Deleting a user or role, or renaming a user, also ends the grants to its name in all bucket and trust policies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IamChange {
     /// Creates or renames an account.

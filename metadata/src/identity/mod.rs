@@ -7,6 +7,7 @@
 mod access;
 mod change;
 pub(crate) mod context;
+mod former_names;
 mod records;
 
 pub(crate) mod backup_objects;

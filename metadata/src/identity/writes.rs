@@ -12,7 +12,7 @@ use super::reads::{self, AccountBy, account_id, fold};
 use super::secrets::Secrets;
 use super::{
     AccessRefusal, AccountRecord, IamChange, IamEntity, IamGroup, IamRole, IamUser, IamVersion,
-    InlinePolicy, ManagedPolicy, OidcProvider, PolicyVersion, keys, sessions,
+    InlinePolicy, ManagedPolicy, OidcProvider, PolicyVersion, former_names, keys, sessions,
 };
 use crate::commands::json;
 use crate::error::{MetadataError, Result};
@@ -59,6 +59,7 @@ async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result
         IamChange::DeleteAccount(account) => delete_account(tx, *account).await,
         IamChange::PutUser(user) => {
             let row = EntityRow::new(user, &user.id, user.account, &user.name, &user.path)?;
+            former_names::release(tx, &user.id, Some(&row.folded_name)).await?;
             row.put(tx).await
         }
         IamChange::PutGroup(group) => {
@@ -71,7 +72,7 @@ async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result
         }
         IamChange::PutProvider(provider) => put_provider(tx, provider).await,
         IamChange::DeleteRole(id) => {
-            delete_entity(tx, IamRole::KIND, id).await?;
+            delete_principal(tx, IamRole::KIND, id).await?;
             sessions::end_of_entity(tx, id).await
         }
         IamChange::DeleteProvider(id) => {
@@ -90,7 +91,7 @@ async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result
             row.default_version = Some(policy.default_version);
             row.put(tx).await
         }
-        IamChange::DeleteUser(id) => delete_entity(tx, IamUser::KIND, id).await,
+        IamChange::DeleteUser(id) => delete_principal(tx, IamUser::KIND, id).await,
         IamChange::DeleteGroup(id) => delete_entity(tx, IamGroup::KIND, id).await,
         IamChange::DeletePolicy(id) => delete_entity(tx, ManagedPolicy::KIND, id).await,
         IamChange::PutPolicyVersion { policy_id, version } => {
@@ -309,6 +310,11 @@ async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result<()> {
         attach(tx, id, arn).await?;
     }
     Ok(())
+}
+
+async fn delete_principal(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result<()> {
+    former_names::release(tx, id, None).await?;
+    delete_entity(tx, kind, id).await
 }
 
 async fn delete_entity(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result<()> {

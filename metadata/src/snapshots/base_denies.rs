@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_identity::without_grants_to;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::{buckets, json};
@@ -86,6 +87,21 @@ pub(crate) async fn bases(tx: &mut Tx<'_>, fork: BucketId) -> Result<Vec<Base>> 
         }
     }
     Ok(bases)
+}
+
+/// A detached fork's setting, whose copied Denies no longer exempt the name `former`. `None` if they did not.
+pub(crate) fn without_exemptions_of(setting: &str, former: &str) -> Option<String> {
+    let Stored::Copied(mut bases) = serde_json::from_str(setting).ok()? else {
+        return None;
+    };
+    let mut is_changed = false;
+    for policy in bases.iter_mut().filter_map(|it| it.policy.as_mut()) {
+        if let Some(edited) = without_grants_to(policy, former) {
+            *policy = edited;
+            is_changed = true;
+        }
+    }
+    json(&Stored::Copied(bases)).ok().filter(|_| is_changed)
 }
 
 /// The caller holds the fork's lock exclusively, and then releases its base.
