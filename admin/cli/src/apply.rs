@@ -46,7 +46,8 @@ pub struct ApplyArgs {
     #[arg(long)]
     yes: bool,
     /// Drain and remove nodes and drives that are not in the file, and delete such policies, links and
-    /// bandwidth limits. Buckets are never deleted.
+    /// bandwidth limits. Also delete the users, roles and providers that were taken out of it, with
+    /// their keys and sessions. Buckets are never deleted.
     #[arg(long)]
     prune: bool,
     /// Accept policies even if there are too few drives for them. Writes then fail until there are enough.

@@ -73,7 +73,7 @@ async fn make(
         R::RenameAccount { name, new_name } => iam.rename_account(name, new_name).await?,
         R::DeleteAccount { name } => iam.delete_account(name).await?,
         R::CreateUser { name } => drop(iam.create_user(name, None, &[]).await?),
-        R::DeleteUser { name } => iam.delete_user(name).await?,
+        R::DeleteUser { name } => iam.remove_user(name).await?,
         R::CreateGroup { name } => drop(iam.create_group(name, None).await?),
         R::DeleteGroup { name } => iam.delete_group(name).await?,
         R::AddMember { group, user } => iam.add_user_to_group(group, user).await?,
@@ -89,7 +89,7 @@ async fn make(
         R::UpdateRole { name, settings } => {
             drop(iam.update_role(name, role_update(settings)).await?)
         }
-        R::DeleteRole { name } => iam.delete_role(name).await?,
+        R::DeleteRole { name } => iam.remove_role(name).await?,
         R::PutOidcProvider { settings } => warnings.extend(put_provider(iam, settings).await?),
         R::DeleteOidcProvider { name } => iam.delete_provider(name).await?,
         R::CreatePolicy { name, document } | R::ImportPolicy { name, document } => {

@@ -22,6 +22,12 @@ const PURPOSES = {
   "oidc-provider": "With an OpenID Connect provider, people sign in and jobs assume roles without a key.",
 };
 
+const DELETIONS = {
+  user: "Its keys, sessions and inline policies are deleted with it.",
+  role: "Its sessions and inline policies are deleted with it.",
+  "oidc-provider": "Its sessions end.",
+};
+
 function noun(kind) {
   return kind.replace("oidc-", "");
 }
@@ -123,8 +129,8 @@ export async function holderPage({ kind, name: wanted }) {
       text: [
         "This deletes ",
         h("strong", name(entity.name)),
-        " for good. It is refused while anything is still attached to it.",
-        (entity.role || entity.provider) && " Its sessions end.",
+        " for good. ",
+        DELETIONS[kind] ?? "It is refused while anything is still attached to it.",
       ],
       submit: "Delete",
       danger: true,

@@ -23,6 +23,7 @@ mod page;
 mod pair;
 mod policies;
 mod providers;
+mod removal;
 mod rights;
 mod roles;
 mod session_tags;

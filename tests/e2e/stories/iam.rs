@@ -273,11 +273,9 @@ fn an_account_has_a_quota_and_a_rate_limit(server: &Server) {
                 rate_limit = { bytes_per_second = 1 }\n";
     let file = save(server, "limits.toml", file);
     server.admin_does(&["apply", &file]);
-    assert!(
-        server
-            .admin_does(&["apply", &file])
-            .starts_with("nothing to do")
-    );
+    // The entities of the earlier file are only reported.
+    let again = view(server, &format!("apply {file}"));
+    assert_eq!(again["changes"], json!([]));
     assert_eq!(
         view(server, "iam account limits tenant")["quota"]["objects"],
         2

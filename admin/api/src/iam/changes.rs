@@ -56,7 +56,7 @@ pub enum IamRequest {
     DeleteAccount { name: String },
     /// Creates a user without rights.
     CreateUser { name: String },
-    /// Deletes a user that has no keys, groups or policies.
+    /// Deletes a user with its keys, sessions, memberships and inline policies.
     DeleteUser { name: String },
     /// Creates a group.
     CreateGroup { name: String },
@@ -77,7 +77,7 @@ pub enum IamRequest {
         name: String,
         settings: RoleSettings,
     },
-    /// Deletes a role that has no policies, and ends its sessions.
+    /// Deletes a role with its sessions and inline policies.
     DeleteRole { name: String },
     /// Creates the OpenID Connect provider of an issuer, or replaces its settings. `docs/roles.md` lists them.
     PutOidcProvider {

@@ -1,6 +1,6 @@
 //! Reads the IAM entities and the access settings of buckets that a cluster file is about.
 //!
-//! A file without such entries causes no request, so it needs neither the rights nor a server of 0.6 or later.
+//! A file without such entries needs no rights for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +32,9 @@ impl Run<'_> {
         }
         if self.file.has_iam() {
             cluster.iam = Some(self.read_entities(&cluster.applied).await?);
+        } else if cluster.applied.keys().any(|it| it.starts_with("iam/")) {
+            // The plan reports the entities that could not be read.
+            cluster.iam = self.read_entities(&cluster.applied).await.ok();
         }
         let entries = self.file.account.iter();
         let limited: Vec<String> = entries

@@ -77,7 +77,7 @@ pub(super) struct Cluster {
     pub(super) keys: BTreeMap<String, Vec<String>>,
     /// The file's keys that exist with another secret.
     pub(super) keys_with_other_secrets: Vec<String>,
-    /// Accounts, users, groups and IAM policies by the names of their notes; `None` if the file has none.
+    /// Accounts, users, groups and IAM policies by the names of their notes; `None` if they were not read.
     pub(super) iam: Option<BTreeMap<String, EntityView>>,
     /// The limits of the accounts for which the file has some, by their names in the file.
     pub(super) account_limits: BTreeMap<String, AccountLimitsView>,

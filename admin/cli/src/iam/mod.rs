@@ -101,7 +101,7 @@ enum HolderCommand {
     List,
     /// Show one, with the documents of its inline policies.
     Show { name: String },
-    /// Delete one that has no keys, policies or memberships.
+    /// Delete a user with its keys, sessions and inline policies, or a group that has no members or policies.
     Delete { name: String },
     #[command(flatten)]
     Policies(PoliciesCommand),

@@ -36,7 +36,7 @@ pub(super) enum RoleCommand {
     List,
     /// Show one, with its trust policy and inline policies.
     Show { name: String },
-    /// Delete one that has no policies. Its sessions end.
+    /// Delete one, with its sessions and inline policies.
     Delete { name: String },
     #[command(flatten)]
     Policies(PoliciesCommand),

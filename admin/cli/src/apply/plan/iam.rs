@@ -1,8 +1,9 @@
-//! Accounts, users, groups, roles, providers and IAM policies. None is ever deleted, but memberships and policies are taken away.
+//! Accounts, users, groups, roles, providers and IAM policies. `removed` handles those that left the file.
 //!
 //! Each membership, attachment and inline policy is a setting of its own, because each is changed by its own
 //! request. A run that is interrupted between two of them is then not mistaken for a change by hand.
 
+mod removed;
 mod roles;
 
 use std::collections::BTreeMap;
@@ -93,19 +94,13 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             }
         }
     }
-    if allowed.prune {
-        let is_dropped = |note: &&String| cluster.entity(note).is_some() && !is_named(file, note);
-        for note in cluster.applied.keys().filter(is_dropped) {
-            let reason = "it is no longer in the file and keeps its rights; delete it with `holdfast admin iam`";
-            plan.leave(describe(note), reason);
-        }
-    }
+    removed::plan(file, cluster, allowed, plan);
 }
 
 pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
     for entry in wanted(file, cluster) {
-        if cluster.entity(&entry.note).is_some() {
-            notes.insert(entry.note, String::new());
+        if let Some(entity) = cluster.entity(&entry.note) {
+            notes.insert(entry.note, entity.id.clone());
             for (setting, _) in entry.settings {
                 setting.note(cluster, notes);
             }

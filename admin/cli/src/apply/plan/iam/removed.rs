@@ -1,0 +1,63 @@
+//! Entities that an earlier run applied, and that are no longer in the file. Each run reports them.
+//!
+//! `--prune` deletes those that have credentials. It deletes no group or policy, because one of their Denies may still
+//! bind other users, and no account, because it may own buckets.
+
+use std::collections::BTreeSet;
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::iam::changes::IamRequest;
+
+use super::{Allowed, Cluster, ClusterFile, Plan, Stage, change, describe, note_of};
+
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    // By id, because the file can name one account in several ways.
+    let named = file.iam_names();
+    let named = named.filter_map(|(kind, account, name)| {
+        cluster.entity(&note_of(kind, account, name.get_ref()))
+    });
+    let mut seen: BTreeSet<&str> = named.map(|it| it.id.as_str()).collect();
+    for (note, applied_id) in &cluster.applied {
+        let ["iam", account, kind, _] = note.split('/').collect::<Vec<_>>()[..] else {
+            continue;
+        };
+        let what = describe(note);
+        if cluster.iam.is_none() {
+            let reason = "it is no longer in the file, and whether it still exists could not be read; apply the file with a key that may list it";
+            plan.leave(what, reason);
+            continue;
+        }
+        let Some(entity) = cluster.entity(note).filter(|it| seen.insert(&it.id)) else {
+            continue;
+        };
+        let name = entity.name.clone();
+        let request = match kind {
+            "user" => IamRequest::DeleteUser { name },
+            "role" => IamRequest::DeleteRole { name },
+            "oidc-provider" => IamRequest::DeleteOidcProvider { name },
+            _ => {
+                let reason = format!("{STAYS}; delete it with `holdfast admin iam {kind} delete`");
+                plan.leave(what, reason);
+                continue;
+            }
+        };
+        // Notes of releases up to 0.23.0 have no id, so those entities may be others too.
+        let is_another = *applied_id != entity.id;
+        // Then it may well be from another file.
+        let is_last = file.iam_names().all(|it| it.0 != kind);
+        let needs_yes = is_another || is_last;
+        if !allowed.prune || (needs_yes && !allowed.by_hand) {
+            let yes = if needs_yes { " --yes" } else { "" };
+            plan.leave(what, format!("{STAYS}; delete it with --prune{yes}"));
+            continue;
+        }
+        let account = Some(account).filter(|it| !it.is_empty());
+        let place = account.map(|it| format!(" in account {it}"));
+        let words = format!("{request}{}", place.unwrap_or_default());
+        let call = api::ChangeIam::new().account(account).with(&request);
+        plan.changes.push(change(Stage::Prune, words, call));
+    }
+}
+
+const STAYS: &str = "it is no longer in the file, but keeps its rights";
