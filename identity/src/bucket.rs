@@ -69,6 +69,8 @@ pub struct BucketAccess {
     pub block: PublicAccessBlock,
     /// For a fork: the buckets whose Denies on reading also hold here, nearest first.
     pub bases: Vec<BaseBucket>,
+    /// Whether the audit log was ever written to the bucket.
+    pub holds_audit_log: bool,
 }
 
 /// A bucket that a fork got its objects from.
@@ -93,6 +95,7 @@ impl BucketAccess {
             ownership: ObjectOwnership::BucketOwnerEnforced,
             block: PublicAccessBlock::ALL,
             bases: Vec::new(),
+            holds_audit_log: false,
         }
     }
 

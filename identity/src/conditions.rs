@@ -165,6 +165,7 @@ impl Conditions for ConditionValues {
 }
 
 /// The caller's condition keys together with those of the principal and the resource.
+#[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) identity: Option<&'a Identity>,
     pub(crate) resource_account: Option<AccountId>,

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use crate::evaluate::CHANGE_AUDIT_LOG;
 use crate::policy::Statement;
 use crate::{AccessPolicy, Account, Grant, Grantee, Identity, KeyPolicy};
 
@@ -60,6 +61,8 @@ pub(crate) enum Reason<'a> {
     BaseDeny(Cited<'a>, &'a str),
     /// The action could publish objects that the caller is denied in this base.
     OpensBase(Cited<'a>, &'a str),
+    /// The action changes the audit log's bucket, and the caller lacks the right for that.
+    AuditLog,
     NoIdentityAllow(NearMiss<'a>),
     NoResourceAllow(NearMiss<'a>),
     NotTrusted(NearMiss<'a>),
@@ -93,7 +96,7 @@ impl Decision<'_> {
         self.outcome == Outcome::Allowed
     }
 
-    /// Whether a Deny statement decided.
+    /// Whether a Deny statement decided, or the protection of the audit log, which acts like one.
     #[must_use]
     pub const fn is_explicit_deny(&self) -> bool {
         matches!(
@@ -103,6 +106,7 @@ impl Decision<'_> {
                 | Reason::PartialDeny(_)
                 | Reason::BaseDeny(..)
                 | Reason::OpensBase(..)
+                | Reason::AuditLog
         )
     }
 
@@ -173,6 +177,10 @@ impl Decision<'_> {
             (_, Reason::NotForReleasedKeys) => format!(
                 "This access key is not allowed to perform {action} on {resource}: it is a \
                  limited key. Use a root key, or the key of a user who has this right."
+            ),
+            (Some(identity), reason @ Reason::AuditLog) => format!(
+                "User: {} is not authorized to perform: {action} on resource: {resource} because {reason}",
+                identity.arn()
             ),
             (Some(identity), _) => format!(
                 "User: {} is not authorized to perform: {action} on resource: {resource}",
@@ -246,6 +254,13 @@ impl fmt::Display for Reason<'_> {
                 return write!(
                     f,
                     "it would be allowed, but {switch} is on in the bucket's public access block"
+                );
+            }
+            Self::AuditLog => {
+                return write!(
+                    f,
+                    "the bucket holds the audit log; a change needs an unlimited root key, or \
+                     {CHANGE_AUDIT_LOG} in the caller's own policies"
                 );
             }
             Self::Root => ("a root key has all rights in its account", None),

@@ -6,14 +6,16 @@
 //!    statement or grant that names the user or everyone.
 //! 4. From outside that account, the resource must allow the request, and a user also needs an
 //!    Allow of their own.
-//! 5. Only the caller's own rights in the owner's account allow deleting a snapshot.
+//! 5. Only the caller's own rights in the owner's account allow deleting a snapshot, or changing the audit log.
 
 mod acl;
+mod audit_log;
 mod bases;
 mod search;
 mod trust;
 
 use self::acl::{AclRight, Target};
+pub(crate) use self::audit_log::CHANGE_AUDIT_LOG;
 use self::search::{Search, Sourced};
 pub use self::trust::{TrustedRole, evaluate_assume_role, evaluate_web_identity};
 use crate::conditions::Context;
@@ -101,6 +103,7 @@ const NEWER_THAN_RELEASED_KEYS: [&str; 3] = [
 ];
 /// A bucket policy can't allow this: `s3:*` includes the right to write that policy.
 const DELETE_SNAPSHOT: &str = "holdfast:DeleteSnapshot";
+const BY_OWN_RIGHTS_ONLY: [&str; 2] = [DELETE_SNAPSHOT, CHANGE_AUDIT_LOG];
 const KEY_LIMIT: &str = "the key's limit";
 const SESSION_POLICY: &str = "the session policy";
 
@@ -145,7 +148,8 @@ impl<'a> Evaluation<'a> {
     }
 
     fn decide(&self) -> Decision<'a> {
-        self.decision(self.fixed_rule().unwrap_or_else(|| self.by_policies()))
+        let reason = self.fixed_rule().unwrap_or_else(|| self.by_policies());
+        self.decision(self.guard_audit_log(reason))
     }
 
     const fn decision(&self, reason: Reason<'a>) -> Decision<'a> {
@@ -171,7 +175,7 @@ impl<'a> Evaluation<'a> {
     fn fixed_rule(&self) -> Option<Reason<'a>> {
         let (action, resource) = (self.search.action, self.search.resource);
         let is_about_policy = self.is_action(&BUCKET_POLICY_ACTIONS);
-        let is_for_owner = is_about_policy || self.is_action(&[DELETE_SNAPSHOT]);
+        let is_for_owner = is_about_policy || self.is_action(&BY_OWN_RIGHTS_ONLY);
         let Some(identity) = self.identity() else {
             return (self.bucket.is_none() || is_for_owner).then_some(Reason::Unsigned);
         };
@@ -222,7 +226,7 @@ impl<'a> Evaluation<'a> {
     }
 
     fn allow(&self) -> Reason<'a> {
-        let Some(bucket) = self.bucket.filter(|_| !self.is_action(&[DELETE_SNAPSHOT])) else {
+        let Some(bucket) = self.bucket.filter(|_| !self.is_action(&BY_OWN_RIGHTS_ONLY)) else {
             return self.allow_by_identity();
         };
         let target = match (self.acl_right, self.object) {

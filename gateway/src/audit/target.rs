@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream;
+use holdfast_metadata::identity::AUDIT_LOG_SETTING;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_net::Poster;
 use holdfast_runtime::durable;
@@ -19,6 +20,7 @@ use holdfast_types::Clock;
 use tokio::sync::Mutex;
 
 use super::AuditEvent;
+use crate::ops::transfer::metadata_failure;
 use crate::ops::{Gateway, NewObject};
 use crate::request::Request;
 
@@ -201,7 +203,15 @@ impl BucketTarget {
             key: ObjectKey::parse(&format!("{}{day}/{name}-{id}.jsonl", self.prefix))?,
         };
         let mut request = Request::internal(&id, "holdfast-audit", now);
-        request.bucket = Some(self.gateway.own_bucket(&request, &self.bucket).await?);
+        let bucket = self.gateway.own_bucket(&request, &self.bucket).await?;
+        // Stored with the bucket, so that gateways without this configuration protect it too.
+        if !bucket.access.holds_audit_log {
+            let (name, value) = (self.bucket.as_str(), Some("true".to_owned()));
+            let metadata = self.gateway.metadata();
+            let marked = metadata.set_bucket_setting(name, AUDIT_LOG_SETTING, value);
+            marked.await.map_err(metadata_failure)?;
+        }
+        request.bucket = Some(bucket);
         let body = stream::iter([Ok(lines)]);
         self.gateway
             .put_stream(&Arc::new(request), &object, body)

@@ -71,6 +71,7 @@ pub(super) fn open_bucket(statements: Vec<Value>) -> BucketAccess {
     let owner = Account::first();
     BucketAccess {
         bases: Vec::new(),
+        holds_audit_log: false,
         policy: Some(policy(&for_all.collect(), PolicyKind::Bucket)),
         acl: CannedAcl::PublicReadWrite.acl(&owner, &owner),
         ownership: ObjectOwnership::ObjectWriter,

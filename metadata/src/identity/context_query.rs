@@ -61,7 +61,7 @@ macro_rules! context {
              LEFT JOIN accounts ON account_id = COALESCE(own.owner_id, '100000000001') WHERE own.name = $2 \
              UNION ALL SELECT 'setting', own.name, own.value, NULL, NULL, NULL FROM bucket_settings AS own \
              WHERE own.bucket_id = (SELECT bucket_id FROM buckets WHERE name = $2) \
-             AND (own.name IN ('cors', 'tags', 'base_denies', ", access_setting_names!(), ") OR substr(own.name, 1, 7) = 'backup:') \
+             AND (own.name IN ('cors', 'tags', 'base_denies', 'audit_log', ", access_setting_names!(), ") OR substr(own.name, 1, 7) = 'backup:') \
              UNION ALL SELECT 'backup', substr(place, length($3) + 1), NULL, NULL, NULL, NULL FROM backups \
              WHERE substr(place, 1, length($3)) = $3",
             $($more,)?
@@ -418,6 +418,7 @@ impl Parts {
         }
         let access = BucketAccess {
             bases,
+            holds_audit_log: settings.0.contains_key(super::AUDIT_LOG_SETTING),
             policy: policy_text
                 .as_ref()
                 .map(|text| parsed.get(text, PolicyKind::Bucket, &bucket.name)),

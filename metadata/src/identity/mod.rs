@@ -40,3 +40,6 @@ pub use sessions::{
     SessionRights, SessionSource,
 };
 pub use stored_policies::{PolicyPlace, StoredPolicy};
+
+/// The bucket setting that marks a bucket of the audit log.
+pub const AUDIT_LOG_SETTING: &str = "audit_log";

@@ -1,0 +1,42 @@
+//! Each change of the audit log's bucket also needs a right that `s3:*` does not include.
+
+use super::search::Search;
+use super::{Evaluation, both, is_of_service};
+use crate::Outcome;
+use crate::decision::Reason;
+
+/// A bucket policy can't allow this: a caller may have written that policy before the bucket held the log.
+pub(crate) const CHANGE_AUDIT_LOG: &str = "holdfast:ChangeAuditLog";
+
+impl<'a> Evaluation<'a> {
+    /// `reason` is the result for the action itself.
+    pub(super) fn guard_audit_log(&self, reason: Reason<'a>) -> Reason<'a> {
+        if !self.bucket.is_some_and(|it| it.holds_audit_log)
+            || !is_change(self.search.action)
+            || matches!(reason, Reason::RootManagesPolicy)
+        {
+            return reason;
+        }
+        let guard = Self {
+            search: Search {
+                action: CHANGE_AUDIT_LOG,
+                ..self.search
+            },
+            acl_right: None,
+            ..*self
+        };
+        match guard.decide() {
+            it if it.outcome != Outcome::Denied => both(reason, || it.reason),
+            it if it.is_explicit_deny() => it.reason,
+            _ => Reason::AuditLog,
+        }
+    }
+}
+
+fn is_change(action: &str) -> bool {
+    let starts_with = |read: &str| {
+        let start = action.get(..read.len());
+        start.is_some_and(|it| it.eq_ignore_ascii_case(read))
+    };
+    is_of_service(action, "s3") && !starts_with("s3:Get") && !starts_with("s3:List")
+}
