@@ -135,6 +135,25 @@ impl Decision<'_> {
         }
     }
 
+    /// Whether a Deny decided that applies whatever the undecided condition keys are, and in each session of the
+    /// identity.
+    #[must_use]
+    pub fn is_certain_deny(&self) -> bool {
+        const OF_ROLE_SESSION: [&str; 3] =
+            ["aws:userid", "aws:principaltag/", "aws:federatedprovider"];
+        let is_role = self.identity.is_some_and(Identity::is_assumed);
+        let is_of_session = |key: &str| {
+            key == "aws:tokenissuetime"
+                || (is_role && OF_ROLE_SESSION.iter().any(|it| key.starts_with(it)))
+        };
+        match self.reason {
+            Reason::Deny(cited) | Reason::BaseDeny(cited, _) => {
+                !cited.statement.keys().any(is_of_session)
+            }
+            reason => matches!(reason, Reason::AuditLog),
+        }
+    }
+
     /// The deciding statement or the missing right, without the action and the outcome.
     #[must_use]
     pub fn explanation(&self) -> String {

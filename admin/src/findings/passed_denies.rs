@@ -14,13 +14,15 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     };
     let rules = finding(
         &passed.rules,
-        "The rule keeps running, and copies objects that the Deny protects.",
+        "Keys that the author is certainly denied are not copied. If the author is unknown, or the Deny depends on \
+         an address or a time, the rule still copies the objects that the Deny protects.",
         "If the rule is intended, put the bucket's replication configuration again with a key that may copy these \
-         objects. Otherwise narrow or disable the rule.",
+         objects, and run `holdfast admin link retry BUCKET`. Otherwise narrow or disable the rule.",
     );
     let notifications = finding(
         &passed.notifications,
-        "The webhook keeps getting the names of objects that the Deny hides.",
+        "Events of keys that the author is certainly denied become dead letters. If the author is unknown, or the \
+         Deny depends on an address or a time, the webhook still gets the names that the Deny hides.",
         "If the rule is intended, put the bucket's notification configuration again with a key that may list these \
          objects. Otherwise narrow or remove the rule.",
     );

@@ -1,14 +1,14 @@
-//! Finds the stored rules and forks that get around a Deny. They keep working, and status reports them.
+//! Finds the stored rules and forks that a Deny covers, for the status. A rule holds back only the keys that its
+//! author is certainly denied.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
-use holdfast_identity::{
-    AccessPolicy, AccountId, Conditions, Identity, Lookup, PolicyKind, Principal, arn,
-};
-use holdfast_metadata::identity::{BucketContext, PolicyPlace};
+use holdfast_identity::{AccessPolicy, AccountId, Conditions, Identity, Lookup, PolicyKind, arn};
+use holdfast_metadata::identity::{Author, BucketContext, PolicyPlace};
 use holdfast_metadata::links::{Route, RuleAuthor};
+use holdfast_metadata::model::BucketId;
 use holdfast_metadata::notification::NotificationRule;
 use holdfast_metadata::{Metadata, MetadataError};
 use tokio::sync::OnceCell;
@@ -24,7 +24,7 @@ const FORKS_PER_READ: usize = 500;
 /// Each entry names a rule or fork, and the first Deny that it passes.
 #[derive(Debug, Clone, Default)]
 pub struct PassedDenies {
-    /// Rules that do what their author is now denied. If the author is unknown, any Deny in the account counts.
+    /// Rules that need a right that their author is now denied. If the author is unknown, any Deny in the account counts.
     pub rules: Vec<String>,
     /// Likewise, notification rules whose events name keys that their author is denied to list.
     pub notifications: Vec<String>,
@@ -108,12 +108,11 @@ impl Scan {
         let Some(source) = self.bucket(&route.name).await? else {
             return Ok(None);
         };
-        let author = self.identity(plan.author.as_ref()).await?;
+        let author = self.author(route.bucket, plan.author.as_ref()).await?;
+        let is_of_root = plan.author == Some(RuleAuthor::Account);
         // A Deny for root at the destination stops the rule, which is another finding.
         let destination = match plan.destination.link {
-            None if author.is_some() || plan.author.is_none() => {
-                self.bucket(&plan.destination.bucket).await?
-            }
+            None if !is_of_root => self.bucket(&plan.destination.bucket).await?,
             _ => None,
         };
         let destination = destination.as_deref().map(as_destination);
@@ -124,20 +123,20 @@ impl Scan {
             kms_region: None,
             destination_key: None,
         };
-        if plan.author.is_none() {
+        if author.is_none() && !is_of_root {
             return self.route_of_unknown_author(&rights).await;
         }
         let connection = AnyConnection {
             is_server_copy: author.is_none(),
             address: plan.author_address,
         };
-        let author = author.unwrap_or_else(|| Identity::root(source.access.owner.clone(), ""));
-        let author = Principal::Signed(Arc::new(author));
+        let root = || Identity::root(source.access.owner.clone(), "").into();
+        let Author(author) = author.unwrap_or_else(root);
         Ok(rights.uses().find_map(|used| {
             used.decide(&author, &connection, |it| {
                 it.is_explicit_deny().then(|| {
                     format!(
-                        "performs {} for {author}, although {}",
+                        "needs {} for {author}, but {}",
                         used.action,
                         it.explanation()
                     )
@@ -169,21 +168,24 @@ impl Scan {
         }))
     }
 
-    async fn identity(&self, author: Option<&RuleAuthor>) -> Result<Option<Identity>> {
-        Ok(match author {
-            Some(RuleAuthor::User(id)) => self.metadata.user_identity(id).await?,
-            Some(RuleAuthor::Role(id)) => self.metadata.role_identity(id).await?,
-            Some(RuleAuthor::Account) | None => None,
-        })
+    async fn author(
+        &self,
+        bucket: BucketId,
+        author: Option<&RuleAuthor>,
+    ) -> Result<Option<Author>> {
+        match author {
+            Some(author) => self.metadata.rule_author(bucket, author).await,
+            None => Ok(None),
+        }
     }
 
     async fn notification(&self, name: &str, rule: &NotificationRule) -> Result<Option<String>> {
         let Some(bucket) = self.bucket(name).await? else {
             return Ok(None);
         };
-        let author = self.identity(rule.author.as_ref()).await?;
+        let author = self.author(bucket.bucket.id, rule.author.as_ref()).await?;
         let mut policies = Vec::new();
-        if rule.author.is_none() {
+        if author.is_none() && rule.author != Some(RuleAuthor::Account) {
             policies = self.policies_of(bucket.bucket.owner).await?;
             policies.extend(bucket_policy(&bucket));
         }
@@ -196,10 +198,10 @@ impl Scan {
             bucket: &bucket,
             rule,
         };
-        if let Some(author) = author.map(Arc::new).map(Principal::Signed) {
+        if let Some(Author(author)) = author {
             return Ok(listing.decide(&author, |it| {
                 it.is_explicit_deny()
-                    .then(|| format!("{author}, although {}", it.explanation()))
+                    .then(|| format!("{author}, but {}", it.explanation()))
             }));
         }
         Ok(policies.iter().find_map(|(place, policy)| {

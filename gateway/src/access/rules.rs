@@ -125,7 +125,7 @@ impl<'a> RouteRights<'a> {
         enabled.flat_map(|rule| self.uses_of(rule))
     }
 
-    fn uses_of(&self, rule: &'a LinkRule) -> Vec<Use<'a>> {
+    pub(super) fn uses_of(&self, rule: &'a LinkRule) -> Vec<Use<'a>> {
         let mut uses = Vec::new();
         let mut add =
             |(bucket, resource): &(_, String), main: &[&'static str], implied: &[&'static str]| {

@@ -50,6 +50,12 @@ impl Gateway {
         &self.metadata
     }
 
+    /// The region that clients know the store by.
+    #[must_use]
+    pub fn client_region(&self) -> &str {
+        self.region.as_str()
+    }
+
     /// Its access to the drives.
     #[must_use]
     pub const fn blobs(&self) -> &holdfast_erasure::Blobs {

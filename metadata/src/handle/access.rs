@@ -9,8 +9,10 @@ use super::{Metadata, Result};
 use crate::engine::settings_cache::{Miss, SettingsCache};
 use crate::identity::bucket_access::ChangeBucketAccess;
 use crate::identity::{
-    BucketAccessChange, BucketContext, Caller, Context, Generation, SetObjectAcl, context_query,
+    Author, BucketAccessChange, BucketContext, Caller, Context, Generation, SetObjectAcl,
+    context_query, rule_authors,
 };
+use crate::links::RuleAuthor;
 use crate::model::BucketId;
 
 /// Access.
@@ -54,6 +56,25 @@ impl Metadata {
             self.reader(Lookup),
             context_query::user_identity(user_id, parsed)
         )
+    }
+
+    /// The user or role that saved a rule of `bucket`, with its present policies or, once deleted, its last Denies.
+    /// `None` for the account, and for an author that an older release deleted.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn rule_author(
+        &self,
+        bucket: BucketId,
+        author: &RuleAuthor,
+    ) -> Result<Option<Author>> {
+        let parsed = &self.inner.parsed_policies;
+        let identity = query!(
+            self.reader(Lookup),
+            rule_authors::identity(bucket, author, parsed)
+        )?;
+        Ok(identity.map(Author::from))
     }
 
     /// Changes a bucket's policy, ACL, ownership controls, public access block or website.

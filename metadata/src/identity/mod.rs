@@ -20,6 +20,7 @@ pub(crate) mod object_acl;
 pub(crate) mod parsed;
 pub(crate) mod reads;
 pub(crate) mod resealing;
+pub(crate) mod rule_authors;
 pub(crate) mod secrets;
 pub(crate) mod sessions;
 pub(crate) mod stored_policies;
@@ -34,6 +35,7 @@ pub use records::{
     AccountRecord, IamEntity, IamGroup, IamRole, IamUser, InlinePolicy, InstanceProfile,
     KEY_USE_INTERVAL, KeyUse, ManagedPolicy, OidcProvider, OidcSettings, PolicyVersion,
 };
+pub use rule_authors::{Author, AuthoredKey};
 pub use secrets::{PlainReason, SecretFault, SecretsReport};
 pub use sessions::{
     MAX_SESSIONS_PER_SOURCE, SESSION_KEY_PREFIX, SessionAttributes, SessionFilter, SessionRecord,

@@ -12,7 +12,8 @@ use super::reads::{self, AccountBy, account_id, fold};
 use super::secrets::Secrets;
 use super::{
     AccessRefusal, AccountRecord, IamChange, IamEntity, IamGroup, IamRole, IamUser, IamVersion,
-    InlinePolicy, ManagedPolicy, OidcProvider, PolicyVersion, former_names, keys, sessions,
+    InlinePolicy, ManagedPolicy, OidcProvider, PolicyVersion, former_names, keys, rule_authors,
+    sessions,
 };
 use crate::commands::json;
 use crate::error::{MetadataError, Result};
@@ -314,6 +315,7 @@ async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result<()> {
 
 async fn delete_principal(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result<()> {
     former_names::release(tx, id, None).await?;
+    rule_authors::keep_denies(tx, id).await?;
     delete_entity(tx, kind, id).await
 }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::model::{Change, ChangeCursor};
+use holdfast_metadata::model::{BucketId, Change, ChangeCursor};
 use holdfast_metadata::notification::{
     AskedLetter, DeadLetter, Notifications, TestMessage, webhook_consumer,
 };
@@ -304,6 +304,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         Ok(())
     }
 
+    /// An event that a Deny holds back becomes a dead letter instead.
     async fn event_of(&mut self, change: &Change) -> Result<Option<Event>, MetadataError> {
         if change.notification == 0 {
             return Ok(None);
@@ -319,16 +320,28 @@ impl<L: Log, T: Target> Delivery<L, T> {
                 found
             }
         };
-        Ok(rules.and_then(|notifications| {
-            let rule = rule_for(&notifications, self.log.number(), change)?;
-            Some(Event {
-                cursor: change.cursor,
-                name: name(change.event)?,
-                bucket_name: notifications.bucket_name.clone(),
-                body: body(&self.facts, change, &notifications.bucket_name, rule),
-                at_ms: change.at_ms,
-            })
-        }))
+        let found = rules.as_deref().and_then(|notifications| {
+            let rule = rule_for(notifications, self.log.number(), change)?;
+            Some((&notifications.bucket_name, rule, name(change.event)?))
+        });
+        let Some((bucket_name, rule, name)) = found else {
+            return Ok(None);
+        };
+        let event = Event {
+            cursor: change.cursor,
+            name,
+            bucket_name: bucket_name.clone(),
+            body: body(&self.facts, change, bucket_name, rule),
+            at_ms: change.at_ms,
+        };
+        if let Some(author) = &rule.author
+            && let Some(reason) = self.log.denial(author, bucket_name, change).await?
+        {
+            self.store_letter((change.bucket, &change.key), &event, reason)
+                .await?;
+            return Ok(None);
+        }
+        Ok(Some(event))
     }
 
     /// Posts what may be posted.
@@ -406,6 +419,25 @@ impl<L: Log, T: Target> Delivery<L, T> {
         let Some((bucket, key)) = self.window.key(slot).cloned() else {
             return Ok(());
         };
+        self.store_letter((bucket, &key), event, refusal.to_string())
+            .await?;
+        tracing::error!(
+            webhook = self.log.webhook(),
+            bucket = event.bucket_name,
+            event = event.name,
+            "moved an event to the dead letters after repeated refusals: {refusal}"
+        );
+        self.window.drop_retry(slot);
+        self.window.done(slot, Instant::now());
+        Ok(())
+    }
+
+    async fn store_letter(
+        &mut self,
+        (bucket, key): (BucketId, &[u8]),
+        event: &Event,
+        reason: String,
+    ) -> Result<(), MetadataError> {
         let letter = DeadLetter {
             webhook: webhook_consumer(self.log.webhook(), self.log.number()),
             cursor: event.cursor,
@@ -414,23 +446,15 @@ impl<L: Log, T: Target> Delivery<L, T> {
             key: key.to_vec(),
             event: event.name.to_owned(),
             body: event.body.clone(),
-            reason: refusal.to_string(),
+            reason,
             at_ms: self.clock.now_ms(),
             asked_ms: None,
         };
         self.log.put_aside(letter).await?;
-        tracing::error!(
-            webhook = self.log.webhook(),
-            bucket = event.bucket_name,
-            event = event.name,
-            "moved an event to the dead letters after repeated refusals: {refusal}"
-        );
         self.telling.change(|status| status.parked += 1);
         self.letters.one_more();
         self.telling.count_letters(self.letters.count());
         self.posted_since = true;
-        self.window.drop_retry(slot);
-        self.window.done(slot, Instant::now());
         Ok(())
     }
 

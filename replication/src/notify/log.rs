@@ -1,14 +1,18 @@
 //! What a delivery asks of the metadata: rows of the log, the rules they are under, its own place.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_metadata::model::{Change, ChangeCursor};
+use holdfast_metadata::identity::{Author, AuthoredKey, BucketContext};
+use holdfast_metadata::links::RuleAuthor;
+use holdfast_metadata::model::{BucketId, Change, ChangeCursor};
 use holdfast_metadata::notification::{
     AskedLetter, Backlog, ChangeConsumer, DeadLetter, LetterCount, LetterEnd, Notifications,
     TestMessage, Webhook,
 };
 use holdfast_metadata::{Metadata, MetadataError};
+use parking_lot::Mutex;
 
 /// Where a delivery begins, and what it lost before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +45,14 @@ pub(super) trait Log: Send + Sync + 'static {
 
     /// The rules of a number.
     async fn rules(&self, number: u64) -> Result<Option<Arc<Notifications>>, MetadataError>;
+
+    /// The reason to hold a change's event back, if its rule's author is certainly denied to list the key.
+    async fn denial(
+        &self,
+        author: &RuleAuthor,
+        bucket_name: &str,
+        change: &Change,
+    ) -> Result<Option<String>, MetadataError>;
 
     /// Says that everything up to a cursor is done.
     async fn pass(&self, cursor: ChangeCursor) -> Result<(), MetadataError>;
@@ -77,7 +89,12 @@ pub(super) struct MetadataLog {
     webhook: String,
     number: u64,
     consumer: String,
+    /// Read once for each page of changes, and after it, so that a Deny applies to every later change.
+    rights: Mutex<HashMap<(BucketId, String), Option<Rights>>>,
 }
+
+/// A rule's author, and its bucket unless that has been deleted.
+type Rights = (Author, Option<Arc<BucketContext>>);
 
 impl MetadataLog {
     pub(super) fn new(metadata: Metadata, webhook: &Webhook) -> Self {
@@ -86,7 +103,21 @@ impl MetadataLog {
             webhook: webhook.name.clone(),
             number: webhook.number,
             consumer: webhook.consumer(),
+            rights: Mutex::default(),
         }
+    }
+
+    async fn read_rights(
+        &self,
+        bucket: BucketId,
+        author: &RuleAuthor,
+        bucket_name: &str,
+    ) -> Result<Option<Rights>, MetadataError> {
+        let Some(author) = self.metadata.rule_author(bucket, author).await? else {
+            return Ok(None);
+        };
+        let context = self.metadata.request_context(None, Some(bucket_name));
+        Ok(Some((author, context.await?.bucket)))
     }
 
     /// Where the delivery begins; `None` if the webhook is gone.
@@ -120,7 +151,33 @@ impl Log for MetadataLog {
         after: ChangeCursor,
         limit: usize,
     ) -> Result<Vec<Change>, MetadataError> {
+        self.rights.lock().clear();
         self.metadata.changes(after, limit).await
+    }
+
+    async fn denial(
+        &self,
+        author: &RuleAuthor,
+        bucket_name: &str,
+        change: &Change,
+    ) -> Result<Option<String>, MetadataError> {
+        let (RuleAuthor::User(id) | RuleAuthor::Role(id)) = author else {
+            return Ok(None);
+        };
+        let id = (change.bucket, id.clone());
+        if !self.rights.lock().contains_key(&id) {
+            let rights = self.read_rights(change.bucket, author, bucket_name).await?;
+            self.rights.lock().insert(id.clone(), rights);
+        }
+        let rights = self.rights.lock();
+        Ok(rights[&id].as_ref().and_then(|(author, bucket)| {
+            let key = AuthoredKey {
+                author,
+                key: &String::from_utf8_lossy(&change.key),
+                tags: None,
+            };
+            key.listing_denial(bucket_name, bucket.as_deref())
+        }))
     }
 
     async fn rules(&self, number: u64) -> Result<Option<Arc<Notifications>>, MetadataError> {

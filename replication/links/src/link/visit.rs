@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use futures::FutureExt;
+use holdfast_gateway::access::PendingCopy;
 use holdfast_gateway::ops::transfer::Owner;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::identity::BucketContext;
@@ -49,7 +50,7 @@ impl<'a> Visit<'a> {
         &self.to.engine.metadata
     }
 
-    /// Returns the reason for a difference that remains and is not accepted.
+    /// Returns the reason why the key is held back, or for a difference that remains and is not accepted.
     pub(super) async fn run(self) -> Result<Option<String>> {
         let (metadata, route) = (self.metadata(), &self.to.route);
         let subject = Subject::Key(self.key.to_owned());
@@ -64,6 +65,9 @@ impl<'a> Visit<'a> {
             receipts,
             report: Report::new(record, self.queued.sends_replicas),
         };
+        if let Some(reason) = key.denial().await? {
+            return Ok(Some(reason));
+        }
         match (route.plan.is_mirror(), &self.to.origin) {
             (true, _) => key.mirror().boxed().await?,
             (false, Some(_)) => key.send_replicas().boxed().await?,
@@ -107,6 +111,21 @@ impl<'a> Reconciler<'a> {
             .iter()
             .filter(|it| self.rule_for(it).is_some())
             .collect()
+    }
+
+    /// The Deny of the rules' author that keeps the key from being sent.
+    async fn denial(&self) -> Result<Option<String>> {
+        let (visit, versions) = (self.visit, self.versions.iter());
+        let copy = PendingCopy {
+            plan: &visit.to.route.plan,
+            source: visit.bucket,
+            region: visit.to.engine.gateway.client_region(),
+            key: visit.key,
+            versions: versions
+                .filter_map(|it| Some((it, self.rule_for(it)?)))
+                .collect(),
+        };
+        Ok(copy.denial(visit.metadata()).await?)
     }
 
     pub(super) fn is_newest(&self, version: &Version) -> bool {

@@ -1,5 +1,6 @@
 //! The simulated metadata, as a delivery asks it.
 
+use holdfast_metadata::links::RuleAuthor;
 use holdfast_metadata::notification::{Backlog, ChangeConsumer, LetterCount, LetterEnd};
 
 use super::*;
@@ -37,6 +38,15 @@ impl Log for SimLog {
     async fn rules(&self, number: u64) -> Result<Option<Arc<Notifications>>, MetadataError> {
         let fails = self.0.metadata().await?;
         self.0.reply(fails, Some(Arc::new(rules_of(number)))).await
+    }
+
+    async fn denial(
+        &self,
+        _author: &RuleAuthor,
+        _bucket_name: &str,
+        _change: &Change,
+    ) -> Result<Option<String>, MetadataError> {
+        Ok(None)
     }
 
     async fn pass(&self, cursor: ChangeCursor) -> Result<(), MetadataError> {

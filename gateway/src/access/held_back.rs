@@ -1,0 +1,107 @@
+//! Holds back the keys of a saved replication rule that its author is now certainly denied.
+//!
+//! A Deny that depends on a client's address or on the time stops no copy, and is only a finding.
+
+use async_recursion::async_recursion as boxed;
+use holdfast_identity::{Identity, arn};
+use holdfast_metadata::identity::{Author, AuthoredKey, BucketContext};
+use holdfast_metadata::links::{LinkRule, RoutePlan, RuleAuthor};
+use holdfast_metadata::model::{Encryption, Version, VersionLock};
+use holdfast_metadata::{Metadata, MetadataError};
+
+use super::needs::LIST_BUCKET;
+use super::rules::{RouteRights, as_destination};
+use crate::kms::KmsKeyName;
+
+/// The versions of one key that a route is about to send.
+#[derive(Debug)]
+pub struct PendingCopy<'a> {
+    /// The route's rules.
+    pub plan: &'a RoutePlan,
+    /// The route's bucket.
+    pub source: &'a BucketContext,
+    /// The region in the ARNs of KMS keys.
+    pub region: &'a str,
+    /// The key.
+    pub key: &'a str,
+    /// Each version with the rule that selects it.
+    pub versions: Vec<(&'a Version, &'a LinkRule)>,
+}
+
+impl PendingCopy<'_> {
+    /// The reason why the key must wait, if the author is denied a part of the copy of one of its versions.
+    ///
+    /// # Errors
+    /// Those of the metadata.
+    #[boxed]
+    pub async fn denial(&self, metadata: &Metadata) -> Result<Option<String>, MetadataError> {
+        let (plan, source) = (self.plan, self.source);
+        let mut destination = None;
+        let author = match &plan.author {
+            None => None,
+            // The destination's policy is evaluated for root at each write.
+            Some(RuleAuthor::Account) => Some(Author::from(Identity::root(
+                source.access.owner.clone(),
+                "",
+            ))),
+            Some(author) => {
+                if plan.destination.link.is_none() {
+                    let found = metadata.request_context(None, Some(&plan.destination.bucket));
+                    destination = found.await?.bucket.as_deref().map(as_destination);
+                }
+                metadata.rule_author(source.bucket.id, author).await?
+            }
+        };
+        let rights = RouteRights {
+            plan,
+            source,
+            destination: destination.as_ref(),
+            kms_region: None,
+            destination_key: None,
+        };
+        Ok(author.and_then(|author| {
+            let mut versions = self.versions.iter();
+            versions.find_map(|(version, rule)| self.denial_of(&author, &rights, version, rule))
+        }))
+    }
+
+    fn denial_of<'r>(
+        &self,
+        author: &Author,
+        rights: &RouteRights<'r>,
+        version: &Version,
+        rule: &'r LinkRule,
+    ) -> Option<String> {
+        let key = AuthoredKey {
+            author,
+            key: self.key,
+            tags: Some(&version.attributes.tags),
+        };
+        let uses = rights.uses_of(rule).into_iter();
+        uses.filter(|it| is_needed(it.action, version))
+            .find_map(|used| {
+                let resource = match (used.bucket, &version.attributes.encryption) {
+                    (Some(_), _) if used.action == LIST_BUCKET => used.resource,
+                    (Some(it), _) => arn::object(&it.bucket.name, self.key),
+                    (None, Some(Encryption::Kms(kms))) => {
+                        KmsKeyName::of_id(&kms.key_id)?.arn(self.region)
+                    }
+                    (None, _) => return None,
+                };
+                key.denial(used.action, &resource, used.bucket)
+            })
+    }
+}
+
+/// Whether the copy of this version performs one of its rule's actions.
+fn is_needed(action: &str, version: &Version) -> bool {
+    match action {
+        LIST_BUCKET => true,
+        "s3:DeleteObject" | "s3:ReplicateDelete" => version.is_delete_marker,
+        _ if version.is_delete_marker => false,
+        "s3:GetObjectVersion" => !version.is_current,
+        "s3:PutObjectRetention" | "s3:PutObjectLegalHold" => version.lock != VersionLock::default(),
+        _ if action.ends_with("Tagging") => !version.attributes.tags.is_empty(),
+        _ => true,
+    }
+}

@@ -1,0 +1,195 @@
+//! The present rights of the user or role that saved a replication or notification rule.
+//!
+//! Deleting an author must not release the keys that it was denied. So its Denies stay with the buckets of its rules,
+//! as the setting `former_author:ID`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_identity::{
+    AccessPolicy, Conditions, GrantedPolicy, Identity, Lookup, PolicyKind, Principal, Query, arn,
+    evaluate,
+};
+use serde::{Deserialize, Serialize};
+
+use super::parsed::ParsedPolicies;
+use super::reads::{self, AccountBy};
+use super::{BucketContext, IamRole, IamUser, context_query};
+use crate::commands::json;
+use crate::error::{MetadataError, Result};
+use crate::links::RuleAuthor;
+use crate::model::BucketId;
+use crate::queries::buckets;
+use crate::sql::{Tx, values};
+
+/// The caller whose Denies hold a rule back.
+#[derive(Debug, Clone)]
+pub struct Author(pub Principal);
+
+impl From<Identity> for Author {
+    fn from(identity: Identity) -> Self {
+        Self(Principal::Signed(Arc::new(identity)))
+    }
+}
+
+/// One key that a rule is about to copy or announce.
+#[derive(Debug, Clone, Copy)]
+pub struct AuthoredKey<'a> {
+    /// The rule's author.
+    pub author: &'a Author,
+    /// The key.
+    pub key: &'a str,
+    /// The tags of the version that is read, if they are known.
+    pub tags: Option<&'a BTreeMap<String, String>>,
+}
+
+impl AuthoredKey<'_> {
+    /// The reason to hold the key back, if the author is denied the action from every address and at every time.
+    #[must_use]
+    pub fn denial(
+        &self,
+        action: &str,
+        resource: &str,
+        bucket: Option<&BucketContext>,
+    ) -> Option<String> {
+        let conditions = KnownConditions {
+            of: self,
+            action,
+            bucket,
+        };
+        let decision = evaluate(&Query {
+            principal: &self.author.0,
+            action,
+            resource,
+            bucket: bucket.map(|it| &it.access),
+            object: None,
+            conditions: &conditions,
+        });
+        decision.is_certain_deny().then(|| {
+            format!(
+                "held back, because the rule's author {} is denied {action}: {}",
+                self.author.0,
+                decision.explanation()
+            )
+        })
+    }
+
+    /// [`Self::denial`] for listing the key. `bucket` is `None` if the bucket `name` has been deleted.
+    #[must_use]
+    pub fn listing_denial(&self, name: &str, bucket: Option<&BucketContext>) -> Option<String> {
+        self.denial(LIST_BUCKET, &arn::bucket(name), bucket)
+    }
+}
+
+const LIST_BUCKET: &str = "s3:ListBucket";
+
+/// The condition keys that no request of the author could change. The others stay undecided.
+struct KnownConditions<'a> {
+    of: &'a AuthoredKey<'a>,
+    action: &'a str,
+    bucket: Option<&'a BucketContext>,
+}
+
+impl Conditions for KnownConditions<'_> {
+    fn get(&self, key: &str) -> Lookup<'_> {
+        let tags = self.of.tags.filter(|_| self.action.starts_with("s3:Get"));
+        if let Some((tags, name)) = tags.zip(key.strip_prefix("s3:existingobjecttag/")) {
+            return Lookup::tag(tags, name);
+        }
+        match key {
+            "s3:prefix" if self.action == LIST_BUCKET => Some(self.of.key).into(),
+            // As when the rule is saved, only root's rules can use an exemption for the server's copies.
+            "holdfast:servercopy" => {
+                let is_root = self.of.author.0.identity().is_some_and(Identity::is_root);
+                Some(is_root.to_string()).into()
+            }
+            _ => (self.bucket)
+                .and_then(|it| Lookup::bucket_tag(&it.tags, key))
+                .unwrap_or(Lookup::NeedsObject),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct FormerAuthor {
+    /// Its record.
+    detail: String,
+    /// The names and documents of its policies that had a Deny.
+    policies: Vec<(String, String)>,
+}
+
+fn setting(id: &str) -> String {
+    format!("former_author:{id}")
+}
+
+/// Call it before the user or role with this id is deleted.
+pub(super) async fn keep_denies(tx: &mut Tx<'_>, id: &str) -> Result<()> {
+    let sql = "WITH holders AS (SELECT entity_id AS id FROM iam_entities WHERE entity_id = $1 \
+               UNION ALL SELECT group_id FROM iam_members WHERE user_id = $1) \
+               SELECT name, document FROM iam_inline_policies WHERE holder_id IN (SELECT id FROM holders) \
+               UNION ALL SELECT policy_arn, document FROM iam_attachments JOIN iam_entities ON arn = policy_arn \
+               JOIN iam_policy_versions ON policy_id = entity_id AND version = default_version \
+               WHERE holder_id IN (SELECT id FROM holders)";
+    let mut policies = Vec::new();
+    for row in tx.fetch(sql, values![id]).await? {
+        if AccessPolicy::parse_stored(row.str(1)?, PolicyKind::Identity).has_deny() {
+            policies.push((row.text(0)?, row.text(1)?));
+        }
+    }
+    policies.sort();
+    let sql = "SELECT detail FROM iam_entities WHERE entity_id = $1";
+    let Some(row) = tx.fetch_one(sql, values![id]).await? else {
+        return Ok(());
+    };
+    let former = json(&FormerAuthor {
+        detail: row.text(0)?,
+        policies,
+    })?;
+    let sql = "INSERT INTO bucket_settings (bucket_id, name, value) SELECT bucket_id, $2, $3 FROM buckets \
+               WHERE bucket_id IN (SELECT bucket_id FROM link_routes WHERE plan LIKE $1 \
+               UNION ALL SELECT bucket_id FROM notifications WHERE rules LIKE $1) \
+               ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value";
+    tx.execute(sql, values![&format!("%\"{id}\"%"), &setting(id), &former])
+        .await
+        .map(drop)
+}
+
+/// `None` for the account, and for an author that an older release deleted.
+pub(crate) async fn identity(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    author: &RuleAuthor,
+    parsed: &ParsedPolicies,
+) -> Result<Option<Identity>> {
+    let (id, present) = match author {
+        RuleAuthor::Account => return Ok(None),
+        RuleAuthor::User(id) => (id, context_query::user_identity(tx, id, parsed).await?),
+        RuleAuthor::Role(id) => (id, context_query::role_identity(tx, id, parsed).await?),
+    };
+    if present.is_some() {
+        return Ok(present);
+    }
+    let Some(stored) = buckets::setting(tx, bucket, &setting(id)).await? else {
+        return Ok(None);
+    };
+    let corrupt = |error| MetadataError::Corrupt(format!("the former author {id}: {error}"));
+    let FormerAuthor { detail, policies } = serde_json::from_str(&stored).map_err(corrupt)?;
+    let record = match author {
+        RuleAuthor::Role(_) => {
+            serde_json::from_str(&detail).map(|it: IamRole| (it.account, it.user("*")))
+        }
+        _ => serde_json::from_str(&detail).map(|it: IamUser| (it.account, it.user())),
+    };
+    let (account, user) = record.map_err(corrupt)?;
+    let policies = policies.iter().map(|(name, text)| GrantedPolicy {
+        source: format!("policy {name} of the deleted {}", user.name),
+        document: parsed.get(text, PolicyKind::Identity, name),
+    });
+    let policies = policies.collect();
+    let account = reads::account(tx, AccountBy::Id(account)).await?;
+    Ok(account.map(|it| Identity {
+        policies,
+        user: Some(user),
+        ..Identity::root(it.account(), "")
+    }))
+}
