@@ -2,7 +2,17 @@
 
 import json
 
-from calls import ACCOUNT, client, deny, everywhere, is_allowed, key_of, policy, role_arn, warnings_of
+from calls import (
+    ACCOUNT,
+    client,
+    deny,
+    everywhere,
+    is_allowed,
+    key_of,
+    policy,
+    role_arn,
+    warnings_of,
+)
 
 
 def user_arn(name):
