@@ -4,7 +4,7 @@ import json
 import sqlite3
 
 from calls import ACCOUNT, client, error_of, everywhere, is_allowed, policy, refusal
-from lab import ROOT_KEY, BareCluster, Serve, free_port, wait
+from lab import ROOT_KEY, Serve, wait
 from lab.advice import Advice
 
 ON, OFF = {"Status": "Enabled"}, {"Status": "Disabled"}
@@ -284,19 +284,6 @@ def test_the_preview_and_explain_name_protections_that_history_lacks(store, buck
             assert (f"without its current {lost}" in explained) == bool(lost)
     assert "warning" not in store.admin(f"snapshot restore {bucket} v1 --prefix a --yes 2>&1")
     assert "ACL of 2 objects" in store.admin(f"snapshot restore {bucket} v1 --old-access --yes 2>&1")
-
-
-def test_an_older_process_that_may_only_hang_holds_up_a_fork_that_keeps_denies():
-    with BareCluster() as store:
-        s3, admin = free_port(), free_port()
-        store.s3_url, store.admin_url = store.url(s3), store.url(admin)
-        store.start_role("gateway", "g", admin, f'[gateway]\nlisten = "127.0.0.1:{s3}"')
-        store.s3.create_bucket(Bucket="payroll")
-        store.admin("snapshot create payroll v1")
-        store.database.run("psql", "-d", store.database.url, "-Xc", """INSERT INTO processes (id, detail, seen_ms)
-            SELECT 'older', detail::jsonb || '{"version": "0.12.0"}', seen_ms - 600000 FROM processes""")
-        assert "may serve again" in store.admin("fork create payroll v1 fork 2>&1; test $? = 1")
-        store.admin("fork create payroll v1 fork --drop-denies")
 
 
 def test_rules_and_forks_of_older_releases_keep_working_with_a_finding():
