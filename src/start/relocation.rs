@@ -26,7 +26,7 @@ use holdfast_types::{Clock as _, Drive, Region, SystemClock};
 
 use super::data_folder::DataFolder;
 use super::database::Database;
-use super::first_start::{self, Fixed, SETTING};
+use super::first_start::{self, DriveChanges, Fixed, SETTING};
 use super::{journal, original};
 
 /// What a move has done, durably, when it says so.
@@ -101,7 +101,11 @@ impl Relocation<'_> {
             return handed_over.map(Some);
         }
         let store = match was_there {
-            true => Stopped::open(&target, self.data).await?,
+            true => {
+                let store = Stopped::open(&target, self.data).await?;
+                store.start(&target, self.data).await?;
+                store
+            }
             false => self.copy_out(&target).await?,
         };
         target.admit_copy().await?;
@@ -131,14 +135,7 @@ impl Relocation<'_> {
             Some(store) => store,
             None => Stopped::open(&metadata, self.data).await?,
         };
-        journal::keep(&metadata, &store.drives, store.fixed.cluster).await?;
-        let journal = metadata.journal_status();
-        if let Some(stopped) = journal.filter(|it| it.state == JournalState::Stopped) {
-            bail!(
-                "{}: bring the offline drives back, and repeat the command",
-                stopped.reason
-            );
-        }
+        store.start(&metadata, self.data).await?;
         (self.told)(Step::JournalBegun)?;
         let epoch = metadata.epoch().await?;
         let setting = metadata.setting(SETTING).await?.unwrap_or_default();
@@ -187,6 +184,7 @@ impl Relocation<'_> {
         let from = self.open_embedded().await?;
         let store = Stopped::open(&from, self.data).await?;
         store.refuse_too_few()?;
+        store.start(&from, self.data).await?;
         let transfer = self.transfer(&store).await?;
         let copied = transfer::into_postgres(&from, self.url.secret(), &transfer).await?;
         target.confirm_copy().await?;
@@ -206,6 +204,7 @@ impl Relocation<'_> {
         }
         let store = Stopped::open(&from, self.data).await?;
         store.refuse_too_few()?;
+        store.start(&from, self.data).await?;
         from.admit_copy().await?;
         let transfer = self.transfer(&store).await?;
         let copied = transfer::into_sqlite(&from, &self.data.database(), &transfer).await?;
@@ -272,6 +271,7 @@ struct Stopped {
     fixed: Fixed,
     found: Vec<FoundDrive>,
     drives: Arc<LocalStore>,
+    changes: DriveChanges,
     /// The number of drives that must learn of a move.
     to_be_told: usize,
 }
@@ -301,17 +301,28 @@ impl Stopped {
         let size = journal_size::required(metadata).await?;
         let shelves = drives.shelves(ShelfFolder::Metadata);
         let to_be_told = tokio::task::spawn_blocking(move || notices_needed(&size, &shelves));
-        let store = Self {
+        Ok(Self {
             fixed,
             found,
             drives,
+            changes,
             to_be_told: to_be_told.await?,
-        };
-        // A move that is refused must leave the database as its journal has it.
-        if !metadata.is_embedded() || store.refuse_too_few().is_ok() {
-            changes.record(metadata, data.root()).await?;
+        })
+    }
+
+    /// Does what a start does before its first request. Only a running journal shows that an embedded database is current.
+    async fn start(&self, metadata: &Metadata, data: &DataFolder) -> anyhow::Result<()> {
+        if metadata.is_embedded() {
+            journal::keep(metadata, &self.drives, self.fixed.cluster).await?;
         }
-        Ok(store)
+        let journal = metadata.journal_status();
+        if let Some(stopped) = journal.filter(|it| it.state == JournalState::Stopped) {
+            bail!(
+                "{}: bring the offline drives back, and repeat the command",
+                stopped.reason
+            );
+        }
+        self.changes.record(metadata, data.root()).await
     }
 
     /// Refuses to move while so few drives can be told of it that those which are away would be believed

@@ -12,7 +12,7 @@ import subprocess
 
 import pytest
 from botocore.exceptions import ClientError
-from lab import fetch, free_port, wait
+from lab import Database, fetch, free_port, wait
 from lab.machines import Machines
 from lab.store import BareServe, Store
 
@@ -271,6 +271,28 @@ def test_a_start_before_the_drives_of_the_journal_are_mounted(lost_commits, has_
         shutil.rmtree(store.folder / "data/metadata")
         store.start()
         await_intact(store)
+
+
+def test_a_move_needs_the_drives_that_confirm_the_database():
+    with Lab(8, "4+2") as store:
+        fill(store)
+        holders = store.holders()
+        store.s3.put_object(Bucket="films", Key="last")
+        store.kill()
+        forget_commits(store.folder / "data/metadata/holdfast.db-wal", 1)
+        change_everything(store)
+        for folder in holders:
+            unmount(folder)
+        database = Database(store.folder / "database", standbys=0)
+        database.start()
+        try:
+            assert "only offline drives can confirm" in refusal(store, "admin", "--data", "data", "metadata", "move", "--into", database.url)
+        finally:
+            database.stop()
+        for folder in holders:
+            mount(folder)
+        store.start()
+        assert store.keys("films") == [*sorted(BODIES), "last"]
 
 
 def test_the_banner_says_how_many_drives_uploads_need():
