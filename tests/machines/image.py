@@ -22,6 +22,8 @@ apt-get install -qqy --download-only adduser ca-certificates haproxy keepalived 
 mkdir /mirror
 mv /var/cache/apt/archives/*.deb /mirror
 /opt/holdfast-patroni/bin/pip wheel -qq --use-pep517 --wheel-dir /mirror $(cat /opt/holdfast-patroni/installed)
+# For the earlier release.
+/opt/holdfast-patroni/bin/pip wheel -qq --no-deps --wheel-dir /mirror patroni==4.1.5
 """
 CONFIGURE = """
 apt-get update -qq

@@ -1,5 +1,6 @@
 """Three machines of the previous release follow the runbook for an upgrade. Their failover programs keep working."""
 
+from lab import wait_until
 from story import THREE, BaseStory
 
 PAGE = "runbooks/upgrade.md"
@@ -13,6 +14,7 @@ class Story(BaseStory):
             self.earlier_release_serves,
             self.one_machine_is_upgraded_and_goes_back,
             self.package_upgrades_the_store_and_the_programs,
+            self.patroni_is_upgraded_at_its_next_start,
             self.old_folder_keeps_the_new_programs,
             self.archive_has_the_programs,
             self.database_outlives_a_purge,
@@ -68,8 +70,18 @@ class Story(BaseStory):
             self.has_packaged_programs(name)
         assert self.database_processes() == processes
 
+    def patroni_is_upgraded_at_its_next_start(self):
+        """Until then the running one can still start PostgreSQL, which the former leader needs."""
+        former = self.wait_for_database("m1")
+        leader = self.move_leader("m1")
+        assert self.ask_database(former, 8008, "patroni")["patroni"]["version"] == "4.1.5"
+        self.lab.do("sudo systemctl restart holdfast-patroni; test ! -e /opt/holdfast-patroni/pending", former)
+        wait_until("the new Patroni runs", lambda: self.ask_database(former, 8008, "patroni").get("patroni", {}).get("version") == "4.1.6")
+        assert self.wait_for_database(former) == leader
+
     def old_folder_keeps_the_new_programs(self):
-        assert "warning" not in self.lab.do("sudo m1/install.sh", "m1")
+        # The machines of the lab have no time service.
+        assert "warning" not in self.lab.do("sudo m1/install.sh", "m1").replace("warning: the clock", "")
         self.has_packaged_programs("m1")
 
     def archive_has_the_programs(self):

@@ -32,9 +32,24 @@ if [ ${#missing[@]} -gt 0 ]; then
 fi
 
 # A new release of Debian brings another Python, which does not find the installed Patroni.
-if [ "$(cat "$PREFIX/installed" 2>/dev/null)" != "${PATRONI[*]}" ] || ! "$PREFIX/bin/python" -c 'import patroni' 2>/dev/null; then
+has_patroni() { "$PREFIX/bin/python" -c 'import patroni' 2>/dev/null; }
+is_current() { [ "$(cat "$1/installed" 2>/dev/null)" = "${PATRONI[*]}" ]; }
+
+if is_current "$PREFIX" && has_patroni; then
+    rm -rf "$PREFIX/pending"
+elif has_patroni && systemctl is-active --quiet holdfast-patroni; then
+    # A running Patroni loads its files again to start PostgreSQL, and hangs if they are of another version.
+    if ! is_current "$PREFIX/pending"; then
+        echo "Downloading ${PATRONI[0]} from PyPI. The service holdfast-patroni installs it at its next start."
+        rm -rf "$PREFIX"/pending{,.new}
+        "$PREFIX/bin/pip" wheel -qq --disable-pip-version-check --no-deps --use-pep517 --wheel-dir "$PREFIX/pending.new" "${PATRONI[@]}"
+        echo "${PATRONI[*]}" >"$PREFIX/pending.new/installed"
+        sync "$PREFIX"/pending.new/*
+        mv "$PREFIX/pending.new" "$PREFIX/pending"
+    fi
+else
     echo "Installing ${PATRONI[0]} from PyPI into $PREFIX"
-    rm -f "$PREFIX/installed"
+    rm -rf "$PREFIX/installed" "$PREFIX/pending"
     /usr/bin/python3 -m venv "$PREFIX"
     "$PREFIX/bin/pip" install -qq --disable-pip-version-check --no-deps "${PATRONI[@]}"
     "$PREFIX/bin/pip" check --disable-pip-version-check
