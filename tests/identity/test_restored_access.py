@@ -7,6 +7,7 @@ import pytest
 from botocore.exceptions import ClientError
 from calls import ACCOUNT, client, deny, policy, role_arn
 from lab import BareServe, Database, fetch, wait
+from test_later_denies import outcome, replicate, restrict
 
 READ = {"Action": "s3:GetObject", "Resource": "*"}
 BOTH = {"Action": ["s3:GetObject", "s3:PutObject"], "Resource": "*"}
@@ -183,6 +184,26 @@ def test_without_a_newer_state_the_preview_lists_all_that_will_be_open():
         lab.stop()
         shutil.rmtree(lab.folder / "data/metadata")
         assert lab.restore("--yes") == everything and lab.public("data") == {"data/a", "data/secret"}
+
+
+def test_a_user_who_stays_deleted_leaves_no_grant_and_releases_no_key():
+    with Lab("sqlite") as lab:
+        lab.bucket("data")
+        lab.bucket("source")
+        grant = READ | {"Principal": {"AWS": f"arn:aws:iam::{ACCOUNT}:user/ann"}, "Resource": "arn:aws:s3:::data/*"}
+        copy = replicate(lab, client(lab, "s3", lab.new_user("ann", ("*", "*"))), "source")
+        restrict(lab, "ann", deny("s3:GetObject", "arn:aws:s3:::source/hidden"))
+        lab.s3.put_bucket_policy(Bucket="data", Policy=policy(grant))
+        lab.backup()
+        lab.admin("iam user delete ann")
+        for key in lab.keys("data"):
+            lab.s3.delete_object(Bucket="data", Key=key)
+        lab.s3.delete_bucket(Bucket="data")
+        assert "user ann stays deleted" in lab.restore()
+        lab.users["ann"] = lab.new_user("ann", ("s3:ListAllMyBuckets", "*"))
+        assert lab.read("data", "a") == b"x" and lab.rights("ann") == set()
+        assert [outcome(lab, "source", key) for key in ["hidden", "open"]] == ["FAILED", "COMPLETED"]
+        assert lab.keys(copy) == ["open"]
 
 
 def test_rows_that_postgres_lost_are_no_revocations():

@@ -118,8 +118,11 @@ struct FormerAuthor {
     policies: Vec<(String, String)>,
 }
 
+/// The start of the names of those settings.
+pub(crate) const FORMER_AUTHOR: &str = "former_author:";
+
 fn setting(id: &str) -> String {
-    format!("former_author:{id}")
+    format!("{FORMER_AUTHOR}{id}")
 }
 
 /// Call it before the user or role with this id is deleted.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use holdfast_identity::{
     AccessPolicy, AccountId, Acl, ObjectOwnership, PolicyKind, PublicAccessBlock, builtin,
+    without_grants_to,
 };
 use serde_json::{Value, json};
 
@@ -13,8 +14,10 @@ use super::state::{
     text,
 };
 use super::statements::{self, in_both, is_covered, is_deny, narrowed, normalized};
+use crate::identity::AUDIT_LOG_SETTING;
 use crate::identity::bucket_access::{ACL, BLOCK, OWNERSHIP, POLICY, Settings, WEBSITE};
 use crate::identity::object_acl::{common_access, common_acl};
+use crate::identity::rule_authors::FORMER_AUTHOR;
 use crate::image::Cell;
 
 /// The inline policy with the statements that have no other place in the restored state.
@@ -44,6 +47,7 @@ pub(super) fn narrow(
     merge.providers();
     merge.holders();
     merge.buckets();
+    merge.former_names();
     merge.objects();
 }
 
@@ -335,6 +339,32 @@ impl Merge<'_> {
             for (setting, value, change) in bucket_changes(&before, &later, self.tests_tags) {
                 self.set(id, setting, value);
                 self.note(&name, change);
+            }
+            // They keep the rules of deleted authors from sending denied keys, and the audit log from being changed.
+            for (setting, value) in settings(self.new, id).0 {
+                if setting.starts_with(FORMER_AUTHOR) || setting == AUDIT_LOG_SETTING {
+                    self.set(id, &setting, Some(value));
+                }
+            }
+        }
+    }
+
+    /// Ends the grants to the names of users and roles that stay deleted or renamed, also in a bucket that returns.
+    fn former_names(&mut self) {
+        for (id, entity) in self.old.rows(ENTITIES) {
+            let (kind, name) = (entity.text("kind"), entity.text("folded_name"));
+            let present = self.restored.rows(ENTITIES).get(id);
+            if !["user", "role"].contains(&kind)
+                || present.is_some_and(|it| it.text("folded_name") == name)
+            {
+                continue;
+            }
+            let former = format!("arn:aws:iam::{}:{kind}/{name}", entity.text("account_id"));
+            let settings = self.restored.rows_mut(SETTINGS).values_mut();
+            for row in settings.filter(|it| it.text("name") == POLICY) {
+                if let Some(edited) = without_grants_to(row.text("value"), &former) {
+                    row.set("value", edited);
+                }
             }
         }
     }
