@@ -105,7 +105,8 @@ def test_a_due_repair_shows_its_progress(disk, serve):
 
 def test_a_new_drive_lets_writes_continue(disk, serve):
     pull(serve, "01", "02")
-    advice = Advice(serve, "writes-unavailable")
+    # The journal may be stopped for a moment, which gives another next step.
+    advice = Advice(serve, "writes-unavailable", "drive add")
     advice.run_advised("drive add PATH", PATH=disk)
     advice.await_end()
     serve.s3.put_object(Bucket="films", Key="new", Body=FILM)
