@@ -38,7 +38,7 @@ def admin(name, machine, words):
             reasons = machines()[node].get("reasons", [])
             print(json.dumps({"may_stop": not reasons, "reasons": reasons}))
         case ["--json", "node", "list"]:
-            counts = dict.fromkeys(["drives", "drives_online", "drives_draining", "drives_drained", "capacity_bytes", "free_bytes"], 0)
+            counts = dict.fromkeys(["drives", "drives_online", "drives_draining", "drives_empty", "capacity_bytes", "free_bytes"], 0)
             rest = counts | {"zone": "", "reason": "", "new_folders": []}
             print(json.dumps({"nodes": [rest | {"name": name, "online": it.get("is_online", False), "drives": it.get("drives", 0)}
                                         for name, it in machines().items()]}))

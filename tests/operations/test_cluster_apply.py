@@ -76,7 +76,8 @@ def test_a_problem_on_the_last_machine_changes_no_other(three):
         ({"address": "192.0.2.9"}, "does not have the address 10.0.0.3"),
         ({"identity": "0000 m3"}, "belongs to another cluster"),
         ({"version": "0.100.0"}, "use the command of 0.100.0"),
-        ({"version": "0.9.0", "architecture": "arm64"}, f"holdfast_{three.version}_arm64.deb is missing"),
+        ({"version": "0.22.0"}, "systemctl stop holdfast-cluster` on all machines"),
+        ({"version": "0.23.0", "architecture": "arm64"}, f"holdfast_{three.version}_arm64.deb is missing"),
     ]:
         before = three.read("m3.json")
         three.set("m3", **facts)
@@ -141,7 +142,7 @@ def test_a_node_that_serves_or_has_drives_is_not_revoked(machines):
 
 
 def test_an_upgrade_asks_too_and_a_silent_cluster_is_no_permission(three):
-    three.set("m3", version="0.19.0")
+    three.set("m3", version="0.23.0")
     for name in ["m1", "m2", "m3"]:
         three.set(name, is_silent=True)
     assert three.run("apply --timeout 0", 1) == ["m1 install", "m2 install"]
