@@ -36,7 +36,7 @@ def install_older_release(kubernetes):
     chart.mkdir()
     # tests/run works in a copy below target.
     checkout = run("git", "-C", ROOT, "rev-parse", "--show-toplevel").strip()
-    run("bash", "-o", "pipefail", "-c", f"git -C '{checkout}' archive ba11d88e docker | tar -x", cwd=chart)
+    run("bash", "-o", "pipefail", "-c", f"git -C '{checkout}' archive ba11d88e docker packaging | tar -x", cwd=chart)
     kubernetes.helm("install", VALUES, chart=chart / "docker/helm/holdfast")
     kubernetes.expose_gateways()
     kubernetes.await_jobs()
