@@ -7,6 +7,7 @@ import threading
 import pytest
 from calls import ACCOUNT, client, deny, everywhere, policy
 from lab import wait
+from lab.advice import Advice
 
 ON = {"Status": "Enabled"}
 
@@ -74,9 +75,10 @@ def test_deleting_the_author_releases_nothing(store, bucket):
         store.admin(f"iam {command.format(bucket)}")
     assert [outcome(store, bucket, key) for key in ["secret/a", "open"]] == ["FAILED", "COMPLETED"]
 
+    advice = Advice(store, "deny-bypassed", copy)
     saved = store.s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"]
     store.s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration=saved)
-    store.admin(f"link retry {bucket}")
+    advice.run_advised("link retry BUCKET", BUCKET=bucket)
     wait("the copy", lambda: store.keys(copy) == ["open", "secret/a"])
     store.s3.delete_bucket_replication(Bucket=bucket)
 
