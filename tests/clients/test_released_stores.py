@@ -212,6 +212,12 @@ def test_an_unreleased_store_comes_back_from_its_drives(unpacked):
     test_it_comes_back_from_its_drives(unpacked)
 
 
+@pytest.mark.parametrize("unpacked", [RELEASED / "store-a2eafabd.tar.xz"], indirect=True, ids=["shares"])
+def test_it_comes_back_from_its_drives_without_its_key_file(unpacked):
+    (unpacked / "data/master-keys").unlink()
+    test_it_comes_back_from_its_drives(unpacked)
+
+
 @pytest.mark.parametrize("unpacked", FORKED, indirect=True, ids=["forked"])
 @pytest.mark.parametrize("with_database", [True, False])
 def test_a_store_that_was_served_by_halves_opens_whole(unpacked, with_database):

@@ -154,7 +154,7 @@ def fill_links(store: Served) -> dict[str, str]:
         time.sleep(0.2)
     for bucket in ["sent", "received"]:
         s3.put_object(Bucket=bucket, Key="conflict", Body=bucket.encode())
-    while "conflict" not in store.admin("link", "conflicts", "sent"):
+    while not json.loads(store.admin("link", "conflicts", "sent", "--json"))["differences"]:
         store.admin("link", "compare", "sent")
         time.sleep(0.5)
     store.admin("link", "resolve", "sent", "--key", "conflict", "--keep", "both")
