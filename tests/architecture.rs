@@ -196,7 +196,7 @@ fn only_crates_of_pure_arithmetic_may_have_unsafe_code() {
 }
 
 /// The product files that may have SQL which writes versions or slices.
-const MAY_WRITE_VERSIONS: [&str; 6] = [
+const MAY_WRITE_VERSIONS: [&str; 7] = [
     "metadata/src/versions/rows.rs",
     "metadata/src/versions/slices.rs",
     // Migrations.
@@ -205,6 +205,8 @@ const MAY_WRITE_VERSIONS: [&str; 6] = [
     "metadata/src/image/load.rs",
     "metadata/src/journal/redo.rs",
     "metadata/src/transfer.rs",
+    // Narrows the ACLs in a backup's rows, in the transaction that loads them.
+    "metadata/src/backup/access/rows.rs",
 ];
 
 /// Whether the source has SQL that writes one of those tables, or a table whose name is a format argument.
