@@ -465,7 +465,8 @@ async fn apply_group(
     if let Err(error) = marked {
         return roll_back(tx, error).await;
     }
-    if mutant::active(Mutant::AckBeforeCommit) {
+    // A first start reads what it has committed, before it starts the journal.
+    if journal.is_some() && mutant::active(Mutant::AckBeforeCommit) {
         group.iter_mut().for_each(|job| job.committed());
         tokio::time::sleep(MUTANT_DELAY).await;
     }
