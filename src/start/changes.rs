@@ -1,4 +1,4 @@
-//! What a start of `serve` changes in the metadata of an existing store.
+//! The metadata commits that `serve` makes when it starts an existing store.
 //!
 //! Nothing is committed before the journal runs. After a crash, a missing drive may have a commit that the database lacks, and
 //! another commit in its place would fork the history. With too few drives the journal refuses commits. The server then starts

@@ -405,7 +405,7 @@ fn refuse_shared_metadata(
     Ok(())
 }
 
-/// What a start has found out about the drives of an existing store.
+/// Changes to the drives of an existing store, found at a start and not yet committed.
 #[derive(Default)]
 pub(super) struct DriveChanges {
     adoption: Adoption,

@@ -42,7 +42,7 @@ pub struct AccessPlan {
     pub failures: Vec<String>,
     /// The later restrictions that stay.
     pub kept: Vec<String>,
-    /// What the backup opens and the newer state can't vouch for.
+    /// Access that the backup grants and that could not be checked against a newer state.
     pub open: Vec<String>,
     /// Whether `open` may have been revoked since, so that the operator must accept it first.
     pub needs_consent: bool,
