@@ -29,10 +29,10 @@ def with_sessions(store, key, role):
     return [key, key_of(sts.get_session_token()), key_of(sts.assume_role(RoleArn=role_arn(role), RoleSessionName="run"))]
 
 
-def apply(store, text, options=""):
+def apply(store, text, options="", file="cluster.toml"):
     """The changes, and the reasons for what is left."""
-    (store.folder / "cluster.toml").write_text(text)
-    result = json.loads(store.admin(f"--json apply cluster.toml {options}"))
+    (store.folder / file).write_text(text)
+    result = json.loads(store.admin(f"--json apply {file} {options}"))
     return [it["what"] for it in result["changes"]], {it["what"]: it["reason"].split("; ")[-1] for it in result["left"]}
 
 
@@ -77,6 +77,13 @@ def test_what_left_the_file_is_reported_and_pruned():
         assert all(works(store, it) for it in [*of_ann, eve])
         assert apply(store, bob + role + lab, "--prune") == deleted
         assert not any(works(store, it) for it in [*of_ann, eve])
+
+        other = entry("user", "bob", 'policies = ["admin"]') + lab
+        changes, left = apply(store, other, "--prune --yes --dry-run", "other.toml")
+        assert changes == [] and left == {"IAM role nightly": "prune it with that file, or delete it with `holdfast admin iam role delete`"}
+        (store.folder / "moved").mkdir()
+        assert apply(store, entry("user", "carol") + role + lab, "--prune --dry-run", "moved/cluster.toml") == (
+            [], {"IAM user bob": "delete it with --prune --yes"})
 
         # Another spelling of the account names the same user.
         assert apply(store, bob + f'account = "{ACCOUNT}"\n' + role + lab, "--prune --yes") == ([], {})

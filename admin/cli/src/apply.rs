@@ -46,7 +46,7 @@ pub struct ApplyArgs {
     #[arg(long)]
     yes: bool,
     /// Drain and remove nodes and drives that are not in the file, and delete such policies, links and
-    /// bandwidth limits. Also delete the users, roles and providers that were taken out of it, with
+    /// bandwidth limits. Also delete the users, roles and providers that were taken out of this file, with
     /// their keys and sessions. Buckets are never deleted.
     #[arg(long)]
     prune: bool,

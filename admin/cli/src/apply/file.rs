@@ -60,6 +60,9 @@ pub(super) struct ClusterFile {
     /// Its prefixes and the parts of its access policies that are unlikely to match, as far as their text shows.
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
+    /// Its absolute path.
+    #[serde(skip)]
+    pub(super) path: String,
 }
 
 /// `[[node]]`.
@@ -244,6 +247,7 @@ impl ClusterFile {
             .and_then(|()| parsed.load_links(folder))
             .and_then(|()| parsed.load_keys(folder));
         loaded.map_err(|error| anyhow::anyhow!("{name}: {error:#}"))?;
+        parsed.path = std::path::absolute(file)?.display().to_string();
         Ok(parsed)
     }
 

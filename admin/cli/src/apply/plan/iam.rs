@@ -100,6 +100,9 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
 pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
     for entry in wanted(file, cluster) {
         if let Some(entity) = cluster.entity(&entry.note) {
+            if removed::is_pruned(&entry.note) {
+                notes.insert(removed::file_note(&entry.note), file.path.clone());
+            }
             notes.insert(entry.note, entity.id.clone());
             for (setting, _) in entry.settings {
                 setting.note(cluster, notes);

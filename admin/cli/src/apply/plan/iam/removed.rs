@@ -2,14 +2,30 @@
 //!
 //! `--prune` deletes those that have credentials. It deletes no group or policy, because one of their Denies may still
 //! bind other users, and no account, because it may own buckets.
+//!
+//! Several files can describe one store, so a file prunes only the entities that it has applied last.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::changes::IamRequest;
 
 use super::{Allowed, Cluster, ClusterFile, Plan, Stage, change, describe, note_of};
+
+/// Whether `--prune` can delete the entity of this note.
+pub(super) fn is_pruned(note: &str) -> bool {
+    matches!(
+        note.split('/').nth(2),
+        Some("user" | "role" | "oidc-provider")
+    )
+}
+
+/// The note with the path of the file that has applied an entity last.
+pub(super) fn file_note(note: &str) -> String {
+    format!("{note}/file")
+}
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
     // By id, because the file can name one account in several ways.
@@ -42,9 +58,19 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
                 continue;
             }
         };
-        // Notes of releases up to 0.23.0 have no id, so those entities may be others too.
-        let is_another = *applied_id != entity.id;
-        // Then it may well be from another file.
+        let origin = cluster.applied.get(&file_note(note));
+        let is_other_file =
+            |it: &&String| Path::new(it).file_name() != Path::new(&file.path).file_name();
+        if let Some(other) = origin.filter(is_other_file) {
+            let reason = format!(
+                "it was applied from {other}, and keeps its rights; prune it with that file, or delete it with `holdfast admin iam {kind} delete`"
+            );
+            plan.leave(what, reason);
+            continue;
+        }
+        // A file in another folder may be a moved one. Notes of releases up to 0.23.0 have neither id nor path.
+        let is_another = *applied_id != entity.id || origin != Some(&file.path);
+        // Then the file may have been replaced by an unrelated one.
         let is_last = file.iam_names().all(|it| it.0 != kind);
         let needs_yes = is_another || is_last;
         if !allowed.prune || (needs_yes && !allowed.by_hand) {
