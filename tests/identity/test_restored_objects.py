@@ -1,14 +1,14 @@
-"""A restore of a snapshot keeps later ACLs and encryption."""
+"""A restore of a snapshot keeps later ACLs, tags and encryption."""
 
 import json
 
-from calls import everywhere
+from calls import everywhere, policy
 from lab import fetch
 
 
 @everywhere
 def test_a_snapshot_restore_keeps_later_protections(store, name):
-    s3, keys = store.s3, ["private", "encrypted", "deleted", "hidden", "edited"]
+    s3, keys = store.s3, ["private", "encrypted", "deleted", "hidden", "edited", "retagged"]
 
     def put(key, body=b"old", **options):
         s3.put_object(Bucket=name, Key=key, Body=body, **options)
@@ -22,7 +22,11 @@ def test_a_snapshot_restore_keeps_later_protections(store, name):
     s3.delete_public_access_block(Bucket=name)
     for key in keys:
         put(key, ACL="public-read")
+    s3.put_bucket_policy(Bucket=name, Policy=policy({"Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{name}/*",
+                                                     "Condition": {"StringEquals": {"s3:ExistingObjectTag/public": "yes"}}}))
+    put("retagged", Tagging="public=yes")
     store.admin(f"snapshot create {name} v1")
+    put("retagged", b"new", Tagging="public=no")
     for key in ["private", "hidden"]:
         s3.put_object_acl(Bucket=name, Key=key, ACL="private")
     put("encrypted", b"new", ServerSideEncryption="AES256")
@@ -34,6 +38,7 @@ def test_a_snapshot_restore_keeps_later_protections(store, name):
     report = json.loads(store.admin(f"snapshot restore {name} v1 --yes --json; test $? = 1"))
     assert [(it["key"], "encrypted since" in it["reason"]) for it in report["skipped_keys"]] == [("encrypted", True)]
     public, private = (b"old", None, 200), (b"old", None, 403)
-    assert state() == {"private": private, "encrypted": (b"new", "AES256", 403), "deleted": public, "hidden": private, "edited": public}
+    assert state() == {"private": private, "encrypted": (b"new", "AES256", 403), "deleted": public, "hidden": private, "edited": public,
+                       "retagged": private}
     store.admin(f"snapshot restore {name} v1 --old-access --yes")
     assert state() == dict.fromkeys(keys, public)

@@ -46,7 +46,7 @@ endpoints! {
     ListLostVersions(; after, limit): GET "/admin/v1/replication/lost",
         () => PendingView;
     /// Replaces each lost object with the newest one of its key that has survived, one page at a time.
-    RestoreLostObjects(; bucket, after): POST "/admin/v1/replication/restore",
+    RestoreLostObjects(; bucket, after, old_access): POST "/admin/v1/replication/restore",
         () => RestoredView, all_rights();
     /// Confines the data of an empty bucket to some regions. An empty list allows all.
     SetBucketRegions(bucket): PUT "/admin/v1/buckets/{bucket}/regions",

@@ -147,6 +147,7 @@ pub(super) async fn restore(
     call: &Call<api::RestoreLostObjects>,
 ) -> Reply<RestoredView> {
     let bucket = call.params.bucket.clone();
+    let protection = safe_points::protection(call.params.old_access.as_deref() == Some("true"));
     let after = listed(call.params.after.as_deref())?;
     let found = admin.metadata.lost_versions(after.as_ref(), FEW).await?;
     let next = next_place(&found, FEW);
@@ -162,7 +163,7 @@ pub(super) async fn restore(
     for (bucket, keys) in keys {
         let id = metadata.bucket(&bucket).await?.id;
         let done = metadata
-            .restore_lost(id, &keys, Some(principal.as_str()))
+            .restore_lost(id, &keys, Some(principal.as_str()), protection)
             .await?;
         for object in &done.restored {
             let mut object = safe_points::returned_view(&bucket, object);

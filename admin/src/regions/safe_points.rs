@@ -6,7 +6,7 @@ use holdfast_admin_api::regions::safe_points::{RecoveredView, ReturnedObjectView
 use holdfast_admin_api::route::DoneView;
 use holdfast_admin_api::snapshots::named::SnapshotView;
 use holdfast_admin_api::snapshots::restores::SkippedKeyView;
-use holdfast_metadata::snapshots::{DiffCursor, Recovery, Returned, SnapshotName};
+use holdfast_metadata::snapshots::{DiffCursor, LaterProtection, Recovery, Returned, SnapshotName};
 
 use crate::catalog::Catalog;
 use crate::route::{Call, Reply, done, handlers};
@@ -61,6 +61,7 @@ async fn recover(catalog: &Catalog, call: &Call<api::RecoverObjects>) -> Reply<R
         undeletes: request.undelete,
         is_dry_run: request.dry_run,
         principal: Some(call.caller()?.identity.access_key_id.clone()),
+        protection: protection(request.old_access),
     };
     let found = catalog
         .metadata
@@ -103,4 +104,11 @@ pub(super) fn returned_view(bucket: &str, object: &Returned) -> ReturnedObjectVi
 
 fn text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
+}
+
+pub(super) const fn protection(old_access: bool) -> LaterProtection {
+    match old_access {
+        true => LaterProtection::Drop,
+        false => LaterProtection::Keep,
+    }
 }

@@ -30,7 +30,7 @@ export async function restore(bucket, point, prefix = "") {
       pointField(points, { name: "point", label: "Go back to", value: point }),
       { ...PREFIX, value: prefix },
       { name: "keep_new", type: "checkbox", label: "Keep objects that were added since" },
-      { name: "old_access", type: "checkbox", label: "Also undo later ACLs and encryption" },
+      { name: "old_access", type: "checkbox", label: "Also undo later ACLs, tags and encryption" },
     ],
     submit: "Dry run",
     command: (request) => restoreCommand(bucket, request, { "dry-run": true }),
@@ -89,11 +89,11 @@ function confirmRestore(bucket, { request, changed, added, removed, opened, isCo
       ),
       opened.objects > 0 && notice(
         "warning",
-        "Users who are denied access now may get it",
+        request.old_access ? "Users who are denied access now may get it" : "Later restrictions stay",
         [
           request.old_access
             ? "The restore puts back old tags, ACLs and encryption. "
-            : "The restore puts back old tags, but keeps narrower ACLs and skips objects that were encrypted since. ",
+            : "The restore keeps narrower ACLs and tags, and skips objects that were encrypted since. ",
           "There were later changes to the tags, encryption or ACL of ",
           amount(opened),
         ],

@@ -10,7 +10,8 @@ use crate::snapshots::safe_points::advance::{self, BeginPoints};
 use crate::snapshots::safe_points::recover::{self, name_loss_point};
 use crate::snapshots::safe_points::{self, NamePoint, align, set_dropped};
 use crate::snapshots::{
-    Arrival, DiffCursor, DuePoints, LossPoint, Reach, Recovered, Recovery, SafePoint, SnapshotName,
+    Arrival, DiffCursor, DuePoints, LaterProtection, LossPoint, Reach, Recovered, Recovery,
+    SafePoint, SnapshotName,
 };
 
 /// Buckets whose points are added or removed in one step.
@@ -157,8 +158,12 @@ impl Metadata {
         bucket: BucketId,
         keys: &[Vec<u8>],
         principal: Option<&str>,
+        protection: LaterProtection,
     ) -> Result<Recovered> {
-        let step = query!(self.snapshot, recover::plan_lost(bucket, keys, principal))?;
+        let step = query!(
+            self.snapshot,
+            recover::plan_lost(bucket, keys, principal, protection)
+        )?;
         match step.is_empty() {
             true => Ok(step.preview()),
             false => self.run(step).await,

@@ -17,6 +17,7 @@ pub(crate) mod context_query;
 pub(crate) mod fingerprints;
 pub(crate) mod keys;
 pub(crate) mod object_acl;
+pub(crate) mod object_tags;
 pub(crate) mod parsed;
 pub(crate) mod reads;
 pub(crate) mod resealing;

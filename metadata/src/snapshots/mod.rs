@@ -37,5 +37,5 @@ pub use model::{
 };
 pub use restore::loses_encryption;
 pub use safe_points::advance::{Arrival, DuePoints};
-pub use safe_points::recover::{LossPoint, Recovered, Recovery, Returned};
+pub use safe_points::recover::{LaterProtection, LossPoint, Recovered, Recovery, Returned};
 pub use safe_points::{Reach, SafePoint};

@@ -22,6 +22,7 @@ use crate::commands::{Apply, buckets, json};
 use crate::error::{MetadataError, Result};
 use crate::identity::bucket_access::check_object_acl;
 use crate::identity::object_acl::common_access;
+use crate::identity::object_tags::TagTests;
 use crate::model::{
     Attributes, Bucket, BucketId, Bypass, ChangeCause, Encryption, LockState, OpId, Origin,
     Version, VersionSelector,
@@ -293,9 +294,9 @@ impl Apply for RestoreStep {
         if Job::read(tx, self.bucket, LOCK).await?.as_ref() != Some(&self.before) {
             return Ok(());
         }
-        let mut job = self.after.clone();
+        let (mut job, mut restrictions) = (self.after.clone(), Restrictions::default());
         for entry in &self.entries {
-            let outcome = self.write(tx, &bucket, entry).await?;
+            let outcome = self.write(tx, &bucket, entry, &mut restrictions).await?;
             let restore = &mut job.progress.restore;
             match outcome {
                 Ok(()) if entry.from.is_some() => restore.restored += 1,
@@ -321,6 +322,7 @@ impl RestoreStep {
         tx: &mut Tx<'_>,
         bucket: &Bucket,
         entry: &DiffEntry,
+        restrictions: &mut Restrictions,
     ) -> Result<Result<(), String>> {
         write::lock_key(tx, bucket.id, &entry.key).await?;
         let sql = "SELECT 1 FROM history WHERE bucket_id = $1 AND key = $2 AND cut >= $3 ORDER BY key, cut LIMIT 1";
@@ -338,12 +340,12 @@ impl RestoreStep {
         let written = match &entry.from {
             Some(old) => {
                 let mut old = old.clone();
-                if let Some(later) = self.later_protection(tx, entry).await? {
-                    if loses_encryption(&old.attributes, &later) {
-                        return Ok(Err(ENCRYPTED_SINCE.to_owned()));
-                    }
-                    old.attributes.access =
-                        common_access(old.attributes.access.as_ref(), later.access.as_ref());
+                if let Some(later) = self.later_protection(tx, entry).await?
+                    && !restrictions
+                        .keep(tx, self.bucket, &mut old.attributes, &later)
+                        .await?
+                {
+                    return Ok(Err(ENCRYPTED_SINCE.to_owned()));
                 }
                 let read = versions::by_uid(&old.uid);
                 copy_back(tx, bucket, &old, read, origin(ChangeCause::Copy)).await
@@ -372,7 +374,7 @@ impl RestoreStep {
         }
     }
 
-    /// The attributes whose ACL and encryption limit the restored object: the present ones, or for a deleted key the
+    /// The attributes whose ACL, tags and encryption limit the restored object: the present ones, or for a deleted key the
     /// last that history has.
     async fn later_protection(
         &self,
@@ -385,12 +387,44 @@ impl RestoreStep {
         if let Some(present) = &entry.to {
             return Ok(Some(present.attributes.clone()));
         }
-        let sql = "SELECT attributes FROM history WHERE bucket_id = $1 AND key = $2 AND cut >= $3 \
-                   AND attributes IS NOT NULL ORDER BY key DESC, cut DESC LIMIT 1";
-        let row = tx
-            .fetch_one(sql, values![self.bucket.0, &entry.key, self.before.cut])
-            .await?;
-        row.map(|it| it.json(0)).transpose()
+        last_in_history(tx, self.bucket, &entry.key, self.before.cut).await
+    }
+}
+
+/// The attributes of the key's last object that history has from `cut` on.
+pub(super) async fn last_in_history(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    cut: u64,
+) -> Result<Option<Attributes>> {
+    let sql = "SELECT attributes FROM history WHERE bucket_id = $1 AND key = $2 AND cut >= $3 \
+               AND attributes IS NOT NULL ORDER BY key DESC, cut DESC LIMIT 1";
+    let row = tx.fetch_one(sql, values![bucket.0, key, cut]).await?;
+    row.map(|it| it.json(0)).transpose()
+}
+
+/// Limits the objects that return to one bucket in one transaction. It reads the policies once, if any tags differ.
+#[derive(Default)]
+pub(super) struct Restrictions(Option<TagTests>);
+
+impl Restrictions {
+    /// Narrows the ACL and tags of `old` to those of `later`. `false` if it would lose an encryption.
+    pub(super) async fn keep(
+        &mut self,
+        tx: &mut Tx<'_>,
+        bucket: BucketId,
+        old: &mut Attributes,
+        later: &Attributes,
+    ) -> Result<bool> {
+        old.access = common_access(old.access.as_ref(), later.access.as_ref());
+        if old.tags != later.tags && self.0.is_none() {
+            self.0 = Some(TagTests::read(tx, bucket).await?);
+        }
+        if let Some(tests) = &self.0 {
+            old.tags = tests.common(&old.tags, &later.tags);
+        }
+        Ok(!loses_encryption(old, later))
     }
 }
 

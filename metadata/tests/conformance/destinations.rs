@@ -13,6 +13,7 @@ use holdfast_metadata::model::{Origin, Policy, PolicyRegion, VersionSelector};
 use holdfast_metadata::reencode::{Begun, Switched};
 use holdfast_metadata::regions::destinations::{ObjectFilter, ReplicationRule};
 use holdfast_metadata::regions::{Backfill, BeginCopy, Outage, Replication, SettleCopy};
+use holdfast_metadata::snapshots::LaterProtection;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobLocation, FragmentIndex, Placement, Region};
 
@@ -99,7 +100,11 @@ impl West {
     /// Whether a lost object of bucket `b` gets a survivor.
     pub(crate) async fn restores(&self, key: &str) -> bool {
         let (bucket, keys) = (self.0.bucket("b").await.unwrap(), [key.into()]);
-        let done = self.0.restore_lost(bucket.id, &keys, None).await.unwrap();
+        let done = self
+            .0
+            .restore_lost(bucket.id, &keys, None, LaterProtection::Keep)
+            .await
+            .unwrap();
         !done.restored.is_empty()
     }
 

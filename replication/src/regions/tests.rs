@@ -12,6 +12,7 @@ use holdfast_metadata::command::{CopyObject, ReportDebts};
 use holdfast_metadata::model::{Attributes, BucketId, Debt, DebtKind, OpId, Policy, PolicyRegion};
 use holdfast_metadata::reencode::Begun;
 use holdfast_metadata::regions::{BeginCopy, Turn};
+use holdfast_metadata::snapshots::LaterProtection;
 use holdfast_storage_node::memory::MemoryFault;
 use holdfast_types::{
     BlobId, BlobLocation, Clock, DriveState, FragmentIndex, FragmentStore as _, Generation, Region,
@@ -448,7 +449,10 @@ async fn a_lost_object_can_have_the_version_before_again() {
         [b"film".to_vec()],
     );
     let restores = async || {
-        let done = metadata.restore_lost(bucket, &keys, None).await.unwrap();
+        let done = metadata
+            .restore_lost(bucket, &keys, None, LaterProtection::Keep)
+            .await
+            .unwrap();
         !done.restored.is_empty()
     };
     assert!(!restores().await);

@@ -92,6 +92,9 @@ pub struct RecoveryRequest {
     /// Report what would be done, and change nothing.
     #[serde(default)]
     pub dry_run: bool,
+    /// Whether objects return with their own ACL, tags and encryption, even if their keys were restricted since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub old_access: bool,
 }
 
 /// `POST /admin/v1/buckets/{bucket}/recover`: the result of one page.

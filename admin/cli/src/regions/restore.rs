@@ -33,6 +33,9 @@ pub struct RestoreArgs {
     /// Undelete only the keys that begin with this.
     #[arg(long, requires = "undelete")]
     prefix: Option<String>,
+    /// Restore access as it was: objects return without the later ACL, tags and encryption of their keys.
+    #[arg(long)]
+    old_access: bool,
     /// List the objects that would come back, and change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -122,7 +125,8 @@ impl Admin {
         all: &mut Restored,
         progress: &Progress,
     ) -> anyhow::Result<()> {
-        let mut next = Some(api::RestoreLostObjects::new().bucket(args.bucket.clone()));
+        let first = api::RestoreLostObjects::new().bucket(args.bucket.clone());
+        let mut next = Some(first.old_access(args.old_access.then_some("true")));
         while let Some(request) = next {
             let page = self.fetch(request.request()).await?;
             all.restored += page.restored;
@@ -178,6 +182,7 @@ impl Admin {
             undelete: args.undelete,
             prefix: args.prefix.clone().unwrap_or_default(),
             dry_run: args.dry_run,
+            old_access: args.old_access,
         };
         let mut done = FromPoint {
             point,

@@ -185,7 +185,7 @@ fn protection_warning(totals: &Totals, old_access: bool) -> String {
         _ if totals.protected == 0 => return String::new(),
         true => "The restore undoes that, which can give access to users who are denied it now",
         false => {
-            "The restore puts back the old tags, which policies may test. It gives no grant that an object lacks now, and \
+            "The restore gives no access that an object's tags or ACL refuse now, and \
              skips objects that were encrypted since; --old-access restores those too"
         }
     };

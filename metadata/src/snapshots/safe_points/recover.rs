@@ -2,7 +2,8 @@
 //!
 //! Lost objects don't hold up the next point, so giving up a region first makes a snapshot `loss-TIME` of each point that
 //! a recovery may need. The recovery puts back a key's newest [survivor](super::survivors) where the current object is
-//! lost, and on request where a key of the snapshot was deleted. It never changes a readable object.
+//! lost, and on request where a key of the snapshot was deleted. It never changes a readable object, and keeps the later
+//! protections of the key.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::RangeInclusive;
@@ -16,7 +17,7 @@ use super::survivors::{self, Lookup, Survivor};
 use crate::commands::{Apply, buckets};
 use crate::error::{MetadataError, Result};
 use crate::links::mirror;
-use crate::model::{Bucket, BucketId, ChangeCause, Origin, Version};
+use crate::model::{Attributes, Bucket, BucketId, ChangeCause, Origin, Version};
 use crate::queries::{access, versions};
 use crate::regions::MOST_LOST_COUNTED;
 use crate::regions::queries::regions::region as read_region;
@@ -24,7 +25,7 @@ use crate::regions::tables::fallbacks;
 use crate::regions::tables::intact::is_held;
 use crate::snapshots::cuts::{self, Cut};
 use crate::snapshots::histories::HistoryRow;
-use crate::snapshots::restore::copy_back;
+use crate::snapshots::restore::{Restrictions, copy_back, last_in_history};
 use crate::snapshots::view::{PRESENT, View};
 use crate::snapshots::{DiffCursor, Point, SkippedKey, SnapshotName, diff};
 use crate::sql::{Column, ListSql, Tx, list, values};
@@ -32,6 +33,8 @@ use crate::versions::write;
 
 /// Rows of the undo log that one step examines.
 const ROWS_AT_ONCE: usize = 100;
+
+const ENCRYPTED_SINCE: &str = "the later object was encrypted, or had another key. --old-access restores the earlier one as it was";
 
 /// The setting that says when a region was last given up. Repeating the command for a region does not change it.
 pub(crate) const LAST_LOSS: &str = "last_region_loss_ms";
@@ -305,6 +308,15 @@ pub(crate) async fn name_loss_point(
     Ok(())
 }
 
+/// Whether an object that returns is limited by the ACL, tags and encryption of the key's last object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LaterProtection {
+    /// No further caller can read it.
+    Keep,
+    /// It returns as it was.
+    Drop,
+}
+
 /// A request to put back objects from a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovery {
@@ -318,6 +330,8 @@ pub struct Recovery {
     pub is_dry_run: bool,
     /// Who asked, for the change log.
     pub principal: Option<String>,
+    /// Whether later restrictions stay.
+    pub protection: LaterProtection,
 }
 
 /// The result of one step of a [`Recovery`]. A dry run reports what it would do.
@@ -356,6 +370,7 @@ enum IfDeleted {
 pub(crate) struct RecoveryStep {
     bucket: BucketId,
     principal: Option<String>,
+    protection: LaterProtection,
     keys: Vec<(Lookup, IfDeleted, Survivor)>,
     /// The result for all other keys.
     found: Recovered,
@@ -396,7 +411,14 @@ pub(crate) async fn plan(
         };
         keys.push((lookup, if_deleted));
     }
-    let mut step = RecoveryStep::plan(tx, bucket.id, recovery.principal.clone(), keys).await?;
+    let mut step = RecoveryStep::plan(
+        tx,
+        bucket.id,
+        recovery.principal.clone(),
+        recovery.protection,
+        keys,
+    )
+    .await?;
     step.found.next = written.next;
     Ok(step)
 }
@@ -407,12 +429,20 @@ pub(crate) async fn plan_lost(
     bucket: BucketId,
     keys: &[Vec<u8>],
     principal: Option<&str>,
+    protection: LaterProtection,
 ) -> Result<RecoveryStep> {
     let cuts = FirstCuts::read(tx).await?;
     let keys = keys
         .iter()
         .map(|key| (cuts.lookup(bucket, key.clone()), IfDeleted::Ignore));
-    RecoveryStep::plan(tx, bucket, principal.map(str::to_owned), keys.collect()).await
+    RecoveryStep::plan(
+        tx,
+        bucket,
+        principal.map(str::to_owned),
+        protection,
+        keys.collect(),
+    )
+    .await
 }
 
 async fn lost_among(tx: &mut Tx<'_>, uids: Vec<Uuid>) -> Result<HashSet<Uuid>> {
@@ -450,7 +480,7 @@ impl Recovered {
         }
     }
 
-    fn fail(&mut self, key: &[u8], error: &MetadataError) {
+    fn fail(&mut self, key: &[u8], error: &impl ToString) {
         self.failed.push(SkippedKey {
             key: String::from_utf8_lossy(key).into_owned(),
             reason: error.to_string(),
@@ -463,6 +493,7 @@ impl RecoveryStep {
         tx: &mut Tx<'_>,
         bucket: BucketId,
         principal: Option<String>,
+        protection: LaterProtection,
         mut keys: Vec<(Lookup, IfDeleted)>,
     ) -> Result<Self> {
         keys.sort_by(|a, b| a.0.key.cmp(&b.0.key));
@@ -477,6 +508,7 @@ impl RecoveryStep {
         Ok(Self {
             bucket,
             principal,
+            protection,
             keys,
             found,
         })
@@ -492,6 +524,25 @@ impl RecoveryStep {
             self.found.count(survivor);
         }
         self.found
+    }
+
+    /// The attributes of the key's lost object, or for a deleted key the last that history has.
+    async fn later_protection(
+        &self,
+        tx: &mut Tx<'_>,
+        lookup: &Lookup,
+    ) -> Result<Option<Attributes>> {
+        if self.protection == LaterProtection::Drop {
+            return Ok(None);
+        }
+        let sql = "SELECT attributes FROM versions WHERE bucket_id = $1 AND key = $2 AND is_current = 1 AND is_marker = 0";
+        match tx
+            .fetch_one(sql, values![self.bucket.0, &lookup.key])
+            .await?
+        {
+            Some(row) => row.json(0).map(Some),
+            None => last_in_history(tx, self.bucket, &lookup.key, lookup.cut.unwrap_or(0)).await,
+        }
     }
 
     /// The caller holds the key's lock.
@@ -529,13 +580,22 @@ impl Apply for RecoveryStep {
             bucket.ok_or(MetadataError::NoSuchBucket)?,
             self.found.clone(),
         );
+        let mut restrictions = Restrictions::default();
         for (lookup, if_deleted, _) in &self.keys {
             write::lock_key(tx, bucket.id, &lookup.key).await?;
             // A client may have changed the key since the plan.
             let mut found = survivors::newest(tx, std::slice::from_ref(lookup)).await?;
-            let Some(survivor) = done.admit(&lookup.key, *if_deleted, found.remove(0)) else {
+            let Some(mut survivor) = done.admit(&lookup.key, *if_deleted, found.remove(0)) else {
                 continue;
             };
+            if let Some(later) = self.later_protection(tx, lookup).await?
+                && !restrictions
+                    .keep(tx, bucket.id, &mut survivor.version.attributes, &later)
+                    .await?
+            {
+                done.fail(&lookup.key, &ENCRYPTED_SINCE);
+                continue;
+            }
             match self.put_back(tx, &bucket, &survivor).await {
                 Ok(()) => done.count(survivor),
                 // These refusals come before the command's first write.

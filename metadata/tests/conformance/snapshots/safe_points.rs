@@ -8,7 +8,8 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{Bucket, Detail, Versioning};
 use holdfast_metadata::regions::destinations::ObjectFilter;
 use holdfast_metadata::snapshots::{
-    Arrival, HistorySettings, Point, Reach, Recovered, Recovery, Returned, SafePoint,
+    Arrival, HistorySettings, LaterProtection, Point, Reach, Recovered, Recovery, Returned,
+    SafePoint,
 };
 
 use super::{name, pass, settle, shown, snapshot_names, take};
@@ -83,6 +84,7 @@ impl Lab {
             undeletes,
             is_dry_run,
             principal: None,
+            protection: LaterProtection::Keep,
         };
         let bucket = self.other.0.bucket("b").await.unwrap();
         let recovered = self.other.0.recover_objects(&bucket, &recovery, None);

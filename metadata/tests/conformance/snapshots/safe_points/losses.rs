@@ -1,6 +1,8 @@
 //! Which object a key gets back after a loss, and which buckets have a point to get it from.
 
-use holdfast_metadata::model::{PolicyRegion, VersionSelector, Versioning};
+use holdfast_identity::{Account, CannedAcl, ObjectAccess};
+use holdfast_metadata::model::{Attributes, Encryption, PolicyRegion, VersionSelector, Versioning};
+use holdfast_metadata::snapshots::LaterProtection;
 use holdfast_types::{BlobLocation, Region};
 
 use super::{Lab, keys};
@@ -110,7 +112,7 @@ fn a_key_gets_its_newest_survivor_by_either_route_and_as_the_dry_run_says() {
                 true => lab.recover(false, "", false).await,
                 false => other
                     .0
-                    .restore_lost(lab.bucket.id, &lost, None)
+                    .restore_lost(lab.bucket.id, &lost, None, LaterProtection::Keep)
                     .await
                     .unwrap(),
             };
@@ -121,6 +123,83 @@ fn a_key_gets_its_newest_survivor_by_either_route_and_as_the_dry_run_says() {
             assert_eq!(done, preview);
         });
     }
+}
+
+#[test]
+fn a_survivor_keeps_the_protection_of_the_lost_object() {
+    on_postgres(|world| async move {
+        let lab = Lab::new(world).await;
+        let (world, other, owner) = (&lab.world, &lab.other, Account::first());
+        let grant = r#"{"Statement": {"Effect": "Allow", "Condition": {"StringEquals": {"s3:ExistingObjectTag/public": "yes"}}}}"#;
+        let settings = format!(
+            "INSERT INTO bucket_settings VALUES ({0}, 'bucket_policy', '{grant}'), \
+             ({0}, 'ownership_controls', 'null'), ({0}, 'public_access_block', 'null')",
+            lab.bucket.id.0
+        );
+        sql(world, &settings).await;
+        let tags = |names: &[&str]| {
+            names
+                .iter()
+                .map(|it| ((*it).to_owned(), "yes".to_owned()))
+                .collect()
+        };
+        let shared = Attributes {
+            tags: tags(&["public", "untested"]),
+            access: Some(ObjectAccess {
+                acl: CannedAcl::PublicRead.acl(&owner, &owner),
+                owner,
+            }),
+            ..Attributes::default()
+        };
+        for key in ["encrypted", "private"] {
+            lab.put_copied(key, "old").await;
+        }
+        // A row without a checksum is accepted.
+        let attributes = serde_json::to_string(&shared).unwrap();
+        sql(
+            world,
+            &format!("UPDATE versions SET attributes = '{attributes}'"),
+        )
+        .await;
+        lab.advance().await;
+        for key in ["encrypted", "private"] {
+            lab.write(key, 2).await;
+        }
+        let encrypted = Attributes {
+            encryption: Some(Encryption::ServerKey),
+            ..Attributes::default()
+        };
+        let attributes = serde_json::to_string(&encrypted).unwrap();
+        sql(
+            world,
+            &format!("UPDATE versions SET attributes = '{attributes}' WHERE key = 'encrypted'"),
+        )
+        .await;
+        lab.lose_first_region().await;
+
+        let done = lab.recover(false, "", false).await;
+        assert_eq!(keys(&done.restored), "private");
+        assert_eq!(
+            Vec::from_iter(done.failed.iter().map(|it| &it.key)),
+            ["encrypted"]
+        );
+        let restored = world
+            .current(&lab.bucket, "private")
+            .await
+            .unwrap()
+            .attributes;
+        assert_eq!(
+            (restored.tags, restored.access),
+            (tags(&["untested"]), None)
+        );
+        let lost = [b"encrypted".to_vec()];
+        let done = other
+            .0
+            .restore_lost(lab.bucket.id, &lost, None, LaterProtection::Drop);
+        assert_eq!(keys(&done.await.unwrap().restored), "encrypted");
+        let restored = world.current(&lab.bucket, "encrypted").await.unwrap();
+        assert_eq!(restored.attributes.tags, shared.tags);
+    });
 }
 
 #[test]
