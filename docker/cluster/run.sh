@@ -60,13 +60,18 @@ empty-database)
 recover)
     shift
     holdfast admin metadata recover-backup --cluster-file /cluster/cluster.toml --to /tmp/metadata.image "$@" >&2
+    # The restore needs the newest state for its revocations, and runs in another container with the same volume.
+    [ ! -e /tmp/metadata.image.newest ] || mv /tmp/metadata.image.newest /data/recovered.newest
     exec cat /tmp/metadata.image
     ;;
 restore)
     . /data/cluster.env
     shift
     cat >/tmp/metadata.image
-    exec holdfast admin metadata restore /tmp/metadata.image --into "$HOLDFAST_METADATA_URL" "$@"
+    ln -sf /data/recovered.newest /tmp/metadata.image.newest
+    holdfast admin metadata restore /tmp/metadata.image --into "$HOLDFAST_METADATA_URL" "$@"
+    # From now on the database is newer.
+    case " $* " in *" --dry-run "* | *" --help "* | *" -h "*) ;; *) rm -f /data/recovered.newest ;; esac
     ;;
 *)
     echo "run.sh: unknown command $1" >&2

@@ -86,6 +86,9 @@ pub(crate) struct RestoreArgs {
     /// Restore although later revocations are unknown. Without this, only list what would be open.
     #[arg(long)]
     yes: bool,
+    /// List the later restrictions that would stay and the access that would be open, and change nothing.
+    #[arg(long, conflicts_with = "old_access")]
+    dry_run: bool,
 }
 
 pub(super) async fn run(
@@ -161,6 +164,10 @@ async fn restore_into(
         cluster = cluster_of(data)?;
     }
     let plan = access::plan(&args, &content, data.as_ref(), as_json).await?;
+    if args.dry_run {
+        eprintln!("{}dry run: nothing was changed", plan.report);
+        return Ok(());
+    }
     let into = match (args.into, &data) {
         (Some(url), _) => RestoreInto::Postgres(url.secret().to_owned()),
         (None, Some(data)) => {

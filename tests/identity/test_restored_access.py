@@ -2,6 +2,8 @@
 
 import json
 import shutil
+import subprocess
+from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
@@ -83,6 +85,10 @@ class Lab(BareServe):
         return {it for it in paths if fetch(f"{self.s3_url}/{it}")[0] == 200}
 
 
+def tag(s3, bucket, key, **tags):
+    s3.put_object_tagging(Bucket=bucket, Key=key, Tagging={"TagSet": [{"Key": name, "Value": it} for name, it in tags.items()]})
+
+
 def works(call):
     try:
         call()
@@ -100,11 +106,18 @@ def listed(output):
 def test_a_restore_keeps_revocations_and_drops_later_grants(kind):
     everything = {"a", "secret", "put"}
     with Lab(kind) as lab:
-        iam, s3, buckets = lab.iam, lab.s3, ["site", "blocked", "kept", "data"]
+        iam, s3, buckets = lab.iam, lab.s3, ["site", "blocked", "kept", "data", "tagged"]
         for name in buckets:
             lab.bucket(name, is_public=name != "data")
         for key in ["a", "secret"]:
             s3.put_object_acl(Bucket="data", Key=key, ACL="public-read")
+        tagged = READ | {"Principal": "*", "Resource": "arn:aws:s3:::tagged/*"}
+        s3.put_bucket_policy(Bucket="tagged", Policy=policy(
+            tagged | {"Condition": {"StringEquals": {"s3:ExistingObjectTag/public": "yes"}}},
+            tagged | {"Effect": "Deny", "Condition": {"StringEquals": {"s3:ExistingObjectTag/class": "secret"}}}))
+        for key in ["a", "secret"]:
+            tag(s3, "tagged", key, public="yes", note="old")
+        s3.put_object(Bucket="tagged", Key="draft", Body=b"private")
         for name in ["disabled", "deleted", "narrowed", "quarantined", "moved", "emptied", "same", "escaped"]:
             lab.user(name)
         managed = iam.create_policy(PolicyName="shared", PolicyDocument=policy(BOTH))["Policy"]["Arn"]
@@ -141,6 +154,9 @@ def test_a_restore_keeps_revocations_and_drops_later_grants(kind):
             {"Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::kept/*"},
             deny("s3:GetObject", "arn:aws:s3:::kept/secret") | {"Principal": "*"}))
         s3.put_object_acl(Bucket="data", Key="secret", ACL="private")
+        tag(s3, "tagged", "a", public="no", note="new")
+        s3.put_object(Bucket="tagged", Key="secret", Tagging="public=yes&class=secret")
+        s3.put_object(Bucket="tagged", Key="draft", Tagging="public=yes")
         intruder = lab.new_user("intruder", ("*", "*"))
 
         key = lambda name: f"key {lab.users[name][0]} of user {name}"
@@ -153,12 +169,15 @@ def test_a_restore_keeps_revocations_and_drops_later_grants(kind):
             "user escaped stays without its policy limit", "user escaped keeps its Denies in the inline policy kept-by-restore",
             "the trust policy of role deploy allows no more than it did last",
             "the policy of bucket site allows no more than it did last", "bucket blocked keeps its public access block",
-            "the policy of bucket kept keeps its later Denies", "bucket data keeps the later, narrower ACLs of its objects: 1"}
+            "the policy of bucket kept keeps its later Denies", "bucket data keeps the later, narrower ACLs of its objects: 1",
+            "bucket tagged keeps the later, narrower tags of its objects: 2"}
         reads = {"a", "secret"}
         narrowed = ({"disabled": set(), "deleted": set(), "narrowed": reads, "quarantined": reads, "moved": reads, "emptied": {"a"},
                      "same": everything, "escaped": reads}, {"kept/a", "data/a"}, False)
         assert state() == narrowed
         assert lab.read("data", "secret") == b"x" and not works(client(lab, "s3", intruder).list_buckets)
+        assert fetch(f"{lab.s3_url}/tagged/draft")[0] == 403
+        assert {it["Key"]: it["Value"] for it in lab.s3.get_object_tagging(Bucket="tagged", Key="a")["TagSet"]} == {"public": "no", "note": "old"}
         assert fetch(f"{lab.s3_url}/kept/a", method="DELETE")[0] == 403
         assert "unreadable" not in (lab.folder / "serve.log").read_text()
         lab.restore()
@@ -184,6 +203,29 @@ def test_without_a_newer_state_the_preview_lists_all_that_will_be_open():
         lab.stop()
         shutil.rmtree(lab.folder / "data/metadata")
         assert lab.restore("--yes") == everything and lab.public("data") == {"data/a", "data/secret"}
+
+
+def test_a_database_that_was_set_aside_is_compared_and_a_preview_changes_no_file():
+    with Lab("sqlite") as lab:
+        lab.admin(f"metadata backup --to {lab.folder}/earlier")
+        lab.bucket("data")
+        lab.user("ann")
+        lab.user("bob")
+        lab.backup()
+        lab.iam.delete_access_key(UserName="ann", AccessKeyId=lab.users["ann"][0])
+        lab.process.kill()
+        lab.process.wait()
+        ann, bob = (f"key {lab.users[it][0]} of user {it}" for it in ["ann", "bob"])
+        files = lambda: {it.name: it.read_bytes() for it in (lab.folder / "data/metadata").iterdir() if not it.name.endswith("-shm")}
+        before = files()
+        assert listed(lab.shell(lab.restore_command("--dry-run"))) == [f"{ann} stays deleted"] and files() == before
+
+        lab.shell("holdfast admin --data data metadata restore earlier")
+        before = files()
+        assert listed(lab.shell(f"! {lab.restore_command('')}")) == [f"{ann} stays deleted", bob] and files() == before
+        lab.shell(lab.restore_command("--yes"))
+        lab.start()
+        assert (lab.rights("ann"), lab.rights("bob")) == (set(), {"a", "secret", "put"})
 
 
 def test_a_user_who_stays_deleted_leaves_no_grant_and_releases_no_key():
@@ -217,9 +259,22 @@ def test_rows_that_postgres_lost_are_no_revocations():
         lab.user("later")
         lab.s3.delete_bucket_policy(Bucket="site")
         lab.stop()
-        lab.sql("TRUNCATE access_keys")
-        ann = f"key {lab.users['ann'][0]} of user ann"
-        assert lab.restore() == ["the policy of bucket site allows no more than it did last", ann]
+        ann, site = f"key {lab.users['ann'][0]} of user ann", "the policy of bucket site allows no more than it did last"
+        preview = lambda options="": listed(lab.shell(f"! {lab.restore_command(options)}"))
+        for loss, undo in [
+            ("ALTER TABLE iam_inline_policies RENAME TO gone", "ALTER TABLE gone RENAME TO iam_inline_policies"),
+            *((f"CREATE TABLE gone AS TABLE {it}; DELETE FROM {it}", f"INSERT INTO {it} TABLE gone; DROP TABLE gone") for it in ["access_keys", "iam_entities"]),
+        ]:
+            lab.sql(loss)
+            assert preview() == [site, ann], loss
+            lab.sql(undo)
+        psql = [lab.database.program("psql"), *map(str, lab.database.leader()), "-XAtq", "holdfast"]
+        with subprocess.Popen(psql, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as session:
+            print("BEGIN; TRUNCATE access_keys; SELECT 1;", file=session.stdin, flush=True)
+            session.stdout.readline()
+            assert "lock timeout" in preview()[0]
+            print("COMMIT;", file=session.stdin, flush=True)
+        assert lab.restore("--yes") == [site, ann]
         assert (lab.rights("ann"), lab.public("site")) == ({"a", "secret", "put"}, set())
 
         lab.empty_database()
@@ -228,6 +283,16 @@ def test_rows_that_postgres_lost_are_no_revocations():
         lab.database.run("psql", *lab.database.leader(), "-X1", "-f", "-", "holdfast", input=dump)
         assert lab.restore("--yes") == ["the database replaced_3 is older than the backup", "bucket site, to the public by its policy", ann]
         assert lab.rights("ann") == {"a", "secret", "put"}
+
+
+def as_in_compose(lab, *steps):
+    """Runs steps of Compose's script, each with a new /tmp and the same volume. Returns the output of the last."""
+    script = (Path(__file__).parents[2] / "docker/cluster/run.sh").read_text()
+    for old, new in [("/tmp/", "tmp/"), ("/data/", "$PWD/volume/"), ("--cluster-file /cluster/cluster.toml", ""), ("holdfast admin", "holdfast admin --data data")]:
+        script = script.replace(old, new)
+    (lab.folder / "run.sh").write_text(script)
+    lab.shell("mkdir volume && touch volume/cluster.env")
+    return [lab.shell(f"rm -rf tmp && mkdir tmp && sh run.sh {it}") for it in steps][-1]
 
 
 def test_an_earlier_state_of_the_journal_gets_the_revocations_of_the_newest():
@@ -247,6 +312,8 @@ def test_an_earlier_state_of_the_journal_gets_the_revocations_of_the_newest():
         lab.stop()
         lab.sql("DROP DATABASE holdfast", "postgres")
         lab.sql("CREATE DATABASE holdfast", "postgres")
-        lab.shell(f"holdfast admin --data data metadata recover-backup --until {until} --to image")
-        assert lab.restore() == [f"key {lab.users['ann'][0]} of user ann stays deleted"]
+        assert listed(as_in_compose(lab, f"recover --until {until} >image", "restore <image 2>&1")) == [
+            f"key {lab.users['ann'][0]} of user ann stays deleted"]
+        assert [it.name for it in (lab.folder / "volume").iterdir()] == ["cluster.env"]
+        lab.start()
         assert (lab.rights("ann"), lab.read("data", "a")) == (set(), b"x")

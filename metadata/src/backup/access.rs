@@ -4,30 +4,34 @@
 //! allow, and denies what either denies. So it revives no key that was revoked since, and keeps no right that an
 //! attacker added since. The changes are made in the restore's own transaction.
 
+mod losses;
 mod merge;
+mod objects;
 mod rows;
+mod source;
 mod state;
 mod statements;
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
 
 use async_recursion::async_recursion as boxed;
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{ConnectOptions as _, PgConnection};
 
+use self::objects::{ACLS, Outcome};
 pub use self::rows::Revocations;
+use self::source::Source;
 use self::state::State;
 use super::RestoreError;
-use crate::engine::postgres::Hosts;
-use crate::image::{ImageError, Target};
 
 /// A place that may have a newer state than the backup.
 #[derive(Debug, Clone)]
 pub enum NewerState {
     /// A backup, or an SQLite database.
     File(PathBuf),
+    /// An SQLite database that another one has replaced. It is used if the newest state does not continue the backup.
+    SetAside(PathBuf),
     /// The PostgreSQL database of this URL, and the others of the same owner on its server. A restore needs an empty
     /// database, so the replaced one usually has another name by now.
     Postgres(String),
@@ -53,95 +57,119 @@ pub struct AccessPlan {
 /// Reads all of `backup`, and compares it with the newest state in `places`.
 ///
 /// # Errors
-/// `Image`. A place that can't be read is no error.
+/// `Image`, `Spool`. A place that can't be read is no error.
 #[boxed]
 pub async fn plan_access(backup: File, places: &[NewerState]) -> Result<AccessPlan, RestoreError> {
-    let old = State::of_image(backup, None).await?;
-    let (mut plan, mut newest) = (AccessPlan::default(), None::<State>);
-    for place in places {
-        for (name, found) in read(place, &old).await {
-            match found {
-                Ok(state) if state.cluster() != old.cluster() => {}
-                Ok(state) if !state.is_after(&old) => {
-                    plan.failures
-                        .push(format!("{name} is older than the backup"));
-                }
-                // By time, because a practice restore has a higher epoch than the database that is in use.
-                Ok(state) if newest.as_ref().map(State::reached_ms) >= Some(state.reached_ms()) => {
-                }
-                Ok(state) => (plan.source, newest) = (Some(name), Some(state)),
-                Err(error) => plan.failures.push(format!("can't read {name}: {error}")),
+    let old = State::of_image(backup.try_clone()?).await?;
+    let (mut plan, mut search) = (AccessPlan::default(), Search::default());
+    let (aside, others): (Vec<_>, Vec<_>) =
+        (places.iter()).partition(|it| matches!(it, NewerState::SetAside(_)));
+    search.read(&others, &old).await;
+    let is_complete = (search.found.first()).is_some_and(|it| it.state.descends_from(&old));
+    let mut is_known = is_complete && !search.has_unread;
+    if !is_complete {
+        search.read(&aside, &old).await;
+    }
+    let complete = search.found.iter().find(|it| it.state.descends_from(&old));
+    let (mut restored, mut kept, mut names) = (old.clone(), BTreeSet::new(), Vec::new());
+    let mut objects = Outcome::default();
+    if let Some(newer) = complete {
+        let (new, may_hide_revocations) = losses::with_lost_rows(&newer.state, &old);
+        is_known &= !may_hide_revocations;
+        merge::narrow(&mut restored, &old, &new, &new, &mut kept);
+        names.push(newer.name.as_str());
+        match objects::compare((&Source::Image(backup), &old), (&newer.source, &new)).await {
+            Ok(outcome) => objects = outcome,
+            Err(error @ RestoreError::Spool(_)) => return Err(error),
+            Err(error) => {
+                search
+                    .failures
+                    .push(format!("can't read the objects of {}: {error}", newer.name));
+                is_known = false;
             }
         }
     }
-    let is_complete = newest.as_ref().is_some_and(|it| it.descends_from(&old));
-    let mut restored = old.clone();
-    if let Some(new) = &newest {
-        let mut kept = BTreeSet::new();
-        // After a rollback, a missing row or right may have been lost instead of revoked.
-        let grants = is_complete.then(|| new.with_lost_rows(&old));
-        let grants = grants.as_ref().unwrap_or(&old);
-        merge::narrow(&mut restored, &old, grants, new, &mut kept);
-        plan.revocations = Revocations::between(&old, &restored);
-        plan.kept.extend(kept);
+    // After a rollback, a missing row or right may have been lost instead of revoked.
+    for newer in (search.found.iter()).filter(|it| !is_complete && !it.state.descends_from(&old)) {
+        let before = restored.clone();
+        merge::narrow(&mut restored, &before, &before, &newer.state, &mut kept);
+        names.push(&newer.name);
     }
-    plan.open = merge::open(&restored, newest.as_ref().filter(|_| is_complete));
+    let mut open = merge::open(&restored, complete.filter(|_| is_known).map(|it| &it.state));
+    if !is_known {
+        objects
+            .unknown
+            .extend(old.shared_buckets.iter().map(|it| (*it, ACLS)));
+    }
+    objects.describe(&old, &mut kept, &mut open);
     // An image without an id is from the journal, and `recover-backup` has put any newer state beside it.
-    plan.needs_consent = !is_complete && !plan.open.is_empty() && old.backup.is_some();
+    plan.needs_consent = !is_known && !open.is_empty() && old.backup.is_some();
+    plan.source = (!names.is_empty()).then(|| names.join(" and "));
+    plan.revocations = Revocations::between(&old, &restored, objects.changes);
+    (plan.kept, plan.open) = (Vec::from_iter(kept), Vec::from_iter(open));
+    plan.failures = search.failures;
     Ok(plan)
 }
 
-type Named = (String, Result<State, RestoreError>);
-
-async fn read(place: &NewerState, old: &State) -> Vec<Named> {
-    match place {
-        NewerState::File(path) => vec![(path.display().to_string(), read_file(path, old).await)],
-        NewerState::Postgres(url) => read_server(url, old)
-            .await
-            .unwrap_or_else(|error| vec![("the PostgreSQL server".to_owned(), Err(error))]),
-    }
+/// The states that are newer than the backup.
+#[derive(Default)]
+struct Search {
+    /// The newest first.
+    found: Vec<Newer>,
+    failures: Vec<String>,
+    /// Whether a place failed that may have the newest state.
+    has_unread: bool,
 }
 
-async fn read_file(path: &std::path::Path, old: &State) -> Result<State, RestoreError> {
-    match State::of_image(File::open(path)?, Some(old)).await {
-        Err(ImageError::NotAnImage) => {
-            let options = SqliteConnectOptions::new().filename(path);
-            let mut connection = options.disable_statement_logging().connect().await?;
-            let state = State::of_database(Target::Sqlite(&mut connection), old).await;
-            sqlx::Connection::close(connection).await?;
-            Ok(state?)
+struct Newer {
+    name: String,
+    source: Source,
+    state: State,
+}
+
+impl Search {
+    async fn read(&mut self, places: &[&NewerState], old: &State) {
+        for place in places {
+            for (name, source) in self.sources(place).await {
+                match source.state(old).await {
+                    Ok(Some(state)) if state.is_after(old) => self.found.push(Newer {
+                        name,
+                        source,
+                        state,
+                    }),
+                    Ok(Some(_)) => self
+                        .failures
+                        .push(format!("{name} is older than the backup")),
+                    Ok(None) => {}
+                    Err(error) => self.fail(&name, &error),
+                }
+            }
         }
-        state => Ok(state?),
+        // By time, because a practice restore has a higher epoch than the database that is in use.
+        self.found.sort_by_key(|it| Reverse(it.state.reached_ms()));
     }
-}
 
-async fn read_server(url: &str, old: &State) -> Result<Vec<Named>, RestoreError> {
-    let (mut connection, options) = Hosts::parse(url)?.connect_with_options().await?;
-    let sql = "SELECT CAST(datname AS TEXT) FROM pg_database WHERE datallowconn AND NOT datistemplate \
-               AND (datname = current_database() OR datname <> 'postgres' AND pg_has_role(datdba, 'USAGE')) ORDER BY 1";
-    let names: Vec<String> = sqlx::query_scalar(sql).fetch_all(&mut connection).await?;
-    sqlx::Connection::close(connection).await?;
-    let mut states = Vec::new();
-    for name in names {
-        let state = match options.clone().database(&name).connect().await {
-            Ok(connection) => read_postgres(connection, old).await,
-            Err(error) => Err(error),
+    async fn sources(&mut self, place: &NewerState) -> Vec<(String, Source)> {
+        let (name, sources) = match place {
+            NewerState::File(path) | NewerState::SetAside(path) => {
+                let name = path.display().to_string();
+                (
+                    name.clone(),
+                    Source::of_file(path).map(|it| vec![(name, it)]),
+                )
+            }
+            NewerState::Postgres(url) => (
+                "the PostgreSQL server".to_owned(),
+                Source::of_server(url).await,
+            ),
         };
-        let state = state.map_err(RestoreError::from).transpose();
-        states.extend(state.map(|it| (format!("the database {name}"), it)));
+        sources
+            .inspect_err(|error| self.fail(&name, error))
+            .unwrap_or_default()
     }
-    Ok(states)
-}
 
-/// `None` if it holds no metadata.
-async fn read_postgres(mut connection: PgConnection, old: &State) -> sqlx::Result<Option<State>> {
-    let sql =
-        "SELECT to_regclass('access_keys') IS NOT NULL AND to_regclass('placements') IS NOT NULL";
-    let mut state = None;
-    let has_metadata: bool = sqlx::query_scalar(sql).fetch_one(&mut connection).await?;
-    if has_metadata {
-        state = Some(State::of_database(Target::Postgres(&mut connection), old).await?);
+    fn fail(&mut self, name: &str, error: &RestoreError) {
+        self.failures.push(format!("can't read {name}: {error}"));
+        self.has_unread = true;
     }
-    sqlx::Connection::close(connection).await?;
-    Ok(state)
 }

@@ -83,6 +83,9 @@ pub enum RestoreError {
     /// The database said no.
     #[error("the database failed: {0}")]
     Database(#[from] sqlx::Error),
+    /// The comparison of objects needs a temporary file.
+    #[error("can't write a temporary file: {0}. Set TMPDIR to a folder with free space")]
+    Spool(#[from] rusqlite::Error),
     /// A file can't be read or written.
     #[error("can't restore: {0}")]
     Io(#[from] io::Error),

@@ -10,7 +10,7 @@ use crate::error::{MetadataError, Result};
 use crate::queries::access;
 use crate::sql::{Dialect, Tx, values};
 
-const RETIRED: &str = "retired_root_keys";
+pub(crate) const RETIRED: &str = "retired_root_keys";
 /// The setting that is 1 while SQLite's journal may still have the rows from before a conversion.
 pub(crate) const IN_JOURNAL: &str = "fast_fingerprints_in_journal";
 

@@ -51,17 +51,20 @@ pub(super) async fn plan(
     if args.old_access {
         return Ok(Plan::default());
     }
-    let progress = Progress::of_file(as_json, "comparing access", backup)?;
-    let plan = plan_access(backup.try_clone()?, &places(args, data)).await?;
-    progress.stop();
     backup
         .rewind()
         .context("the backup is read twice, so it can't be a pipe: copy it to a file")?;
+    let progress = Progress::of_file(as_json, "comparing access", backup)?;
+    let plan = plan_access(backup.try_clone()?, &places(args, data)).await?;
+    progress.stop();
+    backup.rewind()?;
 
     let mut report = section("these states were not compared", &plan.failures);
     let heading = match &plan.source {
         Some(source) => {
-            let heading = format!("later restrictions in {source} stay (--old-access undoes them)");
+            let heading = format!(
+                "later restrictions in {source} stay (--old-access undoes them, also those that SQL statements have caused)"
+            );
             report += &section(&heading, &plan.kept);
             format!(
                 "open after the restore, because {source} does not show whether they were revoked"
@@ -70,7 +73,7 @@ pub(super) async fn plan(
         None => "open after the restore, because no newer state shows what was revoked".to_owned(),
     };
     report += &section(&heading, &plan.open);
-    if plan.needs_consent && !args.yes {
+    if plan.needs_consent && !args.yes && !args.dry_run {
         eprint!("{report}");
         bail!(
             "nothing was changed. Name a newer state with --access-from: the replaced database, a later backup, or \
@@ -95,9 +98,26 @@ fn places(args: &RestoreArgs, data: Option<&DataFolder>) -> Vec<NewerState> {
             ];
             let files = files.into_iter().flatten().filter(|it| it.exists());
             let files = files.map(NewerState::File);
-            files.chain(args.into.as_ref().map(server)).collect()
+            let aside = data.into_iter().flat_map(|it| set_aside(&it.database()));
+            let places = files.chain(args.into.as_ref().map(server));
+            places.chain(aside.map(NewerState::SetAside)).collect()
         }
     }
+}
+
+/// The databases that were at `database` before, the last first.
+fn set_aside(database: &Path) -> Vec<PathBuf> {
+    let is_database = |path: &PathBuf| {
+        let extension = path.extension().and_then(|it| it.to_str());
+        // The name of a log has a further `-`.
+        let id = extension.and_then(|it| it.strip_prefix("set-aside-"));
+        id.is_some_and(|it| !it.contains('-'))
+    };
+    let entries = database.parent().and_then(|it| it.read_dir().ok());
+    let paths = entries.into_iter().flatten().flatten().map(|it| it.path());
+    let mut paths = Vec::from_iter(paths.filter(is_database));
+    paths.sort_by(|a, b| b.cmp(a));
+    paths
 }
 
 fn section(heading: &str, lines: &[String]) -> String {

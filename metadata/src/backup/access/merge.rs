@@ -1,7 +1,6 @@
 //! Narrows the access of a backup to that of a newer state, and describes what stays open.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
 use holdfast_identity::{
     AccessPolicy, AccountId, Acl, ObjectOwnership, PolicyKind, PublicAccessBlock, builtin,
@@ -10,13 +9,13 @@ use holdfast_identity::{
 use serde_json::{Value, json};
 
 use super::state::{
-    ATTACHMENTS, BUCKETS, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS, Object, Row, SETTINGS, State,
-    text,
+    ATTACHMENTS, BUCKETS, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS, Row, SETTINGS, State, text,
 };
 use super::statements::{self, in_both, is_covered, is_deny, narrowed, normalized};
 use crate::identity::AUDIT_LOG_SETTING;
 use crate::identity::bucket_access::{ACL, BLOCK, OWNERSHIP, POLICY, Settings, WEBSITE};
-use crate::identity::object_acl::{common_access, common_acl};
+use crate::identity::object_acl::common_acl;
+use crate::identity::object_tags::TagTests;
 use crate::identity::rule_authors::FORMER_AUTHOR;
 use crate::image::Cell;
 
@@ -48,7 +47,6 @@ pub(super) fn narrow(
     merge.holders();
     merge.buckets();
     merge.former_names();
-    merge.objects();
 }
 
 struct Merge<'a> {
@@ -72,7 +70,10 @@ impl Merge<'_> {
             // A key that was created again under the same name has another secret.
             let is_same = |it: &&Row| it.cell("created_ms") == key.cell("created_ms");
             let later = self.new.rows(KEYS).get(id).filter(is_same);
-            if self.grants.rows(KEYS).get(id).filter(is_same).is_none() {
+            let user = [key.cell("user_id")];
+            let has_user =
+                user == [Cell::Null] || self.grants.rows(ENTITIES).contains_key(&user[..]);
+            if !has_user || self.grants.rows(KEYS).get(id).filter(is_same).is_none() {
                 self.restored.rows_mut(KEYS).remove(id);
                 self.note(&key_name(old, key), "stays deleted");
             } else if key.is_enabled_key() && later.is_some_and(|it| !it.is_enabled_key()) {
@@ -133,7 +134,7 @@ impl Merge<'_> {
                 let is_granted = self.grants.rows(table).contains_key(key);
                 let (stays, change) = match table {
                     MEMBERS => (
-                        is_granted,
+                        is_granted && self.restored.rows(ENTITIES).contains_key(&key[1..]),
                         format!("stays out of {}", entity_name(old, &key[1])),
                     ),
                     INLINE => (
@@ -384,29 +385,6 @@ impl Merge<'_> {
             rows.insert(key, Row(cells.map(|it| (it.0.to_owned(), it.1)).into()));
         }
     }
-
-    /// A version that was replaced since follows the key's current one.
-    fn objects(&mut self) {
-        let mut counts = BTreeMap::<i64, u64>::new();
-        for (key, versions) in &mut self.restored.objects {
-            let all = self.grants.objects.get(key).map_or(&[][..], Vec::as_slice);
-            for version in versions {
-                let same = all.iter().find(|it| it.uid == version.uid);
-                let Some(later) = same.or_else(|| all.iter().find(|it| it.is_current)) else {
-                    continue;
-                };
-                let access = common_access(version.access.as_deref(), later.access.as_deref());
-                if access.as_ref() != version.access.as_deref() {
-                    version.access = access.map(Arc::new);
-                    *counts.entry(key.0).or_default() += 1;
-                }
-            }
-        }
-        for (bucket, count) in counts {
-            let change = format!("keeps the later, narrower ACLs of its objects: {count}");
-            self.note(&bucket_name(self.old, bucket), &change);
-        }
-    }
 }
 
 /// The settings other than the policy that were restricted since, with their new values and a description.
@@ -453,8 +431,8 @@ fn bucket_changes(
     changes
 }
 
-/// The ways into the `restored` store, other than the server's root key, that the `newer` state does not have.
-pub(super) fn open(restored: &State, newer: Option<&State>) -> Vec<String> {
+/// The ways into the `restored` store, other than the server's root key and objects' ACLs, that the `newer` state does not have.
+pub(super) fn open(restored: &State, newer: Option<&State>) -> BTreeSet<String> {
     let lacking = |table| {
         let rows = restored.rows(table).iter();
         rows.filter(move |it| newer.is_none_or(|newer| !newer.rows(table).contains_key(it.0)))
@@ -482,24 +460,10 @@ pub(super) fn open(restored: &State, newer: Option<&State>) -> Vec<String> {
             _ => None,
         });
     }
-    let is_shared =
-        |it: &Object| (it.access.as_ref()).is_some_and(|it| it.acl.grants_to_others(it.owner.id));
-    let unknown = (restored.objects.iter())
-        .filter(|it| newer.is_none_or(|newer| !newer.objects.contains_key(it.0)));
-    let buckets = BTreeSet::from_iter(
-        unknown
-            .filter(|it| it.1.iter().any(is_shared))
-            .map(|it| it.0.0),
-    );
-    lines.extend(
-        buckets
-            .into_iter()
-            .map(|it| format!("objects in {}, by their ACLs", bucket_name(restored, it))),
-    );
-    Vec::from_iter(lines)
+    lines
 }
 
-fn has_bucket(state: &State, id: &[Cell], bucket: &Row) -> bool {
+pub(super) fn has_bucket(state: &State, id: &[Cell], bucket: &Row) -> bool {
     let found = state.rows(BUCKETS).get(id);
     found.is_some_and(|it| it.cell("created_ms") == bucket.cell("created_ms"))
 }
@@ -544,24 +508,35 @@ fn effective(state: &State, holder: &Cell) -> Vec<Value> {
     inline.chain(policies.flatten()).chain(groups).collect()
 }
 
-fn tests_tags(state: &State) -> bool {
+/// The texts that may contain an access policy.
+fn policy_texts(state: &State) -> impl Iterator<Item = &str> {
     let columns = [
         (INLINE, "document"),
         (DOCUMENTS, "document"),
         (ENTITIES, "detail"),
+        (KEYS, "key_limit"),
+        (KEYS, "policy"),
         (SETTINGS, "value"),
     ];
-    columns.into_iter().any(|(table, column)| {
-        let mut texts = state
-            .rows(table)
-            .values()
-            .map(|it| it.text(column).to_ascii_lowercase());
-        texts.any(|text| {
-            ["principaltag/", "resourcetag/", "buckettag/"]
-                .iter()
-                .any(|it| text.contains(it))
-        })
+    (columns.into_iter())
+        .flat_map(move |(table, column)| state.rows(table).values().map(move |it| it.text(column)))
+}
+
+fn tests_tags(state: &State) -> bool {
+    let mut texts = policy_texts(state).map(str::to_ascii_lowercase);
+    texts.any(|text| {
+        ["principaltag", "resourcetag", "buckettag"]
+            .iter()
+            .any(|it| text.contains(it))
     })
+}
+
+pub(super) fn object_tag_tests(states: [&State; 2]) -> TagTests {
+    let mut tests = TagTests::default();
+    for text in states.into_iter().flat_map(policy_texts) {
+        tests.add(text);
+    }
+    tests
 }
 
 fn entity_name(state: &State, id: &Cell) -> String {
@@ -590,7 +565,7 @@ fn of_account(row: &Row) -> String {
     }
 }
 
-fn bucket_name(state: &State, id: i64) -> String {
+pub(super) fn bucket_name(state: &State, id: i64) -> String {
     let bucket = state.rows_of(BUCKETS, &Cell::Integer(id)).pop();
     format!("bucket {}", bucket.map_or("?", |it| it.text("name")))
 }

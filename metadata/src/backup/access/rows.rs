@@ -1,13 +1,12 @@
 //! Writes the kept revocations into the database that is being restored.
 
-use std::sync::Arc;
-
 use futures::TryStreamExt as _;
-use holdfast_identity::ObjectAccess;
 use sqlx::{AssertSqlSafe, Row as _};
 use uuid::Uuid;
 
+use super::objects::{Changes, Protection};
 use super::state::{CHANGED, Row, State, text};
+use crate::backup::RestoreError;
 use crate::image::{Cell, Target, arguments, of_postgres, of_sqlite, quoted_names};
 use crate::model::{Attributes, BucketId, VersionId};
 use crate::queries::row_check::{self, Columns};
@@ -16,12 +15,11 @@ use crate::queries::row_check::{self, Columns};
 #[derive(Debug, Default)]
 pub struct Revocations {
     statements: Vec<(String, Vec<Cell>)>,
-    /// The new ACL of each version, by `uid`.
-    acls: Vec<(Cell, Option<Arc<ObjectAccess>>)>,
+    objects: Option<Changes>,
 }
 
 impl Revocations {
-    pub(super) fn between(old: &State, restored: &State) -> Self {
+    pub(super) fn between(old: &State, restored: &State, objects: Option<Changes>) -> Self {
         let (mut deletes, mut inserts) = (Vec::new(), Vec::new());
         for (table, key_columns) in CHANGED {
             let (before, after) = (old.rows(table), restored.rows(table));
@@ -49,35 +47,46 @@ impl Revocations {
                 vec![text(Uuid::new_v4().simple().to_string())],
             ));
         }
-        let mut acls = Vec::new();
-        for (key, versions) in &restored.objects {
-            let pairs = versions.iter().zip(&old.objects[key]);
-            let changed = pairs.filter(|(after, before)| after.access != before.access);
-            acls.extend(changed.map(|(it, _)| (it.uid.clone(), it.access.clone())));
+        Self {
+            statements,
+            objects,
         }
-        Self { statements, acls }
     }
 
     /// The database has the backup's rows and the newest schema.
-    pub(in crate::backup) async fn apply(&self, mut database: Target<'_>) -> sqlx::Result<()> {
+    pub(in crate::backup) async fn apply(
+        &self,
+        mut database: Target<'_>,
+    ) -> Result<(), RestoreError> {
         for (sql, cells) in &self.statements {
             each_row(&mut database, sql.clone(), cells, &mut drop).await?;
         }
-        for (uid, access) in &self.acls {
-            let sql = format!("SELECT {} FROM versions WHERE uid = $1", CHECKED.join(", "));
-            let mut sealed = None;
-            let seal = &mut |cells: Vec<Cell>| {
-                let row = Row(CHECKED.into_iter().map(str::to_owned).zip(cells).collect());
-                sealed = with_access(&row, access.as_deref());
-            };
-            each_row(&mut database, sql, std::slice::from_ref(uid), seal).await?;
-            if let Some(sealed) = sealed {
-                let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1".to_owned();
-                each_row(&mut database, sql, &[uid.clone(), text(sealed)], &mut drop).await?;
+        while let Some(changes) = &self.objects
+            && let page = changes.take_page()?
+            && !page.is_empty()
+        {
+            for (uid, protection) in page {
+                protect(&mut database, Cell::Bytes(uid), &protection).await?;
             }
         }
         Ok(())
     }
+}
+
+async fn protect(
+    database: &mut Target<'_>,
+    uid: Cell,
+    protection: &Protection,
+) -> sqlx::Result<()> {
+    let sql = format!("SELECT {} FROM versions WHERE uid = $1", CHECKED.join(", "));
+    let mut sealed = None;
+    let seal = &mut |cells| sealed = with_protection(&Row::of_columns(&CHECKED, cells), protection);
+    each_row(database, sql, std::slice::from_ref(&uid), seal).await?;
+    if let Some(sealed) = sealed {
+        let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1".to_owned();
+        each_row(database, sql, &[uid, text(sealed)], &mut drop).await?;
+    }
+    Ok(())
 }
 
 /// The columns that the checksum of a version's row covers.
@@ -94,8 +103,8 @@ const CHECKED: [&str; 10] = [
     "attributes",
 ];
 
-/// The stored attributes with another ACL. `None` for a damaged row, which can't be read and must stay so.
-fn with_access(row: &Row, access: Option<&ObjectAccess>) -> Option<String> {
+/// The stored attributes with another ACL and other tags. `None` for a damaged row, which can't be read and must stay so.
+fn with_protection(row: &Row, protection: &Protection) -> Option<String> {
     let number = |column| row.number(column).cast_unsigned();
     let columns = Columns {
         uid: &Uuid::from_slice(row.bytes("uid")).ok()?,
@@ -111,7 +120,8 @@ fn with_access(row: &Row, access: Option<&ObjectAccess>) -> Option<String> {
     };
     let stored = Some(row.text("attributes")).filter(|it| columns.agree_with(it))?;
     let attributes = Attributes {
-        access: access.cloned(),
+        access: protection.access.clone(),
+        tags: protection.tags.clone(),
         ..serde_json::from_str(stored).ok()?
     };
     row_check::sealed(&columns, &attributes).ok()

@@ -1,15 +1,15 @@
 //! The rows of one state of the metadata that decide access, and how two states are related.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, BufReader};
-use std::sync::Arc;
 
-use holdfast_identity::ObjectAccess;
 use serde_json::Value;
 use uuid::Uuid;
 
+use super::objects::Protection;
 use super::rows::each_row;
+use crate::identity::fingerprints::RETIRED;
 use crate::image::{
     Cell, Frame, ImageError, ImageReader, Table, Target, quoted_names, schema_of_postgres,
     schema_of_sqlite,
@@ -46,25 +46,13 @@ pub(super) struct Row(pub(super) BTreeMap<String, Cell>);
 /// By primary key.
 pub(super) type Rows = BTreeMap<Vec<Cell>, Row>;
 
-/// A bucket's id and a key in it.
-pub(super) type ObjectKey = (i64, Vec<u8>);
-
-#[derive(Debug, Clone)]
-pub(super) struct Object {
-    pub(super) uid: Cell,
-    pub(super) is_current: bool,
-    pub(super) access: Option<Arc<ObjectAccess>>,
-}
-
 #[derive(Debug, Clone, Default)]
 pub(super) struct State {
     tables: BTreeMap<String, Rows>,
-    /// In the backup, the versions whose ACL has a grant to others. In a newer state, all versions of those keys.
-    pub(super) objects: HashMap<ObjectKey, Vec<Object>>,
+    /// In an image, the buckets with a version whose ACL has a grant to others.
+    pub(super) shared_buckets: BTreeSet<i64>,
     /// The ids of managed policies, by ARN.
     pub(super) policies: HashMap<String, Cell>,
-    /// Millions of objects can have the same few ACLs.
-    acls: HashMap<String, Option<Arc<ObjectAccess>>>,
     /// The id in an image's header.
     pub(super) backup: Option<Uuid>,
     /// The time of an image, or of the last state that a database has written to its journal.
@@ -77,6 +65,16 @@ impl Row {
     pub(super) fn of(table: &Table, cells: Vec<Cell>) -> Self {
         let named = table.columns.iter().cloned().zip(cells);
         Self(named.filter(|it| it.1 != Cell::Null).collect())
+    }
+
+    pub(super) fn of_columns(columns: &[&str], cells: Vec<Cell>) -> Self {
+        Self(
+            columns
+                .iter()
+                .map(|it| (*it).to_owned())
+                .zip(cells)
+                .collect(),
+        )
     }
 
     pub(super) fn cell(&self, column: &str) -> Cell {
@@ -135,9 +133,7 @@ pub(super) fn text(value: impl Into<String>) -> Cell {
 }
 
 impl State {
-    /// `old` is the backup, if this is a newer state.
-    pub(super) async fn of_image(file: File, old: Option<&Self>) -> Result<Self, ImageError> {
-        let wanted: Option<HashSet<_>> = old.map(|it| it.objects.keys().cloned().collect());
+    pub(super) async fn of_image(file: File) -> Result<Self, ImageError> {
         let read = move || {
             let mut image = ImageReader::new(Box::new(BufReader::with_capacity(1 << 20, file)))?;
             let header = image.header().clone();
@@ -146,13 +142,13 @@ impl State {
                 taken_ms: header.taken_ms,
                 ..Self::default()
             };
-            let is_wanted = wanted
-                .as_ref()
-                .map(|it| move |key: &ObjectKey| it.contains(key));
+            for table in &header.schema.tables {
+                state.rows_mut(&table.name);
+            }
             while let Some(frame) = image.next()? {
                 if let Frame::Rows { table, rows } = frame {
                     for cells in rows {
-                        state.add(&header.schema.tables[table], cells, is_wanted);
+                        state.add(&header.schema.tables[table], cells);
                     }
                 }
             }
@@ -178,17 +174,16 @@ impl State {
         schema.tables.sort_by_key(|it| it.name != "settings");
         for table in &schema.tables {
             let name = table.name.as_str();
-            let filter = match name {
-                "settings" => "WHERE name = 'cluster'",
+            let filter: &str = match name {
+                "settings" => &format!("WHERE name IN ('cluster', '{RETIRED}')"),
                 _ if state.cluster() != old.cluster() => return Ok(state),
-                "versions" if !old.objects.is_empty() => "",
                 _ if is_kept(name) => "",
                 _ => continue,
             };
             let columns = quoted_names(&table.columns);
             let sql = format!("SELECT {columns} FROM \"{name}\" {filter}");
-            let is_wanted = Some(|key: &ObjectKey| old.objects.contains_key(key));
-            let add = &mut |cells| state.add(table, cells, is_wanted);
+            state.rows_mut(name);
+            let add = &mut |cells| state.add(table, cells);
             each_row(&mut database, sql, &[], add).await?;
         }
         if schema.with_derived().contains(&"journal_queue") {
@@ -206,19 +201,20 @@ impl State {
         Ok(state)
     }
 
-    fn add(
-        &mut self,
-        table: &Table,
-        cells: Vec<Cell>,
-        is_wanted: Option<impl Fn(&ObjectKey) -> bool>,
-    ) {
+    fn add(&mut self, table: &Table, cells: Vec<Cell>) {
+        let cell = |column| table.place(column).map(|at| &cells[at]);
         if table.name == "versions" {
-            let attributes = table.place("attributes").map(|at| &cells[at]);
-            let has_acl = matches!(attributes, Some(Cell::Text(it)) if it.contains("\"access\":"));
-            if has_acl || is_wanted.is_some() {
-                self.add_version(&Row::of(table, cells), is_wanted);
+            if let (Some(Cell::Integer(bucket)), Some(Cell::Text(attributes))) =
+                (cell("bucket_id"), cell("attributes"))
+                && !self.shared_buckets.contains(bucket)
+                && attributes.contains("\"access\":")
+                && Protection::parse(attributes).is_shared()
+            {
+                self.shared_buckets.insert(*bucket);
             }
-        } else if is_kept(&table.name) || table.name == "settings" && cells[0] == text("cluster") {
+        } else if is_kept(&table.name)
+            || table.name == "settings" && [text("cluster"), text(RETIRED)].contains(&cells[0])
+        {
             let key = Vec::from_iter(table.key_places().into_iter().map(|at| cells[at].clone()));
             let row = Row::of(table, cells);
             if row.text("kind") == "policy" {
@@ -229,23 +225,8 @@ impl State {
         }
     }
 
-    fn add_version(&mut self, row: &Row, is_wanted: Option<impl Fn(&ObjectKey) -> bool>) {
-        let key = (row.number("bucket_id"), row.bytes("key").to_vec());
-        if row.number("is_marker") == 1 || is_wanted.as_ref().is_some_and(|it| !it(&key)) {
-            return;
-        }
-        let access = self
-            .acls
-            .entry(row.json("attributes")["access"].to_string());
-        let access = access.or_insert_with_key(|it| serde_json::from_str(it).ok().map(Arc::new));
-        let is_shared = |it: &Arc<ObjectAccess>| it.acl.grants_to_others(it.owner.id);
-        if is_wanted.is_some() || access.as_ref().is_some_and(is_shared) {
-            self.objects.entry(key).or_default().push(Object {
-                uid: row.cell("uid"),
-                is_current: row.number("is_current") == 1,
-                access: access.clone(),
-            });
-        }
+    pub(super) fn has_table(&self, table: &str) -> bool {
+        self.tables.contains_key(table)
     }
 
     /// Empty if the state's schema lacks the table.
@@ -265,14 +246,18 @@ impl State {
         rows.map(|it| it.1).collect()
     }
 
-    fn meta(&self, name: &str) -> &str {
+    pub(super) fn meta(&self, name: &str) -> &str {
         let row = self.rows("meta").get(&vec![text(name)]);
         row.map_or("", |it| it.text("value"))
     }
 
+    pub(super) fn setting(&self, name: &str) -> Value {
+        let row = self.rows("settings").get(&vec![text(name)]);
+        row.map(|it| it.json("value")).unwrap_or_default()
+    }
+
     pub(super) fn cluster(&self) -> Option<Value> {
-        let row = self.rows("settings").values().next()?;
-        row.json("value").get("cluster").cloned()
+        self.setting("cluster").get("cluster").cloned()
     }
 
     /// The epoch and SQLite's last group.
@@ -317,28 +302,8 @@ impl State {
         points.any(|it| it.cause == cause && it.break_seconds >= old.taken_ms / 1000)
     }
 
-    /// This state with the rows of `old` that it has lost without a revocation.
-    pub(super) fn with_lost_rows(&self, old: &Self) -> Self {
-        let mut state = self.clone();
-        let was_truncated = self.has_truncation || self.has_break(Cause::Truncated, old);
-        // Each change of IAM through Holdfast replaces the token.
-        let token = self.meta("iam_version");
-        let has_same_iam = !token.is_empty() && token == old.meta("iam_version");
-        for (table, _) in CHANGED {
-            let survives = |(key, row): (&Vec<Cell>, &Row)| {
-                !row.is_root_key() && self.rows(table).contains_key(key)
-            };
-            let is_emptied = was_truncated && !old.rows(table).iter().any(survives);
-            if is_emptied || has_same_iam && table != SETTINGS {
-                let mut rows = old.rows(table).clone();
-                rows.append(state.rows_mut(table));
-                *state.rows_mut(table) = rows;
-            }
-        }
-        for (arn, id) in &old.policies {
-            state.policies.entry(arn.clone()).or_insert(id.clone());
-        }
-        state
+    pub(super) fn was_truncated_since(&self, old: &Self) -> bool {
+        self.has_truncation || self.has_break(Cause::Truncated, old)
     }
 }
 

@@ -3,7 +3,11 @@
 //! The result is conservative: it never matches a request that one of the two statements does not match, and it is
 //! empty where that can't be shown from the text.
 
+use std::net::IpAddr;
+
 use serde_json::{Map, Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// The statements of a document, as they were written.
 pub(super) fn of(document: &str) -> Vec<Value> {
@@ -93,7 +97,7 @@ fn common(a: &Value, b: &Value) -> Option<Value> {
     }
     merge(&mut result, other, |name, a, b| match name {
         "Effect" => None,
-        "Action" | "Resource" => common_patterns(a, b),
+        "Action" | "Resource" => common_items(a, b, is_within_pattern),
         "Principal" => common_principals(a, b),
         "Condition" => common_conditions(a, b),
         "NotAction" | "NotResource" => Some(sorted([items(a), items(b)].concat())),
@@ -122,13 +126,12 @@ fn merge(
     Some(())
 }
 
-fn common_patterns(a: &Value, b: &Value) -> Option<Value> {
+/// The items of each list that match no more than an item of the other.
+fn common_items(a: &Value, b: &Value, is_part: impl Fn(&str, &str) -> bool) -> Option<Value> {
     let is_within = |inner: &Value, outer: &[Value]| {
-        let has_prefix = |it: &Value| {
-            let prefix = it.as_str().and_then(|it| it.strip_suffix('*'));
-            (inner.as_str().zip(prefix)).is_some_and(|(inner, prefix)| inner.starts_with(prefix))
-        };
-        outer.iter().any(|it| it == inner || has_prefix(it))
+        let contains =
+            |it: &Value| (inner.as_str().zip(it.as_str())).is_some_and(|it| is_part(it.0, it.1));
+        outer.iter().any(|it| it == inner || contains(it))
     };
     let (a, b) = (items(a), items(b));
     let mut result = Vec::from_iter(a.iter().filter(|it| is_within(it, b)).cloned());
@@ -138,6 +141,50 @@ fn common_patterns(a: &Value, b: &Value) -> Option<Value> {
         }
     }
     (!result.is_empty()).then(|| sorted(result))
+}
+
+/// A `*` of `outer` stands for any part of `inner`. Variables have unknown values, so they must be in a shared prefix.
+fn is_within_pattern(inner: &str, outer: &str) -> bool {
+    let mut parts = outer.split('*');
+    let (rest, last) = (
+        parts.next().and_then(|it| inner.strip_prefix(it)),
+        parts.next_back(),
+    );
+    let Some((rest, last)) = rest.zip(last).filter(|_| !outer.contains("${*")) else {
+        return false;
+    };
+    let is_prefix = outer.len() == inner.len() - rest.len() + 1;
+    let rest = rest
+        .strip_suffix(last)
+        .filter(|_| is_prefix || !rest.contains("${"));
+    rest.and_then(|rest| parts.try_fold(rest, |rest, it| Some(rest.split_once(it)?.1)))
+        .is_some()
+}
+
+/// Whether the condition holds with the value `outer` wherever it does with `inner`.
+fn is_within_value(operator: &str, inner: &str, outer: &str) -> Option<bool> {
+    let date = |it| OffsetDateTime::parse(it, &Rfc3339).ok();
+    let name = operator.rsplit(':').next()?.trim_end_matches("IfExists");
+    Some(match name.trim_end_matches("Equals") {
+        "StringLike" => is_within_pattern(inner, outer),
+        "DateLessThan" => date(inner)? <= date(outer)?,
+        "DateGreaterThan" => date(inner)? >= date(outer)?,
+        "IpAddress" => address_bits(inner)?.starts_with(&address_bits(outer)?),
+        _ => false,
+    })
+}
+
+/// The family of a network and the bits of its prefix.
+fn address_bits(network: &str) -> Option<String> {
+    let (address, length) = network
+        .split_once('/')
+        .map_or((network, None), |it| (it.0, Some(it.1)));
+    let (family, bits) = match address.parse().ok()? {
+        IpAddr::V4(it) => (4, format!("{:032b}", it.to_bits())),
+        IpAddr::V6(it) => (6, format!("{:0128b}", it.to_bits())),
+    };
+    let length = length.map_or(Ok(bits.len()), str::parse).ok()?;
+    Some(format!("{family}:{}", bits.get(..length)?))
 }
 
 fn common_principals(a: &Value, b: &Value) -> Option<Value> {
@@ -161,7 +208,7 @@ fn common_conditions(a: &Value, b: &Value) -> Option<Value> {
             b.as_object()?.clone(),
             |_, a, b| match operator.contains("Not") {
                 true => Some(sorted([items(a), items(b)].concat())),
-                false => in_both(a, b),
+                false => common_items(a, b, |a, b| is_within_value(operator, a, b) == Some(true)),
             },
         )?;
         Some(keys.into())
@@ -244,6 +291,44 @@ mod tests {
                 narrowed(&old, &new, &new),
                 Vec::from_iter(expected.map(allow))
             );
+        }
+    }
+
+    #[test]
+    fn a_wider_pattern_network_or_period_leaves_the_narrower_one() {
+        for (operator, narrow, wide, is_within) in [
+            ("IpAddress", "10.1.0.0/16", "10.0.0.0/8", true),
+            ("IpAddressIfExists", "10.1.2.3", "10.1.2.0/24", true),
+            ("IpAddress", "10.1.0.0/16", "11.0.0.0/8", false),
+            ("IpAddress", "10.1.0.0/16", "::/0", false),
+            (
+                "DateLessThan",
+                "2027-01-01T01:00:00+02:00",
+                "2027-01-01T00:00:00Z",
+                true,
+            ),
+            (
+                "DateGreaterThanEquals",
+                "2028-01-01T00:00:00Z",
+                "2027-01-01T00:00:00Z",
+                true,
+            ),
+            ("StringLike", "logs/2027/*.gz", "*/2027/*", true),
+            ("StringLike", "home/${aws:username}/*", "home/*", true),
+            ("StringLike", "home/${aws:username}", "*user*", false),
+            ("StringLike", "a*", "*a", false),
+            ("StringLike", "aba", "ab*ba", false),
+            ("StringEquals", "ab", "a*", false),
+        ] {
+            let with = |value| [allow(json!({"Condition": {operator: {"key": [value]}}}))];
+            let expected = Vec::from_iter(with(narrow).into_iter().filter(|_| is_within));
+            for (old, new) in [(narrow, wide), (wide, narrow)] {
+                assert_eq!(
+                    narrowed(&with(old), &with(new), &[]),
+                    expected,
+                    "{old} {new}"
+                );
+            }
         }
     }
 

@@ -1,0 +1,72 @@
+//! Tells the rows that a database has lost from those that a revocation has deleted.
+//!
+//! Holdfast keeps no tombstones of rights, so a row counts as lost only if Holdfast can't have left the state as it is.
+
+use super::state::{
+    ATTACHMENTS, BUCKETS, CHANGED, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS, Row, SETTINGS, State,
+};
+use crate::identity::fingerprints::RETIRED;
+use crate::image::Cell;
+
+/// A table, its columns that name a row, and that row's table. Holdfast deletes the row only with all that name it.
+const REFERENCES: [(&str, &[&str], &str); 8] = [
+    (KEYS, &["user_id"], ENTITIES),
+    (MEMBERS, &["user_id"], ENTITIES),
+    (MEMBERS, &["group_id"], ENTITIES),
+    (INLINE, &["holder_id"], ENTITIES),
+    (ATTACHMENTS, &["holder_id"], ENTITIES),
+    (DOCUMENTS, &["policy_id"], ENTITIES),
+    (ENTITIES, &["entity_id", "default_version"], DOCUMENTS),
+    (SETTINGS, &["bucket_id"], BUCKETS),
+];
+
+/// `new` with the rows of `old` that it has lost, and whether a revocation may have changed those before the loss.
+pub(super) fn with_lost_rows(new: &State, old: &State) -> (State, bool) {
+    // Each change of IAM through Holdfast replaces the token.
+    let token = new.meta("iam_version");
+    let has_same_iam = !token.is_empty() && token == old.meta("iam_version");
+    let is_unchanged = |table| has_same_iam && ![SETTINGS, BUCKETS].contains(&table);
+    let mut lost = Vec::new();
+    for (table, _) in CHANGED {
+        if is_unchanged(table) || is_emptied(new, old, table) {
+            lost.extend(old.rows(table).keys().map(|key| (table, key.clone())));
+        }
+    }
+    for (table, columns, target) in REFERENCES {
+        let key = |row: &Row| Vec::from_iter(columns.iter().map(|it| row.cell(it)));
+        lost.extend(new.rows(table).values().map(|row| (target, key(row))));
+    }
+    let (mut state, mut may_hide_revocations) = (new.clone(), false);
+    for (table, key) in lost {
+        if let Some(row) = old.rows(table).get(&key).filter(|it| !it.is_root_key())
+            && !new.rows(table).contains_key(&key)
+        {
+            may_hide_revocations |= !is_unchanged(table);
+            state.rows_mut(table).insert(key, row.clone());
+        }
+    }
+    for (arn, id) in &old.policies {
+        state.policies.entry(arn.clone()).or_insert(id.clone());
+    }
+    (state, may_hide_revocations)
+}
+
+/// Whether the table was dropped, or has lost all its rows at once.
+fn is_emptied(new: &State, old: &State, table: &str) -> bool {
+    let survives =
+        |(key, row): (&Vec<Cell>, &Row)| !row.is_root_key() && new.rows(table).contains_key(key);
+    let has_loss = new.was_truncated_since(old) || table == KEYS && has_lost_root_key(new, old);
+    !new.has_table(table) || has_loss && !old.rows(table).iter().any(survives)
+}
+
+/// Holdfast deletes the root key's row only when it retires that key. The next start records a lost one again.
+fn has_lost_root_key(new: &State, old: &State) -> bool {
+    let created = |state: &State| {
+        let root = state.rows(KEYS).values().find(|it| it.is_root_key());
+        root.map(|it| it.number("created_ms"))
+    };
+    let is_retired = new.setting(RETIRED) != old.setting(RETIRED);
+    created(new) != created(old)
+        && (created(new).is_none() || !is_retired)
+        && created(old).is_some()
+}
