@@ -147,7 +147,11 @@ pub(super) fn post(shelf: &dyn Shelf, notice: &Notice, stale: bool) -> io::Resul
     if !names.iter().any(|(_, parsed)| *parsed == ours) {
         let mut file = shelf.create()?;
         file.append(notice.encode().as_bytes())?;
-        file.publish(&ours.to_string())?;
+        match file.publish(&ours.to_string()) {
+            // Another task has posted it since the listing.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            result => result?,
+        }
     }
     for (name, parsed) in &names {
         let old = match parsed {
