@@ -1,4 +1,4 @@
-"""`git add --all` takes no key from a new data folder or cluster folder."""
+"""`git add --all` takes no key from a new data, cluster or certificate folder."""
 
 from lab import BareServe
 
@@ -6,6 +6,7 @@ from lab import BareServe
 def test_new_folders_ignore_themselves():
     with BareServe() as store:
         store.shell("holdfast cluster init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 --drive /srv/a --drive /srv/b")
+        store.shell("holdfast admin certs init && holdfast admin certs machine m1")
         assert (store.folder / "data/master-keys").exists() and (store.folder / "holdfast-cluster/environment").exists()
         staged = store.shell("git init -q && git add --all && git ls-files").split()
         assert staged == ["bin/holdfast", "serve.log"]

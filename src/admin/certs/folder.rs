@@ -82,7 +82,10 @@ impl CertsFolder {
         name: &str,
         make: impl FnOnce() -> anyhow::Result<String>,
     ) -> anyhow::Result<Done> {
-        make_folder(&self.0)?;
+        if !self.0.exists() {
+            make_folder(&self.0)?;
+            crate::start::ignore_in_git(&self.0);
+        }
         if self.at(name).exists() {
             return Ok(Done::WasThere);
         }
