@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use holdfast_net::Wire;
+use holdfast_net::{Trust, Wire};
 use holdfast_s3_client::{Key, Signing, UNSIGNED_PAYLOAD};
 use http::header::{CONTENT_ENCODING, HOST, RANGE};
 use http::{Method, Request, Response, StatusCode, Uri};
@@ -108,6 +108,15 @@ pub(crate) struct Connection {
     sender: Option<http1::SendRequest<Outgoing>>,
 }
 
+/// Trusts the authority that the `root-key.env` of a cluster names, or else those of this machine.
+fn tls(host: &str) -> anyhow::Result<Wire> {
+    let trust = match std::env::var_os("HOLDFAST_CA_FILE").filter(|it| !it.is_empty()) {
+        Some(file) => Trust::of_file(file.as_ref()).context("HOLDFAST_CA_FILE")?,
+        None => Trust::of_machine()?,
+    };
+    Ok(Wire::trusting(trust, host)?)
+}
+
 impl Endpoint {
     pub(crate) fn new(
         url: &str,
@@ -135,10 +144,8 @@ impl Endpoint {
         }
         let (default_port, wire) = match (scheme, addressing) {
             ("http", _) => (80, Wire::Plain),
-            (_, Addressing::Path) => (443, Wire::tls(authority.host())?),
-            (_, Addressing::VirtualHost) => {
-                (443, Wire::tls(&format!("{bucket}.{}", authority.host()))?)
-            }
+            (_, Addressing::Path) => (443, tls(authority.host())?),
+            (_, Addressing::VirtualHost) => (443, tls(&format!("{bucket}.{}", authority.host()))?),
         };
         Ok(Self {
             address: match authority.port_u16() {

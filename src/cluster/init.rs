@@ -9,6 +9,7 @@
 //! certs/           the authority of Holdfast's own processes
 //! database/        the certificates and passwords of PostgreSQL, Patroni and etcd
 //! https.pem        the certificate and key of --https
+//! https-*.pem      otherwise, the authority of the HTTPS certificates
 //! history          a digest of each state of the files above
 //! unapplied        exists from a change of nodes, drives or layout until `cluster apply` has applied it
 //! root-key.env     the root key for S3 clients

@@ -26,7 +26,7 @@ class Bucket:
         self.key = [re.search(rf"{it}='?(\w+)", key_file)[1] for it in ["ACCESS_KEY(?:_ID)?", "SECRET_(?:ACCESS_)?KEY"]]
         self.port, self.region, self.timeout = 9000, "us-east-1", 120
         # With the file of a certificate authority, requests use HTTPS.
-        self.authority = None
+        self.authority = next(iter(re.findall(r"AWS_CA_BUNDLE='?([^'\n]+)", key_file)), None)
 
     def sign(self, method, host, path):
         now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())

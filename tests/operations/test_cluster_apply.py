@@ -196,6 +196,7 @@ def test_a_recovered_folder_has_the_newest_plan_and_replaces_the_authority(machi
     witness = json.loads(regions.read("x.json"))["files"]
     master_key = regions.read("lost/environment").split("MASTER_KEYS=")[1].split()[0]
     authority_key = regions.read("lost/certs/authority-key.pem").splitlines()[-3]
+    assert "https-issuer" not in str(witness)
     assert master_key not in str(witness) and authority_key not in regions.read("e1.json")
 
     for name in ["e1", "e2", "e3", "w1", "w2", "w3"]:
@@ -207,7 +208,8 @@ def test_a_recovered_folder_has_the_newest_plan_and_replaces_the_authority(machi
     assert regions.run("recover x") == [] and "continuing without w3" in regions.printed
     for file in (regions.folder / "lost").rglob("*"):
         path = file.relative_to(regions.folder / "lost")
-        if file.is_file() and not {"certs", "peers", "plan-copy", "history", "machine.sh", "unapplied"} & set(path.parts):
+        new_or_lost = {"certs", "peers", "plan-copy", "history", "machine.sh", "unapplied", "https.pem", "https-authority-key.pem"}
+        if file.is_file() and not new_or_lost & set(path.parts):
             assert regions.read(f"holdfast-cluster/{path}") == file.read_text(), path
     assert "run `holdfast cluster apply`" in regions.store.shell("! holdfast admin certs replace finish 2>&1")
 

@@ -3,6 +3,7 @@
 import json
 import re
 import ssl
+import socket
 import subprocess
 import time
 import tomllib
@@ -222,6 +223,85 @@ def test_a_cluster_with_a_peer_secret_keeps_using_its_files():
         assert "[peers] certs" in refusal(store, f"{gateway.admin} https set {pair('first')}")
 
 
+def own_server(store, machine="m1"):
+    """`serve` with the file that `cluster init` wrote for a machine."""
+    (store.folder / "first").mkdir(exist_ok=True)
+    store.shell(f"for file in {pair('first')}; do cp holdfast-cluster/machines/{machine}/etc/holdfast/https.pem $file; done")
+    return Server(store, "serve", "one")
+
+
+def verified_serial(store, server, host):
+    """Verifies as strictly as Python 3.13 does."""
+    trust = ssl.create_default_context(cafile=store.folder / "holdfast-cluster/https-authority.pem")
+    trust.verify_flags |= ssl.VERIFY_X509_STRICT
+    with socket.create_connection(("127.0.0.1", server.s3)) as plain, trust.wrap_socket(plain, server_hostname=host) as connection:
+        return connection.getpeercert()["serialNumber"]
+
+
+def test_own_certificates_renew_themselves_until_the_user_replaces_them(store):
+    printed = store.shell(f"{days_ago(400)} {INIT} --address {NAME}=10.0.0.50")
+    authority = store.folder / "holdfast-cluster/https-authority.pem"
+    line = f"export AWS_CA_BUNDLE={authority}\n"
+    assert line in printed and line in (store.folder / "holdfast-cluster/root-key.env").read_text()
+    # The certificate in the file has expired.
+    server = own_server(store)
+    assert store.shell("holdfast check-config one.toml") == "one.toml: good\n"
+    store.environment["HOLDFAST_TEST_HTTPS_SECONDS"] = "10"
+    first = verified_serial(store, server.start(), "10.0.0.1")
+    wait("it is renewed", lambda: verified_serial(store, server, "10.0.0.1") != first)
+    for host in [NAME, f"photos.{NAME}", "10.0.0.50", "localhost"]:
+        verified_serial(store, server, host)
+    with pytest.raises(ssl.SSLCertVerificationError):
+        verified_serial(store, server, "10.0.0.2")
+
+    # The issuer on a machine can't certify another site.
+    users = issue(store, "users", names="DNS:www.example.org")
+    issuer = "holdfast-cluster/https-issuer.pem"
+    store.shell(f"openssl x509 -req -in users/request -copy_extensions copy -CA {issuer} -out forged.pem")
+    assert "permitted subtree violation" in refusal(store, f"openssl verify -CAfile {authority} -untrusted {issuer} forged.pem")
+
+    admin = f"{server.admin} --endpoint https://localhost:{server.port} --ca-file {authority}"
+    store.shell(f"{admin} https set {pair('users')}")
+    server.stop()
+    store.shell("holdfast cluster init --address other.example.com=10.0.0.50")
+    assert own_server(store).start().certificate() == users
+
+
+def test_init_keeps_the_authority_and_the_choice_of_protocol(store):
+    out = store.folder / "holdfast-cluster"
+
+    def files():
+        return {it: it.read_text() for it in out.rglob("https*.pem")}
+
+    def schemes(options):
+        store.shell(f"holdfast cluster init {options}")
+        store.shell("holdfast cluster init")
+        variables, config = (out / "root-key.env").read_text(), (out / "machines/m1/etc/holdfast/holdfast.toml").read_text()
+        return "https://" in variables, "[tls]" in config, "AWS_CA_BUNDLE" in variables
+
+    store.shell(INIT)
+    before, key = files(), (out / "https-authority-key.pem").read_text().split("PRIVATE KEY-----")[1].split()[0]
+    assert not [it for it in (out / "machines").rglob("*") if it.is_file() and key in it.read_text()]
+    # A recovered folder has no key.
+    (out / "https-authority-key.pem").rename(store.folder / "key")
+    store.shell("holdfast cluster init m4=10.0.0.4 --drive /srv/disk1")
+    assert f"no HTTPS certificate for {NAME}" in refusal(store, f"holdfast cluster init --address {NAME}=10.0.0.50")
+    (store.folder / "key").rename(out / "https-authority-key.pem")
+    assert before.items() < files().items()
+    store.shell(f"openssl verify -verify_ip 10.0.0.4 -CAfile {out}/https-authority.pem -untrusted {out}/https-issuer.pem "
+                f"{out}/machines/m4/etc/holdfast/https.pem")
+
+    issue(store, "first")
+    assert schemes("--plain-http") == (False, False, False)
+    assert schemes(f"--https {pair('first')}") == (True, True, False)
+    assert schemes(f"--own-https --address {NAME}=10.0.0.50") == (True, True, True)
+    assert files()[out / "https-authority.pem"] == before[out / "https-authority.pem"]
+    store.shell(f"rm {out}/https-*.pem")
+    assert "--own-https" in refusal(store, "holdfast cluster init")
+    assert schemes("--own-https") == (True, True, True)
+    assert files()[out / "https-authority.pem"] != before[out / "https-authority.pem"]
+
+
 def test_init_gives_later_machines_https_and_the_address(store):
     certificate, out = issue(store, "first"), store.folder / "holdfast-cluster"
     (store.folder / "first/fullchain.pem").write_text("\ufeff" + certificate, newline="\r\n")
@@ -250,9 +330,9 @@ def test_init_gives_each_region_its_address(store, net):
     for file, servers in [("machines/m1/etc/holdfast/haproxy.cfg", "123"), ("haproxy-west.cfg", "456")]:
         subprocess.run(["/usr/sbin/haproxy", "-c", "-f", out / file], check=True)
         assert set(re.findall(r"server m(\d)", (out / file).read_text())) == set(servers)
-    assert f'public_url = "http://{NAME}:8080"' in (out / "machines/m4/etc/holdfast/holdfast.toml").read_text()
+    assert f'public_url = "https://{NAME}:8080"' in (out / "machines/m4/etc/holdfast/holdfast.toml").read_text()
     assert {it.parent.name for it in out.glob("machines/*/keepalived.conf.in")} == {"m1", "m2", "m3"}
-    store.shell("holdfast check-config holdfast-cluster/machines/m1/etc/holdfast/holdfast.toml")
+    store.shell("cd holdfast-cluster/machines/m1; sed 's|/etc/|etc/|' etc/holdfast/holdfast.toml >here.toml; holdfast check-config here.toml")
 
 
 def test_init_refuses_mistakes_before_it_writes(store):
@@ -262,6 +342,7 @@ def test_init_refuses_mistakes_before_it_writes(store):
         ("--https first/fullchain.pem old/privkey.pem", "does not belong"),
         (f"--https {pair('old')}", "expired"),
         (f"--https {pair('first')} --address 10.0.0.50", "not for 10.0.0.50"),
+        (f"--https {pair('first')} --plain-http", "cannot be used with"),
         ("--address 10.0.0.2", "address of m2"),
         ("--address fd00::50", "mix IPv4 and IPv6"),
         (f"--address {NAME}", "NAME=IP"),

@@ -6,7 +6,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::https::{HttpsServerView, HttpsView, NewCertificate};
 use holdfast_admin_api::route::DoneView;
 use holdfast_metadata::cluster::{HttpsReport, ProcessRole, SeenProcess};
-use holdfast_net::server::{Replacement, TlsPair};
+use holdfast_net::server::{Replacement, Tls, TlsPair};
 
 use super::Expiry;
 use crate::catalog::Catalog;
@@ -80,12 +80,15 @@ async fn set(catalog: &Catalog, call: &Call<api::SetHttpsCertificate>) -> Reply<
         .chain(https.version())
         .map(|(ms, _)| ms + 1)
         .fold(now_ms, u64::max);
+    // The cluster's own certificates name every machine's address, which few others do.
+    let served = https.tls.as_ref().and_then(Tls::served);
+    let may_drop_names = new.drop_names || served.is_some_and(|it| it.renews_itself());
     for server in servers(catalog, rows) {
         let address = &server.address;
         if let Some(name) = server
             .names
             .iter()
-            .find(|it| !new.drop_names && !pair.covers(it))
+            .find(|it| !may_drop_names && !pair.covers(it))
         {
             return Err(AdminError::invalid(format!(
                 "the certificate is not for {name}, which {address} serves now. If no client uses that name, add --drop-names"

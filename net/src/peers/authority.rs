@@ -3,6 +3,8 @@
 //! The root's key stays off the cluster. It can delegate to a renewer, which only extends certificates that the root
 //! issued, and to an intermediate authority, which issues any.
 
+mod https;
+
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
@@ -70,9 +72,12 @@ impl Authority {
     /// # Errors
     /// If `cluster` can't stand in a certificate.
     pub fn create(cluster: &str) -> Result<Zeroizing<String>, AuthorityError> {
-        let key = KeyPair::generate_for(ALGORITHM)?;
         let life = life_or("HOLDFAST_TEST_AUTHORITY_SECONDS", AUTHORITY_LIFE);
-        let params = authority_params(cluster, ROOT, life)?;
+        Self::self_signed(&authority_params(cluster, ROOT, life)?)
+    }
+
+    fn self_signed(params: &CertificateParams) -> Result<Zeroizing<String>, AuthorityError> {
+        let key = KeyPair::generate_for(ALGORITHM)?;
         let key_pem = Zeroizing::new(key.serialize_pem());
         let certificate = params.self_signed(&key)?.pem();
         Ok(Zeroizing::new(certificate + &key_pem))

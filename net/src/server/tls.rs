@@ -4,6 +4,8 @@
 //! taken only when both files have been read and fit, so a half-written or wrong one leaves the old
 //! pair in use, with a warning. Connections keep the pair that they began with. The files are
 //! compared by content: tools that renew certificates swap links, keep times or write twice.
+//!
+//! A pair whose file also has its issuer's key is renewed in memory, at the start and whenever half of its lifetime is over.
 
 mod pair;
 
@@ -28,7 +30,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 use tracing::{info, warn};
 
 pub use self::pair::{Replacement, TlsPair};
-use crate::peers::{PEER_SERVER_NAME, PeerIdentity};
+use crate::peers::{AuthorityError, PEER_SERVER_NAME, PeerIdentity};
 use crate::wire::Stream;
 
 /// Where a certificate and its key are.
@@ -69,6 +71,9 @@ pub enum TlsError {
         /// The key's file.
         key: PathBuf,
     },
+    /// The issuer in the key's file can't sign.
+    #[error("can't renew the HTTPS certificate: {0}")]
+    Renewal(#[from] AuthorityError),
     /// The TLS library does not take the settings.
     #[error("can't set up TLS: {0}")]
     Setup(#[from] rustls::Error),
@@ -108,6 +113,7 @@ impl Tls {
             pair: RwLock::new(Arc::new(pair)),
             looked_at: Mutex::new(digest),
         });
+        kept.renew();
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
@@ -137,7 +143,9 @@ impl Tls {
     /// If it is another and can't be used: the old one stays. Said once for the same files.
     pub fn reload(&self) -> Result<Reloaded, TlsError> {
         let kept = self.kept.as_ref();
-        kept.map_or(Ok(Reloaded::Unchanged), |kept| kept.reload())
+        let reloaded = kept.map_or(Ok(Reloaded::Unchanged), |kept| kept.reload());
+        kept.inspect(|kept| kept.renew());
+        reloaded
     }
 
     /// Looks at the files again and again, and logs what it finds. Does not end.
@@ -157,7 +165,7 @@ impl Tls {
             match found {
                 Ok(Reloaded::Unchanged) => {}
                 Ok(Reloaded::Replaced) if self.is_replaced() => warn!(
-                    "ignoring the changed TLS files: their certificate is older than the last `holdfast admin https set`"
+                    "ignoring the changed TLS files: the certificate of the last `holdfast admin https set` overrides them"
                 ),
                 Ok(Reloaded::Replaced) => info!("reloaded the TLS certificate for new connections"),
                 Err(_) if unreadable && was_unreadable => {}
@@ -242,8 +250,18 @@ impl Kept {
     fn served(&self) -> Arc<TlsPair> {
         let files = self.pair.read();
         match self.replacement() {
-            Some(it) if it.overrides(&files, UnixTime::now().as_secs() * 1000) => it.pair,
+            Some(it) if it.overrides(&files, now_ms()) => it.pair,
             _ => Arc::clone(&files),
+        }
+    }
+
+    /// After a failure the old pair stays, and the status reports its expiry.
+    fn renew(&self) {
+        let pair = Arc::clone(&self.pair.read());
+        match pair.renewed(now_ms()) {
+            Ok(Some(renewed)) => *self.pair.write() = Arc::new(renewed),
+            Ok(None) => {}
+            Err(error) => warn!("{error}"),
         }
     }
 
@@ -258,6 +276,7 @@ impl Kept {
             *looked_at = digest;
         }
         let pair = TlsPair::new(&contents, &self.files)?;
+        let pair = pair.renewed(now_ms())?.unwrap_or(pair);
         *self.pair.write() = Arc::new(pair);
         Ok(Reloaded::Replaced)
     }
@@ -275,6 +294,10 @@ impl fmt::Debug for Kept {
             .field("files", &self.files)
             .finish_non_exhaustive()
     }
+}
+
+fn now_ms() -> u64 {
+    UnixTime::now().as_secs() * 1000
 }
 
 /// Prefers AES-128, as S3 does: every byte passes through the cipher, and it has 10 rounds where AES-256 has 14.

@@ -1,7 +1,8 @@
-//! How clients reach the cluster: `--https`, `--address` and `--minio-compat`.
+//! How clients reach the cluster: HTTPS, `--address` and `--minio-compat`.
 
 mod address;
 mod balancer;
+mod own;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,21 +12,29 @@ use clap::{ArgAction, Args};
 use holdfast_admin::https::Expiry;
 use holdfast_admin_cli::https::warn_of_missing_chain;
 use holdfast_net::server::{TlsFiles, TlsPair};
-use holdfast_types::Region;
+use holdfast_types::{Region, shell_word};
 use serde::{Deserialize, Serialize};
 
 use self::address::{Address, AddressArg};
-use super::folder::Files;
+use self::own::{Creation, OwnAuthority};
+use super::folder::{Files, folder_of};
 use super::machine::Machine;
 use super::plan::Plan;
 use crate::admin::certs::folder::{PRIVATE, write_changed};
 
 #[derive(Debug, Default, Args)]
 pub(super) struct EdgeArgs {
-    /// Serve HTTPS on all machines, with this certificate (and its intermediates) and key, as PEM. Renew it with
+    /// Serve HTTPS with this certificate (and its intermediates) and key, as PEM. Renew it with
     /// `holdfast admin https set`.
-    #[arg(long, num_args = 2, value_names = ["CERT", "KEY"], action = ArgAction::Set)]
+    #[arg(long, num_args = 2, value_names = ["CERT", "KEY"], action = ArgAction::Set, group = "protocol")]
     https: Vec<PathBuf>,
+    /// Serve HTTPS with certificates from the cluster's own authority, which renew themselves. This is the default of a new
+    /// cluster.
+    #[arg(long, group = "protocol")]
+    own_https: bool,
+    /// Serve plain HTTP, as behind a proxy that ends TLS.
+    #[arg(long, group = "protocol")]
+    plain_http: bool,
     /// One S3 address for a region: a free IP address of its network, which the machines share with keepalived and
     /// HAProxy. For balancers of your own, write NAME,balancer=IP instead. Append `,region=REGION` or `,port=PORT`
     /// if needed. `none` removes the address.
@@ -41,14 +50,19 @@ pub(super) struct EdgeArgs {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Edge {
     https: bool,
+    /// Whether HTTPS uses the cluster's own authority.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    own_https: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     minio_compat: bool,
     /// By region.
     #[serde(rename = "address", skip_serializing_if = "BTreeMap::is_empty")]
     addresses: BTreeMap<String, Address>,
-    /// The certificate and its key.
+    /// The user's certificate and its key.
     #[serde(skip)]
-    pem: String,
+    pem: Option<String>,
+    #[serde(skip)]
+    own: Option<OwnAuthority>,
     /// A name in the certificate, if it lacks the first machine's IP address.
     #[serde(skip)]
     certified_name: Option<String>,
@@ -86,7 +100,24 @@ impl Edge {
             };
         }
         address::check(&edge.addresses, &plan.machines)?;
-        if let Some(pair) = edge.read_pair(args, out)? {
+        let has_pair = !args.https.is_empty();
+        let chooses_own = args.own_https || (saved.is_none() && !has_pair && !args.plain_http);
+        if chooses_own || has_pair || args.plain_http {
+            (edge.https, edge.own_https) = (!args.plain_http, chooses_own);
+        }
+        if edge.own_https {
+            let creation = match chooses_own {
+                true => Creation::Allowed,
+                false => Creation::Refused,
+            };
+            let cluster = format!("https-{}", &plan.id.to_string()[..8]);
+            edge.own = Some(OwnAuthority::load(
+                out,
+                &cluster,
+                &edge.domains(),
+                creation,
+            )?);
+        } else if let Some(pair) = edge.read_pair(args, out)? {
             for host in edge.addresses.values().map(|it| &it.host) {
                 ensure!(
                     pair.covers(host),
@@ -98,9 +129,27 @@ impl Edge {
             let first = plan.nodes()[0];
             let name = pair.names.first().filter(|_| !pair.covers(&first.host()));
             edge.certified_name = name.map(|it| it.replace('*', &first.name));
-            (edge.https, edge.pem) = (true, pair.pem().to_owned());
+            edge.pem = Some(pair.pem().to_owned());
         }
         Ok(edge)
+    }
+
+    /// The DNS names of the own certificates. `localhost` serves an SSH tunnel.
+    fn domains(&self) -> Vec<String> {
+        let named = self.addresses.values().filter(|it| it.has_name());
+        let names = named.map(|it| it.host.as_str()).chain(["localhost"]);
+        Vec::from_iter(BTreeSet::from_iter(names.map(str::to_owned)))
+    }
+
+    /// A machine serves the names of all regions, because a dead region's name may be pointed at it.
+    fn own_hosts(&self, machine: &Machine) -> Vec<String> {
+        let mut hosts = BTreeSet::from([machine.address.to_string(), "localhost".to_owned()]);
+        for address in self.addresses.values() {
+            hosts.insert(address.host.clone());
+            hosts.extend(address.shared.map(|it| it.to_string()));
+            hosts.extend(address.has_name().then(|| format!("*.{}", address.host)));
+        }
+        Vec::from_iter(hosts)
     }
 
     fn read_pair(&self, args: &EdgeArgs, out: &Path) -> anyhow::Result<Option<TlsPair>> {
@@ -161,17 +210,20 @@ impl Edge {
     }
 }
 
-/// The name and text of the file with the HTTPS certificate and its key.
-pub(super) fn file(plan: &Plan) -> Option<(String, String)> {
-    plan.edge
-        .https
-        .then(|| (PAIR.to_owned(), plan.edge.pem.clone()))
+/// The names and texts of the folder's HTTPS files that the machines keep a copy of.
+pub(super) fn shared_files(plan: &Plan) -> impl Iterator<Item = (&'static str, &str)> {
+    let pair = plan.edge.pem.as_deref().map(|it| (PAIR, it));
+    let own = plan.edge.own.iter().flat_map(OwnAuthority::shared_files);
+    own.chain(pair)
 }
 
 /// Writes the files outside the machines' folders.
 pub(super) fn write(out: &Path, plan: &Plan) -> anyhow::Result<()> {
-    if let Some((name, pem)) = file(plan) {
-        write_changed(&out.join(name), &pem, PRIVATE)?;
+    if let Some(pem) = &plan.edge.pem {
+        write_changed(&out.join(PAIR), pem, PRIVATE)?;
+    }
+    if let Some(own) = &plan.edge.own {
+        own.write(out)?;
     }
     for region in plan.regions() {
         if let Some(address) = plan.edge.address(region).filter(|it| it.shared.is_none()) {
@@ -189,12 +241,33 @@ fn balancer_file(out: &Path, region: &Region) -> PathBuf {
     out.join(format!("haproxy-{region}.cfg"))
 }
 
-pub(super) fn add_files(plan: &Plan, machine: &Machine, files: &mut Files) {
+pub(super) fn add_files(
+    out: &Path,
+    plan: &Plan,
+    machine: &Machine,
+    files: &mut Files,
+) -> anyhow::Result<()> {
     files.add("install-edge.sh", include_str!("templates/install-edge.sh"));
-    if plan.edge.https && plan.nodes().contains(&machine) {
-        files.add(&format!("etc/holdfast/{PAIR}"), &plan.edge.pem);
-    }
     balancer::add_files(plan, machine, files);
+    if !plan.nodes().contains(&machine) {
+        return Ok(());
+    }
+    let (edge, path) = (&plan.edge, format!("etc/holdfast/{PAIR}"));
+    if let Some(own) = &edge.own {
+        let file = folder_of(out, machine).join(&path);
+        files.add(&path, &own.machine_pem(&file, &edge.own_hosts(machine))?);
+    }
+    if let Some(pem) = &edge.pem {
+        files.add(&path, pem);
+    }
+    Ok(())
+}
+
+/// The file that clients must trust, if the cluster uses its own authority.
+pub(super) fn authority_file(out: &Path, plan: &Plan) -> Option<String> {
+    let file = out.join(own::AUTHORITY);
+    let file = std::path::absolute(&file).unwrap_or(file);
+    plan.edge.own_https.then(|| file.display().to_string())
 }
 
 /// The S3 endpoint for `root-key.env`.
@@ -233,7 +306,13 @@ pub(super) fn next_steps(out: &Path, plan: &Plan) -> String {
             endpoint(plan)
         );
     }
-    if edge.https {
+    if let Some(file) = authority_file(out, plan) {
+        text += &format!(
+            "S3 and the console use HTTPS, with certificates that renew themselves. Clients and browsers must trust the cluster's\n\
+             own authority. root-key.env has this line:\n  export AWS_CA_BUNDLE={}\n",
+            shell_word(&file)
+        );
+    } else if edge.https {
         text += "To renew the HTTPS certificate, run on any machine: sudo holdfast admin https set fullchain.pem privkey.pem\n";
     }
     text
@@ -244,4 +323,6 @@ const fn scheme(is_https: bool) -> &'static str {
 }
 
 /// One file for the certificate and its key, so that they change together.
-pub(super) const PAIR: &str = "https.pem";
+const PAIR: &str = "https.pem";
+/// All names that [`shared_files`] may return.
+pub(super) const SHARED_FILES: [&str; 3] = [PAIR, own::AUTHORITY, own::ISSUER];

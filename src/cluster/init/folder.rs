@@ -58,7 +58,7 @@ pub(super) fn write_all<'a>(
 ) -> anyhow::Result<Vec<&'a Machine>> {
     let (mut changed, copy) = (Vec::new(), PlanCopy::record(out, plan, secrets)?);
     for machine in plan.machines.iter().chain(plan.removed_servers()) {
-        let mut files = files(plan, machine, secrets)?;
+        let mut files = files(out, plan, machine, secrets)?;
         if plan.has_machine(&machine.name) {
             files.add(plan_copy::ON_MACHINE, &copy.text_for(machine)?);
         }
@@ -68,20 +68,20 @@ pub(super) fn write_all<'a>(
     }
     write_changed(
         &out.join("root-key.env"),
-        &client_variables(plan, secrets),
+        &client_variables(out, plan, secrets),
         PRIVATE,
     )?;
     Ok(changed)
 }
 
-fn files(plan: &Plan, machine: &Machine, secrets: &Secrets) -> anyhow::Result<Files> {
+fn files(out: &Path, plan: &Plan, machine: &Machine, secrets: &Secrets) -> anyhow::Result<Files> {
     let mut files = Files::default();
     files.add(INSTALL, include_str!("templates/install.sh"));
     files.add(
         "install-database.sh",
         include_str!("templates/install-database.sh"),
     );
-    edge::add_files(plan, machine, &mut files);
+    edge::add_files(out, plan, machine, &mut files)?;
     files.add("machine.sh", &install_variables(plan, machine, secrets)?);
     files.add(
         "install-servers.sh",
@@ -279,7 +279,7 @@ fn install_variables(plan: &Plan, machine: &Machine, secrets: &Secrets) -> anyho
     ))
 }
 
-fn client_variables(plan: &Plan, secrets: &Secrets) -> String {
+fn client_variables(out: &Path, plan: &Plan, secrets: &Secrets) -> String {
     let endpoint = edge::endpoint(plan);
     let variables = [
         ("AWS_ACCESS_KEY_ID", secrets.variable("HOLDFAST_ACCESS_KEY")),
@@ -290,6 +290,10 @@ fn client_variables(plan: &Plan, secrets: &Secrets) -> String {
         ("AWS_DEFAULT_REGION", plan.region.as_str()),
         ("AWS_ENDPOINT_URL", endpoint.as_str()),
     ];
-    let lines = variables.map(|(name, value)| format!("export {name}={}\n", shell_word(value)));
-    lines.concat()
+    let authority = edge::authority_file(out, plan);
+    let trust = authority
+        .iter()
+        .flat_map(|file| ["AWS_CA_BUNDLE", "HOLDFAST_CA_FILE"].map(|name| (name, file.as_str())));
+    let line = |(name, value)| format!("export {name}={}\n", shell_word(value));
+    variables.into_iter().chain(trust).map(line).collect()
 }

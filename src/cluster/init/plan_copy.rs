@@ -1,6 +1,6 @@
 //! The copy of the folder that each machine keeps, and the history that orders such copies.
 //!
-//! A machine's copy has the plan, and only secrets whose rights that machine has anyway. None has the authority's key.
+//! A machine's copy has the plan, and only secrets whose rights that machine has anyway. None has an authority's key.
 //! The history has a digest of each state of the folder, oldest first. A folder may change a machine if its history
 //! continues that of the machine's copy. So an old backup, or a second operator's folder, can't undo a change.
 
@@ -36,7 +36,7 @@ impl PlanCopy {
             (plan::FILE.to_owned(), read_existing(&out.join(plan::FILE))?),
             (ENVIRONMENT.to_owned(), secrets.environment.clone()),
         ]);
-        files.extend(edge::file(plan));
+        files.extend(edge::shared_files(plan).map(|(name, text)| (name.into(), text.into())));
         for (name, text) in secrets.database.iter().flat_map(|it| it.files()) {
             files.insert(format!("{DATABASE}/{name}"), text.clone());
         }
@@ -79,7 +79,7 @@ impl PlanCopy {
 pub(super) fn is_copied(path: &str) -> bool {
     match path.split_once('/') {
         Some((folder, name)) => folder == DATABASE && !name.contains('/') && !name.starts_with('.'),
-        None => [plan::FILE, ENVIRONMENT, edge::PAIR].contains(&path),
+        None => [plan::FILE, ENVIRONMENT].contains(&path) || edge::SHARED_FILES.contains(&path),
     }
 }
 

@@ -53,6 +53,8 @@ pub(crate) fn run(args: &RecoverArgs) -> anyhow::Result<()> {
     let plan = super::rewrite(&folder)
         .context("the machines that were reached do not have the whole plan")?;
     fs::rename(&folder, out).with_context(|| format!("can't create {}", out.display()))?;
+    // root-key.env has the folder's path.
+    super::rewrite(out)?;
     let names = Vec::from_iter(plan.machines.iter().map(|it| it.name.as_str()));
     say!(
         "Wrote {} for {}. It holds all keys of the cluster: back it up and keep it private.\n\n\

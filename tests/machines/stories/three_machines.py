@@ -87,7 +87,7 @@ class Story(BaseStory):
         self.wait_until_healthy("m1")
         assert "password authentication failed" not in lab.do("sudo journalctl -u holdfast-cluster", "m1")
         # The status falls back on this request while the database is down. Only the machine itself gets findings.
-        findings = f"curl -sSg 'http://{lab.host('m1')}:9001/readyz?findings'"
+        findings = f"curl -sSg --cacert {self.bucket.authority} 'https://{lab.host('m1')}:9001/readyz?findings'"
         assert '"findings"' in lab.do(f"ip netns exec m1 {findings}")
         assert '"findings"' not in lab.do(findings)
         # Forwarded requests would all reach one worker.

@@ -9,7 +9,7 @@ use webpki::EndEntityCert;
 use zeroize::Zeroizing;
 
 use super::{Contents, TlsError, TlsFiles};
-use crate::peers::{ip_addresses, validity};
+use crate::peers::{Authority, ip_addresses, validity};
 use crate::wire::server_name;
 
 /// A certificate chain and the key that belongs to it.
@@ -27,6 +27,8 @@ pub struct TlsPair {
     addresses: Vec<IpAddr>,
     pub(super) certified: Arc<CertifiedKey>,
     pem: Zeroizing<String>,
+    /// If its certificate and key follow those of the pair.
+    issuer: Option<Arc<Authority>>,
 }
 
 impl TlsPair {
@@ -67,7 +69,6 @@ impl TlsPair {
         let parsed = EndEntityCert::try_from(first).map_err(|error| unusable(error.to_string()))?;
         let (begins, ends) =
             validity(first).ok_or_else(|| unusable("its dates can't be read".to_owned()))?;
-        let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0) * 1000;
         Ok(Self {
             fingerprint: hex::encode(Sha256::digest(&first[..])),
             names: parsed
@@ -82,7 +83,28 @@ impl TlsPair {
             pem: Zeroizing::new(
                 sections(&contents.cert, "CERTIFICATE-") + &sections(&contents.key, "PRIVATE KEY-"),
             ),
+            issuer: issuer_in(&contents.key).map(Arc::new),
         })
+    }
+
+    /// Whether the pair came with its issuer's key, as those from the own authority of `cluster init` do.
+    #[must_use]
+    pub const fn renews_itself(&self) -> bool {
+        self.issuer.is_some()
+    }
+
+    /// A new pair for the same hosts, if this one renews itself and is not in the first half of its lifetime.
+    pub(super) fn renewed(&self, now_ms: u64) -> Result<Option<Self>, TlsError> {
+        let is_fresh = (self.begins_ms..self.begins_ms.midpoint(self.ends_ms)).contains(&now_ms);
+        let Some(issuer) = self.issuer.as_ref().filter(|_| !is_fresh) else {
+            return Ok(None);
+        };
+        let issued = issuer.issue_for_https(&self.hosts())?;
+        let pem = Zeroizing::new(issued.certificate + &issued.key);
+        Ok(Some(Self {
+            issuer: self.issuer.clone(),
+            ..Self::parse(&pem, "the renewed certificate")?
+        }))
     }
 
     /// The chain and then the private key.
@@ -121,12 +143,28 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// Old files never come back, but a renewal of the files still takes effect.
+    /// Old files never come back, but a renewal of the files still takes effect. For a pair that renews itself, only a new
+    /// authority does: clients may no longer trust the old one.
     pub(super) fn overrides(&self, files: &TlsPair, now_ms: u64) -> bool {
         let is_valid = (files.begins_ms..files.ends_ms).contains(&now_ms);
-        let is_newer = files.begins_ms > self.set_ms || self.pair.ends_ms <= now_ms;
+        let is_newer = match &files.issuer {
+            Some(issuer) => ms(issuer.certificate().begins) > self.set_ms,
+            None => files.begins_ms > self.set_ms || self.pair.ends_ms <= now_ms,
+        };
         !(is_valid && is_newer)
     }
+}
+
+fn ms(seconds: i64) -> u64 {
+    u64::try_from(seconds).unwrap_or(0) * 1000
+}
+
+/// The authority whose certificate and key follow the first key of a PEM text.
+fn issuer_in(pem: &[u8]) -> Option<Authority> {
+    let (_, rest) = str::from_utf8(pem)
+        .ok()?
+        .split_once("-----END PRIVATE KEY-----")?;
+    Authority::open(rest).ok()
 }
 
 /// The sections of a PEM text whose first line contains `label`.

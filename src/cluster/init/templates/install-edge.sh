@@ -26,7 +26,7 @@ check_edge_settings() {
     local pattern planned=etc/holdfast/holdfast.toml
     for pattern in '^ *\[tls\]' '^ *client_address.*proxy-protocol' "^[^#]*[\"']${shared_address:-none}[\"'/]"; do
         if grep -qs "$pattern" "$planned" && ! grep -q "$pattern" "/$planned"; then
-            fail "/$planned lacks the settings for --https or --address. Copy [gateway] and [tls] from /$planned.new," \
+            fail "/$planned lacks the settings for HTTPS or --address. Copy [gateway] and [tls] from /$planned.new," \
                 "run 'systemctl restart holdfast-cluster', then run this script again"
         fi
     done
