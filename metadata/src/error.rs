@@ -103,6 +103,9 @@ pub enum MetadataError {
     /// the read and the command.
     #[error("the data changed after it was read")]
     SourceChanged,
+    /// Encrypt the parts with these numbers, and retry: the upload got SSE-S3 after they were written.
+    #[error("an encrypted upload has parts that are not encrypted")]
+    PlainParts(Vec<u32>),
     /// Answer 503: this attempt's id was condemned or aborted and can never be published. The
     /// client may retry, with new bytes.
     #[error("the attempt was fenced off before it was published")]
@@ -304,6 +307,7 @@ impl MetadataError {
             | Self::Secret(_)
             | Self::IamConflict
             | Self::StaleContext
+            | Self::PlainParts(_)
             | Self::SourceChanged => ErrorKind::Unavailable,
             Self::OutcomeUnknown(_) => ErrorKind::OutcomeUnknown,
             Self::Database(_) | Self::Corrupt(_) => ErrorKind::Corrupt,

@@ -221,6 +221,9 @@ pub struct Attributes {
     /// Who began the multipart upload; `None`: its owner. The completed object has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initiator: Option<Initiator>,
+    /// The multipart upload began without encryption, and got SSE-S3 from a copied part. No object has this set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_have_plain_parts: bool,
     /// Its ETag is another store's, and says nothing about its bytes. A copy that shares the ETag must keep this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_foreign_etag: bool,

@@ -33,8 +33,9 @@ def test_a_copy_that_names_no_encryption_gets_sse_s3(store, bucket):
     assert content(s3, bucket, "plain") == (b"content", None)
 
 
-def test_an_object_with_a_plain_part_is_not_reported_as_encrypted(store, bucket):
+def test_an_object_with_a_plain_part_and_an_encrypted_one_gets_sse_s3(store, bucket):
     s3, large = store.s3, b"x" * (5 << 20)
-    s3.put_object(Bucket=bucket, Key="large", Body=large, **SOURCES["s3"])
-    copy_in_parts(s3, bucket, "mixed", ["large", "a"])
-    assert content(s3, bucket, "mixed") == (large + b"content", None)
+    s3.put_object(Bucket=bucket, Key="large", Body=large)
+    s3.put_object(Bucket=bucket, Key="secret", Body=b"secret", **SOURCES["s3"])
+    copy_in_parts(s3, bucket, "mixed", ["large", "secret"])
+    assert content(s3, bucket, "mixed") == (large + b"secret", "AES256")

@@ -3,6 +3,8 @@
 //! The client's list is checked against the parts that are there, ETag and checksum are computed
 //! from theirs, and one command makes the object, if no part was replaced in between. A Complete
 //! that is sent again after it succeeded is given the same answer for seven days.
+//!
+//! Only the parts that an upload had before a copied part gave it SSE-S3 are written again.
 
 use std::collections::HashMap;
 
@@ -116,6 +118,14 @@ impl Handler {
                 }
                 // A part was replaced, or another Complete or an Abort came first: look again.
                 Err(MetadataError::SourceChanged | MetadataError::NoSuchUpload) => {}
+                Err(MetadataError::PlainParts(numbers)) => {
+                    let is_plain = |it: &&Part| numbers.binary_search(&it.part_number).is_ok();
+                    let plain: Vec<&Part> = chosen.iter().filter(is_plain).collect();
+                    for part in plain {
+                        let encrypted = self.encrypt_part(&input, (&bucket, &upload), part);
+                        encrypted.boxed().await?;
+                    }
+                }
                 Err(error) => return Err(target.error(error)),
             }
         }
@@ -306,7 +316,7 @@ fn of_parts(
     }))
 }
 
-fn md5_of(part: &Part) -> Result<[u8; 16], S3Error> {
+pub(super) fn md5_of(part: &Part) -> Result<[u8; 16], S3Error> {
     let mut md5 = [0; 16];
     hex::decode_to_slice(&part.etag, &mut md5).map_err(corrupt)?;
     Ok(md5)

@@ -57,6 +57,7 @@ pub fn stored_attributes(
     Attributes {
         access: None,
         initiator: None,
+        may_have_plain_parts: false,
         has_foreign_etag: false,
         provenance: None,
         headers,

@@ -226,6 +226,7 @@ impl Handler {
                 storage_class: convert::stored_class(input.storage_class.as_ref()),
                 encryption: None,
                 access: None,
+                may_have_plain_parts: false,
                 has_foreign_etag: false,
                 provenance: None,
                 ..found.version.attributes.clone()

@@ -9,19 +9,23 @@ use std::ops::Range;
 
 use futures::{StreamExt, stream};
 use holdfast_identity::ObjectAccess;
+use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{PutObject, PutPart};
-use holdfast_metadata::model::{Attributes, Upload};
+use holdfast_metadata::foreign::VersionLocation;
+use holdfast_metadata::model::{Attributes, Bucket, Part, Upload, Version, VersionId, VersionLock};
 use holdfast_model::timestamp::Timestamp;
 use holdfast_s3::body::BodyHasher;
 use holdfast_s3::error::S3Error;
 use holdfast_s3::op::{
-    BodyClaims, ByteStream, ChecksumAlgorithm, ChecksumClaim, CopyObjectInput, CopyObjectOutput,
-    CopySource, DigestSlot, ObjectBody, ObjectChecksum, UploadPartCopyInput, UploadPartCopyOutput,
+    BodyClaims, ByteStream, ChecksumAlgorithm, ChecksumClaim, CompleteMultipartUploadInput,
+    CopyObjectInput, CopyObjectOutput, CopySource, DigestSlot, ObjectBody, ObjectChecksum,
+    UploadPartCopyInput, UploadPartCopyOutput,
 };
 use holdfast_s3::sigv4::PayloadMode;
 use holdfast_sealing::CustomerKey;
 
 use super::Handler;
+use super::complete::md5_of;
 use super::convert;
 use super::encryption::Chosen;
 use super::error::Target;
@@ -144,6 +148,46 @@ impl Handler {
         }))
     }
 
+    /// Replaces a plain part by the same bytes with SSE-S3. Does nothing if the part or its upload has gone away.
+    pub(super) async fn encrypt_part(
+        &self,
+        input: &CompleteMultipartUploadInput,
+        (bucket, upload): (&Bucket, &Upload),
+        part: &Part,
+    ) -> Result<(), S3Error> {
+        let target = Target::upload(&input.bucket, &input.key, &input.upload_id);
+        let plan = self
+            .plan_upload(&input.bucket, (bucket, upload), part.size..=u64::MAX)
+            .await?;
+        let version = as_version(upload, part);
+        let opened = self.open(self.start_read(), &version, 0..part.size, None);
+        let Some(bytes) = opened.await.map_err(|failure| failure.of(&target))? else {
+            return Ok(());
+        };
+        let claims = BodyClaims {
+            md5: Some(md5_of(part)?),
+            checksum: ChecksumClaim::None,
+        };
+        let body = digested(bytes, part.size, claims);
+        let written = self.write(&plan, body, &Chosen::Server).await?;
+        let command = PutPart {
+            op: written.op,
+            upload: upload.id,
+            bucket: bucket.name.clone(),
+            key: upload.key.clone(),
+            part_number: part.part_number,
+            blob: written.blob,
+            etag: part.etag.clone(),
+            checksum: part.checksum.clone(),
+            default_checksum: None,
+        };
+        let committed = self.publish(written.unpublished, self.metadata.put_part(command));
+        match committed.await {
+            Ok(_) | Err(MetadataError::NoSuchUpload) => Ok(()),
+            Err(error) => Err(target.error(error)),
+        }
+    }
+
     /// The source's bytes as the body of a write; `None` if it has gone away.
     async fn source_body(
         &self,
@@ -161,6 +205,26 @@ impl Handler {
             checksum: ChecksumClaim::Algorithm(algorithm),
         };
         Ok(opened.map(|bytes| digested(bytes, len, claims)))
+    }
+}
+
+/// A part owns slices as a version does, so it can be read as one.
+fn as_version(upload: &Upload, part: &Part) -> Version {
+    Version {
+        uid: part.uid,
+        bucket: upload.bucket,
+        key: upload.key.clone(),
+        sequence: 0,
+        version_id: VersionId::null(),
+        is_current: false,
+        is_delete_marker: false,
+        size: part.size,
+        etag: part.etag.clone(),
+        last_modified_ms: part.last_modified_ms,
+        parts: None,
+        attributes: Attributes::default(),
+        lock: VersionLock::default(),
+        location: VersionLocation::Local,
     }
 }
 

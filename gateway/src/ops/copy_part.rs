@@ -5,6 +5,8 @@
 //! its checksum follows its upload, so the bytes are read through to compute the two; not where the part is a
 //! whole object or one of its parts, and has an MD5 and the checksum that is needed.
 //! Whether the source is still there is decided by the command.
+//!
+//! An encrypted source gives SSE-S3 to an upload without encryption, and so to all parts of its object.
 
 use std::ops::Range;
 
@@ -55,6 +57,11 @@ impl Handler {
             let (found, range) = self.part_source(&input).await?;
             let stored = found.version.attributes.encryption.as_ref();
             let chosen = chosen.for_copy_of(stored);
+            if stored.is_some() && upload.attributes.encryption.is_none() {
+                self.check_wrapping(chosen)?;
+                let encrypted = self.metadata.encrypt_upload(upload.id).await;
+                encrypted.map_err(|error| target.error(error))?;
+            }
             let is_as = chosen.is_as(stored);
             let sizes = range.end - range.start..=u64::MAX;
             let plan = self

@@ -122,7 +122,7 @@ impl<'a> Target<'a> {
                 "An Object Lock configuration is present on this bucket, so the versioning state \
                  cannot be changed.",
             ),
-            MetadataError::SourceChanged => provoked(
+            MetadataError::SourceChanged | MetadataError::PlainParts(_) => provoked(
                 "Concurrent writes kept changing the data that this request reads. Please retry.",
             ),
             MetadataError::Fenced => provoked("The write timed out and was aborted. Please retry."),

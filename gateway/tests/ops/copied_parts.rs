@@ -14,7 +14,7 @@ use crate::lab::{
 
 const MIB: usize = 1 << 20;
 
-fn part_of(source: &str, upload: &UploadId, number: u32) -> UploadPartCopyInput {
+pub(crate) fn part_of(source: &str, upload: &UploadId, number: u32) -> UploadPartCopyInput {
     UploadPartCopyInput {
         source: CopySource {
             bucket: bucket("films"),

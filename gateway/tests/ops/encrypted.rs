@@ -529,6 +529,41 @@ async fn parts_copied_between_encrypted_objects_share_their_bytes() {
     );
 }
 
+#[tokio::test]
+async fn one_part_from_an_encrypted_object_encrypts_the_whole_upload() {
+    let (lab, sse_s3) = (Lab::new().await, Some(AppliedEncryption::ServerKey));
+    let bytes = noise(6, 5 << 20);
+    lab.put_as(put_by("source", WriteEncryption::ServerKey), body(&bytes))
+        .await
+        .unwrap();
+    let upload = lab.begin("made", None).await;
+    let before = lab.put_part("made", &upload, 2, b"before").await.unwrap();
+    let input = crate::copied_parts::part_of("source", &upload, 1);
+    let copied = lab.gateway.upload_part_copy(&lab.context, input).await;
+    let copied = UploadPartOutput {
+        etag: copied.unwrap().etag,
+        checksum: None,
+        encryption: None,
+    };
+    let after = lab.put_part("made", &upload, 3, b"after").await.unwrap();
+    assert_eq!((&before.encryption, &after.encryption), (&None, &sse_s3));
+
+    // The second request is a retry.
+    for _ in 0..2 {
+        let input = complete_input("made", &upload, &[(1, &copied), (2, &before)]);
+        assert_eq!(lab.complete(input).await.unwrap().encryption, sse_s3);
+    }
+    let head = lab.head(get_input("made")).await.unwrap().head;
+    assert_eq!(head.encryption, sse_s3);
+    assert!(lab.get("made").await.unwrap() == [&bytes[..], b"before"].concat());
+    let id = lab.metadata.bucket("films").await.unwrap().id;
+    let current = holdfast_metadata::model::VersionSelector::Current;
+    let made = lab.metadata.version(id, b"made", &current).await.unwrap();
+    let slices = lab.metadata.slices(made.uid, 0..made.size).await.unwrap();
+    assert!(slices.iter().all(|it| it.seal.is_some()));
+    assert!(!made.attributes.may_have_plain_parts);
+}
+
 fn by_default() -> BucketEncryption {
     BucketEncryption {
         kms: None,

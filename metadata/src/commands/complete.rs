@@ -22,7 +22,7 @@ use crate::commands::release::{self, Place};
 use crate::commands::{condition, locks, multipart, object_lock};
 use crate::error::{MetadataError, Result};
 use crate::groups::GroupWrite;
-use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, Encryption, LockState, OpId};
+use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId};
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
@@ -39,6 +39,7 @@ struct OpenUpload {
     created_ms: u64,
     attributes: Attributes,
     lock: LockState,
+    may_have_plain_parts: bool,
 }
 
 #[async_trait]
@@ -77,11 +78,8 @@ impl Apply for CompleteUpload {
         let mut rows = tx.fetch_batch(&reads).await?;
         let opened = Opened::read(&mut rows, bucket, key)?;
         let parts = rows.take(parts);
-        let OpenUpload {
-            created_ms,
-            attributes,
-            lock: asked,
-        } = self.read_upload(rows.row(upload), &parts)?;
+        let upload = self.read_upload(rows.row(upload))?;
+        let (created_ms, attributes) = (upload.created_ms, &upload.attributes);
         let last_change = last_change.and_then(|read| rows.row(read));
         if let Some(lost) = lost {
             self.check_none_listed(&rows.take(lost))?;
@@ -96,8 +94,8 @@ impl Apply for CompleteUpload {
             condition::check_unchanged(created_ms, changed_ms, tx.now_ms(), tx.dates_apart_ms())?;
         }
         let writing = opened.writing(&self.key)?;
-        let lock = object_lock::of_new(bucket, writing.head, &asked)?;
-        let size = self.keep_listed_parts(tx, bucket, &parts).await?;
+        let lock = object_lock::of_new(bucket, writing.head, &upload.lock)?;
+        let size = self.keep_listed_parts(tx, bucket, &upload, &parts).await?;
         let uid = Uuid::now_v7();
         let version_id = write::new_version_id(bucket.versioning, &uid);
         let published = published(bucket, writing.head, version_id.clone(), &self.etag);
@@ -107,7 +105,7 @@ impl Apply for CompleteUpload {
             checksum: self.checksum.clone(),
             group: None,
         })?;
-        let owed = policies.owed(bucket, &Candidate::new(&self.key, &attributes, size));
+        let owed = policies.owed(bucket, &Candidate::new(&self.key, attributes, size));
         let new = NewVersion {
             uid,
             version_id,
@@ -116,7 +114,7 @@ impl Apply for CompleteUpload {
             etag: &self.etag,
             of_parts: size,
             parts: Some(self.parts.len() as u32),
-            attributes: &attributes,
+            attributes,
             lock,
             is_owed: !owed.to.is_empty(),
             logged: self.origin.logs(ChangeEvent::Complete),
@@ -164,11 +162,11 @@ impl Apply for Staged<CompleteUpload> {
         let mut rows = tx.fetch_batch(&reads).await?;
         let staging = staging.read(&mut rows)?;
         let parts = rows.take(parts);
-        let upload = complete.read_upload(rows.row(upload), &parts)?;
+        let upload = complete.read_upload(rows.row(upload))?;
         complete.check_none_listed(&rows.take(lost))?;
         let write = GroupWrite {
             size: complete
-                .keep_listed_parts(tx, &staging.bucket, &parts)
+                .keep_listed_parts(tx, &staging.bucket, &upload, &parts)
                 .await?,
             etag: complete.etag.clone(),
             parts: Some(complete.parts.len() as u32),
@@ -200,10 +198,10 @@ impl CompleteUpload {
             [self.upload_row(), self.stored_parts(), self.lost_parts()].map(|it| reads.add(it));
         let mut rows = tx.fetch_batch(&reads).await?;
         let parts = rows.take(parts);
-        let upload = self.read_upload(rows.row(upload), &parts)?;
+        let upload = self.read_upload(rows.row(upload))?;
         self.check_none_listed(&rows.take(lost))?;
         Ok(Content {
-            size: self.keep_listed_parts(tx, bucket, &parts).await?,
+            size: self.keep_listed_parts(tx, bucket, &upload, &parts).await?,
             parts: Some(self.parts.len() as u32),
             etag: self.etag.clone(),
             attributes: upload.attributes,
@@ -220,12 +218,9 @@ impl CompleteUpload {
         )
     }
 
-    /// The last column is 1 if master keys encrypt all bytes of the part, and NULL if it has no bytes.
     fn stored_parts(&self) -> Statement<'_> {
         Statement::new(
-            "SELECT part_number, uid, size, (SELECT MIN((SELECT COUNT(master_key) FROM blobs \
-             WHERE blobs.blob_id = slices.blob_id)) FROM slices WHERE slices.owner = parts.uid) \
-             FROM parts WHERE upload_id = $1 ORDER BY part_number",
+            "SELECT part_number, uid, size FROM parts WHERE upload_id = $1 ORDER BY part_number",
             values![&self.upload],
         )
     }
@@ -251,7 +246,7 @@ impl CompleteUpload {
     }
 
     /// The upload, which must be open.
-    fn read_upload(&self, row: Option<Row>, parts: &[Row]) -> Result<OpenUpload> {
+    fn read_upload(&self, row: Option<Row>) -> Result<OpenUpload> {
         if !mutant::active(Mutant::CompleteTwice) {
             multipart::check_open(row.as_ref())?;
         }
@@ -260,29 +255,28 @@ impl CompleteUpload {
         let asked: Option<LockState> = row.optional_json(2)?;
         attributes.checksum.clone_from(&self.checksum);
         attributes.initiator = None;
-        if attributes.encryption.is_none() && self.has_only_encrypted(parts)? {
-            attributes.encryption = Some(Encryption::ServerKey);
-        }
         Ok(OpenUpload {
+            may_have_plain_parts: std::mem::take(&mut attributes.may_have_plain_parts),
             created_ms: row.number(3)?,
             attributes,
             lock: asked.unwrap_or_default(),
         })
     }
 
-    /// A part that is copied from an encrypted object gets SSE-S3, also in an upload without encryption.
-    fn has_only_encrypted(&self, parts: &[Row]) -> Result<bool> {
-        let listed: HashSet<Uuid> = self.parts.iter().map(|it| it.1).collect();
-        let mut is_encrypted = false;
-        for part in parts {
-            match part.optional_number(3)? {
-                _ if !listed.contains(&part.uuid(1)?) => {}
-                Some(0) => return Ok(false),
-                Some(_) => is_encrypted = true,
-                None => {}
-            }
+    /// `PlainParts` if a listed part has bytes that no master key encrypts.
+    async fn check_encrypted(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let sql = "SELECT part_number FROM parts WHERE upload_id = $1 AND EXISTS (SELECT 1 FROM slices \
+                   WHERE slices.owner = parts.uid \
+                   AND (SELECT master_key FROM blobs WHERE blobs.blob_id = slices.blob_id) IS NULL)";
+        let rows = tx.fetch(sql, values![&self.upload]).await?;
+        let plain = rows.iter().map(|row| row.small(0));
+        let plain = plain.collect::<Result<HashSet<u32>>>()?;
+        let listed = self.parts.iter().map(|it| it.0);
+        let numbers: Vec<u32> = listed.filter(|it| plain.contains(it)).collect();
+        match numbers.is_empty() {
+            true => Ok(()),
+            false => Err(MetadataError::PlainParts(numbers)),
         }
-        Ok(is_encrypted)
     }
 
     /// Drops the parts that are not listed; the bytes of those that are.
@@ -290,6 +284,7 @@ impl CompleteUpload {
         &self,
         tx: &mut Tx<'_>,
         bucket: &Bucket,
+        upload: &OpenUpload,
         rows: &[Row],
     ) -> Result<u64> {
         let stored = rows
@@ -297,6 +292,9 @@ impl CompleteUpload {
             .map(|row| Ok((row.small(0)?, row.uuid(1)?, row.number(2)?)))
             .collect::<Result<Vec<StoredPart>>>()?;
         let (size, unlisted) = compare(&stored, &self.parts)?;
+        if upload.may_have_plain_parts {
+            self.check_encrypted(tx).await?;
+        }
         if !unlisted.is_empty() {
             let stored: u64 = stored.iter().map(|part| part.2).sum();
             let dropped = Growth {

@@ -14,7 +14,8 @@ use crate::commands::release::{self, Place};
 use crate::commands::{Apply, buckets, policies};
 use crate::error::{MetadataError, Result};
 use crate::model::{
-    Attributes, Bucket, BucketId, BucketLock, OpId, Part, StoredChecksum, Upload, UploadState,
+    Attributes, Bucket, BucketId, BucketLock, Encryption, OpId, Part, StoredChecksum, Upload,
+    UploadState,
 };
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::{self, Owed, Policies};
@@ -297,6 +298,32 @@ pub(crate) async fn insert_part(
         .queue_rest(tx, &mut replacing, Place::OfUpload(upload))
         .await?;
     Ok(changed)
+}
+
+/// Gives SSE-S3 to an open upload that has no encryption.
+pub(crate) struct EncryptUpload(pub(crate) Uuid);
+
+#[async_trait]
+impl Apply for EncryptUpload {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let upload = Statement::new(
+            "SELECT state, attributes FROM uploads WHERE upload_id = $1 FOR UPDATE",
+            values![&self.0],
+        );
+        let row = locks::fetch_under(tx, locks::upload_alone(&self.0), upload).await?;
+        check_open(row.as_ref())?;
+        let mut attributes: Attributes = row.ok_or(MetadataError::NoSuchUpload)?.json(1)?;
+        if attributes.encryption.is_none() {
+            attributes.encryption = Some(Encryption::ServerKey);
+            attributes.may_have_plain_parts = true;
+            let attributes = super::json(&attributes)?;
+            let sql = "UPDATE uploads SET attributes = $2 WHERE upload_id = $1";
+            tx.execute(sql, values![&self.0, &attributes]).await?;
+        }
+        Ok(())
+    }
 }
 
 /// Aborts an open upload.

@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use super::{MAX_ROWS, Metadata, Result, UploadEntry, UploadPage};
 use crate::command::{CompleteUpload, CopyPart, CreateUpload, Published, PutPart};
-use crate::commands::multipart::{AbortUpload, BeginUpload};
+use crate::commands::multipart::{AbortUpload, BeginUpload, EncryptUpload};
 use crate::model::{BucketId, Part, Upload};
 use crate::queries::scan::{Entry, Scan};
 use crate::queries::uploads;
@@ -48,6 +48,15 @@ impl Metadata {
         )
     }
 
+    /// Gives SSE-S3 to an open upload that has no encryption. It can then be completed only from encrypted parts.
+    ///
+    /// # Errors
+    /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn encrypt_upload(&self, id: Uuid) -> Result<()> {
+        self.run(EncryptUpload(id)).await
+    }
+
     /// Commits a part.
     ///
     /// # Errors
@@ -84,7 +93,7 @@ impl Metadata {
     /// Makes an object of parts.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `NoSuchUpload`, `NoSuchKey`, `PreconditionFailed`, `SourceChanged`,
+    /// `NoSuchBucket`, `NoSuchUpload`, `NoSuchKey`, `PreconditionFailed`, `SourceChanged`, `PlainParts`,
     /// `Fenced`, `OutcomeUnknown`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn complete_upload(&self, complete: CompleteUpload) -> Result<Published> {
