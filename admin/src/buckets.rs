@@ -9,7 +9,7 @@ use holdfast_admin_api::{DEFAULT_POLICY, api};
 use holdfast_identity::BucketAccess;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateBucket;
-use holdfast_metadata::identity::NewBucketAccess;
+use holdfast_metadata::identity::{AUDIT_LOG_SETTING, NewBucketAccess};
 use holdfast_metadata::imports::Import;
 use holdfast_metadata::model::{Bucket, Usage};
 use holdfast_s3::name::BucketName;
@@ -24,7 +24,7 @@ use crate::quotas::quota_view;
 use crate::rate_limits::rate_limit_view;
 use crate::route::{Call, Reply, deleted, done, handlers, page_limit};
 
-handlers!(Catalog: list, create, delete, set_policy, set_streamed_uploads);
+handlers!(Catalog: list, create, delete, set_policy, set_streamed_uploads, release_audit_bucket);
 
 /// Buckets on one page: each costs a read of its totals.
 const MAX_BUCKETS: usize = 100;
@@ -122,6 +122,21 @@ async fn set_policy(
     done(format!(
         "new objects in bucket {bucket} use policy {policy}; to convert existing ones, run `holdfast admin \
          bucket reencode {bucket}`"
+    ))
+}
+
+async fn release_audit_bucket(
+    catalog: &Catalog,
+    call: &Call<api::ReleaseAuditBucket>,
+) -> Reply<DoneView> {
+    let bucket = call.params.bucket.as_str();
+    let metadata = &catalog.metadata;
+    metadata
+        .set_bucket_setting(bucket, AUDIT_LOG_SETTING, None)
+        .await?;
+    tracing::info!(bucket, "released a bucket of the audit log");
+    done(format!(
+        "bucket {bucket} is no longer protected; it is protected again if a process writes the audit log to it"
     ))
 }
 

@@ -9,6 +9,7 @@ use holdfast_admin_api::route::DoneView;
 use holdfast_admin_api::{ADMIN_SERVICE, api};
 use holdfast_gateway::request::Request;
 use holdfast_gateway::s3::service::S3Service as _;
+use holdfast_identity::Principal;
 use holdfast_metadata::model::Versioning;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_s3::error::{ErrorCode, S3Error};
@@ -101,7 +102,10 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
                 bucket,
                 configuration,
             };
-            s3.put_bucket_lifecycle(&request, input).await
+            // The rules record whether their author may change the audit log.
+            let mut as_caller = Request::clone(&request);
+            as_caller.principal = Principal::Signed(Arc::clone(call.identity()?));
+            s3.put_bucket_lifecycle(&Arc::new(as_caller), input).await
         }
         Some(None) => {
             s3.delete_bucket_lifecycle(&request, BucketInput { bucket })

@@ -14,6 +14,7 @@ use http::{Method, Uri};
 use crate::access::authorize;
 use crate::catalog::Catalog;
 use crate::error::AdminError;
+use crate::iam::bucket_access::guard_audit_log;
 use crate::route::{Binding, Incoming};
 use crate::state::Admin;
 
@@ -89,9 +90,9 @@ const fn count<T>(mut topics: &[&[T]]) -> usize {
 /// # Panics
 /// If two routes match the same requests.
 pub(crate) fn router(catalog: &Arc<Catalog>, admin: Option<&Arc<Admin>>) -> Router {
-    let mut router = add_routes(Router::new(), ON_CATALOG, catalog);
+    let mut router = add_routes(Router::new(), ON_CATALOG, catalog, catalog);
     if let Some(admin) = admin {
-        router = add_routes(router, ON_ADMIN, admin);
+        router = add_routes(router, ON_ADMIN, admin, catalog);
     }
     router
         .fallback(no_route)
@@ -108,12 +109,18 @@ fn add_routes<S: Send + Sync + 'static>(
     mut router: Router,
     topics: &[&'static [Binding<S>]],
     scope: &Arc<S>,
+    catalog: &Arc<Catalog>,
 ) -> Router {
     for Binding { route, handler } in topics.iter().copied().flatten() {
-        let serve = async move |State(scope): State<Arc<S>>, incoming: Incoming| {
+        let serve = async move |state: State<(Arc<S>, Arc<Catalog>)>, incoming: Incoming| {
+            let State((scope, catalog)) = state;
             authorize(route, &incoming.checked)?;
             if route.method == Method::GET {
                 return handler(&scope, incoming).await;
+            }
+            if let Some((bucket, caller)) = incoming.bucket().zip(incoming.checked.caller.as_ref())
+            {
+                guard_audit_log(&catalog, caller, bucket).await?;
             }
             incoming.note_arguments(route.query);
             match watch_commits(handler(&scope, incoming)).await {
@@ -122,7 +129,8 @@ fn add_routes<S: Send + Sync + 'static>(
             }
         };
         let method = MethodFilter::try_from(route.method.clone()).expect("axum knows the method");
-        router = router.route(route.path, on(method, serve).with_state(Arc::clone(scope)));
+        let state = (Arc::clone(scope), Arc::clone(catalog));
+        router = router.route(route.path, on(method, serve).with_state(state));
     }
     router
 }

@@ -69,7 +69,7 @@ pub struct BucketAccess {
     pub block: PublicAccessBlock,
     /// For a fork: the buckets whose Denies on reading also hold here, nearest first.
     pub bases: Vec<BaseBucket>,
-    /// Whether the audit log was ever written to the bucket.
+    /// Whether the audit log was written to the bucket, and the bucket has not been released since.
     pub holds_audit_log: bool,
 }
 

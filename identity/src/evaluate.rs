@@ -15,7 +15,7 @@ mod search;
 mod trust;
 
 use self::acl::{AclRight, Target};
-pub(crate) use self::audit_log::CHANGE_AUDIT_LOG;
+pub use self::audit_log::{CHANGE_AUDIT_LOG, is_change};
 use self::search::{Search, Sourced};
 pub use self::trust::{TrustedRole, evaluate_assume_role, evaluate_web_identity};
 use crate::conditions::Context;

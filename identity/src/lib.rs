@@ -36,8 +36,8 @@ pub use conditions::{ConditionValues, Conditions, Lookup, NoConditions, UnknownC
 pub use covers::{NotCovered, covers, covers_change, covers_identity, covers_removal};
 pub use decision::{Decision, Outcome};
 pub use evaluate::{
-    Query, TrustedRole, evaluate, evaluate_assume_role, evaluate_identity, evaluate_new_object,
-    evaluate_prefix, evaluate_web_identity,
+    CHANGE_AUDIT_LOG, Query, TrustedRole, evaluate, evaluate_assume_role, evaluate_identity,
+    evaluate_new_object, evaluate_prefix, evaluate_web_identity, is_change,
 };
 pub use former_names::without_grants_to;
 pub use key_limit::{KeyLimit, KeyPolicy};

@@ -50,3 +50,39 @@ def test_only_an_explicit_right_changes_the_audit_bucket(kind):
         explicit = policy({"Action": RIGHT, "Resource": LOGS})
         assert not warnings_of(iam.put_user_policy(UserName="ann", PolicyName="audit", PolicyDocument=explicit))
         assert allowed_changes(ann, key) == allowed_changes(store.s3, key) == {True}
+
+
+def test_nothing_that_was_set_up_earlier_changes_the_audit_bucket():
+    on = {"Status": "Enabled"}
+    expiry = {"Rules": [on | {"Filter": {}, "Expiration": {"Days": 1}}]}
+    copies = {"Role": "", "Rules": [on | {"Priority": 1, "Filter": {}, "DeleteMarkerReplication": on, "Destination": {"Bucket": LOGS[0]}}]}
+
+    def log_to(bucket):
+        (store.folder / "serve.toml").write_text(f'[audit]\ntarget = "s3://{bucket}"\nstrict = true')
+        store.restart()
+        wait("the log", lambda: store.keys(bucket))
+        return store.s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][0]["Status"]
+
+    def as_ann(words):
+        return store.shell(f"HOLDFAST_ACCESS_KEY={key[0]} HOLDFAST_SECRET_KEY={key[1]} holdfast admin --endpoint {store.admin_url} {words}")
+
+    with Serve() as store:
+        key = store.new_user("ann", ("s3:*", "*"), ("admin:*", "*"))
+        ann = client(store, "s3", key)
+        for bucket, author in {"logs": ann, "films": ann, "later": store.s3}.items():
+            author.create_bucket(Bucket=bucket)
+            author.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=on)
+            author.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=expiry)
+        store.s3.put_bucket_replication(Bucket="films", ReplicationConfiguration=copies)
+        as_ann("bucket quota logs --bytes 1")
+
+        assert log_to("logs") == "Disabled"
+        ann.put_object(Bucket="films", Key="forged")
+        wait("the refusal", lambda: "holds the audit log" in store.admin("link status films || true"))
+        assert "forged" not in store.keys("logs")
+
+        assert log_to("later") == "Enabled"
+        for command in ["quota logs --bytes 2", "release-audit-log logs"]:
+            assert RIGHT in as_ann(f"bucket {command} 2>&1; test $? = 1")
+        store.admin("bucket release-audit-log logs")
+        ann.delete_bucket_lifecycle(Bucket="logs")

@@ -25,6 +25,9 @@ endpoints! {
     /// Lets a bucket accept uploads of unknown length, or refuse them again.
     SetBucketStreamedUploads(bucket): PUT "/admin/v1/buckets/{bucket}/streamed-uploads",
         StreamedUploadsChoice => DoneView;
+    /// Ends the protection of a bucket that held the audit log. This also needs `holdfast:ChangeAuditLog`.
+    ReleaseAuditBucket(bucket): DELETE "/admin/v1/buckets/{bucket}/audit-log",
+        () => DoneView;
 }
 
 /// The body of `PUT /admin/v1/buckets/{bucket}/streamed-uploads`.

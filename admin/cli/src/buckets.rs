@@ -65,6 +65,12 @@ pub enum BucketCommand {
         #[arg(value_parser = ["on", "off"])]
         state: String,
     },
+    /// End the protection of a bucket that held the audit log, after the log has moved.
+    ReleaseAuditLog {
+        /// The bucket.
+        #[arg(value_name = "NAME")]
+        name: String,
+    },
     /// Set the quota of a bucket. A limit that you leave out is removed.
     Quota(BucketQuotaArgs),
     /// Set the rate limit of a bucket. A limit that you leave out is removed.
@@ -121,6 +127,9 @@ impl Admin {
                 };
                 self.show(api::SetBucketStreamedUploads::new(name).with(&choice), done)
                     .await
+            }
+            BucketCommand::ReleaseAuditLog { name } => {
+                self.show(api::ReleaseAuditBucket::new(name), done).await
             }
             BucketCommand::SafePoints { name, state } => {
                 let choice = SafePointsChoice {

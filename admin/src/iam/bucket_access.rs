@@ -8,7 +8,8 @@ use std::sync::Arc;
 use holdfast_admin_api::api;
 use holdfast_admin_api::iam::bucket_access::{BucketAccessRequest, BucketAccessView};
 use holdfast_identity::{
-    AccessPolicy, Identity, PolicyKind, Principal, PublicAccessBlock, Query, arn, evaluate,
+    AccessPolicy, CHANGE_AUDIT_LOG, Identity, PolicyKind, Principal, PublicAccessBlock, Query, arn,
+    evaluate,
 };
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{BucketAccessChange, BucketContext};
@@ -229,6 +230,18 @@ pub(crate) async fn context(catalog: &Catalog, name: &str) -> Reply<Arc<BucketCo
     BucketName::parse(name).map_err(|_| missing())?;
     let context = catalog.metadata.request_context(None, Some(name)).await?;
     context.bucket.ok_or_else(missing)
+}
+
+/// Requires the right to change the audit log, if the bucket holds it.
+pub(crate) async fn guard_audit_log(catalog: &Catalog, caller: &Caller, name: &str) -> Reply<()> {
+    if caller.identity.is_cluster_root() || BucketName::parse(name).is_err() {
+        return Ok(());
+    }
+    let context = catalog.metadata.request_context(None, Some(name)).await?;
+    match context.bucket.filter(|it| it.access.holds_audit_log) {
+        Some(bucket) => authorize(catalog, caller, &bucket, CHANGE_AUDIT_LOG).await,
+        None => Ok(()),
+    }
 }
 
 /// Decides as for the S3 request. In another account an administrator acts as that account's root.

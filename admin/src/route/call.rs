@@ -64,6 +64,12 @@ impl Incoming {
         }
     }
 
+    /// The `{bucket}` in the route's path, if it has one.
+    pub(crate) fn bucket(&self) -> Option<&str> {
+        let found = self.segments.iter().find(|(name, _)| name == "bucket");
+        found.map(|(_, value)| value.as_str())
+    }
+
     fn segment(&self, placeholder: &str) -> String {
         let found = self.segments.iter().find(|(name, _)| name == placeholder);
         let (_, value) = found.expect("an endpoint names the placeholders of its own path");

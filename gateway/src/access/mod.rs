@@ -11,6 +11,7 @@
 //! A refusal tells the client the action and the resource. Its cause, which names the deciding
 //! statement, goes to the log only.
 
+mod audit_log;
 mod check;
 mod conditions;
 mod events;
@@ -39,6 +40,7 @@ use self::check::{Check, Stored, refusal};
 use self::needs::{Need, Scope};
 use crate::request::Request;
 
+pub(crate) use self::audit_log::{check_server_copy, may_change_audit_log};
 pub(crate) use self::events::authorize_events;
 pub use self::explain::{Explanation, Question, explain};
 pub(crate) use self::facts::Facts;

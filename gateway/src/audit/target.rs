@@ -203,14 +203,17 @@ impl BucketTarget {
             key: ObjectKey::parse(&format!("{}{day}/{name}-{id}.jsonl", self.prefix))?,
         };
         let mut request = Request::internal(&id, "holdfast-audit", now);
-        let bucket = self.gateway.own_bucket(&request, &self.bucket).await?;
+        let mut bucket = self.gateway.own_bucket(&request, &self.bucket).await?;
         // Stored with the bucket, so that gateways without this configuration protect it too.
         if !bucket.access.holds_audit_log {
             let (name, value) = (self.bucket.as_str(), Some("true".to_owned()));
             let metadata = self.gateway.metadata();
             let marked = metadata.set_bucket_setting(name, AUDIT_LOG_SETTING, value);
             marked.await.map_err(metadata_failure)?;
+            bucket = self.gateway.own_bucket(&request, &self.bucket).await?;
         }
+        // Before each batch: a request that was authorized before the mark may save its rules after it.
+        self.gateway.guard_audit_lifecycle(&bucket.bucket).await?;
         request.bucket = Some(bucket);
         let body = stream::iter([Ok(lines)]);
         self.gateway

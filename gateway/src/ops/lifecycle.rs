@@ -20,9 +20,56 @@ use holdfast_s3::op::{
     BucketInput, LifecycleConfiguration, LifecycleExpiration, LifecycleNotice, LifecycleStatus,
     PutBucketLifecycleInput, StorageClass, TransitionMinimum,
 };
+use serde::{Deserialize, Serialize};
 
-use super::Handler;
-use super::error::{Target, corrupt};
+use super::error::{Target, corrupt, metadata_failure};
+use super::{Gateway, Handler};
+use crate::access;
+
+/// The bucket setting.
+#[derive(Serialize, Deserialize)]
+struct Document {
+    #[serde(flatten)]
+    configuration: LifecycleConfiguration,
+    /// Whether its author had the right to change the audit log's bucket.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_change_audit_log: bool,
+}
+
+impl Document {
+    fn change(&self) -> Result<LifecycleChange, S3Error> {
+        Ok(LifecycleChange {
+            rules: enabled(&self.configuration),
+            document: serde_json::to_string(self).map_err(corrupt)?,
+        })
+    }
+}
+
+impl Gateway {
+    /// Disables the lifecycle rules of the audit log's bucket, unless their author had the right to change it.
+    pub(crate) async fn guard_audit_lifecycle(&self, bucket: &Bucket) -> Result<(), S3Error> {
+        if bucket.lifecycle_generation == 0 {
+            return Ok(());
+        }
+        let stored = self.metadata.lifecycle_document(bucket.id).await;
+        let Some(stored) = stored.map_err(metadata_failure)? else {
+            return Ok(());
+        };
+        let mut document: Document = serde_json::from_str(&stored).map_err(corrupt)?;
+        if document.may_change_audit_log {
+            return Ok(());
+        }
+        document.configuration.disable();
+        let change = Some(document.change()?);
+        let disabled = self.metadata.set_lifecycle(&bucket.name, change).await;
+        disabled.map_err(metadata_failure)?;
+        tracing::warn!(
+            bucket = bucket.name,
+            "disabled the lifecycle rules of the audit log's bucket: to keep them, enable them with a key that has holdfast:ChangeAuditLog"
+        );
+        Ok(())
+    }
+}
 
 impl Handler {
     pub(super) async fn put_bucket_lifecycle(
@@ -30,11 +77,13 @@ impl Handler {
         input: PutBucketLifecycleInput,
     ) -> Result<(), S3Error> {
         self.check_transition_classes(&input).await?;
-        let change = LifecycleChange {
-            rules: enabled(&input.configuration),
-            document: serde_json::to_string(&input.configuration).map_err(corrupt)?,
+        let bucket = self.bucket_context(&input.bucket).await?;
+        let document = Document {
+            configuration: input.configuration,
+            may_change_audit_log: access::may_change_audit_log(&self.request, &bucket),
         };
-        self.set_lifecycle(&input.bucket, Some(change)).await
+        self.set_lifecycle(&input.bucket, Some(document.change()?))
+            .await
     }
 
     async fn check_transition_classes(

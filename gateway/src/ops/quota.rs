@@ -46,6 +46,10 @@ impl Handler {
         if bucket.mode.is_history_full() && len > 0 {
             return Err(target.error(HistoryError::Full.into()));
         }
+        let context = self.request.bucket.as_ref();
+        if context.is_some_and(|it| it.access.holds_audit_log) {
+            return Ok(());
+        }
         let more = Usage {
             versions: u64::from(matches!(adds, Adds::Object(_))),
             bytes: len,
@@ -56,7 +60,6 @@ impl Handler {
             let used = used.map_err(|e| target.error(e))?;
             over = bucket.quota.exceeded_by("bucket", used, more);
         }
-        let context = self.request.bucket.as_ref();
         if over.is_none()
             && len >= ACCOUNT_CHECK_BYTES
             && context.is_some_and(|it| it.account_has_quota)

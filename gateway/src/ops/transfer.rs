@@ -27,7 +27,7 @@ use holdfast_s3::address::Addressing;
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::head::Headers;
 use holdfast_s3::name::BucketName;
-use holdfast_s3::op::{self, ByteStream, ObjectBody, Operation};
+use holdfast_s3::op::{self, ByteStream, ObjectBody, Operation, OperationKind};
 use holdfast_s3::parse::{self, BodyUse};
 use holdfast_s3::response::ResponseBody;
 use holdfast_s3::route::Route;
@@ -140,6 +140,7 @@ impl Gateway {
         request.facts.region = Some(self.region.as_str().into());
         // The bucket's policy and default encryption apply as they do to its owner.
         request.is_internal = false;
+        access::check_server_copy(&request, route.kind)?;
         access::authorize(&request, &route.target).map_err(with_statement)?;
         dispatch(
             Asked {
@@ -207,6 +208,7 @@ impl Owner {
     /// Runs an operation that has no object as its body, as a client's would run.
     #[boxed]
     pub async fn run(&self, operation: Operation) -> Result<Response<ResponseBody>, S3Error> {
+        self.check(operation.kind())?;
         let asked = Asked {
             service: &*self.handler,
             context: &self.handler.request,
@@ -223,6 +225,7 @@ impl Owner {
         input: op::PutObjectInput,
         body: ObjectBody,
     ) -> Result<op::PutObjectOutput, S3Error> {
+        self.check(OperationKind::PutObject)?;
         self.handler.put_object(input, body).await
     }
 
@@ -232,6 +235,7 @@ impl Owner {
         &self,
         input: op::DeleteObjectInput,
     ) -> Result<op::DeleteObjectOutput, S3Error> {
+        self.check(OperationKind::DeleteObject)?;
         self.handler.delete_object(input).await
     }
 
@@ -241,6 +245,7 @@ impl Owner {
         &self,
         input: op::CreateMultipartUploadInput,
     ) -> Result<op::CreateMultipartUploadOutput, S3Error> {
+        self.check(OperationKind::CreateMultipartUpload)?;
         self.handler.create_multipart_upload(input).await
     }
 
@@ -260,7 +265,12 @@ impl Owner {
         &self,
         input: op::CompleteMultipartUploadInput,
     ) -> Result<op::CompleteMultipartUploadOutput, S3Error> {
+        self.check(OperationKind::CompleteMultipartUpload)?;
         self.handler.complete_multipart_upload(input).await
+    }
+
+    fn check(&self, kind: OperationKind) -> Result<(), S3Error> {
+        access::check_server_copy(&self.handler.request, kind)
     }
 
     /// Aborts an upload in the background.

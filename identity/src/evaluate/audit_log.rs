@@ -6,7 +6,7 @@ use crate::Outcome;
 use crate::decision::Reason;
 
 /// A bucket policy can't allow this: a caller may have written that policy before the bucket held the log.
-pub(crate) const CHANGE_AUDIT_LOG: &str = "holdfast:ChangeAuditLog";
+pub const CHANGE_AUDIT_LOG: &str = "holdfast:ChangeAuditLog";
 
 impl<'a> Evaluation<'a> {
     /// `reason` is the result for the action itself.
@@ -33,7 +33,9 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-fn is_change(action: &str) -> bool {
+/// Whether the action is an S3 action that does more than read.
+#[must_use]
+pub fn is_change(action: &str) -> bool {
     let starts_with = |read: &str| {
         let start = action.get(..read.len());
         start.is_some_and(|it| it.eq_ignore_ascii_case(read))

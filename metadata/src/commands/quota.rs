@@ -16,7 +16,9 @@ use self::reservations::{Needed, sum};
 use crate::commands::locks::Lock;
 use crate::commands::{Apply, account_quota};
 use crate::error::{MetadataError, Result};
+use crate::identity::AUDIT_LOG_SETTING;
 use crate::model::{AccountRoom, Bucket, BucketId, Quota, Usage};
+use crate::queries::buckets;
 use crate::sql::{Statement, Tx, values};
 
 /// What a write adds to the totals of its bucket.
@@ -100,7 +102,18 @@ pub(crate) fn is_unlimited(bucket: &Bucket) -> bool {
     bucket.quota.is_none() && bucket.account_room == AccountRoom::default()
 }
 
+/// No quota applies to the audit log's bucket: filling the account or lowering a quota must not stop the log.
 async fn check_room(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<()> {
+    match check_quotas(tx, bucket, needed).await {
+        Err(over @ MetadataError::OverQuota(_)) => {
+            let mark = buckets::setting(tx, bucket.id, AUDIT_LOG_SETTING).await?;
+            mark.map(drop).ok_or(over)
+        }
+        result => result,
+    }
+}
+
+async fn check_quotas(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<()> {
     if !bucket.quota.is_none() {
         let used = stored(tx, bucket.id).await?;
         if let Some(over) = bucket.quota.exceeded_by("bucket", used, needed.in_bucket) {

@@ -240,6 +240,13 @@ impl LifecycleConfiguration {
         })
     }
 
+    /// Keeps the rules, with the status `Disabled`.
+    pub fn disable(&mut self) {
+        for rule in &mut self.rules {
+            rule.status = LifecycleStatus::Disabled;
+        }
+    }
+
     /// The rules, in the order in which they were put.
     #[must_use]
     pub fn rules(&self) -> &[LifecycleRule] {

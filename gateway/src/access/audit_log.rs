@@ -1,0 +1,32 @@
+//! Protects the audit log's bucket from the changes that no client's request makes.
+
+use holdfast_identity::{CHANGE_AUDIT_LOG, is_change};
+use holdfast_metadata::identity::BucketContext;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::OperationKind;
+
+use super::check::Check;
+use super::needs::{Need, Scope, action_of};
+use crate::request::Request;
+
+/// Refuses a change by a replication rule, a link or an import. Whoever can write to its source would change the log.
+pub(crate) fn check_server_copy(request: &Request, kind: OperationKind) -> Result<(), S3Error> {
+    let bucket = request.bucket.as_ref();
+    if bucket.is_some_and(|it| it.access.holds_audit_log) && is_change(action_of(kind)) {
+        return Err(S3Error::message(
+            ErrorCode::AccessDenied,
+            "The bucket holds the audit log, so no replication rule or import can change it. Use another bucket for one of them.",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a caller who is authorized to change the bucket would still be if it held the audit log.
+pub(crate) fn may_change_audit_log(request: &Request, bucket: &BucketContext) -> bool {
+    let check = Check::new(request, Some(&bucket.bucket.name), None, None).in_bucket(bucket);
+    let need = Need {
+        action: CHANGE_AUDIT_LOG,
+        scope: Scope::Bucket,
+    };
+    !request.facts.is_server_copy && (bucket.access.holds_audit_log || check.would_allow(need))
+}
