@@ -92,3 +92,21 @@ def test_a_link_leaves_out_sse_kms_until_a_choice(store, other, name, choice):
     wait("the replica", lambda: "kms" in other.keys(name) and not conflicts(store, name))
     assert encryption(other, name) == {"kms": {"key": "aws:kms", "rule": "AES256"}[choice], "s3": "AES256"}
     store.s3.delete_bucket_replication(Bucket=name)
+
+
+def test_a_fetched_object_loses_sse_kms_only_within_the_filter_of_the_rule(store, other, name):
+    for side in [store, other]:
+        side.s3.create_bucket(Bucket=name)
+        side.s3.put_bucket_versioning(Bucket=name, VersioningConfiguration=ON)
+    for key in ["open", "secret"]:
+        other.s3.put_object(Bucket=name, Key=key, Body=b"x", ServerSideEncryption="aws:kms", Tagging=f"class={key}")
+    store.admin(f"link add {name} --url {other.s3_url} {REMOTE}")
+    rule = ON | {"Priority": 1, "Filter": {"Tag": {"Key": "class", "Value": "open"}}, "DeleteMarkerReplication": {"Status": "Disabled"},
+                 "SourceSelectionCriteria": {"SseKmsEncryptedObjects": ON}, "Destination": {"Bucket": f"arn:aws:s3:::{name}/{name}"}}
+    store.s3.put_bucket_replication(Bucket=name, ReplicationConfiguration={"Role": "", "Rules": [rule]})
+    store.admin(f"link compare {name}")
+    wait("the differences", lambda: len(json.loads(store.admin(f"link conflicts {name} --json"))["differences"]) == 2)
+    store.admin(f"link resolve {name} --all --keep there")
+    wait("both choices", lambda: "open" in store.keys(name) and ("secret" in store.keys(name) or "kms:Decrypt" in store.admin(f"link status {name} || true")))
+    assert encryption(store, name) == {"open": "AES256"}
+    store.s3.delete_bucket_replication(Bucket=name)

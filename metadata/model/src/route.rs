@@ -143,6 +143,18 @@ impl RoutePlan {
         self.rules.iter().filter(|it| !it.is_disabled)
     }
 
+    /// The enabled rules whose filters match an object.
+    pub fn selecting<'p>(
+        &'p self,
+        key: &[u8],
+        tags: &BTreeMap<String, String>,
+    ) -> impl Iterator<Item = &'p LinkRule> {
+        // The author's rights were checked for the filter's values only.
+        let is_of_user = matches!(self.author, Some(RuleAuthor::User(_) | RuleAuthor::Role(_)));
+        self.enabled_rules()
+            .filter(move |it| it.selects(key, tags) && !(is_of_user && it.is_contradicted_by(tags)))
+    }
+
     /// Whether the prefix of an enabled rule matches the key.
     #[must_use]
     pub fn covers(&self, key: &[u8]) -> bool {

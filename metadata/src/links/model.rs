@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{LinkRule, Pair, RoutePlan, RuleAuthor};
+use super::{LinkRule, Pair, RoutePlan};
 use crate::model::{BucketId, Encryption, LockState, Retention, Version, VersionLock};
 
 /// Another S3 service.
@@ -73,13 +73,8 @@ impl Version {
     /// The enabled rules whose filters match, whatever the version's date and origin.
     pub fn matching_rules<'p>(&self, plan: &'p RoutePlan) -> impl Iterator<Item = &'p LinkRule> {
         let has_kms = matches!(self.attributes.encryption, Some(Encryption::Kms(_)));
-        // The author's rights were checked for the filter's values only.
-        let is_of_user = matches!(plan.author, Some(RuleAuthor::User(_) | RuleAuthor::Role(_)));
-        plan.enabled_rules().filter(move |it| {
-            let is_left_out = (has_kms && it.skips_kms)
-                || (is_of_user && it.is_contradicted_by(&self.attributes.tags));
-            it.selects(&self.key, &self.attributes.tags) && !is_left_out
-        })
+        let rules = plan.selecting(&self.key, &self.attributes.tags);
+        rules.filter(move |it| !(has_kms && it.skips_kms))
     }
 
     /// The rule by which a version is sent. A replica is not sent on, so routes can form a cycle.

@@ -177,12 +177,9 @@ impl Visit<'_> {
             Err(error) if error.status() == Some(404) => false,
             response => response?.text().await?.contains(">aws:kms"),
         };
-        let is_accepted = (self.to.route.plan.enabled_rules())
-            .any(|it| it.may_drop_kms && self.key.starts_with(&it.prefix));
         if there.description.has_kms_key
             && !has_default
-            && !is_accepted
-            && !self.mirror_may_drop_kms().await?
+            && !self.may_drop_kms(&there.receipt.tags).await?
             && !self.to.is_minio().await?
         {
             return Err(TransferError::Refused(

@@ -1,5 +1,6 @@
 //! The writes to a destination. Each body has a `Content-MD5`, so the destination verifies what it stores.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -257,20 +258,20 @@ impl Visit<'_> {
 
     /// Whether the version has SSE-KMS and would get only SSE-S3 at the destination, without the operator's consent.
     pub(super) async fn loses_kms_key(&self, version: &Version) -> Result<bool> {
-        let plan = &self.to.route.plan;
         Ok(
             matches!(version.attributes.encryption, Some(Encryption::Kms(_)))
-                && plan.destination.link.is_some()
-                && !version.matching_rules(plan).any(|it| it.may_drop_kms)
-                && !self.to.has_default_kms().await?
-                && !self.mirror_may_drop_kms().await?,
+                && self.to.route.plan.destination.link.is_some()
+                && !self.may_drop_kms(&version.attributes.tags).await?
+                && !self.to.has_default_kms().await?,
         )
     }
 
-    pub(super) async fn mirror_may_drop_kms(&self) -> Result<bool> {
+    /// Whether the operator accepts SSE-S3 instead of SSE-KMS for an object with these tags, in either direction.
+    pub(super) async fn may_drop_kms(&self, tags: &BTreeMap<String, String>) -> Result<bool> {
         let route = &self.to.route;
         if !route.plan.is_mirror() {
-            return Ok(false);
+            let mut rules = route.plan.selecting(self.key.as_bytes(), tags);
+            return Ok(rules.any(|it| it.may_drop_kms));
         }
         let imports = self.to.engine.metadata.imports(Some(route.bucket)).await?;
         Ok(imports.iter().any(|it| it.job.source.may_drop_kms()))
