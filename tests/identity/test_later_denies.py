@@ -83,6 +83,26 @@ def test_deleting_the_author_releases_nothing(store, bucket):
     store.s3.delete_bucket_replication(Bucket=bucket)
 
 
+@everywhere
+def test_deleting_the_author_step_by_step_releases_nothing(store, bucket):
+    key, iam = store.new_user(bucket, ("*", "*")), store.client("iam")
+    replicate(store, client(store, "s3", key), bucket)
+    restrict(store, bucket, deny("s3:GetObject", f"arn:aws:s3:::{bucket}/own/*"))
+    iam.create_group(GroupName=bucket)
+    iam.put_group_policy(GroupName=bucket, PolicyName="limits", PolicyDocument=policy(deny("s3:GetObject", f"arn:aws:s3:::{bucket}/group/*")))
+    iam.add_user_to_group(GroupName=bucket, UserName=bucket)
+
+    iam.delete_group_policy(GroupName=bucket, PolicyName="limits")
+    iam.remove_user_from_group(GroupName=bucket, UserName=bucket)
+    for name in iam.list_user_policies(UserName=bucket)["PolicyNames"]:
+        iam.delete_user_policy(UserName=bucket, PolicyName=name)
+    assert outcome(store, bucket, "own/a") == "FAILED"
+    iam.delete_access_key(UserName=bucket, AccessKeyId=key[0])
+    iam.delete_user(UserName=bucket)
+    assert [outcome(store, bucket, key) for key in ["own/b", "group/a", "open"]] == ["FAILED", "FAILED", "COMPLETED"]
+    store.s3.delete_bucket_replication(Bucket=bucket)
+
+
 def test_a_later_deny_in_the_bucket_policy_holds_back_a_rule_of_root(store, bucket):
     replicate(store, store.s3, bucket)
     for_all = {"Principal": "*"}

@@ -58,7 +58,7 @@ impl Metadata {
         )
     }
 
-    /// The user or role that saved a rule of `bucket`, with its present policies or, once deleted, its last Denies.
+    /// The user or role that saved a rule of `bucket`, with its present policies or, if it has none, its former Denies.
     /// `None` for the account, and for an author that an older release deleted.
     ///
     /// # Errors

@@ -1,7 +1,8 @@
 //! The present rights of the user or role that saved a replication or notification rule.
 //!
-//! Deleting an author must not release the keys that it was denied. So its Denies stay with the buckets of its rules,
-//! as the setting `former_author:ID`.
+//! Deleting an author must not release the keys that it was denied, and IAM's API removes all its policies first. So
+//! each removal keeps its Denies with the buckets of its rules, as the setting `former_author:ID`. They count while the
+//! author has no policy, and once it is deleted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,7 +115,7 @@ impl Conditions for KnownConditions<'_> {
 struct FormerAuthor {
     /// Its record.
     detail: String,
-    /// The names and documents of its policies that had a Deny.
+    /// The names and documents of its present and removed policies that had a Deny.
     policies: Vec<(String, String)>,
 }
 
@@ -125,8 +126,35 @@ fn setting(id: &str) -> String {
     format!("{FORMER_AUTHOR}{id}")
 }
 
-/// Call it before the user or role with this id is deleted.
-pub(super) async fn keep_denies(tx: &mut Tx<'_>, id: &str) -> Result<()> {
+/// What a user, role or group is about to lose.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removal {
+    /// Some of its policies.
+    Policies,
+    /// The user or role is deleted.
+    Principal,
+}
+
+/// Keeps the Denies of the user or role with this id, or of the members of that group, if they have saved a rule.
+pub(super) async fn keep_denies(tx: &mut Tx<'_>, holder: &str, removal: Removal) -> Result<()> {
+    let sql = "WITH authors AS (SELECT entity_id AS id FROM iam_entities WHERE entity_id = $1 \
+               UNION ALL SELECT user_id FROM iam_members WHERE group_id = $1), \
+               saved AS (SELECT bucket_id, plan AS rules FROM link_routes \
+               UNION ALL SELECT bucket_id, rules FROM notifications) \
+               SELECT DISTINCT id, bucket_id FROM authors JOIN saved ON rules LIKE '%\"' || id || '\"%' \
+               ORDER BY id, bucket_id";
+    for row in tx.fetch(sql, values![holder]).await? {
+        keep_in_bucket(tx, &row.text(0)?, BucketId(row.signed(1)?), removal).await?;
+    }
+    Ok(())
+}
+
+async fn keep_in_bucket(
+    tx: &mut Tx<'_>,
+    id: &str,
+    bucket: BucketId,
+    removal: Removal,
+) -> Result<()> {
     let sql = "WITH holders AS (SELECT entity_id AS id FROM iam_entities WHERE entity_id = $1 \
                UNION ALL SELECT group_id FROM iam_members WHERE user_id = $1) \
                SELECT name, document FROM iam_inline_policies WHERE holder_id IN (SELECT id FROM holders) \
@@ -139,7 +167,14 @@ pub(super) async fn keep_denies(tx: &mut Tx<'_>, id: &str) -> Result<()> {
             policies.push((row.text(0)?, row.text(1)?));
         }
     }
+    // The removed Denies of an author that has a policy don't count, and its deletion does not change that.
+    if (removal == Removal::Policies || !has_policy(tx, id).await?)
+        && let Some(earlier) = former(tx, bucket, id).await?
+    {
+        policies.extend(earlier.policies);
+    }
     policies.sort();
+    policies.dedup();
     let sql = "SELECT detail FROM iam_entities WHERE entity_id = $1";
     let Some(row) = tx.fetch_one(sql, values![id]).await? else {
         return Ok(());
@@ -149,12 +184,28 @@ pub(super) async fn keep_denies(tx: &mut Tx<'_>, id: &str) -> Result<()> {
         policies,
     })?;
     let sql = "INSERT INTO bucket_settings (bucket_id, name, value) SELECT bucket_id, $2, $3 FROM buckets \
-               WHERE bucket_id IN (SELECT bucket_id FROM link_routes WHERE plan LIKE $1 \
-               UNION ALL SELECT bucket_id FROM notifications WHERE rules LIKE $1) \
-               ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value";
-    tx.execute(sql, values![&format!("%\"{id}\"%"), &setting(id), &former])
+               WHERE bucket_id = $1 ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value";
+    tx.execute(sql, values![bucket.0, &setting(id), &former])
         .await
         .map(drop)
+}
+
+async fn has_policy(tx: &mut Tx<'_>, id: &str) -> Result<bool> {
+    let sql = "WITH holders AS (SELECT entity_id AS id FROM iam_entities WHERE entity_id = $1 \
+               UNION ALL SELECT group_id FROM iam_members WHERE user_id = $1) \
+               SELECT 1 FROM iam_inline_policies WHERE holder_id IN (SELECT id FROM holders) \
+               UNION ALL SELECT 1 FROM iam_attachments WHERE holder_id IN (SELECT id FROM holders) LIMIT 1";
+    tx.exists(sql, values![id]).await
+}
+
+async fn former(tx: &mut Tx<'_>, bucket: BucketId, id: &str) -> Result<Option<FormerAuthor>> {
+    let stored = buckets::setting(tx, bucket, &setting(id)).await?;
+    let parsed = stored.map(|it| serde_json::from_str(&it)).transpose();
+    parsed.map_err(|error| corrupt(id, &error))
+}
+
+fn corrupt(id: &str, error: &serde_json::Error) -> MetadataError {
+    MetadataError::Corrupt(format!("the former author {id}: {error}"))
 }
 
 /// `None` for the account, and for an author that an older release deleted.
@@ -169,26 +220,30 @@ pub(crate) async fn identity(
         RuleAuthor::User(id) => (id, context_query::user_identity(tx, id, parsed).await?),
         RuleAuthor::Role(id) => (id, context_query::role_identity(tx, id, parsed).await?),
     };
-    if present.is_some() {
+    if present.as_ref().is_some_and(|it| !it.policies.is_empty()) {
         return Ok(present);
     }
-    let Some(stored) = buckets::setting(tx, bucket, &setting(id)).await? else {
-        return Ok(None);
+    let Some(FormerAuthor { detail, policies }) = former(tx, bucket, id).await? else {
+        return Ok(present);
     };
-    let corrupt = |error| MetadataError::Corrupt(format!("the former author {id}: {error}"));
-    let FormerAuthor { detail, policies } = serde_json::from_str(&stored).map_err(corrupt)?;
     let record = match author {
         RuleAuthor::Role(_) => {
             serde_json::from_str(&detail).map(|it: IamRole| (it.account, it.user("*")))
         }
         _ => serde_json::from_str(&detail).map(|it: IamUser| (it.account, it.user())),
     };
-    let (account, user) = record.map_err(corrupt)?;
+    let (account, user) = record.map_err(|error| corrupt(id, &error))?;
     let policies = policies.iter().map(|(name, text)| GrantedPolicy {
-        source: format!("policy {name} of the deleted {}", user.name),
+        source: format!("the former policy {name} of {}", user.name),
         document: parsed.get(text, PolicyKind::Identity, name),
     });
     let policies = policies.collect();
+    if let Some(present) = present {
+        return Ok(Some(Identity {
+            policies,
+            ..present
+        }));
+    }
     let account = reads::account(tx, AccountBy::Id(account)).await?;
     Ok(account.map(|it| Identity {
         policies,

@@ -9,6 +9,7 @@ use holdfast_identity::{AccountId, builtin};
 use uuid::Uuid;
 
 use super::reads::{self, AccountBy, account_id, fold};
+use super::rule_authors::Removal;
 use super::secrets::Secrets;
 use super::{
     AccessRefusal, AccountRecord, IamChange, IamEntity, IamGroup, IamRole, IamUser, IamVersion,
@@ -55,6 +56,13 @@ pub(crate) async fn replace_version(tx: &mut Tx<'_>, expected: Option<&IamVersio
 }
 
 async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result<()> {
+    if let IamChange::Detach { holder_id: id, .. }
+    | IamChange::DeleteInlinePolicy { holder_id: id, .. }
+    | IamChange::RemoveMember { user_id: id, .. }
+    | IamChange::DeleteGroup(id) = change
+    {
+        rule_authors::keep_denies(tx, id, Removal::Policies).await?;
+    }
     match change {
         IamChange::PutAccount(account) => put_account(tx, account).await,
         IamChange::DeleteAccount(account) => delete_account(tx, *account).await,
@@ -315,7 +323,7 @@ async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result<()> {
 
 async fn delete_principal(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result<()> {
     former_names::release(tx, id, None).await?;
-    rule_authors::keep_denies(tx, id).await?;
+    rule_authors::keep_denies(tx, id, Removal::Principal).await?;
     delete_entity(tx, kind, id).await
 }
 
