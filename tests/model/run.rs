@@ -178,6 +178,9 @@ impl Run {
         self.server.restart();
         self.compare_everything();
         self.compare_shared();
+        if self.plan.has(Feature::Snapshots) {
+            self.check_readers();
+        }
         self.verify_every_byte();
         self.delete_everything();
         let verified = self.server.kill_and_verify(&["--deep"]);

@@ -14,6 +14,7 @@ mod locks;
 mod multipart;
 pub(crate) mod objects;
 mod quotas;
+mod readers;
 mod reads;
 mod renames;
 pub(crate) mod retention;

@@ -8,7 +8,7 @@ use crate::run::Run;
 use crate::support::client::Call;
 use crate::support::xml::Element;
 
-const KEYS: [&str; 4] = ["a/1", "a/2", "b/1", "c"];
+pub(super) const KEYS: [&str; 4] = ["a/1", "a/2", "b/1", "c"];
 const OWNER_CONTROLS: &str = "bucket-owner-full-control";
 const ACLS_DISABLED: (u16, &str) = (400, "AccessControlListNotSupported");
 

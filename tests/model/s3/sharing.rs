@@ -46,7 +46,7 @@ const ACTIONS: [&str; 10] = [
 pub(crate) struct Sharing {
     pub(crate) rights: Rights,
     pub(crate) canonical_ids: BTreeMap<Account, String>,
-    clients: BTreeMap<Caller, Client>,
+    pub(super) clients: BTreeMap<Caller, Client>,
     arns: BTreeMap<Party, String>,
     /// The text of the bucket's policy.
     policy_text: Option<String>,
@@ -205,7 +205,7 @@ impl Run {
         }
     }
 
-    fn change_user_policy(&mut self) {
+    pub(super) fn change_user_policy(&mut self) {
         let user = *self.random.pick(&USERS);
         let statements = self.some_statements(&[Party::User(user)]);
         let values: Vec<Value> = statements.iter().map(statement_json).collect();
