@@ -181,6 +181,8 @@ impl Run {
     /// The keys that came back, each with the time of its object, and those that a quota has refused.
     fn restore_after_dry_run(&mut self, bucket: &str) -> (BTreeMap<String, u64>, BTreeSet<String>) {
         let mut words = vec!["replication", "restore", "--json", "--bucket", bucket];
+        // The model expects each object with its own ACL, tags and encryption.
+        words.push("--old-access");
         words.extend(self.random.percent(50).then_some("--undelete"));
         let [dry, real] = [&["--dry-run"][..], &[]].map(|more| {
             let output = admin::run(self.server.admin, &[&words[..], more].concat());
