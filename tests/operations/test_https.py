@@ -2,8 +2,8 @@
 
 import json
 import re
-import ssl
 import socket
+import ssl
 import subprocess
 import time
 import tomllib
