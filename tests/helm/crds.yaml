@@ -75,6 +75,8 @@ spec:
                     properties:
                       port: *string
                       path: *string
+                      scheme: *string
+                      tlsConfig: {type: object, properties: {insecureSkipVerify: {type: boolean}}}
                       honorLabels: {type: boolean}
                       authorization: {type: object, properties: {credentials: *strings}}
                       relabelings: {type: array, items: *strings}

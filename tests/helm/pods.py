@@ -135,7 +135,7 @@ class Pod:
             response = connection.getresponse()
             response.read()
             return response.status
-        except OSError:
+        except (OSError, http.client.HTTPException):
             return None
         finally:
             connection.close()
@@ -250,7 +250,7 @@ class Site:
         """Scrapes all targets. Returns their number for each job."""
         jobs = {}
         for pod, port, endpoint, token in self.targets():
-            assert pod.get(port, endpoint["path"], headers={"Authorization": f"Bearer {token}"}) == 200
+            assert pod.get(port, endpoint["path"], endpoint.get("scheme", "http").upper(), headers={"Authorization": f"Bearer {token}"}) == 200
             job = next(it["replacement"] for it in endpoint["relabelings"] if it["targetLabel"] == "job")
             jobs[job] = jobs.get(job, 0) + 1
         return jobs

@@ -106,10 +106,6 @@ def test_cloudnativepg_cluster_serves_without_a_node_and_grows(namespace, postgr
     put(site.s3(0), "first")
     assert_stored(site.s3(1), "first")
     wait_until("three drives make a gateway ready", lambda: site.pods["holdfast-gateway-0"].get("admin", "/readyz") == 200)
-    node = site.pods["holdfast-node-b-0"]
-    cluster_secret = site.secrets["holdfast-peers"]["secret"].split()[1]
-    readable = node.execute("sh", "-c", "env; find /etc /run /tmp /data ! -readable -prune -o -type f -exec cat -v {} +")
-    assert "node-key" in readable and cluster_secret not in readable
 
     site.stop("holdfast-node-a-0")
     put(site.s3(0), "without-a-node")
@@ -162,7 +158,7 @@ def test_cloudnativepg_cluster_serves_without_a_node_and_grows(namespace, postgr
 def test_certificates_and_an_existing_database_over_ipv6(namespace, postgres):
     postgres.create("existing", "someone")
     namespace.environment["DATABASE_URL"] = f"postgres://someone:{PASSWORD}@[fd99::1]/existing"
-    for heading in ["An existing database", "Argo CD and `helm template`", "Mutual TLS between pods"]:
+    for heading in ["An existing database", "Argo CD and `helm template`", "Your own authority"]:
         namespace.follow(heading)
     secrets = namespace.secrets()
     values = example() | {
@@ -186,7 +182,7 @@ def test_certificates_and_an_existing_database_over_ipv6(namespace, postgres):
     # A changed Secret reaches running processes.
     namespace.run("holdfast", "admin", "certs", "replace", "begin")
     namespace.run("kubectl", "delete", "secret", "my-authority")
-    namespace.follow("Mutual TLS between pods")
+    namespace.follow("Your own authority")
     site.refresh()
     for pod in site.pods.values():
         pod.volume("peers")
@@ -256,7 +252,7 @@ def test_wrong_values_are_refused_with_the_reason(namespace):
         ({"nodes": {"size": "100GB"}}, "/nodes/size"),
         ({"database": {"caSecret": "ca", "patroni": {"existingSecret": "mine"}}}, "needs database.existingSecret"),
         ({"database": {"patroni": {"existingSecret": "mine"}}, "apply": {"regionCopies": ["a", "b"]}}, "is in one region"),
-        ({"peers": {"type": "certificates"}}, "needs peers.existingSecret"),
+        ({"peers": {"type": "certificates"}}, "each run would generate new keys"),
         ({"nodes": {"zones": [two, two]}}, "two zones named a"),
         ({"nodes": {"zones": [two]}, "apply": {"protect": "zone"}}, "needs a nodeSelector for zone a"),
         ({"config": {"storage_node": {"drives": ["/mnt"]}}}, "config.storage_node.drives is set by the chart"),

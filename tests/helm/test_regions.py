@@ -33,6 +33,8 @@ def scrape_configs(site):
         yield {
             "job_name": pod.name,
             "metrics_path": endpoint["path"],
+            "scheme": endpoint.get("scheme", "http"),
+            "tls_config": {"insecure_skip_verify": endpoint.get("tlsConfig", {}).get("insecureSkipVerify", False)},
             "honor_labels": endpoint["honorLabels"],
             "authorization": {"credentials": token},
             "static_configs": [{"targets": [f"{pod.ip}:{pod.port(port)}"], "labels": {"pod": pod.name}}],

@@ -117,6 +117,7 @@ class Kubernetes:
         image = run("docker", "load", "-qi", release_file("image")).split()[-1]
         version, database = image.rpartition(":")[2], database_image(self.folder / "database")
         tags = {f"{REPOSITORY}{suffix}:{tag}": source for suffix, source in [("", image), ("-database", database)] for tag in [version, "next"]}
+        tags[f"{REPOSITORY}-database:0.23.0"] = database
         for tag, source in tags.items():
             run("docker", "tag", source, tag)
         older, new_major = f"{REPOSITORY}:0.23.0", f"{REPOSITORY}-database:new-major"
@@ -188,6 +189,13 @@ class Kubernetes:
     def helm(self, command, values, *options, chart="docker/helm/holdfast", **more):
         (self.folder / "values.yaml").write_text(json.dumps(values))
         return self.run("helm", command, "holdfast", chart, "-f", "values.yaml", *options, **more)
+
+    def older_chart(self):
+        (folder := self.folder / "older-chart").mkdir(exist_ok=True)
+        # tests/run works in a copy below target.
+        checkout = run("git", "-C", ROOT, "rev-parse", "--show-toplevel").strip()
+        run("bash", "-o", "pipefail", "-c", f"git -C '{checkout}' archive ba11d88e docker packaging | tar -x", cwd=folder)
+        return folder / "docker/helm/holdfast"
 
     def drain(self, machine):
         self.run("kubectl", "drain", machine, "--delete-emptydir-data", "--timeout=10m")

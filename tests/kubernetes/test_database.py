@@ -89,6 +89,27 @@ class Store:
             done.result()
 
 
+def tls_of_connections(store):
+    """Whether each role's connections over the network have TLS, on all servers."""
+    query = "SELECT DISTINCT usename, ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE client_addr IS NOT NULL"
+    return {line for it in SERVERS for line in store.sql(it, query).split()}
+
+
+def assert_encrypted(store):
+    kubernetes, leader = store.kubernetes, store.leader()
+    assert tls_of_connections(store) == {"holdfast|t", "postgres|t", "replicator|t"}
+    assert "no encryption" in store.execute(leader, "psql", "-w", f"host={leader} sslmode=disable", fails=True)
+    assert "sslmode=verify-ca" in store.sql(store.standbys()[0], "SHOW primary_conninfo")
+
+    def handshake(pod, authority, address):
+        return store.execute(pod, "openssl", "s_client", "-brief", "-verify_return_error", "-CAfile", authority, "-connect", address, input="")
+
+    handshake(leader, "/tls/ca.crt", f"{store.standbys()[0]}:8008")
+    for component, port in [("node", 9100), ("worker", 9001)]:
+        for pod in filter(is_ready, kubernetes.pods(component).values()):
+            handshake("deployment/holdfast-gateway", "/run/holdfast/peers/authority.pem", f"{pod['status']['podIP']}:{port}")
+
+
 def kill_the_leaders_machine(store):
     leader = store.leader()
     machine = f"{NAME}-{store.machine(leader)}"
@@ -305,13 +326,29 @@ def fill_the_leaders_volume(store):
         store.await_health()
 
 
+def test_an_older_release_is_encrypted_only_on_request(kubernetes):
+    kubernetes.helm("install", VALUES, chart=kubernetes.older_chart())
+    store = Store(kubernetes)
+    store.await_health()
+    with store.load.running("an upgrade from ba11d88e"):
+        store.keeps_two_servers(lambda: kubernetes.helm("upgrade", VALUES, "--wait", "--wait-for-jobs", "--timeout=14m"))
+        store.await_health()
+    assert tls_of_connections(store) == {"holdfast|f", "postgres|f", "replicator|f"}
+    kubernetes.shell(manual("Encrypt an existing release")[0])
+    store.await_health()
+    assert_encrypted(store)
+
+
 def test_the_charts_own_database(kubernetes):
     kubernetes.shell(manual("A cluster")[0])
     store = Store(kubernetes)
     assert kubernetes.shell(manual("The database")[0]).count("streaming") == 2
-    for event in [kill_the_leaders_machine, drain_machines, lose_the_leaders_volume, stop_the_api_server, change_the_major_version,
-                  lose_two_volumes, lose_all_volumes, install_again, restore_old_configmaps, restore_the_leaders_volume, upgrade, upgrade_the_servers]:
+    assert_encrypted(store)
+    for event in [kill_the_leaders_machine, drain_machines, lose_the_leaders_volume, stop_the_api_server,
+                  change_the_major_version, lose_two_volumes, lose_all_volumes, install_again, restore_old_configmaps,
+                  restore_the_leaders_volume, upgrade, upgrade_the_servers]:
         event(store)
+    assert_encrypted(store)
     store = install_without_the_claims(kubernetes)
     leave_a_standby_behind(store)
     fill_the_leaders_volume(store)

@@ -12,12 +12,10 @@ from kubelets import (
     MACHINES,
     PORT,
     REPOSITORY,
-    ROOT,
     certificate,
     is_ready,
     manual,
     release_file,
-    run,
     wait_until,
 )
 from load import Load, client
@@ -32,12 +30,7 @@ ADMIN = "kubectl exec deployment/holdfast-gateway -- holdfast admin"
 def install_older_release(kubernetes):
     kubernetes.sql("CREATE DATABASE holdfast")
     kubernetes.secret("holdfast-database", url=f"postgres://postgres@{CONTROL}/holdfast")
-    chart = kubernetes.folder / "older-chart"
-    chart.mkdir()
-    # tests/run works in a copy below target.
-    checkout = run("git", "-C", ROOT, "rev-parse", "--show-toplevel").strip()
-    run("bash", "-o", "pipefail", "-c", f"git -C '{checkout}' archive ba11d88e docker packaging | tar -x", cwd=chart)
-    kubernetes.helm("install", VALUES, chart=chart / "docker/helm/holdfast")
+    kubernetes.helm("install", VALUES, chart=kubernetes.older_chart())
     kubernetes.expose_gateways()
     kubernetes.await_jobs()
     kubernetes.await_writes()
@@ -132,7 +125,7 @@ def test_a_dependency_under_a_quota_gives_an_application_its_bucket_over_tls(kub
     kubernetes.shell("kubectl create quota memory --hard=limits.memory=32Gi")
     certificate(folder, "/CN=s3", f"IP:{CONTROL}", ["tls.crt", "tls.key"])
     kubernetes.shell("kubectl create secret tls s3-tls --cert=tls.crt --key=tls.key")
-    kubernetes.shell(manual("Mutual TLS between pods")[0] + manual("An application's bucket and key")[0])
+    kubernetes.shell(manual("Your own authority")[0] + manual("An application's bucket and key")[0])
     (folder / "application.yaml").write_text(manual("An application's bucket and key", "yaml")[0])
     (folder / "parent/charts").mkdir(parents=True)
     (folder / "parent/charts/holdfast.tgz").symlink_to(release_file("chart"))

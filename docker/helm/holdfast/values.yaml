@@ -22,7 +22,7 @@ extraObjects: []
 zoneKey: ""
 
 tls:
-  # A Secret of type kubernetes.io/tls, with which S3 and the admin API serve HTTPS. A cluster needs peers.type=certificates.
+  # A Secret of type kubernetes.io/tls, with which S3 and the admin API serve HTTPS. A cluster needs certificates under peers.
   existingSecret: ""
 
 image:
@@ -48,9 +48,11 @@ keys:
 
 # How gateways, workers and storage nodes authenticate each other (cluster mode).
 peers:
-  # secret: requests are signed and not encrypted. certificates: mutual TLS, which needs existingSecret.
-  type: secret
+  # certificates: mutual TLS. secret: requests are signed and not encrypted. By default a new release gets certificates, and
+  # TLS to the chart's database. Otherwise the default follows the Secret's content, and is `secret` if Helm can't read it.
+  type: ""
   # A Secret with the files that `holdfast admin certs secret` or `holdfast admin certs intermediate` wrote.
+  # Without one, the first `helm install` generates it. Required with `helm template` and Argo CD.
   existingSecret: ""
 
 # Without existingSecret and cloudnativepg, a cluster runs three PostgreSQL servers under Patroni, and `serve` uses SQLite on its volume.
@@ -78,6 +80,7 @@ database:
   # A Secret whose `url` is postgres://USER:PASSWORD@HOST/DATABASE.
   existingSecret: ""
   # A Secret whose `ca.crt` is mounted as /etc/holdfast/database/ca.crt, for sslrootcert in the URL.
+  # With the chart's own database, only `helm template` and Argo CD need it: it names the NAME-db-tls of an earlier `helm install`.
   caSecret: ""
   cloudnativepg:
     # Creates a Cluster of three instances. Needs the CloudNativePG operator, 1.28 or newer.

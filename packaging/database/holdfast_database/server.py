@@ -36,6 +36,10 @@ class Server:
         if etcd.get("protocol") == "https":
             self.tls = ssl.create_default_context(cafile=etcd["cacert"])
             self.tls.load_cert_chain(etcd["cert"], etcd["key"])
+        elif "cafile" in api:
+            # The chart's authority has signed only the servers' certificate, which can't name their changing addresses.
+            self.tls = ssl.create_default_context(cafile=api["cafile"])
+            self.tls.check_hostname = False
         login = f"Basic {encode(api['auth'])}" if "auth" in api else None
         self.patroni = Patroni(self.name, api["connect_address"], self.tls, self.timeout_seconds, authorization=login)
 

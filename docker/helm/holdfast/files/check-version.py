@@ -6,12 +6,18 @@ A server that does not respond is skipped, so that an upgrade can repair it. dat
 import http.client
 import json
 import re
+import ssl
 import subprocess
 import sys
+from pathlib import Path
+
+AUTHORITY = Path("/tls/ca.crt")
 
 
 def running_version(host: str) -> int | None:
     connection = http.client.HTTPConnection(host, 8008, timeout=5)
+    if AUTHORITY.exists():
+        connection = http.client.HTTPSConnection(host, 8008, timeout=5, context=ssl.create_default_context(cafile=AUTHORITY))
     try:
         connection.request("GET", "/patroni")
         return int(json.load(connection.getresponse())["server_version"]) // 10000

@@ -17,6 +17,8 @@ if [ -s $data/PG_VERSION ] && [ "$(cat $data/PG_VERSION)" != "$version" ]; then
 fi
 # The kubelet may have made it writable for fsGroup, which PostgreSQL refuses.
 [ ! -d $data ] || chmod 0700 $data
+# PostgreSQL also refuses a key with the mode of a Secret's files.
+[ ! -e /tls/tls.key ] || install -m 0600 /tls/tls.key /dev/shm/tls.key
 
 # The servers use each other's addresses, because DNS may lag, or fail with the Kubernetes API.
 case $POD_IP in

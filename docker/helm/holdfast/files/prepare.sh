@@ -15,19 +15,31 @@ write_config() {
         >/run/holdfast/holdfast.toml
 }
 
+# Writes the root authority of a generated Secret, which has only its key. A verifier uses only the name and the key of a
+# root, so the certificates that pods derive are interchangeable. Each starts a new term of ten years.
+derive_authority() {
+    key=/etc/holdfast/peers/root-key.pem serial=4000000000000001
+    cluster=holdfast-$(openssl pkey -in $key -pubout | sha256sum | cut -c-8)
+    openssl req -x509 -config /dev/null -key $key -days 3650 -set_serial 0x$serial -subj "/O=Holdfast $cluster/CN=authority $serial" \
+        -addext "subjectAltName=URI:spiffe://$cluster" -addext basicConstraints=critical,CA:TRUE,pathlen:1 \
+        -addext keyUsage=critical,keyCertSign,cRLSign -addext subjectKeyIdentifier=none -addext authorityKeyIdentifier=none &&
+        openssl pkey -in $key
+}
+
 # Issues credentials when the Secret has changed, and each month: a certificate is valid for a year.
 issue_credentials() {
     version=$({ date +%Y-%m && cat /etc/holdfast/peers/*; } | sha256sum)
     [ "$version" != "$(cat /tmp/issued 2>/dev/null)" ] || return 0
-    if [ ! -s "/etc/holdfast/peers/$PEERS_FILE" ]; then
+    # `set -e` does not apply when the caller checks the status.
+    rm -rf /tmp/certs && mkdir -p /tmp/certs /run/holdfast/peers && cp -L /etc/holdfast/peers/* /tmp/certs/ || return 1
+    if [ "$PEERS_FILE" != secret ] && [ ! -e "/tmp/certs/$PEERS_FILE" ] && [ -e /tmp/certs/root-key.pem ]; then
+        derive_authority >"/tmp/certs/$PEERS_FILE" || return 1
+    fi
+    if [ ! -s "/tmp/certs/$PEERS_FILE" ]; then
         echo "The peers Secret has no key '$PEERS_FILE', which this peers.type needs. See docs/kubernetes.md." >&2
         return 1
     fi
-    # `set -e` does not apply when the caller checks the status.
-    rm -rf /tmp/certs &&
-        mkdir -p /tmp/certs /run/holdfast/peers &&
-        cp -L /etc/holdfast/peers/* /tmp/certs/ &&
-        holdfast admin certs --dir /tmp/certs "$PEER_ROLE" "$POD_NAME" >/dev/null &&
+    holdfast admin certs --dir /tmp/certs "$PEER_ROLE" "$POD_NAME" >/dev/null &&
         install -m 0600 "/tmp/certs/$PEER_ROLE-$POD_NAME"/* /run/holdfast/peers/ &&
         echo "$version" >/tmp/issued &&
         echo "issued peer credentials for $PEER_ROLE/$POD_NAME"

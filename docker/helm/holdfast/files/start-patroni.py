@@ -36,7 +36,7 @@ def release_lock(server: Server) -> bool:
 
 def await_others(server: Server) -> None:
     names = sorted({f"{server.config['scope']}-{it}" for it in range(3)} - {server.name})
-    others = [Patroni(it, f"{it}:8008", None, server.timeout_seconds) for it in names]
+    others = [Patroni(it, f"{it}:8008", server.tls, server.timeout_seconds) for it in names]
     log.info("this server was the leader, and waits for %s, which may have newer writes. One of them is enough once it leads or has run for %d s",
              " and ".join(names), THIRD_SERVER_SECONDS)
     deadline = time.monotonic() + THIRD_SERVER_SECONDS

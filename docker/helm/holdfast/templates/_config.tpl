@@ -29,6 +29,8 @@
 {{- end -}}
 {{- if ($values.tls).existingSecret -}}
   {{- $_ := set $own "tls" (dict "cert" "/etc/holdfast/tls/tls.crt" "key" "/etc/holdfast/tls/tls.key") -}}
+{{- else if and (eq .component "worker") (include "holdfast.hasWorkerTls" .root) -}}
+  {{- $_ := set $own "tls" (dict "cert" "/run/holdfast/peers/cert.pem" "key" "/run/holdfast/peers/key.pem") -}}
 {{- end -}}
 {{- with .zone -}}
   {{- $_ := set $own.cluster "zone" . -}}
@@ -54,7 +56,7 @@
   {{- $_ := set $own "gateway" (dict "listen" "@ANY_IP@:9000") -}}
 {{- end -}}
 {{- if ne .component "serve" -}}
-  {{- $_ := set $own "peers" (ternary (dict "secret" "/run/holdfast/peers/secret") (dict "certs" "/run/holdfast/peers") (eq $values.peers.type "secret")) -}}
+  {{- $_ := set $own "peers" (ternary (dict "secret" "/run/holdfast/peers/secret") (dict "certs" "/run/holdfast/peers") (eq (include "holdfast.peersType" .root) "secret")) -}}
 {{- end -}}
 {{- range $section, $settings := $own -}}
   {{- range $key, $_ := $settings -}}

@@ -17,7 +17,8 @@
 {{- end -}}
 
 {{- define "holdfast.databaseCaSecret" -}}
-{{- ternary (printf "%s-db-ca" (include "holdfast.name" .)) .Values.database.caSecret .Values.database.cloudnativepg.enabled -}}
+{{- $own := include "holdfast.serverTlsSecret" . | default .Values.database.caSecret -}}
+{{- ternary (printf "%s-db-ca" (include "holdfast.name" .)) $own .Values.database.cloudnativepg.enabled -}}
 {{- end -}}
 
 {{/* The component that serves S3. */}}

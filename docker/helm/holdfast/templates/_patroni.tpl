@@ -13,6 +13,9 @@
 {{- if lt $quarter (mul 1024 (trimSuffix "GB" $parameters.max_wal_size)) -}}
   {{- $_ = set $parameters "max_wal_size" (printf "%dMB" $quarter) -}}
 {{- end -}}
+{{- if include "holdfast.serverTlsSecret" . -}}
+  {{- $config = mergeOverwrite $config (.Files.Get "files/patroni-tls.yaml" | fromYaml) -}}
+{{- end -}}
 {{- /* Patroni gives its ConfigMaps these labels. With the release's name among them, Argo CD would prune them. */ -}}
 {{- $kubernetes := dict "namespace" .Release.Namespace "labels" (dict "app.kubernetes.io/component" "database") "scope_label" "holdfast/database" -}}
 {{- merge (dict "scope" (printf "%s-db" (include "holdfast.name" .)) "kubernetes" $kubernetes) (omit $config "etcd3") | toJson -}}
@@ -47,6 +50,8 @@ holdfast/database: {{ include "holdfast.name" . }}-db
 {{- define "holdfast.plainServerPod" -}}
 {{- $values := .Values.database.patroni -}}
 {{- $selector := include "holdfast.serverSelector" . -}}
+{{- $tls := include "holdfast.serverTlsSecret" . -}}
+{{- $api := ternary "port: patroni" "port: patroni, scheme: HTTPS" (not $tls) -}}
 metadata:
   labels:
     {{- $selector | nindent 4 }}
@@ -97,10 +102,10 @@ spec:
         - {name: postgresql, containerPort: 5432}
         - {name: patroni, containerPort: 8008}
       {{- /* Patroni opens its port only when the Kubernetes API responds. */}}
-      startupProbe: {httpGet: {path: /liveness, port: patroni}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 1800}
+      startupProbe: {httpGet: {path: /liveness, {{ $api }}}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 1800}
       {{- /* The default limit is maximum_lag_on_failover, with which the budget would count a standby that is far behind. */}}
-      readinessProbe: {httpGet: {path: "/readiness?lag=16MB", port: patroni}, periodSeconds: 3, timeoutSeconds: 5, failureThreshold: 2}
-      livenessProbe: {httpGet: {path: /liveness, port: patroni}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
+      readinessProbe: {httpGet: {path: "/readiness?lag=16MB", {{ $api }}}, periodSeconds: 3, timeoutSeconds: 5, failureThreshold: 2}
+      livenessProbe: {httpGet: {path: /liveness, {{ $api }}}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
       resources: {{ toJson $values.resources }}
       volumeMounts:
         - {name: data, mountPath: /data}
@@ -108,11 +113,17 @@ spec:
         - {name: monitor, mountPath: /database/holdfast_database, readOnly: true}
         - {name: tmp, mountPath: /tmp}
         - {name: shm, mountPath: /dev/shm}
+        {{- if $tls }}
+        - {name: database-tls, mountPath: /tls, readOnly: true}
+        {{- end }}
   volumes:
     - {name: settings, configMap: {name: {{ include "holdfast.name" . }}-db-settings}}
     - {name: monitor, configMap: {name: {{ include "holdfast.name" . }}-db-monitor}}
     - {name: tmp, emptyDir: {}}
     - {name: shm, emptyDir: {medium: Memory}}
+    {{- with $tls }}
+    - {name: database-tls, secret: {secretName: {{ . }}}}
+    {{- end }}
 {{- end -}}
 
 {{/* The name of a bound volume claim of a server, if there is one. */}}
@@ -126,9 +137,6 @@ spec:
 {{- define "holdfast.checkServers" -}}
 {{- $name := include "holdfast.name" . -}}
 {{- $namespace := .Release.Namespace -}}
-{{- if .Values.database.caSecret -}}
-  {{- fail "database.caSecret needs database.existingSecret: the chart's own database does not use TLS" -}}
-{{- end -}}
 {{- if gt (len (.Values.apply.regionCopies | default list)) 1 -}}
   {{- fail "apply.regionCopies names several regions, which need database.existingSecret: the chart's own database is in one region" -}}
 {{- end -}}

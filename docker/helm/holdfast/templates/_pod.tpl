@@ -34,11 +34,12 @@ imagePullSecrets:
 
 {{- define "holdfast.databaseEnv" -}}
 {{- $db := printf "%s-db" (include "holdfast.name" .) -}}
+{{- $verified := "?sslmode=verify-full&sslrootcert=/etc/holdfast/database/ca.crt" -}}
 {{- if .Values.database.cloudnativepg.enabled }}
 - name: DATABASE_PASSWORD
   valueFrom: {secretKeyRef: {name: {{ $db }}-app, key: password}}
 - name: HOLDFAST_METADATA_URL
-  value: postgres://holdfast:$(DATABASE_PASSWORD)@{{ $db }}-rw:5432/holdfast?sslmode=verify-full&sslrootcert=/etc/holdfast/database/ca.crt
+  value: postgres://holdfast:$(DATABASE_PASSWORD)@{{ $db }}-rw:5432/holdfast{{ $verified }}
 {{- else if .Values.database.existingSecret }}
 - name: HOLDFAST_METADATA_URL
   valueFrom: {secretKeyRef: {name: {{ quote .Values.database.existingSecret }}, key: url}}
@@ -46,7 +47,7 @@ imagePullSecrets:
 - name: DATABASE_PASSWORD
   valueFrom: {secretKeyRef: {name: {{ include "holdfast.passwordsSecret" . | quote }}, key: holdfast}}
 - name: HOLDFAST_METADATA_URL
-  value: postgres://holdfast:$(DATABASE_PASSWORD)@{{ include "holdfast.servers" . | replace " " "," }}/holdfast
+  value: postgres://holdfast:$(DATABASE_PASSWORD)@{{ include "holdfast.servers" . | replace " " "," }}/holdfast{{ if include "holdfast.serverTlsSecret" . }}{{ $verified }}{{ end }}
 {{- end }}
 {{- end -}}
 
@@ -64,7 +65,7 @@ env:
   - name: PEER_ROLE
     value: {{ .component }}
   - name: PEERS_FILE
-    value: {{ ternary "secret" "authority-key.pem" (eq .root.Values.peers.type "secret") }}
+    value: {{ ternary "secret" "authority-key.pem" (eq (include "holdfast.peersType" .root) "secret") }}
   {{- end }}
 resources: {{ include "holdfast.helperResources" .root }}
 volumeMounts:
@@ -177,9 +178,9 @@ spec:
         - {name: admin, containerPort: 9001}
         {{- end }}
       {{- /* No probe uses /readyz. It fails on all pods at once while the database or the drives are offline. */}}
-      {{- $check := dict "path" "/healthz" "port" "admin" "scheme" (include "holdfast.scheme" $root | upper) }}
+      {{- $check := dict "path" "/healthz" "port" "admin" "scheme" (include "holdfast.adminScheme" (list $root .component) | upper) }}
       {{- if $isNode }}
-      {{- $check = dict "path" "/health" "port" "drives" "scheme" (ternary "HTTP" "HTTPS" (eq $root.Values.peers.type "secret")) }}
+      {{- $check = dict "path" "/health" "port" "drives" "scheme" (ternary "HTTP" "HTTPS" (eq (include "holdfast.peersType" $root) "secret")) }}
       {{- end }}
       {{- /* A start may migrate the schema or rebuild the metadata from the drives. */}}
       startupProbe: {httpGet: {{ toJson $check }}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 1800}

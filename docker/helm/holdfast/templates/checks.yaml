@@ -57,12 +57,7 @@
   {{- if include "holdfast.servers" . -}}
     {{- include "holdfast.checkServers" . -}}
   {{- end -}}
-  {{- if and (eq .Values.peers.type "certificates") (not .Values.peers.existingSecret) -}}
-    {{- fail "peers.type=certificates needs peers.existingSecret, with the authority of `holdfast admin certs intermediate`" -}}
-  {{- end -}}
-  {{- if and (.Values.tls).existingSecret (ne .Values.peers.type "certificates") -}}
-    {{- fail "in a cluster, tls.existingSecret needs peers.type=certificates: pods call each other by their addresses, which your certificate does not cover" -}}
-  {{- end -}}
+  {{- include "holdfast.checkEncryption" . -}}
   {{- $zones := dict -}}
   {{- range .Values.nodes.zones -}}
     {{- if hasKey $zones .name -}}

@@ -14,7 +14,7 @@ spec:
   endpoints:
     - port: admin
       path: /metrics
-      {{- if ($.Values.tls).existingSecret }}
+      {{- if eq (include "holdfast.adminScheme" (list $ $component)) "https" }}
       {{- /* The certificate names no pod. */}}
       scheme: https
       tlsConfig: {insecureSkipVerify: true}

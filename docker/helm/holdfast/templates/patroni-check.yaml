@@ -15,6 +15,11 @@ spec:
       args: {{ include "holdfast.servers" . | splitList " " | toJson }}
       {{- include "holdfast.container" (dict "root" . "image" (include "holdfast.serverImage" .)) | nindent 6 }}
       resources: {{ include "holdfast.helperResources" . }}
+      {{- with include "holdfast.serverTlsSecret" . }}
+      volumeMounts: [{name: database-tls, mountPath: /tls, readOnly: true}]
+  {{- /* The hook that generates the Secret may run after this one, and then no server runs. */}}
+  volumes: [{name: database-tls, secret: {secretName: {{ . }}, optional: true, items: [{key: ca.crt, path: ca.crt}]}}]
+      {{- end }}
 {{- end -}}
 
 {{- if include "holdfast.servers" . }}

@@ -3,7 +3,7 @@ Generated Secrets are hooks, rendered only while they don't exist. They are then
 upgrade, rollback or uninstall can change or delete them.
 */ -}}
 {{- $generatesKeys := not .Values.keys.existingSecret -}}
-{{- $generatesPeers := and (eq .Values.mode "cluster") (eq .Values.peers.type "secret") (not .Values.peers.existingSecret) -}}
+{{- $generatesPeers := and (eq .Values.mode "cluster") (not .Values.peers.existingSecret) -}}
 {{- $generatesPasswords := and (include "holdfast.servers" .) (not (.Values.database.patroni).existingSecret) -}}
 {{- /* Connected to a cluster, even an empty list has its kind. */ -}}
 {{- if and (or $generatesKeys $generatesPeers $generatesPasswords) (not (lookup "v1" "Secret" .Release.Namespace "")) -}}
@@ -40,8 +40,33 @@ metadata:
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
 stringData:
+  {{- if eq (include "holdfast.peersType" .) "secret" }}
   secret: |
     cluster-secret {{ randBytes 32 | sha256sum }}
+  {{- else }}
+  {{- /* Helm can't write the authority's certificate, which needs a URI name. prepare.sh derives it from this key. */}}
+  root-key.pem: {{ genPrivateKey "ecdsa" | quote }}
+  {{- end }}
+{{- end }}
+{{- $serverTls := include "holdfast.serverTlsSecret" . }}
+{{- if and $serverTls (include "holdfast.hasServerTls" .) (not (lookup "v1" "Secret" .Release.Namespace $serverTls)) }}
+{{- if lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-db-settings" (include "holdfast.name" .)) }}
+  {{- fail (printf "the Secret %s is missing, and the running servers would not match a new certificate: restore it, or run `helm uninstall` and install again, which keeps the data" $serverTls) }}
+{{- end }}
+{{- /* The authority's key is discarded, so it vouches only for these servers. Nothing could renew them, so both last a century. */}}
+{{- $authority := genCAWithKey "Holdfast database authority" 36500 (genPrivateKey "ecdsa") }}
+{{- $pair := genSignedCertWithKey "Holdfast database" nil (include "holdfast.servers" . | splitList " " | toJson | fromJsonArray) 36500 $authority (genPrivateKey "ecdsa") }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "holdfast.metadata" (list . "-db-tls" "database") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade
+stringData:
+  ca.crt: {{ quote $authority.Cert }}
+  tls.crt: {{ quote $pair.Cert }}
+  tls.key: {{ quote $pair.Key }}
 {{- end }}
 {{- if and $generatesPasswords (not (lookup "v1" "Secret" .Release.Namespace (include "holdfast.passwordsSecret" .))) }}
 {{- with include "holdfast.serverClaim" . }}
