@@ -124,6 +124,19 @@ def kill_the_leaders_machine(store):
     store.await_health()
 
 
+def restart_a_standby(store):
+    """Once it is ready, the budget lets the leader go. The next leader must then accept this standby's confirmations."""
+    kubernetes, standby = store.kubernetes, store.standbys()[0]
+
+    def is_voter():
+        return standby in kubernetes.get("configmap", "holdfast-db-sync")["metadata"]["annotations"].get("sync_standby", "")
+
+    with store.stopped(standby):
+        wait_until("the standby leaves the quorum", lambda: not is_voter())
+    kubernetes.run("kubectl", "wait", "--for=condition=Ready", "--timeout=5m", "pod", standby)
+    assert is_voter()
+
+
 def drain_machines(store):
     def drain_all():
         for machine in MACHINES:
@@ -344,7 +357,7 @@ def test_the_charts_own_database(kubernetes):
     store = Store(kubernetes)
     assert kubernetes.shell(manual("The database")[0]).count("streaming") == 2
     assert_encrypted(store)
-    for event in [kill_the_leaders_machine, drain_machines, lose_the_leaders_volume, stop_the_api_server,
+    for event in [kill_the_leaders_machine, restart_a_standby, drain_machines, lose_the_leaders_volume, stop_the_api_server,
                   change_the_major_version, lose_two_volumes, lose_all_volumes, install_again, restore_old_configmaps,
                   restore_the_leaders_volume, upgrade, upgrade_the_servers]:
         event(store)

@@ -103,8 +103,11 @@ spec:
         - {name: patroni, containerPort: 8008}
       {{- /* Patroni opens its port only when the Kubernetes API responds. */}}
       startupProbe: {httpGet: {path: /liveness, {{ $api }}}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 1800}
-      {{- /* The default limit is maximum_lag_on_failover, with which the budget would count a standby that is far behind. */}}
-      readinessProbe: {httpGet: {path: "/readiness?lag=16MB", {{ $api }}}, periodSeconds: 3, timeoutSeconds: 5, failureThreshold: 2}
+      {{- /*
+      /readiness passes before Patroni counts a standby in its quorum. If the budget let the leader go then, the new one
+      would wait for commits on the stopped leader alone, for two more cycles of Patroni.
+      */}}
+      readinessProbe: {httpGet: {path: "/read-only-quorum?lag=16MB", {{ $api }}}, periodSeconds: 3, timeoutSeconds: 5, failureThreshold: 2}
       livenessProbe: {httpGet: {path: /liveness, {{ $api }}}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
       resources: {{ toJson $values.resources }}
       volumeMounts:
