@@ -128,20 +128,15 @@ fn version(replacement: &Replacement) -> (u64, String) {
     (replacement.set_ms, replacement.pair.fingerprint.clone())
 }
 
-/// PEM readers skip the first line.
 fn encode(replacement: &Replacement) -> String {
     format!("set-ms {}\n{}", replacement.set_ms, replacement.pair.pem())
 }
 
 fn decode(text: &str) -> Result<Replacement, String> {
-    let set_ms = text
-        .lines()
-        .next()
-        .and_then(|it| it.strip_prefix("set-ms ")?.parse().ok());
     let pair = TlsPair::parse(text, "it").map_err(|error| error.to_string())?;
     Ok(Replacement {
+        set_ms: pair.set_ms.ok_or("its first line is damaged")?,
         pair: Arc::new(pair),
-        set_ms: set_ms.ok_or("its first line is damaged")?,
     })
 }
 

@@ -127,6 +127,7 @@ fn plan_and_write(args: &InitArgs) -> anyhow::Result<(Plan, String)> {
         .map(alerts::line)
         .transpose()?;
     let mut text = report::proposal(&plan, saved.as_ref());
+    text.push_str(edge::warning(&plan, saved.as_ref()));
     if args.dry_run {
         text.push_str("\nNothing was written (--dry-run).\n");
         return Ok((plan, text));

@@ -260,11 +260,14 @@ def test_own_certificates_renew_themselves_until_the_user_replaces_them(store):
     store.shell(f"openssl x509 -req -in users/request -copy_extensions copy -CA {issuer} -out forged.pem")
     assert "permitted subtree violation" in refusal(store, f"openssl verify -CAfile {authority} -untrusted {issuer} forged.pem")
 
-    admin = f"{server.admin} --endpoint https://localhost:{server.port} --ca-file {authority}"
-    store.shell(f"{admin} https set {pair('users')}")
+    store.shell(f"{server.admin} https set {pair('users')}")
     server.stop()
     store.shell("holdfast cluster init --address other.example.com=10.0.0.50")
-    assert own_server(store).start().certificate() == users
+    server = own_server(store).start()
+    assert server.certificate() == users
+    server.stop()
+    store.shell("holdfast cluster init --own-https")
+    verified_serial(store, own_server(store).start(), "other.example.com")
 
 
 def test_init_keeps_the_authority_and_the_choice_of_protocol(store):
@@ -292,7 +295,9 @@ def test_init_keeps_the_authority_and_the_choice_of_protocol(store):
                 f"{out}/machines/m4/etc/holdfast/https.pem")
 
     issue(store, "first")
+    assert "all clients must use http://" in store.shell("holdfast cluster init --plain-http --dry-run")
     assert schemes("--plain-http") == (False, False, False)
+    assert not list(out.glob("machines/*/etc/holdfast/https.pem"))
     assert schemes(f"--https {pair('first')}") == (True, True, False)
     assert schemes(f"--own-https --address {NAME}=10.0.0.50") == (True, True, True)
     assert files()[out / "https-authority.pem"] == before[out / "https-authority.pem"]

@@ -12,6 +12,7 @@ use clap::{ArgAction, Args};
 use holdfast_admin::https::Expiry;
 use holdfast_admin_cli::https::warn_of_missing_chain;
 use holdfast_net::server::{TlsFiles, TlsPair};
+use holdfast_runtime::durable;
 use holdfast_types::{Region, shell_word};
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +54,9 @@ pub(super) struct Edge {
     /// Whether HTTPS uses the cluster's own authority.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     own_https: bool,
+    /// The time of the last `--own-https`, which ends an earlier `admin https set`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    own_https_ms: Option<u64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     minio_compat: bool,
     /// By region.
@@ -104,6 +108,7 @@ impl Edge {
         let chooses_own = args.own_https || (saved.is_none() && !has_pair && !args.plain_http);
         if chooses_own || has_pair || args.plain_http {
             (edge.https, edge.own_https) = (!args.plain_http, chooses_own);
+            edge.own_https_ms = args.own_https.then(holdfast_admin_cli::dates::now_ms);
         }
         if edge.own_https {
             let creation = match chooses_own {
@@ -143,7 +148,8 @@ impl Edge {
 
     /// A machine serves the names of all regions, because a dead region's name may be pointed at it.
     fn own_hosts(&self, machine: &Machine) -> Vec<String> {
-        let mut hosts = BTreeSet::from([machine.address.to_string(), "localhost".to_owned()]);
+        let mut hosts = BTreeSet::from(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
+        hosts.insert(machine.address.to_string());
         for address in self.addresses.values() {
             hosts.insert(address.host.clone());
             hosts.extend(address.shared.map(|it| it.to_string()));
@@ -253,12 +259,15 @@ pub(super) fn add_files(
         return Ok(());
     }
     let (edge, path) = (&plan.edge, format!("etc/holdfast/{PAIR}"));
+    let file = folder_of(out, machine).join(&path);
     if let Some(own) = &edge.own {
-        let file = folder_of(out, machine).join(&path);
-        files.add(&path, &own.machine_pem(&file, &edge.own_hosts(machine))?);
-    }
-    if let Some(pem) = &edge.pem {
+        let hosts = edge.own_hosts(machine);
+        files.add(&path, &own.machine_pem(&file, &hosts, edge.own_https_ms)?);
+    } else if let Some(pem) = &edge.pem {
         files.add(&path, pem);
+    } else {
+        durable::remove_if_exists(&file)
+            .with_context(|| format!("can't delete {}", file.display()))?;
     }
     Ok(())
 }
@@ -281,6 +290,23 @@ pub(super) fn endpoint(plan: &Plan) -> String {
         .clone()
         .unwrap_or_else(|| plan.nodes()[0].host());
     format!("{}://{host}:9000", scheme(edge.https))
+}
+
+/// For the proposal: how the clients of a saved plan must change.
+pub(super) fn warning(plan: &Plan, saved: Option<&Plan>) -> &'static str {
+    let protocol = |it: &Plan| (it.edge.https, it.edge.own_https);
+    match protocol(plan) {
+        new if saved.is_none_or(|it| protocol(it) == new) => "",
+        (false, _) => {
+            "\nWarning: once this is applied, all clients must use http://, which is not encrypted.\n"
+        }
+        (true, true) => {
+            "\nWarning: once this is applied, all clients must use https:// and trust the cluster's own authority.\n"
+        }
+        (true, false) => {
+            "\nWarning: once this is applied, all clients must use https:// and a name in your certificate.\n"
+        }
+    }
 }
 
 /// The remaining steps outside the machines.

@@ -12,7 +12,7 @@ use time::Duration;
 use zeroize::Zeroizing;
 
 use super::{
-    ALGORITHM, Authority, AuthorityError, Issued, ROOT, authority_params, life_or, moment, params,
+    ALGORITHM, Authority, AuthorityError, Issued, ROOT, authority_params, life_or, params,
 };
 
 impl Authority {
@@ -35,8 +35,6 @@ impl Authority {
         assert!(!domains.is_empty(), "no constraint would permit all names");
         let key = KeyPair::generate_for(ALGORITHM)?;
         let mut params = authority_params(&self.certificate.cluster, "issuer", ROOT_LIFE)?;
-        // Servers compare this date with that of `admin https set`, so a further domain must not change it.
-        params.not_before = moment(self.certificate.begins);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.subject_alt_names.extend(alternative_names(domains)?);
         let permitted = domains.iter().cloned().map(GeneralSubtree::DnsName);

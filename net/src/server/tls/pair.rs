@@ -29,6 +29,8 @@ pub struct TlsPair {
     pem: Zeroizing<String>,
     /// If its certificate and key follow those of the pair.
     issuer: Option<Arc<Authority>>,
+    /// When the operator chose the pair, if its text says so in a first line `set-ms NUMBER`. PEM readers skip that line.
+    pub set_ms: Option<u64>,
 }
 
 impl TlsPair {
@@ -69,6 +71,7 @@ impl TlsPair {
         let parsed = EndEntityCert::try_from(first).map_err(|error| unusable(error.to_string()))?;
         let (begins, ends) =
             validity(first).ok_or_else(|| unusable("its dates can't be read".to_owned()))?;
+        let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0) * 1000;
         Ok(Self {
             fingerprint: hex::encode(Sha256::digest(&first[..])),
             names: parsed
@@ -84,6 +87,7 @@ impl TlsPair {
                 sections(&contents.cert, "CERTIFICATE-") + &sections(&contents.key, "PRIVATE KEY-"),
             ),
             issuer: issuer_in(&contents.key).map(Arc::new),
+            set_ms: set_ms_in(&contents.cert),
         })
     }
 
@@ -103,6 +107,7 @@ impl TlsPair {
         let pem = Zeroizing::new(issued.certificate + &issued.key);
         Ok(Some(Self {
             issuer: self.issuer.clone(),
+            set_ms: self.set_ms,
             ..Self::parse(&pem, "the renewed certificate")?
         }))
     }
@@ -143,20 +148,21 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// Old files never come back, but a renewal of the files still takes effect. For a pair that renews itself, only a new
-    /// authority does: clients may no longer trust the old one.
+    /// Old files never come back, but a renewal of the files still takes effect. A pair that renews itself returns only if
+    /// the operator chooses it again: clients may no longer trust its authority.
     pub(super) fn overrides(&self, files: &TlsPair, now_ms: u64) -> bool {
         let is_valid = (files.begins_ms..files.ends_ms).contains(&now_ms);
-        let is_newer = match &files.issuer {
-            Some(issuer) => ms(issuer.certificate().begins) > self.set_ms,
-            None => files.begins_ms > self.set_ms || self.pair.ends_ms <= now_ms,
+        let is_newer = match files.renews_itself() {
+            true => files.set_ms > Some(self.set_ms),
+            false => files.begins_ms > self.set_ms || self.pair.ends_ms <= now_ms,
         };
         !(is_valid && is_newer)
     }
 }
 
-fn ms(seconds: i64) -> u64 {
-    u64::try_from(seconds).unwrap_or(0) * 1000
+fn set_ms_in(pem: &[u8]) -> Option<u64> {
+    let line = str::from_utf8(pem).ok()?.lines().next()?;
+    line.strip_prefix("set-ms ")?.parse().ok()
 }
 
 /// The authority whose certificate and key follow the first key of a PEM text.

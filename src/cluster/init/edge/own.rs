@@ -90,12 +90,19 @@ impl OwnAuthority {
 
     /// A machine's certificate and key, and then the issuer's. The one in `file` is kept if it still fits, even if it has expired:
     /// the machine renews it.
-    pub(super) fn machine_pem(&self, file: &Path, hosts: &[String]) -> anyhow::Result<String> {
+    pub(super) fn machine_pem(
+        &self,
+        file: &Path,
+        hosts: &[String],
+        set_ms: Option<u64>,
+    ) -> anyhow::Result<String> {
         let fits = |pem: &String| {
             let pair = TlsPair::parse(pem, "").ok();
             pem.ends_with(&self.issuer)
                 && pair.is_some_and(|it| {
-                    it.hosts().len() == hosts.len() && hosts.iter().all(|host| it.covers(host))
+                    it.set_ms == set_ms
+                        && it.hosts().len() == hosts.len()
+                        && hosts.iter().all(|host| it.covers(host))
                 })
         };
         if let Some(pem) = read(file)?.filter(fits) {
@@ -104,7 +111,8 @@ impl OwnAuthority {
         let issuer = Authority::open(&self.issuer).context(ISSUER)?;
         let issued = issuer.issue_for_https(hosts)?;
         let certificate = issued.certificate.trim_end_matches(issuer.pem());
-        Ok([certificate, &issued.key, &self.issuer].concat())
+        let first_line = set_ms.map_or_else(String::new, |it| format!("set-ms {it}\n"));
+        Ok([&first_line, certificate, &issued.key, &self.issuer].concat())
     }
 }
 
