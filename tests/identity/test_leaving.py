@@ -85,6 +85,10 @@ def test_what_left_the_file_is_reported_and_pruned():
         assert apply(store, entry("user", "carol") + role + lab, "--prune --dry-run", "moved/cluster.toml") == (
             [], {"IAM user bob": "delete it with --prune --yes"})
 
+        # Both files name bob, so neither deletes him by itself.
+        apply(store, bob + lab, file="other.toml")
+        assert apply(store, entry("user", "carol") + role + lab, "--prune --dry-run") == ([], {"IAM user bob": "delete it with --prune --yes"})
+
         # Another spelling of the account names the same user.
         assert apply(store, bob + f'account = "{ACCOUNT}"\n' + role + lab, "--prune --yes") == ([], {})
         assert all(works(store, it) for it in of_bob)

@@ -101,7 +101,7 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
     for entry in wanted(file, cluster) {
         if let Some(entity) = cluster.entity(&entry.note) {
             if removed::is_pruned(&entry.note) {
-                notes.insert(removed::file_note(&entry.note), file.path.clone());
+                removed::note_file(file, cluster, &entry.note, notes);
             }
             notes.insert(entry.note, entity.id.clone());
             for (setting, _) in entry.settings {

@@ -3,7 +3,8 @@
 //! `--prune` deletes those that have credentials. It deletes no group or policy, because one of their Denies may still
 //! bind other users, and no account, because it may own buckets.
 //!
-//! Several files can describe one store, so a file prunes only the entities that it has applied last.
+//! Several files can describe one store, so a file prunes only the entities that it has applied, and needs `--yes` for
+//! those that another has applied too.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +13,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::changes::IamRequest;
 
-use super::{Allowed, Cluster, ClusterFile, Plan, Stage, change, describe, note_of};
+use super::{Allowed, Cluster, ClusterFile, Notes, Plan, Stage, change, describe, note_of};
 
 /// Whether `--prune` can delete the entity of this note.
 pub(super) fn is_pruned(note: &str) -> bool {
@@ -22,9 +23,21 @@ pub(super) fn is_pruned(note: &str) -> bool {
     )
 }
 
-/// The note with the path of the file that has applied an entity last.
-pub(super) fn file_note(note: &str) -> String {
+/// The note with the paths of the two files that have applied an entity last, one in each line.
+fn file_note(note: &str) -> String {
     format!("{note}/file")
+}
+
+/// The latest first.
+fn origins<'a>(cluster: &'a Cluster, note: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    let paths = cluster.applied.get(&file_note(note));
+    paths.into_iter().flat_map(|it| it.lines())
+}
+
+pub(super) fn note_file(file: &ClusterFile, cluster: &Cluster, note: &str, notes: &mut Notes) {
+    let other = origins(cluster, note).find(|it| *it != file.path);
+    let paths = Vec::from_iter([file.path.as_str()].into_iter().chain(other));
+    notes.insert(file_note(note), paths.join("\n"));
 }
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
@@ -58,10 +71,10 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
                 continue;
             }
         };
-        let origin = cluster.applied.get(&file_note(note));
-        let is_other_file =
-            |it: &&String| Path::new(it).file_name() != Path::new(&file.path).file_name();
-        if let Some(other) = origin.filter(is_other_file) {
+        let origins = Vec::from_iter(origins(cluster, note));
+        let has_same_name = |it| Path::new(it).file_name() == Path::new(&file.path).file_name();
+        let other = origins.iter().find(|it| **it != file.path);
+        if let Some(other) = other.filter(|_| !origins.iter().any(has_same_name)) {
             let reason = format!(
                 "it was applied from {other}, and keeps its rights; prune it with that file, or delete it with `holdfast admin iam {kind} delete`"
             );
@@ -69,13 +82,14 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             continue;
         }
         // A file in another folder may be a moved one. Notes of releases up to 0.23.0 have neither id nor path.
-        let is_another = *applied_id != entity.id || origin != Some(&file.path);
+        let is_another = *applied_id != entity.id || origins != [file.path.as_str()];
         // Then the file may have been replaced by an unrelated one.
         let is_last = file.iam_names().all(|it| it.0 != kind);
         let needs_yes = is_another || is_last;
         if !allowed.prune || (needs_yes && !allowed.by_hand) {
             let yes = if needs_yes { " --yes" } else { "" };
-            plan.leave(what, format!("{STAYS}; delete it with --prune{yes}"));
+            let also = other.map_or_else(String::new, |it| format!(", and {it} has applied it"));
+            plan.leave(what, format!("{STAYS}{also}; delete it with --prune{yes}"));
             continue;
         }
         let account = Some(account).filter(|it| !it.is_empty());
