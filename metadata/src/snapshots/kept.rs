@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::cuts::is_users_cut;
 use super::histories::HistoryRow;
+use super::last_state;
 use super::prune::is_needed;
 use super::safe_points::recover::is_loss_point;
 use crate::commands::Apply;
@@ -18,7 +19,7 @@ use crate::model::BucketId;
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
 use crate::versions::drop_bytes::ROWS_AT_ONCE;
 
-const UID: &[Column] = &[Column::Bytes("uid")];
+pub(super) const UID: &[Column] = &[Column::Bytes("uid")];
 
 /// Versions that one step checks.
 const AT_ONCE: usize = 100;
@@ -123,6 +124,7 @@ impl Apply for CheckKept {
             }
             uids[after].push(row.uuid(0)?);
         }
+        last_state::pass_on(tx, &uids[0]).await?;
         for (sql, uids) in [&DELETE, &COUNT, &COUNT_FOR_POINTS].into_iter().zip(&uids) {
             run_on(tx, sql, uids).await?;
         }

@@ -14,6 +14,7 @@ mod folders;
 pub(crate) mod forks;
 pub(crate) mod histories;
 pub(crate) mod kept;
+mod last_state;
 pub(crate) mod listing;
 mod model;
 pub(crate) mod named;

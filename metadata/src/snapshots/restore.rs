@@ -15,6 +15,7 @@ use super::take::require_bucket;
 use super::view::View;
 use super::{
     DiffCursor, DiffEntry, Restore, RestoreRequest, RestoreState, SkippedKey, SnapshotName, diff,
+    last_state,
 };
 use crate::command::{CopyObject, DeleteObject, WriteCondition};
 use crate::commands::publish::HistoryLimit;
@@ -374,8 +375,8 @@ impl RestoreStep {
         }
     }
 
-    /// The attributes whose ACL, tags and encryption limit the restored object: the present ones, or for a deleted key the
-    /// last that history has.
+    /// The attributes whose ACL, tags and encryption limit the restored object: the present ones, or for a deleted key
+    /// those of its last object.
     async fn later_protection(
         &self,
         tx: &mut Tx<'_>,
@@ -387,21 +388,8 @@ impl RestoreStep {
         if let Some(present) = &entry.to {
             return Ok(Some(present.attributes.clone()));
         }
-        last_in_history(tx, self.bucket, &entry.key, self.before.cut).await
+        last_state::of_deleted(tx, self.bucket, &entry.key, self.before.cut).await
     }
-}
-
-/// The attributes of the key's last object that history has from `cut` on.
-pub(super) async fn last_in_history(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-    key: &[u8],
-    cut: u64,
-) -> Result<Option<Attributes>> {
-    let sql = "SELECT attributes FROM history WHERE bucket_id = $1 AND key = $2 AND cut >= $3 \
-               AND attributes IS NOT NULL ORDER BY key DESC, cut DESC LIMIT 1";
-    let row = tx.fetch_one(sql, values![bucket.0, key, cut]).await?;
-    row.map(|it| it.json(0)).transpose()
 }
 
 /// Limits the objects that return to one bucket in one transaction. It reads the policies once, if any tags differ.

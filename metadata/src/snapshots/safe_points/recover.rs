@@ -25,7 +25,8 @@ use crate::regions::tables::fallbacks;
 use crate::regions::tables::intact::is_held;
 use crate::snapshots::cuts::{self, Cut};
 use crate::snapshots::histories::HistoryRow;
-use crate::snapshots::restore::{Restrictions, copy_back, last_in_history};
+use crate::snapshots::last_state;
+use crate::snapshots::restore::{Restrictions, copy_back};
 use crate::snapshots::view::{PRESENT, View};
 use crate::snapshots::{DiffCursor, Point, SkippedKey, SnapshotName, diff};
 use crate::sql::{Column, ListSql, Tx, list, values};
@@ -526,7 +527,7 @@ impl RecoveryStep {
         self.found
     }
 
-    /// The attributes of the key's lost object, or for a deleted key the last that history has.
+    /// The attributes of the key's lost object, or for a deleted key those of its last object.
     async fn later_protection(
         &self,
         tx: &mut Tx<'_>,
@@ -541,7 +542,9 @@ impl RecoveryStep {
             .await?
         {
             Some(row) => row.json(0).map(Some),
-            None => last_in_history(tx, self.bucket, &lookup.key, lookup.cut.unwrap_or(0)).await,
+            None => {
+                last_state::of_deleted(tx, self.bucket, &lookup.key, lookup.cut.unwrap_or(0)).await
+            }
         }
     }
 

@@ -1,0 +1,115 @@
+//! The ACL, tags and encryption that a deleted key had last, which limit the object that a restore brings back.
+//!
+//! `history` has only the states at cuts. A version's state at its removal is in `kept_versions`, but that row is released
+//! unless history refers to it. Its protection then passes to the key's previous kept version, as the member
+//! `successor` of its attributes.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use uuid::Uuid;
+
+use super::kept::UID;
+use crate::commands::json;
+use crate::error::Result;
+use crate::model::{Attributes, BucketId};
+use crate::sql::{ListSql, Row, Tx, list, values};
+
+const SUCCESSOR: &str = "successor";
+
+/// The ACL, tags and encryption of the version with this sequence.
+#[derive(Serialize, Deserialize)]
+struct LastState {
+    sequence: u64,
+    attributes: Attributes,
+}
+
+impl LastState {
+    /// Reads the columns `sequence` and `attributes`, from `at` on. A successor takes precedence.
+    fn read(row: &Row, at: usize) -> Result<Self> {
+        let members: Map<String, Value> = row.json(at + 1)?;
+        if let Some(successor) = members
+            .get(SUCCESSOR)
+            .and_then(|it| Self::deserialize(it).ok())
+        {
+            return Ok(successor);
+        }
+        let all: Attributes = row.json(at + 1)?;
+        Ok(Self {
+            sequence: row.number(at)?,
+            attributes: Attributes {
+                access: all.access,
+                tags: all.tags,
+                encryption: all.encryption,
+                ..Attributes::default()
+            },
+        })
+    }
+}
+
+/// The protection of the key's newest object: a noncurrent version, a removed one, or one in history from `cut` on.
+pub(super) async fn of_deleted(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    cut: u64,
+) -> Result<Option<Attributes>> {
+    let sql = "SELECT sequence, attributes FROM history WHERE bucket_id = $1 AND key = $2 AND cut >= $3 \
+               AND attributes IS NOT NULL ORDER BY key DESC, cut DESC LIMIT 1";
+    let mut rows = Vec::from_iter(tx.fetch_one(sql, values![bucket.0, key, cut]).await?);
+    for sql in [
+        "SELECT sequence, attributes FROM kept_versions WHERE bucket_id = $1 AND key = $2 \
+         ORDER BY key, sequence DESC LIMIT 1",
+        "SELECT sequence, attributes FROM versions WHERE bucket_id = $1 AND key = $2 AND is_marker = 0 \
+         ORDER BY key, sequence DESC LIMIT 1",
+    ] {
+        rows.extend(tx.fetch_one(sql, values![bucket.0, key]).await?);
+    }
+    let states = rows.iter().map(|row| LastState::read(row, 0));
+    let states = states.collect::<Result<Vec<_>>>()?;
+    // History's state is the oldest of its version, and of equal elements the last wins.
+    Ok(states
+        .into_iter()
+        .max_by_key(|it| it.sequence)
+        .map(|it| it.attributes))
+}
+
+/// Records the protections of kept versions that the caller is about to release. It holds the bucket's history row.
+pub(super) async fn pass_on(tx: &mut Tx<'_>, released: &[Uuid]) -> Result<()> {
+    static PAIRS: ListSql = ListSql::new(
+        UID,
+        "SELECT previous.uid, previous.sequence, previous.attributes, released.sequence, released.attributes \
+         FROM kept_versions AS released JOIN kept_versions AS previous ON previous.uid = \
+         (SELECT kept.uid FROM kept_versions AS kept WHERE kept.bucket_id = released.bucket_id \
+         AND kept.key = released.key AND kept.sequence < released.sequence \
+         AND (SELECT 1 FROM history WHERE history.uid = kept.uid LIMIT 1) IS NOT NULL \
+         ORDER BY kept.key, kept.sequence DESC LIMIT 1) WHERE released.uid {IN_LIST}",
+    );
+    if released.is_empty() {
+        return Ok(());
+    }
+    let uids = list(released.iter().map(|uid| [hex::encode(uid.as_bytes())]))?;
+    let rows = tx.fetch(PAIRS.text(tx.dialect()), values![&uids]).await?;
+    let mut newest: BTreeMap<Uuid, (LastState, Option<String>)> = BTreeMap::new();
+    for row in &rows {
+        // A damaged row must not stop the release of others.
+        let (Ok(known), Ok(later)) = (LastState::read(row, 1), LastState::read(row, 3)) else {
+            continue;
+        };
+        let uid = row.uuid(0)?;
+        if later.sequence > newest.get(&uid).map_or(known.sequence, |it| it.0.sequence) {
+            let mut members: Map<String, Value> = row.json(2)?;
+            members.insert(SUCCESSOR.to_owned(), serde_json::json!(later));
+            let changed = (later.attributes != known.attributes).then(|| json(&members));
+            newest.insert(uid, (later, changed.transpose()?));
+        }
+    }
+    for (uid, (_, changed)) in &newest {
+        if let Some(attributes) = changed {
+            let sql = "UPDATE kept_versions SET attributes = $2 WHERE uid = $1";
+            tx.execute(sql, values![uid, attributes]).await?;
+        }
+    }
+    Ok(())
+}
