@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
-from calls import ACCOUNT, client, deny, policy, role_arn
+from calls import ACCOUNT, client, deny, new_key_line, policy, role_arn
 from lab import BareServe, Database, fetch, wait
 from test_later_denies import outcome, replicate, restrict
 
@@ -118,6 +118,9 @@ def test_a_restore_keeps_revocations_and_drops_later_grants(kind):
         for key in ["a", "secret"]:
             tag(s3, "tagged", key, public="yes", note="old")
         s3.put_object(Bucket="tagged", Key="draft", Body=b"private")
+        s3.put_bucket_versioning(Bucket="tagged", VersioningConfiguration={"Status": "Enabled"})
+        for key in ["replaced", "deleted"]:
+            s3.put_object(Bucket="tagged", Key=key, Tagging="public=yes")
         for name in ["disabled", "deleted", "narrowed", "quarantined", "moved", "emptied", "same", "escaped"]:
             lab.user(name)
         managed = iam.create_policy(PolicyName="shared", PolicyDocument=policy(BOTH))["Policy"]["Arn"]
@@ -157,6 +160,8 @@ def test_a_restore_keeps_revocations_and_drops_later_grants(kind):
         tag(s3, "tagged", "a", public="no", note="new")
         s3.put_object(Bucket="tagged", Key="secret", Tagging="public=yes&class=secret")
         s3.put_object(Bucket="tagged", Key="draft", Tagging="public=yes")
+        s3.put_object(Bucket="tagged", Key="replaced", Tagging="public=no")
+        s3.delete_object(Bucket="tagged", Key="deleted")
         intruder = lab.new_user("intruder", ("*", "*"))
 
         key = lambda name: f"key {lab.users[name][0]} of user {name}"
@@ -170,13 +175,13 @@ def test_a_restore_keeps_revocations_and_drops_later_grants(kind):
             "the trust policy of role deploy allows no more than it did last",
             "the policy of bucket site allows no more than it did last", "bucket blocked keeps its public access block",
             "the policy of bucket kept keeps its later Denies", "bucket data keeps the later, narrower ACLs of its objects: 1",
-            "bucket tagged keeps the later, narrower tags of its objects: 2"}
+            "bucket tagged keeps the later, narrower tags of its objects: 3", "objects in bucket tagged, by their tags"}
         reads = {"a", "secret"}
         narrowed = ({"disabled": set(), "deleted": set(), "narrowed": reads, "quarantined": reads, "moved": reads, "emptied": {"a"},
                      "same": everything, "escaped": reads}, {"kept/a", "data/a"}, False)
         assert state() == narrowed
         assert lab.read("data", "secret") == b"x" and not works(client(lab, "s3", intruder).list_buckets)
-        assert fetch(f"{lab.s3_url}/tagged/draft")[0] == 403
+        assert [fetch(f"{lab.s3_url}/tagged/{it}")[0] for it in ["draft", "replaced", "deleted"]] == [403, 403, 200]
         assert {it["Key"]: it["Value"] for it in lab.s3.get_object_tagging(Bucket="tagged", Key="a")["TagSet"]} == {"public": "no", "note": "old"}
         assert fetch(f"{lab.s3_url}/kept/a", method="DELETE")[0] == 403
         assert "unreadable" not in (lab.folder / "serve.log").read_text()
@@ -186,19 +191,30 @@ def test_a_restore_keeps_revocations_and_drops_later_grants(kind):
 
 
 def test_without_a_newer_state_the_preview_lists_all_that_will_be_open():
-    with Lab("sqlite") as lab:
+    lab = Lab("sqlite")
+    (lab.folder / "keys").write_text(new_key_line("main"))
+    lab.config = f'[kms]\nkey_file = "{lab.folder}/keys"\ndefault_key = "main"'
+    with lab:
         lab.bucket("data", is_public=True)
         lab.user("ann")
         lab.backup()
         lab.s3.delete_bucket_policy(Bucket="data")
+        lab.s3.copy_object(Bucket="data", Key="secret", CopySource="data/secret", ServerSideEncryption="aws:kms")
+        lab.s3.put_bucket_encryption(Bucket="data", ServerSideEncryptionConfiguration={
+            "Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}]})
         lab.admin(f"metadata backup --to {lab.folder}/later")
         lab.stop()
+        later = ["bucket data keeps its later default encryption", "the policy of bucket data allows no more than it did last",
+                 'object "secret" in bucket data']
+        preview = lab.shell(f"! {lab.restore_command('')}")
+        assert listed(preview) == later and "encrypt these objects again" in preview
         everything = ["bucket data, to the public by its policy", f"key {lab.users['ann'][0]} of user ann"]
         shutil.rmtree(lab.folder / "data/metadata")
         preview = lab.shell(f"! {lab.restore_command('')}")
         assert listed(preview) == everything and "nothing was changed" in preview
         assert not (lab.folder / "data/metadata/holdfast.db").exists()
-        assert lab.restore("--access-from later") == ["the policy of bucket data allows no more than it did last"]
+        assert lab.restore("--access-from later --yes") == later
+        assert lab.s3.put_object(Bucket="data", Key="new")["ServerSideEncryption"] == "aws:kms"
         assert lab.public("data") == set()
         lab.stop()
         shutil.rmtree(lab.folder / "data/metadata")

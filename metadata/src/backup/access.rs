@@ -48,7 +48,9 @@ pub struct AccessPlan {
     pub kept: Vec<String>,
     /// Access that the backup grants and that could not be checked against a newer state.
     pub open: Vec<String>,
-    /// Whether `open` may have been revoked since, so that the operator must accept it first.
+    /// The objects that return without their later encryption.
+    pub unencrypted: Vec<String>,
+    /// Whether the operator must first accept `unencrypted`, or that `open` may have been revoked since.
     pub needs_consent: bool,
     /// The changes for [`super::restore`].
     pub revocations: Revocations,
@@ -102,8 +104,10 @@ pub async fn plan_access(backup: File, places: &[NewerState]) -> Result<AccessPl
             .extend(old.shared_buckets.iter().map(|it| (*it, ACLS)));
     }
     objects.describe(&old, &mut kept, &mut open);
+    plan.unencrypted = objects.describe_unencrypted(&old);
+    let may_widen = !is_known && !open.is_empty() || !plan.unencrypted.is_empty();
     // An image without an id is from the journal, and `recover-backup` has put any newer state beside it.
-    plan.needs_consent = !is_known && !open.is_empty() && old.backup.is_some();
+    plan.needs_consent = may_widen && old.backup.is_some();
     plan.source = (!names.is_empty()).then(|| names.join(" and "));
     plan.revocations = Revocations::between(&old, &restored, objects.changes);
     (plan.kept, plan.open) = (Vec::from_iter(kept), Vec::from_iter(open));

@@ -73,8 +73,17 @@ pub(super) async fn plan(
         None => "open after the restore, because no newer state shows what was revoked".to_owned(),
     };
     report += &section(&heading, &plan.open);
+    report += &section(
+        "these objects return without their later encryption",
+        &plan.unencrypted,
+    );
     if plan.needs_consent && !args.yes && !args.dry_run {
         eprint!("{report}");
+        if !plan.unencrypted.is_empty() {
+            bail!(
+                "nothing was changed. Add --yes to accept what is listed, and encrypt these objects again afterwards"
+            );
+        }
         bail!(
             "nothing was changed. Name a newer state with --access-from: the replaced database, a later backup, or \
              the file of `metadata recover-backup`. Or add --yes, and revoke again what must stay closed"

@@ -327,7 +327,14 @@ impl Merge<'_> {
             if !has_bucket(self.new, id, bucket) {
                 continue;
             }
-            let (id, name) = (&id[0], format!("bucket {}", bucket.text("name")));
+            let name = format!("bucket {}", bucket.text("name"));
+            if let Some(encryption) = later_encryption(bucket, &self.new.rows(BUCKETS)[id]) {
+                let mut row = bucket.clone();
+                row.set("encryption", encryption);
+                self.restored.rows_mut(BUCKETS).insert(id.clone(), row);
+                self.note(&name, "keeps its later default encryption");
+            }
+            let id = &id[0];
             let read = |state: &State| {
                 statements::of(settings(state, id).0.get(POLICY).map_or("", |it| it))
             };
@@ -385,6 +392,19 @@ impl Merge<'_> {
             rows.insert(key, Row(cells.map(|it| (it.0.to_owned(), it.1)).into()));
         }
     }
+}
+
+/// A bucket's `later` default encryption, if it is stronger or names another KMS key. Keys are not in the metadata, so
+/// a restore loses none.
+fn later_encryption(old: &Row, later: &Row) -> Option<String> {
+    let (old, mut later) = (old.json("encryption"), later.json("encryption"));
+    let encrypts = |it: &Value| it["by_default"] == true || it["kms"].is_object();
+    let has_other_key = later["kms"].is_object() && later["kms"] != old["kms"];
+    let is_kept = has_other_key || encrypts(&later) && !encrypts(&old);
+    if is_kept && old["blocked"] == "CustomerKeys" {
+        later["blocked"] = old["blocked"].clone();
+    }
+    is_kept.then(|| later.to_string())
 }
 
 /// The settings other than the policy that were restricted since, with their new values and a description.

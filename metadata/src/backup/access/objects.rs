@@ -1,4 +1,4 @@
-//! Narrows the ACLs and tags of a backup's objects to those of a newer state.
+//! Narrows the ACLs and tags of a backup's objects to those of a newer state, and finds those that lose an encryption.
 //!
 //! A store can have more objects than fit into memory. So the newer versions go into a temporary SQLite database, the
 //! backup is compared with that row by row, and the changes wait there for the restore.
@@ -16,6 +16,8 @@ use super::state::{BUCKETS, Row, State};
 use crate::backup::RestoreError;
 use crate::identity::object_acl::common_access;
 use crate::identity::object_tags::TagTests;
+use crate::model::Attributes;
+use crate::snapshots::loses_encryption;
 
 /// The members of a version's attributes that decide access.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -64,17 +66,32 @@ type Subject = (i64, &'static str);
 
 pub(super) const ACLS: &str = "ACLs";
 
+/// How many objects that lose an encryption are named for each bucket.
+const MAX_NAMED_KEYS: usize = 20;
+
 /// The result of [`compare`].
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) changes: Option<Changes>,
     /// How many versions are changed.
     narrowed: BTreeMap<Subject, u64>,
-    /// Where a version may grant access, and the newer state lacks its key.
+    /// Where a version may grant access, and its key is deleted in the newer state.
     pub(super) unknown: BTreeSet<Subject>,
+    /// By bucket, the first keys of the objects that lose an encryption, and the number of the others.
+    unencrypted: BTreeMap<i64, (Vec<String>, u64)>,
 }
 
 impl Outcome {
+    pub(super) fn describe_unencrypted(&self, old: &State) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (id, (keys, others)) in &self.unencrypted {
+            let bucket = bucket_name(old, *id);
+            lines.extend(keys.iter().map(|key| format!("object {key:?} in {bucket}")));
+            lines.extend((*others > 0).then(|| format!("more objects in {bucket}: {others}")));
+        }
+        lines
+    }
+
     pub(super) fn describe(
         &self,
         old: &State,
@@ -96,7 +113,8 @@ impl Outcome {
     }
 }
 
-/// Reads no versions unless one has a shared ACL, or a policy tests the tags of objects.
+/// Reads the backup's versions only if one has a shared ACL, a policy tests the tags of objects, or a later object is
+/// encrypted.
 pub(super) async fn compare(
     (backup, old): (&Source, &State),
     (newer, new): (&Source, &State),
@@ -106,8 +124,9 @@ pub(super) async fn compare(
         .rows(BUCKETS)
         .iter()
         .filter(|it| has_bucket(new, it.0, it.1));
-    let mut buckets = BTreeSet::from_iter(buckets.map(|it| it.1.number("bucket_id")));
-    buckets.retain(|it| !tests.is_empty() || old.shared_buckets.contains(it));
+    let buckets = BTreeSet::from_iter(buckets.map(|it| it.1.number("bucket_id")));
+    let mut narrowed_buckets = buckets.clone();
+    narrowed_buckets.retain(|it| !tests.is_empty() || old.shared_buckets.contains(it));
     let deleted = old.shared_buckets.difference(&buckets);
     outcome.unknown.extend(deleted.map(|it| (*it, ACLS)));
     if buckets.is_empty() {
@@ -117,21 +136,25 @@ pub(super) async fn compare(
     let spool = Connection::open("")?;
     spool.execute_batch(
         "PRAGMA journal_mode = OFF; PRAGMA cache_size = -32768; BEGIN; \
-         CREATE TABLE later (uid, bucket_id, key, sequence, protection); CREATE TABLE changes (uid, protection)",
+         CREATE TABLE later (uid, bucket_id, key, sequence, is_marker, protection); CREATE TABLE changes (uid, protection); \
+         CREATE TABLE encrypted (bucket_id, key, attributes)",
     )?;
     let pass = Pass {
         spool,
         buckets,
+        narrowed_buckets,
+        has_encrypted: false,
         tests,
         outcome,
         step: Pass::store_later,
         result: Ok(()),
     };
     let mut pass = newer.versions(pass).await?;
-    if pass.result.is_ok() {
-        let sql = "CREATE INDEX by_uid ON later (uid); CREATE INDEX by_key ON later (bucket_id, key, sequence)";
+    if pass.result.is_ok() && (pass.has_encrypted || !pass.narrowed_buckets.is_empty()) {
+        let sql = "CREATE INDEX by_uid ON later (uid); CREATE INDEX by_key ON later (bucket_id, key, sequence); \
+                   CREATE INDEX encrypted_by_key ON encrypted (bucket_id, key)";
         pass.spool.execute_batch(sql)?;
-        pass.step = Pass::narrow;
+        pass.step = Pass::check;
         pass = backup.versions(pass).await?;
     }
     pass.result?;
@@ -144,7 +167,12 @@ pub(super) async fn compare(
 /// One reading of a state's versions.
 struct Pass {
     spool: Connection,
+    /// Those that both states have.
     buckets: BTreeSet<i64>,
+    /// Those of them in which an ACL or a tag may grant access.
+    narrowed_buckets: BTreeSet<i64>,
+    /// Whether the newer state has an encrypted object.
+    has_encrypted: bool,
     tests: TagTests,
     outcome: Outcome,
     step: fn(&mut Self, &Row) -> rusqlite::Result<()>,
@@ -153,8 +181,7 @@ struct Pass {
 
 impl VersionSink for Pass {
     fn take(&mut self, version: &Row) {
-        let is_wanted =
-            version.number("is_marker") == 0 && self.buckets.contains(&version.number("bucket_id"));
+        let is_wanted = self.buckets.contains(&version.number("bucket_id"));
         if is_wanted && self.result.is_ok() {
             self.result = (self.step)(self, version);
         }
@@ -163,28 +190,89 @@ impl VersionSink for Pass {
 
 impl Pass {
     fn store_later(&mut self, version: &Row) -> rusqlite::Result<()> {
-        let sql = "INSERT INTO later VALUES (?, ?, ?, ?, ?)";
-        self.spool.prepare_cached(sql)?.execute(params![
-            version.bytes("uid"),
-            version.number("bucket_id"),
-            version.bytes("key"),
-            version.number("sequence"),
-            Protection::text_of(version),
-        ])?;
+        let (bucket, key) = (version.number("bucket_id"), version.bytes("key"));
+        let attributes = version.text("attributes");
+        if version.number("is_current") == 1 && attributes.contains("\"encryption\":") {
+            let sql = "INSERT INTO encrypted VALUES (?, ?, ?)";
+            self.spool
+                .prepare_cached(sql)?
+                .execute(params![bucket, key, attributes])?;
+            self.has_encrypted = true;
+        }
+        if self.narrowed_buckets.contains(&bucket) {
+            let sql = "INSERT INTO later VALUES (?, ?, ?, ?, ?, ?)";
+            self.spool.prepare_cached(sql)?.execute(params![
+                version.bytes("uid"),
+                bucket,
+                key,
+                version.number("sequence"),
+                version.number("is_marker"),
+                Protection::text_of(version),
+            ])?;
+        }
         Ok(())
     }
 
-    /// A version that was replaced since follows the newest one of its key.
-    fn later(&self, version: &Row) -> rusqlite::Result<Option<String>> {
-        let sql = "SELECT protection FROM later WHERE uid = ? UNION ALL SELECT * FROM \
-                   (SELECT protection FROM later WHERE bucket_id = ? AND key = ? ORDER BY sequence DESC LIMIT 1)";
-        let place = params![
-            version.bytes("uid"),
-            version.number("bucket_id"),
-            version.bytes("key")
-        ];
+    fn check(&mut self, version: &Row) -> rusqlite::Result<()> {
+        if version.number("is_marker") == 1 {
+            return Ok(());
+        }
+        if self.has_encrypted && version.number("is_current") == 1 {
+            self.check_encryption(version)?;
+        }
+        if self.narrowed_buckets.contains(&version.number("bucket_id")) {
+            self.narrow(version)?;
+        }
+        Ok(())
+    }
+
+    /// The backup refers to the old bytes, so a restore can't encrypt them.
+    fn check_encryption(&mut self, version: &Row) -> rusqlite::Result<()> {
+        let (bucket, key) = (version.number("bucket_id"), version.bytes("key"));
+        let sql = "SELECT attributes FROM encrypted WHERE bucket_id = ? AND key = ?";
         let mut statement = self.spool.prepare_cached(sql)?;
-        statement.query_row(place, |it| it.get(0)).optional()
+        let later: Option<String> = statement
+            .query_row(params![bucket, key], |it| it.get(0))
+            .optional()?;
+        let parse = |text: &str| serde_json::from_str::<Attributes>(text).unwrap_or_default();
+        let old = version.text("attributes");
+        if later.is_some_and(|it| it != old && loses_encryption(&parse(old), &parse(&it))) {
+            let (keys, others) = self.outcome.unencrypted.entry(bucket).or_default();
+            match keys.len() < MAX_NAMED_KEYS {
+                true => keys.push(String::from_utf8_lossy(key).into_owned()),
+                false => *others += 1,
+            }
+        }
+        Ok(())
+    }
+
+    /// The later protections that limit a version: its own, and that of its key's newest object if the version is
+    /// current or was removed since.
+    fn later(&self, version: &Row) -> rusqlite::Result<Vec<String>> {
+        let sql = "SELECT protection FROM later WHERE uid = ?";
+        let mut statement = self.spool.prepare_cached(sql)?;
+        let own: Option<String> = statement
+            .query_row(params![version.bytes("uid")], |it| it.get(0))
+            .optional()?;
+        let mut protections = Vec::from_iter(own);
+        if protections.is_empty() || version.number("is_current") == 1 {
+            let sql = "SELECT protection FROM later WHERE bucket_id = ? AND key = ? AND is_marker = 0 \
+                       ORDER BY sequence DESC LIMIT 1";
+            let place = params![version.number("bucket_id"), version.bytes("key")];
+            let mut statement = self.spool.prepare_cached(sql)?;
+            let newest: Option<String> = statement.query_row(place, |it| it.get(0)).optional()?;
+            protections.extend(newest);
+        }
+        Ok(protections)
+    }
+
+    /// Whether a delete marker hides the version's key in the newer state.
+    fn is_hidden(&self, version: &Row) -> rusqlite::Result<bool> {
+        let sql = "SELECT is_marker FROM later WHERE bucket_id = ? AND key = ? ORDER BY sequence DESC LIMIT 1";
+        let place = params![version.number("bucket_id"), version.bytes("key")];
+        let mut statement = self.spool.prepare_cached(sql)?;
+        let is_marker: Option<bool> = statement.query_row(place, |it| it.get(0)).optional()?;
+        Ok(is_marker == Some(true))
     }
 
     fn narrow(&mut self, version: &Row) -> rusqlite::Result<()> {
@@ -192,29 +280,30 @@ impl Pass {
         if text.is_empty() && self.tests.is_empty() {
             return Ok(());
         }
-        let later = self.later(version)?;
-        if later.as_deref() == Some(text) {
+        let protections = self.later(version)?;
+        let is_deleted = protections.is_empty()
+            || version.number("is_current") == 1 && self.is_hidden(version)?;
+        if !is_deleted && protections.iter().all(|it| it == text) {
             return Ok(());
         }
         let old = Protection::parse(text);
+        let mut restored = old.clone();
+        for later in protections.iter().map(|it| Protection::parse(it)) {
+            if restored.is_shared() {
+                restored.access = common_access(restored.access.as_ref(), later.access.as_ref());
+            }
+            restored.tags = self.tests.common(&restored.tags, &later.tags);
+        }
         let subjects = |by_acl: bool, by_tags: bool| {
             let kinds = [by_acl.then_some(ACLS), by_tags.then_some("tags")];
             kinds.into_iter().flatten().map(move |it| (bucket, it))
         };
-        let Some(later) = later.as_deref().map(Protection::parse) else {
-            let is_tagged = self.tests.is_any_tested(&old.tags);
+        if is_deleted {
+            let is_tagged = self.tests.is_any_tested(&restored.tags);
             self.outcome
                 .unknown
-                .extend(subjects(old.is_shared(), is_tagged));
-            return Ok(());
-        };
-        let restored = Protection {
-            access: match old.is_shared() {
-                true => common_access(old.access.as_ref(), later.access.as_ref()),
-                false => old.access.clone(),
-            },
-            tags: self.tests.common(&old.tags, &later.tags),
-        };
+                .extend(subjects(restored.is_shared(), is_tagged));
+        }
         for subject in subjects(restored.access != old.access, restored.tags != old.tags) {
             *self.outcome.narrowed.entry(subject).or_default() += 1;
         }

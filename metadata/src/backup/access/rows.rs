@@ -5,7 +5,7 @@ use sqlx::{AssertSqlSafe, Row as _};
 use uuid::Uuid;
 
 use super::objects::{Changes, Protection};
-use super::state::{CHANGED, Row, State, text};
+use super::state::{BUCKETS, CHANGED, Row, State, text};
 use crate::backup::RestoreError;
 use crate::image::{Cell, Target, arguments, of_postgres, of_sqlite, quoted_names};
 use crate::model::{Attributes, BucketId, VersionId};
@@ -46,6 +46,15 @@ impl Revocations {
                 sql.to_owned(),
                 vec![text(Uuid::new_v4().simple().to_string())],
             ));
+        }
+        for (id, bucket) in restored.rows(BUCKETS) {
+            if old.rows(BUCKETS).get(id) != Some(bucket) {
+                let sql = "UPDATE buckets SET encryption = $2 WHERE bucket_id = $1";
+                statements.push((
+                    sql.to_owned(),
+                    vec![id[0].clone(), bucket.cell("encryption")],
+                ));
+            }
         }
         Self {
             statements,

@@ -15,11 +15,12 @@ use crate::engine::postgres::Hosts;
 use crate::image::{Frame, ImageError, ImageReader, Target};
 
 /// The columns of `versions` that decide who may read an object.
-const VERSION_COLUMNS: [&str; 6] = [
+const VERSION_COLUMNS: [&str; 7] = [
     "uid",
     "bucket_id",
     "key",
     "sequence",
+    "is_current",
     "is_marker",
     "attributes",
 ];
