@@ -86,7 +86,7 @@ def test_a_former_leader_waits_for_both_other_servers_unless_one_leads_or_has_ru
 
     await_others = runpy.run_path(START)["await_others"]
     await_others.__globals__.update(Patroni=patroni, time=SimpleNamespace(monotonic=lambda: now, sleep=sleep))
-    await_others(SimpleNamespace(config={"scope": "db"}, name="db-0", timeout_seconds=1))
+    await_others(SimpleNamespace(config={"scope": "db"}, name="db-0", tls=None, timeout_seconds=1))
     assert now == starts_at
 
 

@@ -305,11 +305,14 @@ fn secrets_are_private_and_a_machine_gets_only_its_own() {
     let read = |path: &str| files[&out.at(path)].as_str();
     for (path, text) in &files {
         let mode = fs::metadata(path).unwrap().permissions().mode();
-        let is_public = path.starts_with(out.at("certs")) && !text.contains("PRIVATE KEY");
+        let is_certificate =
+            path.starts_with(out.at("certs")) || *path == out.at("https-authority.pem");
+        let is_public = is_certificate && !text.contains("PRIVATE KEY");
         assert!(is_public || mode & 0o077 == 0, "{}", path.display());
         if path.starts_with(out.at("machines/m4")) {
             for secret in [
                 "certs/authority-key.pem",
+                "https-authority-key.pem",
                 "database/superuser.password",
                 "database/m1.key.pem",
             ] {
