@@ -8,7 +8,7 @@ RUN cargo build --profile dist --locked --no-default-features --bin holdfast && 
 
 FROM debian:bookworm-slim
 # ca-certificates is for HTTPS to other servers, curl is for health checks, and the others are for docker/prepare.
-RUN apt-get update && apt-get install --yes --no-install-recommends acl ca-certificates curl opendoas \
+RUN apt-get update && apt-get install --yes --no-install-recommends acl ca-certificates curl opendoas openssl \
     && rm -rf /var/lib/apt/lists/*
 RUN groupadd --gid 10001 holdfast \
     && useradd --uid 10001 --gid holdfast --home-dir /data --no-create-home --shell /usr/sbin/nologin holdfast \
