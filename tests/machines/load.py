@@ -1,5 +1,6 @@
 """An S3 client that remembers each acknowledged write, and a load that checks what it reads."""
 
+import functools
 import hashlib
 import hmac
 import http.client
@@ -18,6 +19,12 @@ from lab import wait_until
 # The status of a request that got no complete response.
 NO_RESPONSE = 0
 CONNECT_SECONDS = 15
+
+
+@functools.cache
+def trusting(authority):
+    """Reads the file once, as a client does: a story may lose the folder that has it."""
+    return ssl.create_default_context(cafile=authority)
 
 
 class Bucket:
@@ -43,8 +50,7 @@ class Bucket:
         """A GET, or with a body a PUT. Returns the status and the body of the response."""
         method, host, path = "GET" if body is None else "PUT", f"{host}:{self.port}", f"/{self.name}/{key}"
         if self.authority:
-            trust = ssl.create_default_context(cafile=self.authority)
-            connection = http.client.HTTPSConnection(host, timeout=CONNECT_SECONDS, context=trust)
+            connection = http.client.HTTPSConnection(host, timeout=CONNECT_SECONDS, context=trusting(self.authority))
         else:
             connection = http.client.HTTPConnection(host, timeout=CONNECT_SECONDS)
         try:
