@@ -9,7 +9,7 @@ use super::check::Check;
 use super::needs::{Need, Scope, action_of};
 use crate::request::Request;
 
-/// Refuses a change by a replication rule, a link or an import. Whoever can write to its source would change the log.
+/// Refuses a change by a replication rule, a link or an import. Any writer of its source could change the log.
 pub(crate) fn check_server_copy(request: &Request, kind: OperationKind) -> Result<(), S3Error> {
     let bucket = request.bucket.as_ref();
     if bucket.is_some_and(|it| it.access.holds_audit_log) && is_change(action_of(kind)) {

@@ -30,7 +30,7 @@ pub struct NewPolicy<'a> {
     pub document: &'a str,
     /// Its tags. They also need `iam:TagPolicy`.
     pub tags: &'a [(String, String)],
-    /// Whether it is in force in another store. A Deny without effect is then no reason to refuse its other statements.
+    /// Whether the policy comes from another store. Such a policy is accepted even if one of its Denies has no effect.
     pub is_imported: bool,
 }
 

@@ -126,7 +126,7 @@ fn setting(id: &str) -> String {
     format!("{FORMER_AUTHOR}{id}")
 }
 
-/// What a user, role or group is about to lose.
+/// The extent of a removal from a user, role or group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Removal {
     /// Some of its policies.
