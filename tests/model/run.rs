@@ -170,6 +170,7 @@ impl Run {
     /// Compares everything after `kill -9`, verifies every byte, and deletes everything.
     pub(crate) fn finish(&mut self) {
         self.end_background_work();
+        self.check_transfers();
         if let Some(peer) = self.peer.take() {
             peer.check_log();
         }

@@ -11,3 +11,4 @@ pub(crate) mod links;
 pub(crate) mod restores;
 pub(crate) mod sessions;
 pub(crate) mod snapshots;
+mod transfers;
