@@ -221,6 +221,22 @@ def test_without_a_newer_state_the_preview_lists_all_that_will_be_open():
         assert lab.restore("--yes") == everything and lab.public("data") == {"data/a", "data/secret"}
 
 
+def test_an_object_that_was_encrypted_and_then_deleted_is_listed():
+    with Lab("sqlite") as lab:
+        lab.bucket("data")
+        lab.s3.put_bucket_versioning(Bucket="data", VersioningConfiguration={"Status": "Enabled"})
+        # This one was encrypted before the backup, and is plain in it.
+        lab.s3.put_object(Bucket="data", Key="a", ServerSideEncryption="AES256")
+        lab.s3.put_object(Bucket="data", Key="a")
+        lab.backup()
+        lab.s3.copy_object(Bucket="data", Key="secret", CopySource="data/secret", ServerSideEncryption="AES256")
+        for key in ["a", "secret"]:
+            lab.s3.delete_object(Bucket="data", Key=key)
+        lab.stop()
+        preview = lab.shell(f"! {lab.restore_command('')}")
+        assert listed(preview) == ['object "secret" in bucket data'] and "nothing was changed" in preview
+
+
 def test_a_database_that_was_set_aside_is_compared_and_a_preview_changes_no_file():
     with Lab("sqlite") as lab:
         lab.admin(f"metadata backup --to {lab.folder}/earlier")

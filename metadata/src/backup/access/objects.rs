@@ -137,7 +137,7 @@ pub(super) async fn compare(
     spool.execute_batch(
         "PRAGMA journal_mode = OFF; PRAGMA cache_size = -32768; BEGIN; \
          CREATE TABLE later (uid, bucket_id, key, sequence, is_marker, protection); CREATE TABLE changes (uid, protection); \
-         CREATE TABLE encrypted (bucket_id, key, attributes)",
+         CREATE TABLE encrypted (bucket_id, key, sequence, is_current, attributes)",
     )?;
     let pass = Pass {
         spool,
@@ -152,7 +152,7 @@ pub(super) async fn compare(
     let mut pass = newer.versions(pass).await?;
     if pass.result.is_ok() && (pass.has_encrypted || !pass.narrowed_buckets.is_empty()) {
         let sql = "CREATE INDEX by_uid ON later (uid); CREATE INDEX by_key ON later (bucket_id, key, sequence); \
-                   CREATE INDEX encrypted_by_key ON encrypted (bucket_id, key)";
+                   CREATE INDEX encrypted_by_key ON encrypted (bucket_id, key, sequence)";
         pass.spool.execute_batch(sql)?;
         pass.step = Pass::check;
         pass = backup.versions(pass).await?;
@@ -192,11 +192,15 @@ impl Pass {
     fn store_later(&mut self, version: &Row) -> rusqlite::Result<()> {
         let (bucket, key) = (version.number("bucket_id"), version.bytes("key"));
         let attributes = version.text("attributes");
-        if version.number("is_current") == 1 && attributes.contains("\"encryption\":") {
-            let sql = "INSERT INTO encrypted VALUES (?, ?, ?)";
-            self.spool
-                .prepare_cached(sql)?
-                .execute(params![bucket, key, attributes])?;
+        if attributes.contains("\"encryption\":") {
+            let sql = "INSERT INTO encrypted VALUES (?, ?, ?, ?, ?)";
+            self.spool.prepare_cached(sql)?.execute(params![
+                bucket,
+                key,
+                version.number("sequence"),
+                version.number("is_current"),
+                attributes,
+            ])?;
             self.has_encrypted = true;
         }
         if self.narrowed_buckets.contains(&bucket) {
@@ -226,14 +230,15 @@ impl Pass {
         Ok(())
     }
 
-    /// The backup refers to the old bytes, so a restore can't encrypt them.
+    /// The backup refers to the old bytes, so a restore can't encrypt them. A later version counts even if a delete
+    /// marker hides it.
     fn check_encryption(&mut self, version: &Row) -> rusqlite::Result<()> {
         let (bucket, key) = (version.number("bucket_id"), version.bytes("key"));
-        let sql = "SELECT attributes FROM encrypted WHERE bucket_id = ? AND key = ?";
+        let sql = "SELECT attributes FROM encrypted WHERE bucket_id = ? AND key = ? AND (is_current = 1 OR sequence > ?) \
+                   ORDER BY sequence DESC LIMIT 1";
+        let place = params![bucket, key, version.number("sequence")];
         let mut statement = self.spool.prepare_cached(sql)?;
-        let later: Option<String> = statement
-            .query_row(params![bucket, key], |it| it.get(0))
-            .optional()?;
+        let later: Option<String> = statement.query_row(place, |it| it.get(0)).optional()?;
         let parse = |text: &str| serde_json::from_str::<Attributes>(text).unwrap_or_default();
         let old = version.text("attributes");
         if later.is_some_and(|it| it != old && loses_encryption(&parse(old), &parse(&it))) {
