@@ -1,6 +1,6 @@
-"""`git add --all` takes no key from a new data, cluster or certificate folder."""
+"""`git add --all` takes no key from a new data, cluster or certificate folder, or from a drive."""
 
-from lab import BareServe
+from lab import BareServe, wait
 
 
 def test_new_folders_ignore_themselves():
@@ -16,3 +16,15 @@ def test_new_folders_ignore_themselves():
         (store.folder / "data/.gitignore").unlink()
         store.start()
         assert not (store.folder / "data/.gitignore").exists()
+
+
+def test_drives_outside_the_data_folder_ignore_their_shares():
+    with BareServe() as store:
+        store.stop()
+        drives = [store.folder / f"drive{it}" for it in range(4)]
+        store.start("--shared-disk", *(f"--drive={it}" for it in drives), data="other")
+        store.wait_until_ready()
+        wait("each drive has a share", lambda: all(list(it.glob("keys/share-*")) for it in drives))
+        store.stop()
+        staged = store.shell("git init -q && git add --all && git ls-files").split()
+        assert "drive0/holdfast-drive" in staged and not [it for it in staged if "key" in it]

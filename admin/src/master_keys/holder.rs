@@ -18,6 +18,8 @@ use super::file;
 use super::share::Share;
 
 const FOLDER: &str = "keys";
+/// A drive's folder may be inside a Git repository, where `git add --all` would take enough shares to rebuild the keys.
+const GIT_IGNORE: &str = ".gitignore";
 const IDENTITY: &str = "holdfast-drive";
 /// `server` up to release 0.23 kept a copy of the key file on each drive.
 const COPY: &str = "master-keys";
@@ -54,7 +56,8 @@ impl Holder {
     pub(super) fn read(&self) -> io::Result<Contents> {
         let holder = self.clone();
         self.on_volume(move |volume| {
-            let names = allow(volume.list(FOLDER), ErrorKind::NotFound)?;
+            let mut names = allow(volume.list(FOLDER), ErrorKind::NotFound)?;
+            names.retain(|it| it != GIT_IGNORE);
             let share = |name: &String| {
                 let share = Share::decode(&read(volume, &format!("{FOLDER}/{name}")).ok()?)?;
                 (share.set.file_name() == *name).then_some(share)
@@ -73,9 +76,8 @@ impl Holder {
         let (name, text) = (share.set.file_name(), share.encode());
         self.on_volume(move |volume| {
             allow(volume.make_folder(FOLDER), ErrorKind::AlreadyExists)?;
-            let file = volume.create_new(&format!("{FOLDER}/{name}"))?;
-            file.write_at(text.as_bytes(), 0)?;
-            file.sync_data()?;
+            allow(create(volume, GIT_IGNORE, "*\n"), ErrorKind::AlreadyExists)?;
+            create(volume, &name, &text)?;
             sync_folders(volume)
         })
     }
@@ -138,6 +140,12 @@ fn read(volume: &dyn Volume, path: &str) -> io::Result<Zeroizing<Vec<u8>>> {
     let len = file.read_at(&mut bytes, 0)?;
     bytes.truncate(len);
     Ok(bytes)
+}
+
+fn create(volume: &dyn Volume, name: &str, text: &str) -> io::Result<()> {
+    let file = volume.create_new(&format!("{FOLDER}/{name}"))?;
+    file.write_at(text.as_bytes(), 0)?;
+    file.sync_data()
 }
 
 fn sync_folders(volume: &dyn Volume) -> io::Result<()> {

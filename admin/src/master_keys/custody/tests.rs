@@ -126,7 +126,8 @@ impl Lab {
     /// The names of the share files on the online drives.
     fn sets(&self) -> BTreeSet<String> {
         let online = self.online().into_iter();
-        online.flat_map(|it| self.disks[it].names("keys")).collect()
+        let names = online.flat_map(|it| self.disks[it].names("keys"));
+        names.filter(|it| it != ".gitignore").collect()
     }
 
     fn operations(&self) -> u64 {
