@@ -340,6 +340,10 @@ pub(crate) struct ConnectionArgs {
     /// even if it is self-signed.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_CA_FILE")]
     pub(crate) ca_file: Option<PathBuf>,
+    /// Connect over TLS to a gateway or worker of the cluster that issued the peer certificate in
+    /// this folder, even if its listener has no HTTPS.
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "DIR", env = "HOLDFAST_ADMIN_PEER_CERTS")]
+    pub(crate) peer_certs: Option<PathBuf>,
     /// The server's data folder, which has its root key [default: from the server's configuration,
     /// or ./holdfast-data]. HOLDFAST_ACCESS_KEY and HOLDFAST_SECRET_KEY override that key;
     /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are used if there is no other.

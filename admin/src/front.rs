@@ -234,7 +234,7 @@ impl GatewayFront {
             if told.is_some() && seen.seen_ms_ago > LIVES_MS {
                 break;
             }
-            let (name, address) = (seen.process.name, seen.process.admin_address);
+            let (address, name) = (seen.process.peer_url(), seen.process.name);
             let answer = match self.worker.as_ref().filter(|it| it.id == seen.process.id) {
                 Some(local) => {
                     let request = Request::from_parts(head.clone(), Full::new(body.clone()));
@@ -379,6 +379,7 @@ mod tests {
                 name: format!("w{id}"),
                 version: String::new(),
                 admin_address: String::new(),
+                accepts_peer_tls: false,
                 region: (id == 3).then(|| Region::parse("west").unwrap()),
                 reaches: Vec::new(),
                 audit_failure: None,

@@ -78,7 +78,10 @@ impl Https {
     /// For the admin listener, which other processes connect to.
     #[must_use]
     pub fn admin_tls(&self) -> Option<Tls> {
-        Some(self.peers.iter().fold(self.tls()?, Tls::with_peers))
+        match self.tls() {
+            Some(tls) => Some(self.peers.iter().fold(tls, Tls::with_peers)),
+            None => Tls::beside_plain(self.peers.as_ref()?),
+        }
     }
 
     /// `None` without a peer certificate.

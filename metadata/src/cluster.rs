@@ -43,6 +43,9 @@ pub struct ClusterProcess {
     pub version: String,
     /// Where other processes reach its admin listener.
     pub admin_address: String,
+    /// Whether that listener accepts TLS with peer certificates, even if the address says `http`.
+    #[serde(default)]
+    pub accepts_peer_tls: bool,
     /// The region that it is in. `None`: the first, or it is of a release that knows no other.
     #[serde(default)]
     pub region: Option<Region>,
@@ -211,6 +214,15 @@ pub struct AuditFailure {
 }
 
 impl ClusterProcess {
+    /// The URL for requests from other gateways and workers.
+    #[must_use]
+    pub fn peer_url(&self) -> String {
+        match self.admin_address.strip_prefix("http:") {
+            Some(rest) if self.accepts_peer_tls => format!("https:{rest}"),
+            _ => self.admin_address.clone(),
+        }
+    }
+
     /// Whether it has said that it has a master key.
     #[must_use]
     pub fn has_master_key(&self, key: &str) -> bool {

@@ -83,8 +83,13 @@ impl<'a> Local<'a> {
     /// Where a file says which certificates are trusted, the one in `also` is trusted too.
     pub(super) fn endpoint_trusting(&self, also: Option<&Path>) -> anyhow::Result<Endpoint> {
         let ca_file = self.args.ca_file.as_deref();
+        let endpoint =
+            |url: &str, ca_file: Option<&Path>, also: &[&Path]| match &self.args.peer_certs {
+                Some(folder) => Endpoint::of_cluster(url, folder),
+                None => Endpoint::parse(url, ca_file, also),
+            };
         if let Some(url) = &self.args.endpoint {
-            return Endpoint::parse(url, ca_file, also.as_slice());
+            return endpoint(url, ca_file, also.as_slice());
         }
         let is_open = |address| TcpStream::connect_timeout(&address, PROBE_DEADLINE).is_ok();
         let (url, certificate) = self.listener(is_open);
@@ -95,7 +100,7 @@ impl<'a> Local<'a> {
             .or(self.service.as_ref().map(Service::data));
         let replacement = Https::file_in(data.unwrap_or(&self.default_data));
         let also = Vec::from_iter(also.into_iter().chain([replacement.as_path()]));
-        Endpoint::parse(&url, ca_file.or(certificate.as_deref()), &also)
+        endpoint(&url, ca_file.or(certificate.as_deref()), &also)
     }
 
     /// The listener's URL, and its certificate if it has HTTPS.

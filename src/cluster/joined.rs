@@ -214,6 +214,7 @@ impl Joined {
             name: this_process(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             admin_address: address_of(admin, settings.tls.is_some()),
+            accepts_peer_tls: peers.admin_wire().is_some(),
             region: Some(region.clone()),
             reaches: Vec::new(),
             audit_failure: None,

@@ -135,8 +135,8 @@ const USAGE: &[Group] = &[
     },
     // These are for `holdfast admin`, `bench` and `cluster apply`, which often share a server's environment.
     Group {
-        names: "HOLDFAST_ADMIN_ENDPOINT HOLDFAST_CA_FILE HOLDFAST_ENDPOINT HOLDFAST_STORE \
-                HOLDFAST_SESSION_TOKEN HOLDFAST_SSH",
+        names: "HOLDFAST_ADMIN_ENDPOINT HOLDFAST_ADMIN_PEER_CERTS HOLDFAST_CA_FILE HOLDFAST_ENDPOINT \
+                HOLDFAST_STORE HOLDFAST_SESSION_TOKEN HOLDFAST_SSH",
         roles: ALL,
         reason: "",
     },

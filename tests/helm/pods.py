@@ -109,9 +109,12 @@ class Pod:
         words, variables = self.sandbox(container or self.spec["containers"][0], list(command))
         return run(*words, env=variables)
 
-    def start(self):
+    def initialize(self):
         for container in self.spec.get("initContainers", []):
             self.execute(container=container)
+
+    def start(self):
+        self.initialize()
         for container in self.spec["containers"]:
             words, variables = self.sandbox(container)
             with open(self.folder / f"{container['name']}.log", "w") as log:
@@ -221,7 +224,9 @@ class Site:
 
     def run_job(self):
         ((name, spec),) = [it for it in self.specs("Job").items() if "-apply-" in it[0]]
-        return Pod(self, name, spec["template"]).execute()
+        pod = Pod(self, name, spec["template"])
+        pod.initialize()
+        return pod.execute()
 
     def check_admission(self):
         """Has the API server check a pod of each template against the namespace's Pod Security Standard."""

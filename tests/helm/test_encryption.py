@@ -147,6 +147,10 @@ def test_the_generated_authority_renews_certificates_and_can_be_replaced(namespa
     authority = gateway.volume("run") / "peers/authority.pem"
     assert (peer_name(node, "drives", authority), peer_name(worker, "admin", authority)) == ("node/holdfast-node-b-0", "worker/holdfast-worker-0")
     assert node.get("drives", "/health") != 200 and worker.get("admin", "/healthz") != 200
+    # A gateway has both: TLS for the Job that has just run, and plain HTTP for clients.
+    assert (peer_name(gateway, "admin", authority), gateway.get("admin", "/healthz")) == ("gateway/holdfast-gateway-0", 200)
+    jobs = [json.dumps(it) for it in site.specs("Job").values()]
+    assert len(jobs) == 2 and all("https://holdfast-admin:9001" in it for it in jobs)
     assert site.scrape() == {"gateways": 1, "workers": 1}
     assert "certificate" not in gateway.execute("sh", "-c", "holdfast admin status || true")
     root = (node.volume("prepare-tmp") / "certs/authority-key.pem").read_text()

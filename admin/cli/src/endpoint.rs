@@ -6,7 +6,8 @@
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use holdfast_net::{Stream, Trust, Wire};
+use holdfast_net::peers::PeerIdentity;
+use holdfast_net::{Stream, TlsError, Trust, Wire};
 use http::Uri;
 
 /// A server, by scheme, host and port.
@@ -22,6 +23,29 @@ impl Endpoint {
     /// Reads `http://host[:port][/]` or `https://host[:port][/]`. With a file, only the certificates
     /// in it are trusted, and the server certificates in the files `also`.
     pub fn parse(text: &str, ca_file: Option<&Path>, also: &[&Path]) -> anyhow::Result<Self> {
+        Self::with_wire(text, |scheme, host| match (scheme, ca_file) {
+            ("https", Some(file)) => {
+                let also = also.iter().copied();
+                Wire::trusting(also.fold(Trust::of_file(file)?, Trust::or_server_in), host)
+            }
+            ("https", None) => Wire::tls(host),
+            _ => Ok(Wire::Plain),
+        })
+    }
+
+    /// A gateway or worker of the cluster that issued the peer certificate in `folder`. The connection has TLS whatever
+    /// the scheme of `text`.
+    pub fn of_cluster(text: &str, folder: &Path) -> anyhow::Result<Self> {
+        let wire = PeerIdentity::of_folder(folder)?.admin_wire();
+        let wire = wire.context("can't set up TLS with the peer certificate")?;
+        Self::with_wire(text, |_, _| Ok(wire))
+    }
+
+    /// `wire` gets the scheme and the host.
+    fn with_wire(
+        text: &str,
+        wire: impl FnOnce(&str, &str) -> Result<Wire, TlsError>,
+    ) -> anyhow::Result<Self> {
         let example = "is not an address like http://127.0.0.1:9001";
         let uri: Uri = text
             .parse()
@@ -35,17 +59,7 @@ impl Endpoint {
             (Some(authority), "/" | "", None) if !authority.as_str().contains('@') => authority,
             _ => bail!("`{text}` {example}"),
         };
-        let wire = match (scheme, ca_file) {
-            ("https", Some(file)) => {
-                let trust = also
-                    .iter()
-                    .copied()
-                    .fold(Trust::of_file(file)?, Trust::or_server_in);
-                Wire::trusting(trust, authority.host())?
-            }
-            ("https", None) => Wire::tls(authority.host())?,
-            _ => Wire::Plain,
-        };
+        let wire = wire(scheme, authority.host())?;
         let authority = match authority.port_u16() {
             Some(_) => authority.as_str().to_owned(),
             None => format!("{authority}:{default_port}"),

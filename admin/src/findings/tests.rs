@@ -200,6 +200,7 @@ impl Facts {
             name: format!("process 1 on {host}"),
             version: "1.0".to_owned(),
             admin_address: format!("http://{host}:9001"),
+            accepts_peer_tls: false,
             region: Some(region(in_region)),
             reaches: Vec::new(),
             storage: Default::default(),

@@ -185,7 +185,7 @@ impl GatewayFront {
         }
         rows.sort_by_key(|it| (Reverse(it.process.reaches.len()), it.seen_ms_ago));
         let best = rows.into_iter().take(MAX_PEERS);
-        Some(best.map(|it| it.process.admin_address).collect())
+        Some(best.map(|it| it.process.peer_url()).collect())
     }
 }
 

@@ -112,9 +112,9 @@ impl GatewayFront {
             .partition(|it| it.seen_ms_ago <= running_ms.max(LIVES_MS));
         let listeners = recent
             .iter()
-            .map(|it| (&it.process.name, &it.process.admin_address));
+            .map(|it| (&it.process.name, it.process.peer_url()));
         let listeners = BTreeSet::from_iter(listeners).into_iter();
-        Ok((listeners.map(|it| it.1.clone()).collect(), old.len()))
+        Ok((listeners.map(|it| it.1).collect(), old.len()))
     }
 }
 

@@ -104,7 +104,7 @@ async fn fetch(
 ) -> Option<(String, (Region, ServiceReport))> {
     let target = format!("{}?{REPORT_QUERY}", GetHealth::PATH);
     let (head, ()) = Request::get(target).body(()).ok()?.into_parts();
-    let response = ask(&facts.https, &gateway.admin_address, &head, Bytes::new())
+    let response = ask(&facts.https, &gateway.peer_url(), &head, Bytes::new())
         .await
         .ok()?;
     let report: PeerReport = view_of(response).await?;

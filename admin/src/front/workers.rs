@@ -41,7 +41,7 @@ impl GatewayFront {
         });
         let lists = holders
             .iter()
-            .map(|it| self.workers_at(&it.process.admin_address, head));
+            .map(|it| self.workers_at(it.process.peer_url(), head));
         for (holder, theirs) in holders.iter().zip(join_all(lists).await) {
             for worker in theirs.into_iter().flatten() {
                 let is_same = |it: &&mut WorkerView| {
@@ -61,9 +61,9 @@ impl GatewayFront {
         Ok(response)
     }
 
-    async fn workers_at(&self, address: &str, head: &Parts) -> Option<Vec<WorkerView>> {
+    async fn workers_at(&self, address: String, head: &Parts) -> Option<Vec<WorkerView>> {
         let list = async {
-            let response = ask(&self.facts.https, address, head, Bytes::new()).await;
+            let response = ask(&self.facts.https, &address, head, Bytes::new()).await;
             view_of::<WorkersView>(response.ok()?).await
         };
         Some(

@@ -142,6 +142,7 @@ pub(crate) fn process(number: u128, role: ProcessRole, keys: &[&str]) -> Cluster
         name: format!("p{number}"),
         version: "0.6.0".to_owned(),
         admin_address: String::new(),
+        accepts_peer_tls: false,
         region: None,
         reaches: Vec::new(),
         storage: Default::default(),

@@ -25,6 +25,7 @@ fn process(number: u128, keys: &[&str]) -> ClusterProcess {
         name: format!("g{number}"),
         version: "0".to_owned(),
         admin_address: String::new(),
+        accepts_peer_tls: false,
         region: None,
         reaches: Vec::new(),
         storage: Default::default(),

@@ -14,13 +14,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::{info, warn};
 use zeroize::Zeroizing;
 
+use super::certificate::{CertificateError, PeerCertificate};
 use super::credentials::Expiry;
 use super::refusals::{Cause, Refusals};
 use super::replays::Replays;
 use super::secret::Secrets;
 use super::signature::{self, Stamp};
 use super::tls::TlsProof;
-use super::{NotAdmitted, Peer, PeerError, PeerRole, PeersConfig};
+use super::{NotAdmitted, Peer, PeerError, PeerFiles, PeerRole, PeersConfig};
 use crate::server::Tls;
 use crate::server::client_address;
 use crate::wire::{TlsError, Wire};
@@ -67,6 +68,26 @@ impl PeerIdentity {
             PeersConfig::Tls(files) => Proof::Tls(Arc::new(TlsProof::load(files, me)?)),
             PeersConfig::Secret { file } => Proof::Secret(SecretProof::load(file, me)?),
         }))
+    }
+
+    /// The identity of the process that the certificate in `folder` was issued to.
+    ///
+    /// # Errors
+    /// If the folder has no usable certificate, key or authority.
+    pub fn of_folder(folder: &Path) -> Result<Self, PeerError> {
+        let files = PeerFiles::in_folder(folder);
+        let path = files.cert.clone();
+        let pem = match std::fs::read_to_string(&path) {
+            Ok(pem) => pem,
+            Err(source) => return Err(PeerError::Unreadable { path, source }),
+        };
+        let me = PeerCertificate::read_pem(&pem)
+            .and_then(|it| it.peer.ok_or(CertificateError::NoPeer))
+            .map_err(|error| PeerError::Certificate {
+                path,
+                reason: error.to_string(),
+            })?;
+        Self::load(&PeersConfig::Tls(files), me)
     }
 
     /// For tests and trials on one machine: proves nothing, and admits whoever is on this machine.
@@ -135,7 +156,7 @@ impl PeerIdentity {
         }
     }
 
-    /// Mutual TLS to the HTTPS admin listener of a gateway or worker. `None` without a peer certificate.
+    /// Mutual TLS to the admin listener of a gateway or worker. `None` without a peer certificate.
     #[must_use]
     pub fn admin_wire(&self) -> Option<Wire> {
         match &self.0.proof {

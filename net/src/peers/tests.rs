@@ -46,10 +46,14 @@ fn answer(status: StatusCode, text: String) -> Response<Full<Bytes>> {
 
 /// Serves peers on a port of this machine for as long as the test runs.
 async fn serve_peers(identity: &PeerIdentity) -> SocketAddr {
+    serve_with(identity, identity.server_tls()).await
+}
+
+async fn serve_with(identity: &PeerIdentity, tls: Option<crate::server::Tls>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let transport = Transport {
-        tls: identity.server_tls(),
+        tls,
         ..Transport::default()
     };
     let service = Arc::new(Greeter(identity.clone()));

@@ -47,6 +47,15 @@ impl Socket {
         self.unread = bytes;
     }
 
+    /// Waits for the next byte, and leaves it to be read. `None` at the end of the input.
+    pub(super) async fn peek(&self) -> io::Result<Option<u8>> {
+        if let Some(byte) = self.unread.first() {
+            return Ok(Some(*byte));
+        }
+        let mut byte = [0];
+        Ok((self.stream.peek(&mut byte).await? > 0).then_some(byte[0]))
+    }
+
     /// Asks the kernel, because tokio may not have noticed the input yet.
     pub(super) fn has_waiting_input(&self) -> bool {
         let peeked = SockRef::from(&*self.stream).peek(&mut [MaybeUninit::uninit()]);

@@ -87,6 +87,8 @@ pub struct Tls {
     for_peers: Option<Arc<ServerConfig>>,
     /// `None` where somebody else looks after the certificates.
     kept: Option<Arc<Kept>>,
+    /// Whether the listener also serves clients that send no handshake.
+    pub(super) is_optional: bool,
 }
 
 /// What a look at the files came to.
@@ -125,6 +127,7 @@ impl Tls {
             config: Arc::new(config),
             for_peers: None,
             kept: Some(kept),
+            is_optional: false,
         })
     }
 
@@ -134,7 +137,18 @@ impl Tls {
             config: Arc::new(config),
             for_peers: None,
             kept: None,
+            is_optional: false,
         }
+    }
+
+    /// For a plain admin listener, which then also accepts the connections of [`PeerIdentity::admin_wire`].
+    /// `None` if `peers` has no certificate.
+    #[must_use]
+    pub fn beside_plain(peers: &PeerIdentity) -> Option<Self> {
+        Some(Self {
+            is_optional: true,
+            ..peers.server_tls()?
+        })
     }
 
     /// Looks at the files, and takes the pair in them if it is another and good.

@@ -20,7 +20,7 @@ use crate::wire::TLS_WRITE_BYTES;
 /// How clients reach a listener. By default: plain HTTP, from the address that connects.
 #[derive(Debug, Clone, Default)]
 pub struct Transport {
-    /// HTTPS, and nothing else, where it is there.
+    /// With it the listener speaks only HTTPS, unless it is from [`Tls::beside_plain`].
     pub tls: Option<Tls>,
     /// Which proxies are in front.
     pub proxies: Proxies,
@@ -108,8 +108,9 @@ impl Transport {
         activity: &Arc<Activity>,
     ) -> Result<(Wire, Peer), TransportError> {
         let activity = Arc::clone(activity);
-        let Some(tls) = &self.tls else {
-            return Ok((Wire::plain(socket, activity), announced));
+        let tls = match &self.tls {
+            Some(tls) if !tls.is_optional || socket.peek().await? == Some(TLS_HANDSHAKE) => tls,
+            _ => return Ok((Wire::plain(socket, activity), announced)),
         };
         let mut stream = tls.accept(Buffered::new(socket)).await?;
         let (_, session) = stream.get_mut();
@@ -138,3 +139,6 @@ impl Transport {
 
 /// Read at once of what a proxy says first: most say all in 60 bytes.
 const PROXY_READ_BYTES: usize = 2048;
+
+/// The first byte of a TLS connection. No HTTP request begins with it.
+const TLS_HANDSHAKE: u8 = 0x16;

@@ -132,6 +132,7 @@ pub(crate) async fn announce(world: &World, reads: Option<ReadsReport>) {
         name: "gateway".to_owned(),
         version: "0.5.0".to_owned(),
         admin_address: String::new(),
+        accepts_peer_tls: false,
         region: None,
         reaches: Vec::new(),
         storage: Default::default(),

@@ -2,7 +2,7 @@
 # Writes a pod's configuration and peer credentials to /run/holdfast, which the Holdfast container reads.
 # That container never mounts the peers Secret, so a storage node can't act as another process.
 #
-# usage: prepare.sh once | watch
+# usage: prepare.sh once | credentials | watch
 set -eu
 umask 077
 
@@ -50,6 +50,7 @@ once)
     write_config
     [ -z "${PEER_ROLE:-}" ] || issue_credentials
     ;;
+credentials) issue_credentials ;;
 watch)
     trap 'exit 0' TERM
     while :; do

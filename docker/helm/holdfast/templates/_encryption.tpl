@@ -47,7 +47,8 @@
 {{- end -}}
 
 {{/*
-Whether the admin listeners of workers serve HTTPS with their peer certificates. A gateway's can't, because S3 would too.
+Whether the admin listeners of workers serve HTTPS with their peer certificates. A gateway's can't, because S3 would too:
+it accepts TLS beside plain HTTP, and the Jobs use that.
 A release that names both its type and its Secret may be older than this default, and be scraped over HTTP.
 */}}
 {{- define "holdfast.hasWorkerTls" -}}

@@ -12,6 +12,7 @@
 {{- $root := first . -}}
 {{- $placement := ternary $root.Values.serve $root.Values.workers (eq $root.Values.mode "serve") -}}
 {{- $tls := ($root.Values.tls).existingSecret -}}
+{{- $hasPeerTls := and (eq $root.Values.mode "cluster") (not $tls) (include "holdfast.hasWorkerTls" $root) -}}
 metadata:
   labels:
     {{- include "holdfast.selector" . | nindent 4 }}
@@ -21,27 +22,42 @@ spec:
   restartPolicy: Never
   nodeSelector: {{ toJson $placement.nodeSelector }}
   tolerations: {{ toJson $placement.tolerations }}
+  {{- if $hasPeerTls }}
+  initContainers:
+    {{- /* The Job needs only the authority. A node's certificate is the one that gives no access. */}}
+    - name: prepare
+      command: [sh, /etc/holdfast/chart/prepare.sh, credentials]
+      {{- include "holdfast.prepare" (dict "root" $root "component" "node" "values" $placement) | nindent 6 }}
+  {{- end }}
   containers:
     - name: holdfast
       {{- include "holdfast.container" (dict "root" $root "values" $placement) | nindent 6 }}
       env:
         - name: HOLDFAST_ADMIN_ENDPOINT
-          value: {{ include "holdfast.scheme" $root }}://{{ include "holdfast.name" $root }}-admin:9001
+          value: {{ if $hasPeerTls }}https{{ else }}{{ include "holdfast.scheme" $root }}{{ end }}://{{ include "holdfast.name" $root }}-admin:9001
         {{- include "holdfast.rootKeyEnv" $root | nindent 8 }}
         {{- if $tls }}
         {{- /* A server with this very certificate is accepted under any name. */}}
         - {name: HOLDFAST_CA_FILE, value: /etc/holdfast/tls/tls.crt}
+        {{- else if $hasPeerTls }}
+        - {name: HOLDFAST_ADMIN_PEER_CERTS, value: /run/holdfast/peers}
         {{- end }}
       resources: {{ include "holdfast.helperResources" $root }}
       volumeMounts:
         - {name: chart, mountPath: /etc/holdfast/chart, readOnly: true}
         {{- if $tls }}
         - {name: tls, mountPath: /etc/holdfast/tls, readOnly: true}
+        {{- else if $hasPeerTls }}
+        - {name: run, mountPath: /run/holdfast, readOnly: true}
         {{- end }}
   volumes:
     - {name: chart, configMap: {name: {{ include "holdfast.name" $root }}}}
     {{- if $tls }}
     - {name: tls, secret: {secretName: {{ quote $tls }}, items: [{key: tls.crt, path: tls.crt}]}}
+    {{- else if $hasPeerTls }}
+    - {name: run, emptyDir: {medium: Memory}}
+    - {name: prepare-tmp, emptyDir: {medium: Memory}}
+    - {name: peers, secret: {secretName: {{ include "holdfast.peersSecret" $root | quote }}}}
     {{- end }}
 {{- end -}}
 

@@ -118,6 +118,27 @@ async fn a_node_knows_which_gateway_or_worker_asks() {
 }
 
 #[tokio::test]
+async fn a_plain_admin_listener_also_accepts_tls() {
+    let (cluster, other) = (Cluster::new("c1"), Cluster::new("c2"));
+    let listen = async |name| {
+        let server = cluster.join(name);
+        super::serve_with(&server, crate::server::Tls::beside_plain(&server)).await
+    };
+    let (gateway, node) = (listen("gateway/g1").await, listen("node/n1").await);
+    let mut plain = Connection::over(&Wire::Plain, gateway).await.unwrap();
+    assert_eq!(plain.send(put()).await, refused());
+
+    cluster.join("worker/w1");
+    let client = PeerIdentity::of_folder(&cluster.folder.path().join("worker/w1")).unwrap();
+    let wire = client.admin_wire().unwrap();
+    let mut encrypted = Connection::over(&wire, gateway).await.unwrap();
+    assert_eq!(encrypted.send(put()).await, (200, "worker/w1".to_owned()));
+    assert!(Connection::over(&wire, node).await.is_err());
+    let stranger = other.join("worker/w1").admin_wire().unwrap();
+    assert!(Connection::over(&stranger, gateway).await.is_err());
+}
+
+#[tokio::test]
 async fn every_stranger_gets_the_same_refusal() {
     let cluster = Cluster::new("c1");
     let node = cluster.join("node/n1");
