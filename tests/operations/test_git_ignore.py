@@ -22,6 +22,8 @@ def test_drives_outside_the_data_folder_ignore_their_shares():
     with BareServe() as store:
         store.stop()
         drives = [store.folder / f"drive{it}" for it in range(4)]
+        for drive in drives:
+            drive.mkdir()
         store.start("--shared-disk", *(f"--drive={it}" for it in drives), data="other")
         store.wait_until_ready()
         wait("each drive has a share", lambda: all(list(it.glob("keys/share-*")) for it in drives))
