@@ -237,6 +237,16 @@ def test_an_object_that_was_encrypted_and_then_deleted_is_listed():
         assert listed(preview) == ['object "secret" in bucket data'] and "nothing was changed" in preview
 
 
+def test_a_public_version_that_was_deleted_above_another_is_listed():
+    with Lab("sqlite") as lab:
+        lab.bucket("data")
+        lab.s3.put_bucket_versioning(Bucket="data", VersioningConfiguration={"Status": "Enabled"})
+        _, newest = (lab.s3.put_object(Bucket="data", Key="a", ACL="public-read")["VersionId"] for _ in range(2))
+        lab.backup()
+        lab.s3.delete_object(Bucket="data", Key="a", VersionId=newest)
+        assert lab.restore() == ["objects in bucket data, by their ACLs"]
+
+
 def test_a_database_that_was_set_aside_is_compared_and_a_preview_changes_no_file():
     with Lab("sqlite") as lab:
         lab.admin(f"metadata backup --to {lab.folder}/earlier")

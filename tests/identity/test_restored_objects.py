@@ -9,6 +9,7 @@ from lab import fetch
 @everywhere
 def test_a_snapshot_restore_keeps_later_protections(store, name):
     s3, keys = store.s3, ["private", "encrypted", "deleted", "hidden", "edited", "retagged", "withdrawn", "replaced", "noncurrent"]
+    keys += ["redacted", "redacted-version"]
 
     def put(key, body=b"old", **options):
         s3.put_object(Bucket=name, Key=key, Body=body, **options)
@@ -35,16 +36,21 @@ def test_a_snapshot_restore_keeps_later_protections(store, name):
     # No snapshot has these states.
     s3.put_object_acl(Bucket=name, Key="withdrawn", ACL="private")
     put("replaced", b"new")
+    s3.put_object_acl(Bucket=name, Key="redacted", ACL="private")
+    put("redacted", b"new", ACL="public-read")
     for key in ["deleted", "hidden", "withdrawn", "replaced"]:
         s3.delete_object(Bucket=name, Key=key)
     s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
     s3.put_object_acl(Bucket=name, Key="noncurrent", ACL="private")
     s3.delete_object(Bucket=name, Key="noncurrent")
+    s3.put_object_acl(Bucket=name, Key="redacted-version", ACL="private")
+    put("redacted-version", b"new", ACL="public-read")
 
     report = json.loads(store.admin(f"snapshot restore {name} v1 --yes --json; test $? = 1"))
     assert [(it["key"], "encrypted since" in it["reason"]) for it in report["skipped_keys"]] == [("encrypted", True)]
     public, private = (b"old", None, 200), (b"old", None, 403)
     assert state() == {"private": private, "encrypted": (b"new", "AES256", 403), "deleted": public, "hidden": private, "edited": public,
-                       "retagged": private, "withdrawn": private, "replaced": private, "noncurrent": private}
+                       "retagged": private, "withdrawn": private, "replaced": private, "noncurrent": private,
+                       "redacted": private, "redacted-version": private}
     store.admin(f"snapshot restore {name} v1 --old-access --yes")
     assert state() == dict.fromkeys(keys, public)

@@ -75,6 +75,13 @@ pub(super) async fn of_deleted(
         .map(|it| it.attributes))
 }
 
+/// The attributes that a version has now, or had at its removal.
+pub(super) async fn of_version(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Attributes>> {
+    let sql = "SELECT attributes FROM versions WHERE uid = $1 UNION ALL SELECT attributes FROM kept_versions WHERE uid = $1";
+    let rows = tx.fetch(sql, values![uid]).await?;
+    rows.first().map(|row| row.json(0)).transpose()
+}
+
 /// Records the protections of kept versions that the caller is about to release. It holds the bucket's history row.
 pub(super) async fn pass_on(tx: &mut Tx<'_>, released: &[Uuid]) -> Result<()> {
     static PAIRS: ListSql = ListSql::new(

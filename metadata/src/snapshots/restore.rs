@@ -342,9 +342,7 @@ impl RestoreStep {
             Some(old) => {
                 let mut old = old.clone();
                 if let Some(later) = self.later_protection(tx, entry).await?
-                    && !restrictions
-                        .keep(tx, self.bucket, &mut old.attributes, &later)
-                        .await?
+                    && !restrictions.keep(tx, self.bucket, &mut old, &later).await?
                 {
                     return Ok(Err(ENCRYPTED_SINCE.to_owned()));
                 }
@@ -397,14 +395,29 @@ impl RestoreStep {
 pub(super) struct Restrictions(Option<TagTests>);
 
 impl Restrictions {
-    /// Narrows the ACL and tags of `old` to those of `later`. `false` if it would lose an encryption.
+    /// Narrows the ACL and tags of `old` to those that its own version had last, and to those of `later`. `false` if it
+    /// would lose an encryption.
     pub(super) async fn keep(
+        &mut self,
+        tx: &mut Tx<'_>,
+        bucket: BucketId,
+        old: &mut Version,
+        later: &Attributes,
+    ) -> Result<bool> {
+        if let Some(own) = last_state::of_version(tx, &old.uid).await? {
+            self.narrow(tx, bucket, &mut old.attributes, &own).await?;
+        }
+        self.narrow(tx, bucket, &mut old.attributes, later).await?;
+        Ok(!loses_encryption(&old.attributes, later))
+    }
+
+    async fn narrow(
         &mut self,
         tx: &mut Tx<'_>,
         bucket: BucketId,
         old: &mut Attributes,
         later: &Attributes,
-    ) -> Result<bool> {
+    ) -> Result<()> {
         old.access = common_access(old.access.as_ref(), later.access.as_ref());
         if old.tags != later.tags && self.0.is_none() {
             self.0 = Some(TagTests::read(tx, bucket).await?);
@@ -412,7 +425,7 @@ impl Restrictions {
         if let Some(tests) = &self.0 {
             old.tags = tests.common(&old.tags, &later.tags);
         }
-        Ok(!loses_encryption(old, later))
+        Ok(())
     }
 }
 

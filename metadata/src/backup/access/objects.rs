@@ -75,7 +75,7 @@ pub(super) struct Outcome {
     pub(super) changes: Option<Changes>,
     /// How many versions are changed.
     narrowed: BTreeMap<Subject, u64>,
-    /// Where a version may grant access, and its key is deleted in the newer state.
+    /// Where a version may grant access, and is deleted, overwritten or hidden in the newer state.
     pub(super) unknown: BTreeSet<Subject>,
     /// By bucket, the first keys of the objects that lose an encryption, and the number of the others.
     unencrypted: BTreeMap<i64, (Vec<String>, u64)>,
@@ -252,15 +252,16 @@ impl Pass {
     }
 
     /// The later protections that limit a version: its own, and that of its key's newest object if the version is
-    /// current or was removed since.
-    fn later(&self, version: &Row) -> rusqlite::Result<Vec<String>> {
+    /// current or was removed since. Also whether it was removed, so that its own last protection is unknown.
+    fn later(&self, version: &Row) -> rusqlite::Result<(Vec<String>, bool)> {
         let sql = "SELECT protection FROM later WHERE uid = ?";
         let mut statement = self.spool.prepare_cached(sql)?;
         let own: Option<String> = statement
             .query_row(params![version.bytes("uid")], |it| it.get(0))
             .optional()?;
+        let is_removed = own.is_none();
         let mut protections = Vec::from_iter(own);
-        if protections.is_empty() || version.number("is_current") == 1 {
+        if is_removed || version.number("is_current") == 1 {
             let sql = "SELECT protection FROM later WHERE bucket_id = ? AND key = ? AND is_marker = 0 \
                        ORDER BY sequence DESC LIMIT 1";
             let place = params![version.number("bucket_id"), version.bytes("key")];
@@ -268,7 +269,7 @@ impl Pass {
             let newest: Option<String> = statement.query_row(place, |it| it.get(0)).optional()?;
             protections.extend(newest);
         }
-        Ok(protections)
+        Ok((protections, is_removed))
     }
 
     /// Whether a delete marker hides the version's key in the newer state.
@@ -285,9 +286,9 @@ impl Pass {
         if text.is_empty() && self.tests.is_empty() {
             return Ok(());
         }
-        let protections = self.later(version)?;
-        let is_deleted = protections.is_empty()
-            || version.number("is_current") == 1 && self.is_hidden(version)?;
+        let (protections, is_removed) = self.later(version)?;
+        let is_deleted =
+            is_removed || version.number("is_current") == 1 && self.is_hidden(version)?;
         if !is_deleted && protections.iter().all(|it| it == text) {
             return Ok(());
         }

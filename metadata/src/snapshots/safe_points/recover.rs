@@ -593,7 +593,7 @@ impl Apply for RecoveryStep {
             };
             if let Some(later) = self.later_protection(tx, lookup).await?
                 && !restrictions
-                    .keep(tx, bucket.id, &mut survivor.version.attributes, &later)
+                    .keep(tx, bucket.id, &mut survivor.version, &later)
                     .await?
             {
                 done.fail(&lookup.key, &ENCRYPTED_SINCE);
