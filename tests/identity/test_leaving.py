@@ -101,6 +101,13 @@ def test_what_left_the_file_is_reported_and_pruned():
         assert not any(works(store, it) for it in of_bob) and works(store, by_hand)
 
 
+def test_a_user_of_two_files_needs_yes_however_they_name_its_account():
+    with Serve() as store:
+        apply(store, entry("user", "ann") + entry("user", "eve"))
+        apply(store, entry("user", "eve", f'account = "{ACCOUNT}"'), file="other.toml")
+        assert apply(store, entry("user", "ann"), "--prune") == ([], {"IAM user eve": "delete it with --prune --yes"})
+
+
 def test_another_user_of_the_same_name_is_pruned_only_with_yes():
     with Serve() as store:
         bob = entry("user", "bob")

@@ -71,7 +71,10 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
                 continue;
             }
         };
-        let origins = Vec::from_iter(origins(cluster, note));
+        let is_same = |it: &&String| cluster.entity(it).is_some_and(|it| it.id == entity.id);
+        let notes = cluster.applied.keys().filter(is_same);
+        let mut origins = Vec::from_iter(notes.flat_map(|it| origins(cluster, it)));
+        origins.dedup();
         let has_same_name = |it| Path::new(it).file_name() == Path::new(&file.path).file_name();
         let other = origins.iter().find(|it| **it != file.path);
         if let Some(other) = other.filter(|_| !origins.iter().any(has_same_name)) {
