@@ -17,6 +17,7 @@ pub struct Endpoint {
     /// `host:port`, as it is connected to and as it stands in `Host`.
     authority: String,
     wire: Wire,
+    is_peer: bool,
 }
 
 impl Endpoint {
@@ -38,7 +39,11 @@ impl Endpoint {
     pub fn of_cluster(text: &str, folder: &Path) -> anyhow::Result<Self> {
         let wire = PeerIdentity::of_folder(folder)?.admin_wire();
         let wire = wire.context("can't set up TLS with the peer certificate")?;
-        Self::with_wire(text, |_, _| Ok(wire))
+        Ok(Self {
+            scheme: "https",
+            is_peer: true,
+            ..Self::with_wire(text, |_, _| Ok(wire))?
+        })
     }
 
     /// `wire` gets the scheme and the host.
@@ -68,6 +73,7 @@ impl Endpoint {
             scheme,
             authority,
             wire,
+            is_peer: false,
         })
     }
 
@@ -81,8 +87,14 @@ impl Endpoint {
         let connected = self.wire.connect(&self.authority).await;
         connected.map_err(|error| {
             let is_about_trust = error.to_string().contains("certificate");
+            let is_about_tls = error.kind() == std::io::ErrorKind::InvalidData;
             let error = anyhow::Error::from(error);
-            if is_about_trust {
+            if self.is_peer && is_about_tls {
+                error.context(
+                    "this is not the admin listener of a gateway or worker with a valid certificate from the \
+                     cluster of --peer-certs: check the endpoint and the folder, or leave that option out",
+                )
+            } else if is_about_trust {
                 error.context(
                     "the server's certificate is not trusted: pass it or its issuer's certificate \
                      with --ca-file",

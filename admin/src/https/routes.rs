@@ -78,7 +78,9 @@ async fn set(catalog: &Catalog, call: &Call<api::SetHttpsCertificate>) -> Reply<
         .filter_map(|it| it.process.https.as_ref()?.replacement.clone());
     let set_ms = earlier
         .chain(https.version())
-        .map(|(ms, _)| ms + 1)
+        .map(|(ms, _)| ms)
+        .chain(https.tls().and_then(|it| it.served()?.set_ms))
+        .map(|ms| ms + 1)
         .fold(now_ms, u64::max);
     // The cluster's own certificates name every machine's address, which few others do.
     let served = https.tls.as_ref().and_then(Tls::served);
