@@ -15,7 +15,7 @@ use crate::regions::queries::regions::region;
 use crate::regions::tables::copies::Policies;
 use crate::regions::tables::objectives;
 use crate::regions::{Backfill, Lag, Lags, MOST_LOST_COUNTED, MissedObjective, Unsearched};
-use crate::sql::{Row, Tx, values};
+use crate::sql::{Dialect, Row, Tx, values};
 
 /// Examining a damaged blob costs about as much as counting this many pending copies.
 const DAMAGE_COST: u64 = 10;
@@ -46,11 +46,26 @@ pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, most: u64) -> Result<La
 
 /// Counts each version at its first lost slice, so that the count can stop at its limit.
 pub(crate) async fn lost_versions(tx: &mut Tx<'_>) -> Result<u64> {
-    let sql = "SELECT COUNT(*) FROM (SELECT 1 FROM lost_blobs JOIN slices ON slices.blob_id = lost_blobs.blob_id \
-               WHERE (SELECT 1 FROM versions WHERE versions.uid = slices.owner) IS NOT NULL \
-               AND (SELECT 1 FROM slices AS earlier JOIN lost_blobs AS also ON also.blob_id = earlier.blob_id \
-               WHERE earlier.owner = slices.owner AND earlier.start < slices.start \
-               ORDER BY earlier.start DESC LIMIT 1) IS NULL LIMIT $1) AS lost";
+    macro_rules! count {
+        ($slices_of_blob:literal) => {
+            concat!(
+                "SELECT COUNT(*) FROM (SELECT 1 FROM lost_blobs CROSS JOIN ",
+                $slices_of_blob,
+                " WHERE slices.blob_id = lost_blobs.blob_id \
+                 AND (SELECT 1 FROM versions WHERE versions.uid = slices.owner) IS NOT NULL \
+                 AND (SELECT 1 FROM slices AS earlier WHERE earlier.owner = slices.owner AND earlier.start < slices.start \
+                 AND (SELECT 1 FROM lost_blobs AS also WHERE also.blob_id = earlier.blob_id) IS NOT NULL \
+                 ORDER BY earlier.start DESC LIMIT 1) IS NULL LIMIT $1) AS lost"
+            )
+        };
+    }
+    // Both forms force the order of the join. Without statistics, either planner would begin with all slices.
+    let sql = match tx.dialect() {
+        Dialect::Sqlite => count!("slices"),
+        Dialect::Postgres => count!(
+            "LATERAL (SELECT * FROM slices WHERE slices.blob_id = lost_blobs.blob_id OFFSET 0) AS slices"
+        ),
+    };
     tx.number_or_zero(sql, values![MOST_LOST_COUNTED]).await
 }
 
