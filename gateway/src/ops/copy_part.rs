@@ -1,7 +1,7 @@
 //! UploadPartCopy: a part of bytes that another object has.
 //!
 //! Where the part is encrypted as its source is, needs no more protection, and neither bucket is confined to regions,
-//! no byte is stored again: the part's slices are sub-slices of the source's. But its ETag is the MD5 of its bytes, as on AWS, and
+//! no byte is stored again: the part's slices are sub-slices of the source's, unless those are many and short. But its ETag is the MD5 of its bytes, as on AWS, and
 //! its checksum follows its upload, so the bytes are read through to compute the two; not where the part is a
 //! whole object or one of its parts, and has an MD5 and the checksum that is needed.
 //! Whether the source is still there is decided by the command.
@@ -31,6 +31,10 @@ use super::version::Found;
 
 /// How often a source that went away between the lookup and the command is looked up again.
 const ATTEMPTS: u32 = 3;
+
+/// A part shares at most this many slices, and one more for each of these lengths. Uploaded parts are longer.
+const MAX_SHORT_SLICES: u64 = 8;
+const MIN_MEAN_SLICE_BYTES: u64 = 2 << 20;
 
 impl Handler {
     pub(super) async fn upload_part_copy(
@@ -73,6 +77,7 @@ impl Handler {
                 || !self
                     .is_protected(&plan, &found, range.clone(), target)
                     .await?
+                || self.is_fragmented(&found, range.clone(), target).await?
             {
                 let source = (&found, range);
                 let copied = self
@@ -137,6 +142,22 @@ impl Handler {
             .check_copy_source(&etag, last_modified)?;
         let range = source_range(input.source_range, found.version.size)?;
         Ok((found, range))
+    }
+
+    /// Whether the range has so many slices that reading it would cost more than its bytes do. Otherwise an object that is
+    /// appended to itself would double its slices each time.
+    async fn is_fragmented(
+        &self,
+        found: &Found,
+        range: Range<u64>,
+        target: Target<'_>,
+    ) -> Result<bool, S3Error> {
+        if found.first.as_ref().is_some_and(|it| range.end <= it.len) {
+            return Ok(false);
+        }
+        let most = MAX_SHORT_SLICES + (range.end - range.start) / MIN_MEAN_SLICE_BYTES;
+        let count = self.metadata.count_slices(found.version.uid, range).await;
+        Ok(count.map_err(|error| target.error(error))? > most)
     }
 
     /// The digests from the source's upload, if the range is one of its parts.

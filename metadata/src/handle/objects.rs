@@ -181,6 +181,15 @@ impl Metadata {
         })
     }
 
+    /// The number of slices that overlap `range`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn count_slices(&self, version_uid: Uuid, range: Range<u64>) -> Result<u64> {
+        query!(self.reader, slices::count(&version_uid, &range))
+    }
+
     /// The slices that overlap `range`, in order, with where their blobs are in this region. Empty
     /// if the version is gone. Reads only the rows it gives (and one before an open end).
     ///

@@ -117,6 +117,12 @@ pub(crate) async fn slices(
     Ok(slices)
 }
 
+pub(crate) async fn count(tx: &mut Tx<'_>, uid: &Uuid, range: &Range<u64>) -> Result<u64> {
+    let sql = concat!("SELECT COUNT(*) FROM slices WHERE ", overlap!());
+    tx.number_or_zero(sql, values![uid, range.start, range.end])
+        .await
+}
+
 /// Reads the newest placement in each region of the blobs that hold a range, for [`read_in_region`].
 pub(crate) fn in_all_regions<'v>(uid: &'v Uuid, range: &Range<u64>) -> Statement<'v> {
     Statement::new(
