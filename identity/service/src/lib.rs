@@ -35,6 +35,7 @@ mod versions;
 mod web_identity;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_identity::{AccountId, Identity};
 use holdfast_metadata::identity::IamChange;
@@ -57,8 +58,10 @@ pub use self::sessions::{AssumeRole, ListedSession, SessionSelector, TemporaryCr
 pub use self::versions::{Activation, VersionInfo};
 use crate::oidc::Issuers;
 
-/// Each failed attempt means that another change committed. Terraform makes ten at a time.
-const MAX_ATTEMPTS: usize = 32;
+/// Each failed attempt means that another process has committed a change. Enough for dozens of busy gateways.
+const MAX_ATTEMPTS: usize = 500;
+/// After this wait for its turn a change runs beside the one that hangs.
+const MAX_TURN_WAIT: Duration = Duration::from_secs(20);
 
 /// The IAM service. Cheap to clone.
 #[derive(Clone)]
@@ -68,6 +71,8 @@ pub struct Iam {
     root_key: Option<Arc<str>>,
     region: Option<Region>,
     issuers: Arc<Issuers>,
+    /// Of any two concurrent changes one would have to start again, so they take turns.
+    changing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Iam {
@@ -80,6 +85,7 @@ impl Iam {
             root_key: None,
             region: None,
             issuers: Arc::default(),
+            changing: Arc::default(),
         }
     }
 
@@ -192,6 +198,7 @@ impl Session {
     where
         F: Future<Output = Result<(T, Vec<IamChange>)>>,
     {
+        let _turn = tokio::time::timeout(MAX_TURN_WAIT, self.iam.changing.lock()).await;
         for _ in 0..MAX_ATTEMPTS {
             let version = self.metadata().iam_version().await?;
             let (result, changes) = plan().await?;
