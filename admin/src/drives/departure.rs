@@ -6,6 +6,7 @@ use holdfast_erasure::what_if::{Writes, as_if_well};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::Policy;
+use holdfast_metadata::placement_index::{SetFilter, SetWalk};
 use holdfast_types::{Drive, DriveClass, DriveId, FailureDomain, Pool, Region};
 
 use super::set::failed;
@@ -67,6 +68,33 @@ impl Departure {
                      node first, or replace the drive with `holdfast admin drive replace`",
                     policy.name
                 )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Stored objects keep the layout of their time, and each of their fragments needs a drive of its own.
+    pub(super) async fn check_stored(
+        &self,
+        metadata: &Metadata,
+        leaving: &[DriveId],
+    ) -> Result<(), NotDone> {
+        let mut walk = SetWalk::new(SetFilter::OnDrives(leaving.to_vec()));
+        while !walk.is_at_end() {
+            for set in metadata.next_sets(&mut walk).await.map_err(failed)? {
+                let placement = &set.sample.placement;
+                let is_left = |it: &&Drive| leaving.contains(&it.id) && set.is_on(it.id);
+                for class in self.before.iter().filter(is_left).map(|it| &it.class) {
+                    let staying = self.staying.iter().filter(|it| it.class == *class).count();
+                    if staying < placement.drives.len() {
+                        return Err(NotDone::Conflict(format!(
+                            "objects are stored as {}, which needs {} drives, and {staying} would be left: convert \
+                             them first with `holdfast admin bucket reencode BUCKET` for each bucket, or add a drive",
+                            placement.layout,
+                            placement.drives.len()
+                        )));
+                    }
+                }
             }
         }
         Ok(())

@@ -123,10 +123,15 @@ impl DriveSet {
         if in_use.is_empty() {
             return self.set_duties(drives, DriveDuty::Draining).await;
         }
-        self.departure(drives).await?.check_drain()?;
+        let check = async || {
+            let departure = self.departure(drives).await?;
+            departure.check_drain()?;
+            departure.check_stored(&self.metadata, drives).await
+        };
+        check().await?;
         self.set_duties(drives, DriveDuty::Draining).await?;
         // Another worker may have accepted a drain meanwhile. The later of the two sees both.
-        let checked = self.departure(drives).await?.check_drain();
+        let checked = check().await;
         if checked.is_err() {
             self.set_duties(&in_use, DriveDuty::InUse).await?;
         }
