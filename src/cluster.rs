@@ -99,8 +99,7 @@ pub(crate) fn storage_node(args: RoleArgs) -> anyhow::Result<()> {
 
 fn run(role: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     crate::logging::start()?;
-    process::raise_file_limit();
-    process::raise_trim_threshold();
+    process::prepare()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("holdfast")

@@ -37,8 +37,7 @@ pub(crate) fn run(args: ServeArgs) -> anyhow::Result<()> {
 
 /// [`run`] with settings that are complete.
 pub(crate) fn run_with(settings: Settings, server: Option<MinioServer>) -> anyhow::Result<()> {
-    process::raise_file_limit();
-    process::raise_trim_threshold();
+    process::prepare()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("holdfast")

@@ -30,7 +30,8 @@ use crate::slow_drives::SlowDrives;
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
     /// Bytes of blocks that all requests may hold at once; half is for writes, half for reads, so
-    /// that slow readers can't stop writers, and a copy through both can't wait for itself.
+    /// that slow readers can't stop writers, and a copy through both can't wait for itself. Half as much
+    /// again is for [`Blobs::documents`].
     pub memory_budget_bytes: u64,
 }
 
@@ -50,6 +51,8 @@ pub struct MemoryUse {
     pub writes_bytes: u64,
     /// Bytes that reads and rebuilds hold.
     pub reads_bytes: u64,
+    /// Bytes of [`Blobs::documents`] that are held.
+    pub documents_bytes: u64,
     /// Bytes that each of them may hold.
     pub limit_bytes: u64,
 }
@@ -78,6 +81,7 @@ pub(crate) struct Shared {
     pub(crate) coder: Coder,
     pub(crate) writes: Budget,
     pub(crate) reads: Budget,
+    documents: Budget,
     pub(crate) downloads: DownloadLimits,
     pub(crate) prefetcher: Prefetcher,
     pub(crate) activity: Activity,
@@ -130,6 +134,7 @@ impl Blobs {
             coder: Coder::new(codec),
             writes: Budget::new(limit_bytes),
             reads: Budget::new(limit_bytes),
+            documents: Budget::with_limit_per_sharer(limit_bytes, limit_bytes / 2),
             downloads: DownloadLimits::new(limit_bytes),
             prefetcher: Prefetcher::new(config.memory_budget_bytes),
             activity: Activity::default(),
@@ -261,12 +266,19 @@ impl Blobs {
         self.shared.writes.is_exhausted()
     }
 
+    /// The memory for requests' documents, their responses and the maps of objects. One caller gets half of it.
+    #[must_use]
+    pub fn documents(&self) -> &Budget {
+        &self.shared.documents
+    }
+
     /// How much memory requests hold now, for metrics.
     #[must_use]
     pub fn memory_use(&self) -> MemoryUse {
         MemoryUse {
             writes_bytes: self.shared.writes.used_bytes(),
             reads_bytes: self.shared.reads.used_bytes(),
+            documents_bytes: self.shared.documents.used_bytes(),
             limit_bytes: self.shared.limit_bytes,
         }
     }

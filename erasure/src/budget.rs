@@ -19,8 +19,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use holdfast_types::caller::Caller;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
 /// Shares are counted in pages: a fragment's block is many of them.
@@ -56,15 +59,23 @@ pub struct Busy {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Sharer(pub u128);
 
+impl From<Caller> for Sharer {
+    fn from(caller: Caller) -> Self {
+        Self(caller.0.into())
+    }
+}
+
 /// A number of bytes that requests share.
-#[derive(Debug)]
-pub(crate) struct Budget {
+#[derive(Debug, Clone)]
+pub struct Budget {
     shared: Arc<Shared>,
 }
 
 #[derive(Debug)]
 struct Shared {
     units: u64,
+    /// What one sharer may hold.
+    units_per_sharer: u64,
     /// As in the queue, for who asks often.
     waiting: AtomicUsize,
     queue: Mutex<Queue>,
@@ -111,7 +122,7 @@ struct Waiter {
 
 /// A request's part of the budget, given back when dropped.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub struct Share {
     shared: Arc<Shared>,
     sharer: Sharer,
     units: u64,
@@ -119,24 +130,47 @@ pub(crate) struct Share {
 
 impl Budget {
     pub(crate) fn new(bytes: u64) -> Self {
+        Self::with_limit_per_sharer(bytes, bytes)
+    }
+
+    /// For memory that slow clients hold for long: one sharer gets only a part of it.
+    #[must_use]
+    pub fn with_limit_per_sharer(bytes: u64, bytes_per_sharer: u64) -> Self {
         Self {
             shared: Arc::new(Shared {
                 units: bytes.div_ceil(UNIT_BYTES).max(1),
+                units_per_sharer: bytes_per_sharer.div_ceil(UNIT_BYTES).max(1),
                 waiting: AtomicUsize::new(0),
                 queue: Mutex::default(),
             }),
         }
     }
 
-    /// Waits for `bytes`, or for all there is where that is less.
+    /// Waits for `bytes`, or for all that a sharer may hold where that is less.
     ///
     /// # Errors
-    /// `Busy` after [`MAX_WAIT`], or at once where the queue is full.
-    pub(crate) async fn acquire(&self, bytes: u64, sharer: Sharer) -> Result<Share, Busy> {
+    /// `Busy` after ten seconds, or at once where the queue is full.
+    pub async fn acquire(&self, bytes: u64, sharer: Sharer) -> Result<Share, Busy> {
         self.wait(Stage::New, bytes, sharer).await
     }
 
-    /// The same for a request whose response has begun.
+    /// The same without waiting.
+    ///
+    /// # Errors
+    /// `Busy` if the share is not free now.
+    pub fn try_acquire(&self, bytes: u64, sharer: Sharer) -> Result<Share, Busy> {
+        unconstrained(self.acquire(bytes, sharer))
+            .now_or_never()
+            .unwrap_or(Err(self.busy()))
+    }
+
+    fn busy(&self) -> Busy {
+        Busy {
+            budget_bytes: self.shared.units * UNIT_BYTES,
+        }
+    }
+
+    /// [`Self::acquire`] for a request whose response has begun.
     ///
     /// # Errors
     /// `Busy` after [`CONTINUED_WAIT`].
@@ -149,10 +183,8 @@ impl Budget {
     }
 
     async fn wait(&self, stage: Stage, bytes: u64, sharer: Sharer) -> Result<Share, Busy> {
-        let units = bytes.div_ceil(UNIT_BYTES).min(self.shared.units);
-        let busy = Busy {
-            budget_bytes: self.shared.units * UNIT_BYTES,
-        };
+        let units = bytes.div_ceil(UNIT_BYTES).min(self.shared.units_per_sharer);
+        let busy = self.busy();
         let max_wait = match stage {
             Stage::New => MAX_WAIT,
             Stage::Begun => CONTINUED_WAIT,
@@ -166,7 +198,8 @@ impl Budget {
     }
 
     /// Whether most of it is free even after someone has taken `bytes`, who may then take more than is needed.
-    pub(crate) fn has_plenty_for(&self, bytes: u64) -> bool {
+    #[must_use]
+    pub fn has_plenty_for(&self, bytes: u64) -> bool {
         self.used_bytes() + bytes <= (self.shared.units * UNIT_BYTES / 4).min(MAX_PLENTY_BYTES)
     }
 
@@ -260,8 +293,8 @@ impl Shared {
 
     /// Gives what is free to those who wait.
     fn serve(&self, queue: &mut Queue) {
-        while let Some(next) = queue.next() {
-            let free = self.units - queue.used;
+        while let Some(next) = queue.next(self) {
+            let free = self.units.saturating_sub(queue.used);
             let Some(account) = queue.sharers.get_mut(&next) else {
                 break;
             };
@@ -289,13 +322,19 @@ impl Shared {
 
 impl Queue {
     /// Who is to be given something next.
-    fn next(&self) -> Option<Sharer> {
+    fn next(&self, limits: &Shared) -> Option<Sharer> {
         if self.waiting == 0 {
             return None;
         }
+        // Without such a limit, what is free is kept for the next sharer until it is enough.
+        let may_hold =
+            |units| units <= limits.units_per_sharer || limits.units_per_sharer == limits.units;
         self.sharers
             .iter()
-            .filter_map(|(sharer, it)| Some((it.held, it.waiting.front()?.number, *sharer)))
+            .filter_map(|(sharer, it)| {
+                let first = it.waiting.front()?;
+                may_hold(it.held + first.units).then_some((it.held, first.number, *sharer))
+            })
             .min_by_key(|(held, number, _)| (*held, *number))
             .map(|(.., sharer)| sharer)
     }
@@ -366,6 +405,19 @@ impl Drop for Place {
             queue.waiting -= 1;
         }
         queue.tidy(self.sharer);
+        self.shared.serve(&mut queue);
+    }
+}
+
+impl Share {
+    /// Changes it to the memory that is in use, even beyond the budget.
+    pub fn resize(&mut self, bytes: u64) {
+        let units = bytes.div_ceil(UNIT_BYTES);
+        let mut queue = self.shared.queue.lock();
+        queue.used += units;
+        queue.sharers.entry(self.sharer).or_default().held += units;
+        let before = std::mem::replace(&mut self.units, units);
+        self.shared.give_back(&mut queue, self.sharer, before);
         self.shared.serve(&mut queue);
     }
 }
@@ -557,6 +609,22 @@ mod tests {
             one.await.unwrap().unwrap();
         }
         assert!(!budget.is_exhausted());
+    }
+
+    #[tokio::test]
+    async fn a_sharer_at_its_limit_waits_and_delays_no_other() {
+        let budget = Budget::with_limit_per_sharer(8 * UNIT_BYTES, 4 * UNIT_BYTES);
+        let mut held = budget.acquire(1 << 40, ONE).await.unwrap();
+        let mut waiting = Box::pin(budget.acquire(3 * UNIT_BYTES, ONE));
+        assert!(futures::poll!(&mut waiting).is_pending());
+        let mut other = budget.try_acquire(4 * UNIT_BYTES, OTHER).unwrap();
+        assert!(budget.try_acquire(1, Sharer(3)).is_err());
+        other.resize(9 * UNIT_BYTES);
+        held.resize(1);
+        assert!(futures::poll!(&mut waiting).is_pending());
+        drop(other);
+        let _served = waiting.await.unwrap();
+        assert_eq!(budget.used_bytes(), 4 * UNIT_BYTES);
     }
 
     /// Cancelled at any moment, also between being given a share and knowing it.

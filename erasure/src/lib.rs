@@ -47,7 +47,7 @@ mod tests;
 
 pub use balance::{BalancePlan, DriveUsage};
 pub use blobs::{Blobs, Config, MemoryUse};
-pub use budget::{Busy, Sharer};
+pub use budget::{Budget, Busy, Share, Sharer};
 pub use check::FragmentCheck;
 pub use counters::Counters;
 pub use delete::Deletion;

@@ -10,9 +10,11 @@ use holdfast_identity::{Account, Identity, Principal, arn};
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::write_order::RequestTimer;
 use holdfast_model::timestamp::Timestamp;
+use holdfast_net::server::ClientKey;
 use holdfast_s3::name::BucketName;
 use holdfast_s3::op::{GroupId, OperationKind};
 use holdfast_s3::own_headers::CommitWish;
+use holdfast_types::caller::Caller;
 
 use crate::access::{Facts, action_of};
 use crate::audit::Trail;
@@ -85,6 +87,14 @@ impl Request {
     #[must_use]
     pub fn identity(&self) -> Option<&Identity> {
         self.principal.identity()
+    }
+
+    /// With whom it shares its turns and its memory for documents.
+    pub(crate) fn caller(&self) -> Caller {
+        match self.identity() {
+            Some(identity) => Caller::named(&identity.access_key_id),
+            None => Caller::named(ClientKey::of(self.client).number()),
+        }
     }
 
     /// Whether it is signed with a limited key from `holdfast admin key create`.

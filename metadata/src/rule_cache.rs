@@ -5,32 +5,57 @@
 //! is remembered under it stays true for ever, even if the transaction it was read in is rolled
 //! back. Which generation a bucket has is read each time, under its lock.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use parking_lot::RwLock;
+use holdfast_types::memory::scaled;
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
-use crate::lifecycle::{LifecycleDay, LifecycleRules};
+use crate::lifecycle::{LifecycleDay, LifecycleRule, LifecycleRules};
+
+/// Enough for 250 buckets with a thousand ordinary rules each. With more, the least used are read again.
+const MAX_BYTES: usize = 64 << 20;
+const EXPECTED_GENERATIONS: usize = 1000;
+/// The memory of a tag beyond its text.
+const TAG_BYTES: usize = 128;
 
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct RuleCache {
     day: LifecycleDay,
-    known: RwLock<Known>,
+    by_generation: Cache<u64, Arc<LifecycleRules>, ByMemory>,
 }
 
-#[derive(Debug, Default)]
-struct Known {
-    by_generation: HashMap<u64, Arc<LifecycleRules>>,
-    rules: usize,
+#[derive(Clone)]
+struct ByMemory;
+
+impl Weighter<u64, Arc<LifecycleRules>> for ByMemory {
+    fn weight(&self, _: &u64, rules: &Arc<LifecycleRules>) -> u64 {
+        let bytes = |rule: &LifecycleRule| {
+            let tags = rule.filter.tags.iter();
+            let tags: usize = tags
+                .map(|(key, value)| key.len() + value.len() + TAG_BYTES)
+                .sum();
+            size_of_val(rule) + rule.id.len() + rule.filter.prefix.len() + tags
+        };
+        (size_of::<LifecycleRule>() + rules.0.iter().map(bytes).sum::<usize>()) as u64
+    }
 }
 
 impl RuleCache {
     /// Nothing remembered yet; a day is as long as `day`.
     pub(crate) fn new(day: LifecycleDay) -> Self {
+        // One shard, because an entry must fit into its shard.
+        let options = OptionsBuilder::new()
+            .shards(1)
+            .estimated_items_capacity(EXPECTED_GENERATIONS)
+            .weight_capacity(scaled(MAX_BYTES) as u64)
+            .build()
+            .expect("both capacities are set");
+        let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
         Self {
             day,
-            known: RwLock::default(),
+            by_generation: Cache::with_options(options, ByMemory, hasher, lifecycle),
         }
     }
 
@@ -41,35 +66,24 @@ impl RuleCache {
 
     /// The rules of a generation, if they are remembered.
     pub(crate) fn get(&self, generation: u64) -> Option<Arc<LifecycleRules>> {
-        let known = self.known.read();
-        known.by_generation.get(&generation).cloned()
+        self.by_generation.get(&generation)
     }
 
     /// Remembers the rules of a generation.
     pub(crate) fn remember(&self, generation: u64, rules: LifecycleRules) -> Arc<LifecycleRules> {
         let rules = Arc::new(rules);
-        let mut known = self.known.write();
-        if known.rules + rules.0.len() > MAX_RULES || known.by_generation.len() >= MAX_GENERATIONS {
-            *known = Known::default();
-        }
-        known.rules += rules.0.len();
-        known.by_generation.insert(generation, Arc::clone(&rules));
+        self.by_generation.insert(generation, Arc::clone(&rules));
         rules
     }
 }
 
-/// Some 20 MiB of rules of the largest kind. Whoever has more reads some of them again.
-const MAX_RULES: usize = 20_000;
-/// Buckets with rules, and what they had before.
-const MAX_GENERATIONS: usize = 4096;
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::{LifecycleFilter, LifecycleRule};
+    use crate::lifecycle::LifecycleFilter;
 
     #[test]
-    fn it_never_remembers_more_than_its_bound() {
+    fn it_keeps_the_rules_in_use_within_its_bound() {
         let cache = RuleCache::new(LifecycleDay::REAL);
         let rule = LifecycleRule {
             id: "r".to_owned(),
@@ -82,13 +96,12 @@ mod tests {
         let many = LifecycleRules(vec![rule; 1000]);
         for generation in 0..100 {
             cache.remember(generation, many.clone());
-            assert_eq!(cache.get(generation).unwrap().0.len(), 1000);
-            assert!(cache.known.read().rules <= MAX_RULES);
         }
-        for generation in 100..10_000 {
-            cache.remember(generation, LifecycleRules::default());
-            assert!(cache.known.read().by_generation.len() <= MAX_GENERATIONS);
+        assert!((0..100).all(|it| cache.get(it).is_some()));
+        for generation in 100..2000 {
+            cache.remember(generation, many.clone());
+            assert_eq!(cache.get(0).unwrap().0.len(), 1000, "it is in use");
         }
-        assert!(cache.get(0).is_none());
+        assert!((100..500).contains(&cache.by_generation.len()));
     }
 }

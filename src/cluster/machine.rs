@@ -29,8 +29,7 @@ pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
     // and load balancers go to another machine.
     drop(listen(settings.listen, "S3").await?);
     // The gateway and the node each get half of the process's files and memory.
-    let limits = process::limits_of_part(2);
-    let listeners = Listeners::open(&settings, limits.clone()).await?;
+    let listeners = Listeners::open(&settings, process::limits_of_part(2)).await?;
     let mut joining = Joining::prepare(&settings, Role::Cluster)?;
     let node = OpenNode::open(node, region, &settings.peers).await?;
     joining.own_node = node.api();
@@ -39,7 +38,7 @@ pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
     let close_drives = CancellationToken::new();
     let limits = Limits {
         stop_deadline: NODE_STOP_DEADLINE,
-        ..limits
+        ..process::node_limits(2)
     };
     let serving = node.serve(limits, close_drives.clone());
     let stop_with_node = stop.clone().drop_guard();

@@ -34,7 +34,7 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
     };
     let stop = stop::on_signals()?;
     let node = OpenNode::open(&own, region, &config.peers).await?;
-    node.serve(process::limits(), stop).await;
+    node.serve(process::node_limits(1), stop).await;
     tracing::info!("stopped");
     Ok(())
 }

@@ -159,6 +159,7 @@ impl Gateway {
         })
         .with_iam(iam.with_optional_role(settings.minio_compat))
         .with_audit(self.audit.clone())
+        .with_document_budget(self.blobs.documents().clone())
         .with_websites(&settings.website_domains);
         pipeline.with_read_modes(Arc::new(operations))
     }

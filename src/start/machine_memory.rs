@@ -28,17 +28,21 @@ fn total_bytes(meminfo: &str) -> Option<u64> {
 /// group may be mounted at the top, without the folders of its path. See cgroups(7).
 fn group_limit(root: &Path, line: &str) -> Option<u64> {
     let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-    let (mount, file) = match controllers {
-        "" => ("sys/fs/cgroup", "memory.max"),
-        "memory" => ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+    let (mount, files): (_, &[_]) = match controllers {
+        // Above `memory.high` the kernel throttles the process until it is of no use.
+        "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
+        "memory" => ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
         _ => return None,
     };
-    let limit_of = |group: &Path| {
+    let limit_of = |group: &Path, file| {
         let text = fs::read_to_string(root.join(mount).join(group).join(file)).ok()?;
         text.trim().parse().ok()
     };
     let group = Path::new(group.trim_start_matches('/'));
-    group.ancestors().filter_map(limit_of).min()
+    let limits = group
+        .ancestors()
+        .flat_map(|group| files.iter().filter_map(move |file| limit_of(group, file)));
+    limits.min()
 }
 
 #[cfg(test)]
@@ -73,6 +77,12 @@ mod tests {
             ("sys/fs/cgroup/memory.max", "6000\n"),
         ];
         assert_eq!(available(&container), 6000);
+        let throttled = [
+            container[0],
+            container[1],
+            ("sys/fs/cgroup/memory.high", "5500\n"),
+        ];
+        assert_eq!(available(&throttled), 5500);
         let version_1 = [
             ("proc/self/cgroup", "5:cpu:/docker/a\n4:memory:/docker/a\n"),
             ("sys/fs/cgroup/memory/memory.limit_in_bytes", "7000\n"),

@@ -6,6 +6,26 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::machine_memory;
 
+/// With less, requests within the limits can get a process killed.
+const MIN_MEMORY_MIB: u64 = 192;
+
+/// Prepares the process of a server, before it creates any pool.
+pub(crate) fn prepare() -> anyhow::Result<()> {
+    let memory_bytes = machine_memory::available_bytes();
+    if memory_bytes > 0 {
+        let mib = memory_bytes >> 20;
+        anyhow::ensure!(
+            mib >= MIN_MEMORY_MIB,
+            "this process may use only {mib} MiB of memory, and needs at least {MIN_MEMORY_MIB} MiB: raise the \
+             limit of its container or systemd unit"
+        );
+        holdfast_types::memory::set_available(memory_bytes);
+    }
+    raise_file_limit();
+    raise_trim_threshold();
+    Ok(())
+}
+
 /// Raises the number of files that may be open to what the system allows. A request at 4+2 has up
 /// to seven open, and many systems begin with 1024.
 pub(crate) fn raise_file_limit() {
@@ -28,7 +48,7 @@ pub(crate) fn raise_file_limit() {
 
 /// Makes glibc keep the read buffers of sockets when they are freed, instead of faulting them in again: 9 % of a large
 /// PUT. It trims a heap above twice the largest mapped block that was freed so far; see `mallopt(3)`.
-pub(crate) fn raise_trim_threshold() {
+fn raise_trim_threshold() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
 }
 
@@ -41,6 +61,20 @@ pub(crate) fn limits() -> Limits {
 pub(crate) fn limits_of_part(parts: u64) -> Limits {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     Limits::for_process(files / parts, machine_memory::available_bytes() / parts)
+}
+
+/// The same for a storage node. A request that it refuses counts as a failed drive, and holds only one block. So a
+/// small node accepts up to four times as many as a gateway does.
+pub(crate) fn node_limits(parts: u64) -> Limits {
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let memory_bytes = machine_memory::available_bytes() / parts;
+    let counted_bytes = memory_bytes.max((4 * memory_bytes).min(2 << 30));
+    let own = limits_of_part(parts);
+    Limits {
+        buffer_bytes: own.buffer_bytes,
+        max_kept_buffers: own.max_kept_buffers,
+        ..Limits::for_process(files / parts, counted_bytes)
+    }
 }
 
 /// The memory budget where none is configured.

@@ -51,12 +51,12 @@ const DONE: [Row<Counters>; 8] = [
 const MEMORY: [Row<(u64, u64)>; 2] = [
     gauge(
         "holdfast_memory_used_bytes",
-        "Object data that requests hold in memory; `for` is `reads` or `writes`.",
+        "Memory that requests hold; `for` is `reads`, `writes` or `documents`.",
         |(used_bytes, _)| *used_bytes,
     ),
     gauge(
         "holdfast_memory_limit_bytes",
-        "Memory budget for object data; `for` is `reads` or `writes`.",
+        "Memory budget of requests; `for` is `reads`, `writes` or `documents`.",
         |(_, limit_bytes)| *limit_bytes,
     ),
 ];
@@ -86,6 +86,7 @@ pub(super) fn show(blobs: &Blobs, page: &mut Page) {
         [
             of("reads", memory.reads_bytes),
             of("writes", memory.writes_bytes),
+            of("documents", memory.documents_bytes),
         ],
     );
 }

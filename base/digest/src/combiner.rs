@@ -20,6 +20,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, Bytes};
+use holdfast_types::memory::scaled;
 
 use crate::kernel::{self, Block, INITIAL_STATE, MAX_LANES, State};
 
@@ -146,7 +147,7 @@ impl Combiner {
         let is_worth_it = shared.ready.len() >= shared.streams.len().min(self.lanes);
         let is_nobody_hashing = shared.runs == 0;
         let max_waiting = match shared.streams.len() == 1 && !is_nobody_hashing {
-            true => MAX_WAITING_ALONE,
+            true => scaled(MAX_WAITING_ALONE).max(MAX_WAITING),
             false => MAX_WAITING,
         };
         let stream = shared.stream(id);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_runtime::Backoff;
+use holdfast_types::memory::scaled;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -103,7 +104,7 @@ impl Queue {
             return Ok(());
         }
         let mut state = self.state.lock();
-        if state.failure.is_some() || state.bytes >= MAX_QUEUED_BYTES {
+        if state.failure.is_some() || state.bytes >= scaled(MAX_QUEUED_BYTES) {
             state.refused += 1;
             return Err(AuditUnavailable);
         }
@@ -113,7 +114,8 @@ impl Queue {
     /// Returns the event's position, or `None` if it is lost. A strict queue loses none: admission bounds it.
     pub(super) fn push(&self, line: Bytes) -> Option<u64> {
         let mut state = self.state.lock();
-        if self.strictness == Strictness::BestEffort && state.bytes + line.len() > MAX_QUEUED_BYTES
+        if self.strictness == Strictness::BestEffort
+            && state.bytes + line.len() > scaled(MAX_QUEUED_BYTES)
         {
             state.lost += 1;
             self.metrics.audit.lost.inc();

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use holdfast_types::memory::scaled;
 use parking_lot::Mutex;
 
 use super::AuditEvent;
@@ -49,7 +50,7 @@ impl Ring {
     fn push(&mut self, line: &Bytes) {
         self.bytes += line.len();
         self.lines.push_back(line.clone());
-        while self.bytes > MAX_BYTES
+        while self.bytes > scaled(MAX_BYTES)
             && let Some(oldest) = self.lines.pop_front()
         {
             self.bytes -= oldest.len();

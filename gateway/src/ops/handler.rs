@@ -90,7 +90,9 @@ impl Handler {
 
     /// Commits nothing more once `left` is cancelled, nor over a later write once the request has stalled.
     pub(super) fn abandon_when(&mut self, left: CancellationToken) {
-        self.gateway.metadata = self.metadata.for_request(left, self.request.timer.clone());
+        self.gateway.metadata =
+            self.metadata
+                .for_request(self.request.caller(), left, self.request.timer.clone());
     }
 
     /// A clone whose reads of blobs count as one download.

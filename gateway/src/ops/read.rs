@@ -2,12 +2,13 @@
 //!
 //! Where the bytes are is read from the metadata as far as the range needs, and before the answer
 //! begins: where the first of them is together with the version, the rest while the first block is being
-//! read. From then on the read owns its map, so that an overwrite or a delete in the meantime does
+//! read. From then on the read holds its map (a long one is shared: `maps.rs`), so that an overwrite or a delete in the meantime does
 //! not end it (the sweeper spares its version). The first bytes are read before the answer's head
 //! is made: what can't be read is an S3 error then, and later it cuts the connection. A read never
 //! ends short and well, and one of a whole object not with other bytes either: see `whole.rs`.
 
 mod arrivals;
+mod maps;
 mod upcoming;
 
 use std::ops::Range;
@@ -25,7 +26,8 @@ use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 
 use self::arrivals::Arrivals;
-use self::upcoming::Upcoming;
+pub(super) use self::maps::Maps;
+use self::upcoming::{Rest, Upcoming};
 use super::Handler;
 use super::demand::CountedDownload;
 use super::encryption::Unopened;
@@ -34,7 +36,7 @@ use super::version::{LOOKUPS, View, kept_changing};
 use super::whole::whole;
 
 /// The bytes whose rows are read before the first block if that one's is not known yet, and by one lookup of [`Arrivals`].
-/// With parts of 5 MiB or more, these are at most about 50 rows.
+/// With parts of 5 MiB or more, these are at most about 50 rows. A longer read uses the version's shared map.
 const STRETCH_BYTES: u64 = 256 << 20;
 
 impl Handler {
@@ -153,22 +155,16 @@ impl Handler {
         let mut reading = Box::new(Reading::new(self, version, range.clone(), slices, key));
         reading.counted = counted;
         let rest = async {
-            if mapped >= range.end {
-                return Ok(Vec::new());
+            match mapped < range.end {
+                true => self.rest_of_map(version, mapped..range.end).boxed().await,
+                false => Ok(Some(Rest::Own(Vec::new()))),
             }
-            self.metadata
-                .slices(version.uid, mapped..range.end)
-                .boxed()
-                .await
         };
         let (first, rest) = tokio::join!(reading.next(), rest);
-        let rest = rest?;
-        // What a version that is gone has left may still have its beginning.
-        let end = rest.last().map_or(mapped, |slice| slice.start + slice.len);
-        if end < range.end {
+        let Some(rest) = rest? else {
             return Ok(None);
-        }
-        reading.slices.later.extend(rest);
+        };
+        reading.slices.append(rest);
         let Some(first) = first? else {
             return Err(Failure::Hole { at: range.start });
         };
@@ -199,6 +195,24 @@ impl Handler {
                 }
             });
         Ok(Some((body.boxed(), region)))
+    }
+
+    /// `None` if the version is gone.
+    async fn rest_of_map(
+        &self,
+        version: &Version,
+        range: Range<u64>,
+    ) -> Result<Option<Rest>, Failure> {
+        if range.end - range.start > STRETCH_BYTES {
+            let map = self.maps.get(self, version).await?;
+            return Ok(map.map(|map| Rest::Shared(map, range)));
+        }
+        let slices = self.metadata.slices(version.uid, range.clone()).await?;
+        // A version that is gone may still have its first slices.
+        let is_complete = slices
+            .last()
+            .is_some_and(|it| it.start + it.len >= range.end);
+        Ok(is_complete.then_some(Rest::Own(slices)))
     }
 }
 

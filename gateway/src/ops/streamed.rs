@@ -15,6 +15,7 @@ use holdfast_s3::op::{
     ByteStream, CompleteMultipartUploadOutput, CreateMultipartUploadInput, ObjectBody,
     PutObjectInput, PutObjectOutput, WriteCondition,
 };
+use holdfast_types::memory::scaled;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -42,7 +43,7 @@ pub(super) struct StreamSlots(Arc<Semaphore>);
 
 impl Default for StreamSlots {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(SLOTS)))
+        Self(Arc::new(Semaphore::new(scaled(SLOTS))))
     }
 }
 

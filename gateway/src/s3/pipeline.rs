@@ -5,12 +5,14 @@
 
 mod cached;
 mod console;
+mod documents;
 mod minio;
 mod operation;
 mod read_modes;
 mod rewind;
 mod streamed;
 mod timing;
+mod turns;
 mod website;
 
 use std::borrow::Cow;
@@ -21,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_erasure::Budget;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_net::server::{
     AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Routine, Scheme,
@@ -46,6 +49,7 @@ use tracing::Span;
 use self::cached::CopyBudget;
 use self::read_modes::ReadPlan;
 use self::streamed::Arrivals;
+use self::turns::Turns;
 use crate::audit::{AuditLog, AuditService, AuditUnavailable, Trail};
 use crate::iam_api::{IamApi, is_iam_request};
 use crate::metrics::Metrics;
@@ -86,6 +90,8 @@ pub struct Pipeline {
     service: Arc<dyn S3Service>,
     local_store: Option<Arc<dyn LocalStore>>,
     copy_budget: CopyBudget,
+    documents: Budget,
+    turns: Arc<Turns>,
     arrivals: Arc<Arrivals>,
     iam: Option<IamApi>,
     /// Set if the listener is compatible with MinIO.
@@ -113,6 +119,8 @@ impl Pipeline {
             service: parts.service,
             local_store: None,
             copy_budget: CopyBudget::default(),
+            documents: Budget::with_limit_per_sharer(1 << 40, 1 << 40),
+            turns: Arc::default(),
             arrivals: Arc::default(),
             iam: None,
             minio: None,
@@ -135,6 +143,13 @@ impl Pipeline {
     #[must_use]
     pub fn with_iam(mut self, iam: IamApi) -> Self {
         self.iam = Some(iam);
+        self
+    }
+
+    /// Limits the memory of documents and responses.
+    #[must_use]
+    pub fn with_document_budget(mut self, budget: Budget) -> Self {
+        self.documents = budget;
         self
     }
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use holdfast_types::DriveId;
 use parking_lot::Mutex;
 use sqlx::Connection as _;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
+use super::fair_queue::FairQueue;
 use super::job::{Job, Pending};
 use super::writer::{Journal, Writer};
 use crate::image::schema_of_sqlite;
@@ -126,7 +127,7 @@ impl Writer {
         while let Some(next) = self.keeper().and_then(|it| it.next_quorums()) {
             let (job, outcome) = Pending::new(next.clone(), None);
             let (mut group, (_, mut no_others)) =
-                (vec![Box::new(job) as Box<dyn Job>], mpsc::channel(1));
+                (vec![Box::new(job) as Box<dyn Job>], FairQueue::new());
             self.commit_group(&mut group, &mut no_others).await;
             drop(group);
             match (outcome.await, self.keeper()) {

@@ -8,6 +8,7 @@
 
 pub(crate) mod commits;
 pub(crate) mod database_clock;
+mod fair_queue;
 mod job;
 pub(crate) mod journaling;
 pub(crate) mod postgres;
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, pending, select};
+use holdfast_types::caller::Caller;
 use holdfast_types::{Clock, DriveId, Region};
 use sqlx::{Sqlite, Transaction};
 use tokio::time::Instant;
@@ -148,9 +150,10 @@ impl Engine {
         let (job, answer) = Pending::new(command, term);
         let left = matches!(requester, Requester::Clients).then(CancellationToken::new);
         let _waiting = left.clone().map(CancellationToken::drop_guard);
-        let job = job.requested_by(
-            left.map_or_else(|| requester.clone(), |left| requester.for_request(left)),
-        );
+        let job = job.requested_by(left.map_or_else(
+            || requester.clone(),
+            |left| requester.for_request(left, Caller::UNNAMED),
+        ));
         self.submit(Box::new(job.pinned(pin).assuming(assumption)))?;
         commits::outcome(answer, op).await
     }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use holdfast_types::memory::scaled;
 use parking_lot::Mutex;
 use rusqlite::Connection;
 use tokio::runtime::Handle;
@@ -14,8 +15,9 @@ use tokio::time::timeout;
 use super::{DEADLINE, Extent};
 use crate::sql::embedded::{self, Embedded, RunOn, Stalls};
 
-/// Read connections, each with a cache of up to 2 MiB.
+/// Read connections, and the page cache of each.
 const READERS: u32 = 16;
+const CACHE_KIB: usize = 2000;
 
 /// See the module.
 pub(super) struct Readers {
@@ -65,7 +67,9 @@ impl Readers {
         }
         let opened = tokio::task::spawn_blocking(move || {
             let path = &borrowed.pool.path;
-            borrowed.connection = Some(embedded::open(path, "PRAGMA query_only = ON")?);
+            let cache_kib = scaled(CACHE_KIB);
+            let pragmas = format!("PRAGMA query_only = ON; PRAGMA cache_size = -{cache_kib}");
+            borrowed.connection = Some(embedded::open(path, &pragmas)?);
             Ok(Embedded::new(borrowed, run_on))
         });
         opened.await.unwrap_or(Err(sqlx::Error::WorkerCrashed))

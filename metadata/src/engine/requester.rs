@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_types::caller::Caller;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -23,16 +24,29 @@ pub(crate) enum Requester {
 
 pub(crate) struct ClientRequest {
     left: CancellationToken,
+    caller: Caller,
     pub(super) queued: Semaphore,
 }
 
 impl Requester {
     /// Narrows [`Self::Clients`] to one request, whose commands are abandoned once `left` is cancelled.
-    pub(crate) fn for_request(&self, left: CancellationToken) -> Self {
+    pub(crate) fn for_request(&self, left: CancellationToken, caller: Caller) -> Self {
         let queued = Semaphore::new(QUEUED_PER_REQUEST);
         match self {
-            Self::Clients => Self::Request(Arc::new(ClientRequest { left, queued })),
+            Self::Clients => Self::Request(Arc::new(ClientRequest {
+                left,
+                caller,
+                queued,
+            })),
             other => other.clone(),
+        }
+    }
+
+    pub(super) fn caller(&self) -> Caller {
+        match self {
+            Self::Process => Caller::PROCESS,
+            Self::Clients => Caller::UNNAMED,
+            Self::Request(request) => request.caller,
         }
     }
 

@@ -9,12 +9,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_types::DriveId;
+use holdfast_types::memory::scaled;
 use parking_lot::{Mutex, RwLock};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
 use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection, SqlitePool};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
+use super::fair_queue::{FairQueue, MAX_ARRIVALS};
 use super::job::Job;
 use super::journaling::{JournalChange, JournalOrder};
 use super::readers::Readers;
@@ -27,14 +29,11 @@ use crate::journal::{JournalBoard, JournalConfig, JournalStatus, Position};
 use crate::schema;
 use crate::sql::embedded::{self, BUSY_TIMEOUT, Embedded, RunOn};
 
-/// Commands that may wait. At 6,000 a second a full queue is a sixth of a second of work.
-const QUEUE_LEN: usize = 1024;
-
 /// Images that are taken at once: the journal's, and backups.
 const IMAGES: u32 = 8;
 
-/// The writer's cache of 16 MiB holds the inner pages of the indexes.
-const WRITER_PRAGMAS: &str = "PRAGMA cache_size = -16384; PRAGMA temp_store = MEMORY";
+/// The writer's cache holds the inner pages of the indexes.
+const WRITER_CACHE_KIB: usize = 16 << 10;
 
 /// See the module.
 pub(crate) struct SqliteEngine {
@@ -85,7 +84,7 @@ impl SqliteEngine {
         };
         files.let_readers_in();
         let short = reserve.is_given_up().then(|| room::full(path));
-        let (queue, jobs) = mpsc::channel(QUEUE_LEN);
+        let (queue, jobs) = FairQueue::new();
         let (orders, ordered) = mpsc::channel(1);
         let writer = Writer::new(
             connection,
@@ -163,7 +162,7 @@ impl SqliteEngine {
         let queue = queue.ok_or_else(closed)?;
         queue.try_send(job).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
-                MetadataError::Unavailable(format!("{QUEUE_LEN} commands are waiting"))
+                MetadataError::Unavailable(format!("{MAX_ARRIVALS} commands are waiting"))
             }
             mpsc::error::TrySendError::Closed(_) => closed(),
         })
@@ -304,7 +303,9 @@ impl Files {
 
     /// The connection that commands run on. Blocks.
     pub(super) fn connect_writer(&self) -> Result<Embedded, sqlx::Error> {
-        let connection = embedded::open(&self.path, WRITER_PRAGMAS)?;
+        let cache_kib = scaled(WRITER_CACHE_KIB);
+        let pragmas = format!("PRAGMA cache_size = -{cache_kib}; PRAGMA temp_store = MEMORY");
+        let connection = embedded::open(&self.path, &pragmas)?;
         Ok(Embedded::new(connection, RunOn::Caller))
     }
 

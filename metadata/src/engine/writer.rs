@@ -25,6 +25,7 @@ use holdfast_types::mutant::{self, Mutant};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
+use super::fair_queue::FairQueue;
 use super::job::Job;
 use super::journaling::JournalOrder;
 use super::reserve::Reserve;
@@ -128,7 +129,7 @@ impl Writer {
     /// the log into the database.
     pub(super) async fn run(
         mut self,
-        mut jobs: mpsc::Receiver<Box<dyn Job>>,
+        mut jobs: FairQueue,
         mut orders: mpsc::Receiver<JournalOrder>,
     ) {
         let mut group = Vec::with_capacity(GROUP_LEN);
@@ -143,10 +144,11 @@ impl Writer {
                 Some(_) => self.files.settings.suspend(),
             }
             tokio::select! {
-                taken = jobs.recv_many(&mut group, 1) => {
-                    if taken == 0 {
+                job = jobs.next() => {
+                    let Some(job) = job else {
                         break;
-                    }
+                    };
+                    group.push(job);
                     std::thread::sleep(commit_delay.before(jobs.len()));
                     let began = Instant::now();
                     self.commit_group(&mut group, &mut jobs).await;
@@ -220,17 +222,13 @@ impl Writer {
     pub(super) async fn commit_group(
         &mut self,
         group: &mut Vec<Box<dyn Job>>,
-        jobs: &mut mpsc::Receiver<Box<dyn Job>>,
+        jobs: &mut FairQueue,
     ) {
         while !self.try_to_commit(group, jobs).await {}
     }
 
     /// Whether the group has been answered; else it is to be tried again.
-    async fn try_to_commit(
-        &mut self,
-        group: &mut Vec<Box<dyn Job>>,
-        jobs: &mut mpsc::Receiver<Box<dyn Job>>,
-    ) -> bool {
+    async fn try_to_commit(&mut self, group: &mut Vec<Box<dyn Job>>, jobs: &mut FairQueue) -> bool {
         if let Err(error) = self.make_ready().await {
             fail(group, &error);
             return true;
@@ -401,7 +399,7 @@ struct GroupContext<'w> {
 async fn apply_group(
     tx: &mut Tx<'_>,
     group: &mut Vec<Box<dyn Job>>,
-    jobs: &mut mpsc::Receiver<Box<dyn Job>>,
+    jobs: &mut FairQueue,
     steps: &Steps,
     journal: Option<&mut Journal>,
     GroupContext {
@@ -439,7 +437,7 @@ async fn apply_group(
         if next == group.len()
             && next < GROUP_LEN
             && began.elapsed() < GROUP_TIME
-            && let Ok(job) = jobs.try_recv()
+            && let Some(job) = jobs.try_next()
         {
             group.push(job);
         }

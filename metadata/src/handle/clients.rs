@@ -1,5 +1,6 @@
 //! Handles that work for clients, whose load must not hold up the process's own work.
 
+use holdfast_types::caller::Caller;
 use tokio_util::sync::CancellationToken;
 
 use super::Metadata;
@@ -21,11 +22,17 @@ impl Metadata {
 
     /// Ties a handle from [`Self::for_clients`] to one request: once `left` is cancelled, commands whose commit has not
     /// begun fail with `Abandoned`. Other handles are unaffected. With a `timer`, its writes can be `Overtaken`.
+    /// Its commands take turns with those of other callers.
     #[must_use]
-    pub fn for_request(&self, left: CancellationToken, timer: Option<RequestTimer>) -> Self {
+    pub fn for_request(
+        &self,
+        caller: Caller,
+        left: CancellationToken,
+        timer: Option<RequestTimer>,
+    ) -> Self {
         Self {
             timer,
-            requester: self.requester.for_request(left),
+            requester: self.requester.for_request(left, caller),
             ..self.clone()
         }
     }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use holdfast_identity::{AccessPolicy, PolicyKind};
+use holdfast_types::memory::scaled;
 use parking_lot::Mutex;
 
 /// The cache is emptied when its documents exceed this size.
@@ -42,7 +43,7 @@ impl ParsedPolicies {
             AccessPolicy::deny_all()
         }));
         let mut state = self.0.lock();
-        if state.text_bytes > MAX_TEXT_BYTES {
+        if state.text_bytes > scaled(MAX_TEXT_BYTES) {
             *state = State::default();
         }
         state.text_bytes += text.len();

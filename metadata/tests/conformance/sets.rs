@@ -11,6 +11,7 @@ use futures::future::join_all;
 use holdfast_metadata::command::{PutObject, SweepOutcome};
 use holdfast_metadata::model::{Quota, Versioning};
 use holdfast_metadata::{CacheUse, Metadata, MetadataError, StatementHook};
+use holdfast_types::caller::Caller;
 use tokio_util::sync::CancellationToken;
 
 use super::destinations::copy_west;
@@ -278,7 +279,7 @@ fn sets_of_two_processes_see_the_writes_that_they_waited_for() {
 fn a_member_whose_client_has_left_is_dropped() {
     in_sets(Stop::before("INSERT INTO versions"), async |world, stop| {
         let (clients, left) = (world.metadata.for_clients(), CancellationToken::new());
-        let request = clients.for_request(left.clone(), None);
+        let request = clients.for_request(Caller::UNNAMED, left.clone(), None);
         let [gone, stays] = puts(world, ["gone", "stays"]);
         let leave = async {
             stop.reached.acquire().await.unwrap().forget();

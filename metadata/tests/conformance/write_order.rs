@@ -9,6 +9,7 @@ use holdfast_metadata::groups::CommitGroup;
 use holdfast_metadata::model::{OpId, Origin, VersionId, VersionSelector};
 use holdfast_metadata::write_order::RequestTimer;
 use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::caller::Caller;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -25,7 +26,7 @@ fn request(world: &World, seconds: u64) -> Metadata {
     let arrived = Instant::now().checked_sub(Duration::from_secs(seconds));
     let timer = arrived.map(RequestTimer::new);
     let clients = world.metadata.for_clients();
-    clients.for_request(CancellationToken::new(), timer)
+    clients.for_request(Caller::UNNAMED, CancellationToken::new(), timer)
 }
 
 #[track_caller]

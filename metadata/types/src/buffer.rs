@@ -186,7 +186,7 @@ impl Pool {
         self.bytes += memory.pooled_size();
         self.idle.push_back(memory);
         let mut evicted = Vec::new();
-        while self.bytes > IDLE_BYTES
+        while self.bytes > crate::memory::scaled(IDLE_BYTES)
             && let Some(oldest) = self.idle.pop_front()
         {
             self.bytes -= oldest.pooled_size();

@@ -4,6 +4,7 @@
 //! with two real implementations. Everything may import this crate; it imports none of the others.
 
 pub mod buffer;
+pub mod caller;
 pub mod clock;
 mod commit_delay;
 pub mod fragment_store;
@@ -12,6 +13,7 @@ mod journal_store;
 pub mod layout;
 pub mod location;
 pub mod mark;
+pub mod memory;
 pub mod mutant;
 pub mod pool;
 pub mod release;

@@ -55,6 +55,7 @@ pub async fn serve<S: HttpService>(
         requests: Requests::new(limits.max_requests),
         writes: Requests::new(limits.max_writes),
         unplaced: Arc::new(Semaphore::new(MAX_UNPLACED)),
+        kept_buffers: Arc::new(Semaphore::new(limits.max_kept_buffers)),
         dates: Dates::new(),
         service,
         limits,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use http::Version;
 use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::abort::AbortReason;
@@ -53,6 +54,8 @@ pub(super) struct Activity {
     pub(super) backlog: Backlog,
     pub(super) pipes: Pipes,
     pub(super) tls_version: OnceLock<super::TlsVersion>,
+    /// One of [`Limits::max_kept_buffers`].
+    pub(super) kept_buffer: OnceLock<OwnedSemaphorePermit>,
 }
 
 impl Activity {
@@ -72,6 +75,7 @@ impl Activity {
             backlog: Backlog::default(),
             pipes: Pipes::default(),
             tls_version: OnceLock::new(),
+            kept_buffer: OnceLock::new(),
         }
     }
 

@@ -32,9 +32,9 @@ use super::exchange::{Exchange, Place};
 use super::freezes::ArrivedAt;
 use super::head;
 use super::limits::{
-    DRAIN_BYTES, DRAIN_TIMEOUT, H2_CONNECTION_WINDOW_BYTES, H2_MAX_LOCAL_RESETS,
-    H2_MAX_PENDING_RESETS, H2_MAX_STREAMS, H2_SEND_BUFFER_BYTES, H2_STREAM_WINDOW_BYTES, Limits,
-    MAX_HEAD_BYTES, MAX_PARSED_HEADERS, READ_BUFFER_BYTES, STOP_GRACE, UNPLACED_TIMEOUT,
+    DRAIN_BYTES, DRAIN_TIMEOUT, H2_CONNECTION_WINDOW_BUFFERS, H2_MAX_LOCAL_RESETS,
+    H2_MAX_PENDING_RESETS, H2_MAX_STREAMS, H2_SEND_BUFFER_BYTES, H2_STREAM_WINDOW_BUFFERS, Limits,
+    MAX_HEAD_BYTES, MAX_PARSED_HEADERS, SHORT_BODY_BYTES, STOP_GRACE, UNPLACED_TIMEOUT,
 };
 use super::request_body::{BodyState, RequestBody};
 use super::response_body::ResponseBody;
@@ -56,6 +56,7 @@ pub(super) struct Shared<S> {
     pub(super) writes: Arc<Requests>,
     /// Of connections without a place.
     pub(super) unplaced: Arc<Semaphore>,
+    pub(super) kept_buffers: Arc<Semaphore>,
     pub(super) dates: Dates,
     /// Finish what is in flight, then close.
     pub(super) stop: CancellationToken,
@@ -74,6 +75,14 @@ impl<S: HttpService> Shared<S> {
     /// A TLS handshake and the request after it each get this time, and both must end well before the stop's deadline.
     fn stop_grace(&self) -> Duration {
         STOP_GRACE.min(self.limits.stop_deadline / 4)
+    }
+
+    /// Whether the connection may stay open after a body of this length, by which its read buffer may have grown.
+    fn may_keep_buffer(&self, activity: &Activity, body_len: Option<u64>) -> bool {
+        body_len.is_some_and(|len| len <= SHORT_BODY_BYTES)
+            || activity.kept_buffer.get().is_some()
+            || (Arc::clone(&self.kept_buffers).try_acquire_owned())
+                .is_ok_and(|permit| activity.kept_buffer.set(permit).is_ok())
     }
 
     fn admit(&self, head: &Parts, client: Option<ClientKey>) -> Result<Place, AbortReason> {
@@ -147,7 +156,7 @@ async fn serve<S: HttpService>(
         return turn_away(socket, announced, shared, activity).await;
     };
     let serving = async {
-        let secured = transport.secured(socket, announced, activity);
+        let secured = transport.secured(socket, announced, activity, &shared.limits);
         let (wire, peer) = in_time(secured, deadline, client, shared).await?;
         drive(wire, peer, shared, activity, Some(&place)).await;
         Some(())
@@ -177,7 +186,10 @@ async fn turn_away<S: HttpService>(
         return;
     };
     let telling = async {
-        let secured = shared.transport.secured(socket, client, activity).await;
+        let secured = shared
+            .transport
+            .secured(socket, client, activity, &shared.limits)
+            .await;
         if let Ok((wire, peer)) = secured {
             drive(wire, peer, shared, activity, None).await;
         }
@@ -364,6 +376,7 @@ async fn answer<S: HttpService>(
     // There is nothing to go on with, so hyper never says so. botocore, answered without the 100
     // that it asked for, misreads the next answer on the same connection and waits for ever.
     let never_continued = expects_continue && incoming.is_end_stream();
+    let body_len = incoming.size_hint().upper();
     let (body, state) = RequestBody::new(incoming, &shared.limits);
     exchange.has_body(Arc::clone(&state));
     let place = match has_place {
@@ -400,7 +413,11 @@ async fn answer<S: HttpService>(
     let date = shared.dates.at(SystemTime::now());
     response.headers_mut().insert(DATE, date);
     if version < Version::HTTP_2
-        && (unread || never_continued || !has_place || shared.is_draining())
+        && (unread
+            || never_continued
+            || !has_place
+            || shared.is_draining()
+            || !shared.may_keep_buffer(activity, body_len))
     {
         if unread {
             activity.leaves_input_unread();
@@ -469,7 +486,7 @@ fn builder(limits: &Limits) -> auto::Builder<Streams> {
         // `Activity` watches heads: hyper's timeout would also end a connection that is only idle.
         .header_read_timeout(None)
         .max_headers(MAX_PARSED_HEADERS)
-        .max_buf_size(READ_BUFFER_BYTES)
+        .max_buf_size(limits.buffer_bytes)
         // Otherwise hyper may copy the placeholders of `Splicer`.
         .writev(true)
         .half_close(false);
@@ -478,8 +495,8 @@ fn builder(limits: &Limits) -> auto::Builder<Streams> {
         .timer(TokioTimer::new())
         .max_header_list_size(MAX_HEAD_BYTES as u32)
         .max_concurrent_streams(H2_MAX_STREAMS)
-        .initial_stream_window_size(H2_STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(H2_CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(H2_STREAM_WINDOW_BUFFERS * limits.buffer_bytes as u32)
+        .initial_connection_window_size(H2_CONNECTION_WINDOW_BUFFERS * limits.buffer_bytes as u32)
         .max_send_buf_size(H2_SEND_BUFFER_BYTES)
         .max_pending_accept_reset_streams(H2_MAX_PENDING_RESETS)
         .max_local_error_reset_streams(H2_MAX_LOCAL_RESETS);

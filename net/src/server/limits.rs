@@ -10,9 +10,12 @@ use super::pressure::Pressure;
 /// Limits of one listener.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Connections at once, half of them at most of one client. Each may hold
-    /// [`READ_BUFFER_BYTES`]. An idle one gives way to a new one.
+    /// Connections at once, half of them at most of one client. An idle one gives way to a new one.
     pub max_connections: usize,
+    /// What a connection reads at once, and buffers of a response.
+    pub buffer_bytes: usize,
+    /// Connections that stay open after a long request body. Each keeps a read buffer of the full size.
+    pub max_kept_buffers: usize,
     /// Requests at once, half of them at most of one client. Further ones are told to slow down.
     pub max_requests: usize,
     /// The same for those of them that are not GET or HEAD, which may keep files open.
@@ -44,19 +47,25 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// For a process with so much memory that may have so many files open: a third of them for connections, and as
+    /// For a process with so much memory (0 if unknown) that may have so many files open: a third of them for connections, and as
     /// many writes as can have all fragments of an object open in half. A download has no file open between two blocks.
     #[must_use]
     pub fn for_process(files: u64, memory_bytes: u64) -> Self {
         let files = usize::try_from(files).unwrap_or(usize::MAX);
-        let memory_mib = (memory_bytes >> 20).clamp(BASE_MEMORY_MIB, MAX_MEMORY_MIB);
+        let memory_mib = match memory_bytes {
+            0 => BASE_MEMORY_MIB,
+            known => (known >> 20).clamp(1, MAX_MEMORY_MIB),
+        };
         let grown = |limit: usize| (limit as u64 * memory_mib / BASE_MEMORY_MIB) as usize;
         let base = Self::default();
         let max_connections = grown(base.max_connections)
             .min(files / 3 / OPEN_AND_CLOSING)
             .max(16);
+        let buffer_bytes = grown(READ_BUFFER_BYTES).clamp(MIN_BUFFER_BYTES, READ_BUFFER_BYTES);
         Self {
             max_connections,
+            buffer_bytes,
+            max_kept_buffers: grown(base.max_kept_buffers * READ_BUFFER_BYTES) / buffer_bytes,
             max_requests: grown(base.max_requests).min(max_connections),
             max_writes: grown(base.max_writes)
                 .min(files / 2 / FILES_OF_A_WRITE)
@@ -79,6 +88,9 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             max_connections: 8192,
+            buffer_bytes: READ_BUFFER_BYTES,
+            // An eighth of the memory.
+            max_kept_buffers: 512,
             max_requests: 2048,
             max_writes: 2048,
             handshake_timeout: Duration::from_secs(10),
@@ -95,7 +107,7 @@ impl Default for Limits {
     }
 }
 
-/// The default limits are those of a machine with so much memory. They grow with it, up to [`MAX_MEMORY_MIB`].
+/// The default limits are those of a machine with so much memory. They follow it, up to [`MAX_MEMORY_MIB`].
 const BASE_MEMORY_MIB: u64 = 2 << 10;
 const MAX_MEMORY_MIB: u64 = 32 << 10;
 
@@ -139,13 +151,16 @@ pub(super) const MAX_HEAD_LINE_BYTES: usize = 8 << 10;
 pub(super) const MAX_UNPARSED_HEAD_BYTES: u64 = 64 << 10;
 
 /// Large reads are what makes a PUT cheap: 64 KiB buffers cost 0.09 CPU-s/GB more.
-pub(super) const READ_BUFFER_BYTES: usize = 512 << 10;
+const READ_BUFFER_BYTES: usize = 512 << 10;
+const MIN_BUFFER_BYTES: usize = 80 << 10;
+/// A body of up to this length leaves the read buffer small.
+pub(super) const SHORT_BODY_BYTES: u64 = 64 << 10;
 
 /// HTTP/2: requests at once on a connection.
 pub(super) const H2_MAX_STREAMS: u32 = 128;
-/// HTTP/2: what a stream, and a connection, may send before we have read it.
-pub(super) const H2_STREAM_WINDOW_BYTES: u32 = 1 << 20;
-pub(super) const H2_CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// HTTP/2: what a stream, and a connection, may send before we have read it, in [`Limits::buffer_bytes`].
+pub(super) const H2_STREAM_WINDOW_BUFFERS: u32 = 2;
+pub(super) const H2_CONNECTION_WINDOW_BUFFERS: u32 = 8;
 /// HTTP/2: what a stream may hold of an answer that the client does not take: one block.
 pub(super) const H2_SEND_BUFFER_BYTES: usize = 128 << 10;
 /// HTTP/2: the pieces of an answer. A client that takes [`MIN_ANSWER_BYTES_PER_SEC`] is seen to take
@@ -180,7 +195,7 @@ pub(super) const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
 
 const _: () = assert!(MAX_HEAD_LINE_BYTES < MAX_HEAD_BYTES);
 const _: () = assert!(MAX_HEAD_BYTES < MAX_UNPARSED_HEAD_BYTES as usize);
-const _: () = assert!((MAX_UNPARSED_HEAD_BYTES as usize) < READ_BUFFER_BYTES);
+const _: () = assert!((MAX_UNPARSED_HEAD_BYTES as usize) < MIN_BUFFER_BYTES);
 const _: () = assert!(UNSENT_BYTES as u64 / 2 <= 60 * MIN_ANSWER_BYTES_PER_SEC);
 const _: () = assert!(H2_PIECE_BYTES as u64 <= 32 * MIN_ANSWER_BYTES_PER_SEC);
-const _: () = assert!(H2_STREAM_WINDOW_BYTES <= H2_CONNECTION_WINDOW_BYTES);
+const _: () = assert!(H2_STREAM_WINDOW_BUFFERS <= H2_CONNECTION_WINDOW_BUFFERS);

@@ -10,6 +10,7 @@ use tokio::io::AsyncReadExt;
 
 use super::activity::Activity;
 use super::crowd::ClientKey;
+use super::limits::Limits;
 use super::proxies::{HeaderError, MAX_HEADER_LEN, Parsed, Proxies, parse_header};
 use super::socket::Socket;
 use super::tls::Tls;
@@ -106,6 +107,7 @@ impl Transport {
         socket: Socket,
         announced: Peer,
         activity: &Arc<Activity>,
+        limits: &Limits,
     ) -> Result<(Wire, Peer), TransportError> {
         let activity = Arc::clone(activity);
         let tls = match &self.tls {
@@ -122,7 +124,7 @@ impl Transport {
         }
         // HTTP/2 writes frame by frame, and one stream's frames must not wait behind more of another's.
         if session.alpn_protocol() != Some(b"h2") {
-            session.set_buffer_limit(Some(TLS_WRITE_BYTES));
+            session.set_buffer_limit(Some(TLS_WRITE_BYTES.min(limits.buffer_bytes)));
         }
         let peer = Peer {
             scheme: Scheme::Https,

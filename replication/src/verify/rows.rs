@@ -264,6 +264,7 @@ mod tests {
     #[test]
     fn memory_above_its_limit_is_told() {
         let memory = |writes_bytes, reads_bytes| MemoryUse {
+            documents_bytes: 0,
             writes_bytes,
             reads_bytes,
             limit_bytes: 100,

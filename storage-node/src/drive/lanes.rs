@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use holdfast_types::memory::scaled;
 use holdfast_types::{DriveState, StoreError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -16,7 +17,7 @@ use super::short_reads::ShortReads;
 const OPERATIONS_AT_ONCE: usize = 16;
 /// What may wait in memory for a drive that may be about to hang. What is beyond it goes elsewhere, or
 /// is owed.
-const HELD_BYTES: u64 = 64 << 20;
+const HELD_BYTES: usize = 64 << 20;
 /// A drive may be about to hang when it has not answered for so long. Other than the time after which
 /// it is silent this does not grow with what was written: memory does not either.
 const HESITATION: Duration = Duration::from_secs(10);
@@ -57,7 +58,7 @@ impl Lanes {
             held_bytes: Arc::clone(&self.held_bytes),
             bytes,
         };
-        if before + bytes > HELD_BYTES && health.calls().oldest() > HESITATION {
+        if before + bytes > scaled(HELD_BYTES) as u64 && health.calls().oldest() > HESITATION {
             let reason = format!("its disk is not responding, with {before} bytes queued");
             return Err(health.unavailable((DriveState::NotResponding, reason)));
         }

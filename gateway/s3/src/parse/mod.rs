@@ -55,7 +55,7 @@ impl BodyUse {
     pub const CONFIGURATION: Self = Self::Document {
         max_len: MAX_CONFIGURATION_LEN,
     };
-    /// A document that lists keys or parts.
+    /// A document that lists keys, parts, or up to a thousand rules.
     pub const LIST: Self = Self::Document {
         max_len: MAX_LIST_LEN,
     };

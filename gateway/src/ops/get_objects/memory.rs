@@ -7,12 +7,15 @@ use std::sync::Arc;
 use holdfast_net::server::AbortReason;
 use holdfast_s3::error::S3Error;
 use holdfast_s3::op::ObjectToGet;
+use holdfast_types::memory::scaled;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How many requests have a large window at once.
 const LARGE_WINDOWS: usize = 16;
 /// The key lists of all requests together, without the short ones.
 const LISTS_BYTES: usize = 32 << 20;
+/// Above the size of the longest list, which must fit.
+const MAX_LIST_BYTES: usize = 6 << 20;
 /// A list of up to this size is short.
 const SHORT_LIST_BYTES: usize = 128 << 10;
 
@@ -40,8 +43,8 @@ impl Window {
 impl Default for BatchMemory {
     fn default() -> Self {
         Self {
-            windows: Arc::new(Semaphore::new(LARGE_WINDOWS)),
-            lists: Arc::new(Semaphore::new(LISTS_BYTES)),
+            windows: Arc::new(Semaphore::new(scaled(LARGE_WINDOWS))),
+            lists: Arc::new(Semaphore::new(scaled(LISTS_BYTES).max(MAX_LIST_BYTES))),
         }
     }
 }

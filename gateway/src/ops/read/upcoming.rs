@@ -1,6 +1,8 @@
 //! The slices that a read has not begun. The next ones are announced to `erasure`, which reads ahead into them.
 
 use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -10,6 +12,7 @@ use holdfast_sealing::Span;
 use holdfast_types::{BlobLocation, Region};
 use tokio::time::timeout;
 
+use super::maps::SharedMap;
 use crate::ops::Handler;
 
 /// How long a read waits to learn of a nearer region: a failover of the database must not stall a download.
@@ -20,7 +23,16 @@ const MAX_BATCH: usize = 16;
 /// See the module.
 pub(super) struct Upcoming {
     announced: VecDeque<Candidates>,
-    pub(super) later: VecDeque<LocatedSlice>,
+    /// Has a batch of slices, or all that are left.
+    later: VecDeque<LocatedSlice>,
+    /// The map of the bytes that follow, and their range.
+    shared: Option<(Arc<SharedMap>, Range<u64>)>,
+}
+
+/// The slices of a read after its first ones.
+pub(super) enum Rest {
+    Own(Vec<LocatedSlice>),
+    Shared(Arc<SharedMap>, Range<u64>),
 }
 
 /// A slice, and the places of its blob if there may be a choice.
@@ -34,6 +46,26 @@ impl Upcoming {
         Self {
             announced: VecDeque::new(),
             later: slices.into(),
+            shared: None,
+        }
+    }
+
+    pub(super) fn append(&mut self, rest: Rest) {
+        match rest {
+            Rest::Own(slices) => self.later.extend(slices),
+            Rest::Shared(map, range) => self.shared = Some((map, range)),
+        }
+        self.refill();
+    }
+
+    fn refill(&mut self) {
+        if self.later.len() < MAX_BATCH
+            && let Some((map, range)) = &mut self.shared
+        {
+            let slices = map.slices(range, MAX_BATCH);
+            range.start = slices.last().map_or(range.end, |it| it.start + it.len);
+            self.later.extend(slices);
+            self.shared.take_if(|it| it.1.is_empty());
         }
     }
 
@@ -43,6 +75,7 @@ impl Upcoming {
             Some(next) => next,
             None => Candidates::of(gateway, self.later.pop_front()?).await,
         };
+        self.refill();
         // The region that was announced may have failed since.
         next.choose(gateway);
         Some(next.slice)
@@ -65,14 +98,19 @@ impl Upcoming {
         {
             gateway.blobs.withdraw(&known.slice.blob);
             *known = Candidates::only(slice);
+        } else if let Some((map, _)) = &self.shared {
+            map.replace(slice);
         }
     }
 
     /// The start of the first slice that is not read from `region`.
     pub(super) fn first_outside(&self, region: &Region) -> Option<u64> {
         let mut all = self.announced.iter().map(|it| &it.slice).chain(&self.later);
-        all.find(|it| it.blob.placement.region != *region)
-            .map(|it| it.start)
+        let own = all.find(|it| it.blob.placement.region != *region);
+        own.map(|it| it.start).or_else(|| {
+            let (map, range) = self.shared.as_ref()?;
+            map.first_outside(range, region)
+        })
     }
 
     /// Whether the read-ahead from byte `at` of the object reaches a slice that was not announced.
@@ -101,6 +139,7 @@ impl Upcoming {
             }
             self.announced.push_back(next);
         }
+        self.refill();
     }
 }
 

@@ -14,6 +14,7 @@ use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::op::OperationKind;
 use holdfast_s3::response::ResponseBody;
 use holdfast_s3::route::Route;
+use holdfast_types::memory::scaled;
 use http::Response;
 use http::request::Parts;
 use http_body::Body;
@@ -40,7 +41,7 @@ pub(super) struct CopyBudget(pub(super) Arc<Semaphore>);
 
 impl Default for CopyBudget {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(ALL_COPIES_LEN)))
+        Self(Arc::new(Semaphore::new(scaled(ALL_COPIES_LEN))))
     }
 }
 

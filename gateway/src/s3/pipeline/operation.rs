@@ -5,6 +5,7 @@
 //! rights, it is charged when one of them allows it.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -32,10 +33,13 @@ use holdfast_s3::sigv4::{
 use http::Response;
 use http::header::{AUTHORIZATION, CONTENT_RANGE};
 use http::request::Parts;
+use http_body::Body as _;
 use tokio::time::Instant;
 use tracing::Span;
 
+use super::documents::{DocumentMemory, page_entries};
 use super::read_modes::ReadPlan;
+use super::turns::Work;
 use super::{Arrival, InternalBody, Pipeline, metered, minio};
 use crate::access::{self, Facts};
 use crate::audit::Trail;
@@ -129,6 +133,8 @@ impl Pipeline {
             return Err(FormReader::no_form());
         }
         read_own_headers(head, &mut request)?;
+        let (caller, body_len) = (request.caller(), body.size_hint().upper());
+        let memory = DocumentMemory::reserve(&self.documents, caller, &route, body_len).await?;
         let body = Metered::new(body, meters.clone());
         let (mut operation, bytes) =
             take(head, &request.facts, &route, sender.payload, body).await?;
@@ -150,6 +156,11 @@ impl Pipeline {
         }
         access::authorize_parsed(&request, &route.target, &operation, so_far)?;
 
+        let work = Work::of(&operation, page_entries(&route), &head.method);
+        let turn = self
+            .turns
+            .take(caller, work, request.received.as_ms())
+            .await;
         let location = location(head, &route);
         plan.begin().await?;
         let asked = Asked {
@@ -158,7 +169,9 @@ impl Pipeline {
             body: bytes,
             location: &location,
         };
-        Ok(metered(dispatch(asked, operation).await?, meters))
+        let response = turn.run(pin!(dispatch(asked, operation))).await?;
+        let response = memory.keep_for(response, route.kind, head.method.is_safe());
+        Ok(metered(response.await?, meters))
     }
 
     /// Excludes hosts below `localhost`, where the route would reveal whether the bucket exists.

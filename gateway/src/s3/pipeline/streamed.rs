@@ -14,6 +14,7 @@ use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::op::OperationKind;
 use holdfast_s3::response::ResponseBody;
 use holdfast_s3::route::Route;
+use holdfast_types::memory::scaled;
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode, Version};
@@ -48,7 +49,7 @@ impl Default for Arrivals {
         unfinished.close();
         Self {
             keys: Mutex::default(),
-            running: Semaphore::new(MAX_RUNNING),
+            running: Semaphore::new(scaled(MAX_RUNNING)),
             unfinished,
         }
     }

@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_types::caller::PerCaller;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -18,6 +19,8 @@ use crate::engine::requester::Requester;
 
 pub(super) struct ClientQueue {
     slots: Arc<Semaphore>,
+    /// Only the holder waits for a slot, so callers take turns.
+    first_of_caller: PerCaller<tokio::sync::Mutex<()>>,
     backlog: Mutex<Backlog>,
 }
 
@@ -52,6 +55,7 @@ impl ClientQueue {
         let slots = pool_size - pool_size / 4;
         Arc::new(Self {
             slots: Arc::new(Semaphore::new(slots as usize)),
+            first_of_caller: PerCaller::default(),
             backlog: Mutex::new(Backlog::new(slots)),
         })
     }
@@ -68,7 +72,16 @@ impl ClientQueue {
             queue: Arc::clone(self),
             slot: None,
         };
-        let slot = Arc::clone(&self.slots).acquire_owned().await.ok()?;
+        let slot = match Arc::clone(&self.slots).try_acquire_owned() {
+            Ok(slot) => slot,
+            Err(_) => {
+                let first = self
+                    .first_of_caller
+                    .get(requester.caller(), Default::default);
+                let _first = first.lock().await;
+                Arc::clone(&self.slots).acquire_owned().await.ok()?
+            }
+        };
         self.backlog.lock().waiting -= 1;
         place.slot = Some((slot, Instant::now()));
         Some(place)
@@ -169,6 +182,8 @@ const OVERLOAD_MEMORY: Duration = Duration::from_secs(2);
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
+    use holdfast_types::caller::Caller;
+    use tokio_util::sync::CancellationToken;
 
     use super::*;
 
@@ -182,6 +197,20 @@ mod tests {
         assert_eq!(queue.backlog.lock().waiting, 0);
         drop(places);
         assert!(enter(Requester::Clients).is_some());
+    }
+
+    #[tokio::test]
+    async fn callers_get_slots_in_turn() {
+        let (queue, order) = (ClientQueue::new(1), Mutex::new(Vec::new()));
+        let command = async |caller| {
+            let requester =
+                Requester::Clients.for_request(CancellationToken::new(), Caller(caller));
+            let _place = queue.enter(&requester).await;
+            order.lock().push(caller);
+            tokio::task::yield_now().await;
+        };
+        futures::future::join_all([7, 7, 7, 7, 7, 8, 8].map(command)).await;
+        assert_eq!(*order.lock(), [7, 7, 8, 7, 8, 7, 7]);
     }
 
     #[test]

@@ -21,7 +21,8 @@ struct Arena {
 }
 
 static ARENA: LazyLock<Arena> = LazyLock::new(|| {
-    let Ok(memory) = MmapMut::map_anon(ARENA_BYTES) else {
+    let bytes = crate::memory::scaled(ARENA_BYTES).next_multiple_of(SLOT_BYTES);
+    let Ok(memory) = MmapMut::map_anon(bytes) else {
         return Arena::default();
     };
     let _ordinary_pages_will_do = memory.advise(Advice::HugePage);

@@ -143,4 +143,13 @@ fn the_limits_grow_with_memory_as_far_as_the_open_files_allow() {
     assert_eq!(limits(u64::MAX, 1024), (131_072, 32_768, 32_768));
     assert_eq!(limits(20_000, 24), (3333, 3333, 833));
     assert_eq!(limits(1024, 24), (170, 170, 42));
+    let small = Limits::for_process(1 << 20, 256 << 20);
+    assert_eq!(
+        (
+            small.max_connections,
+            small.max_requests,
+            small.buffer_bytes
+        ),
+        (1024, 256, 80 << 10)
+    );
 }

@@ -164,6 +164,28 @@ async fn a_slow_body_gives_way_when_others_wait_for_memory() {
     panic!("this machine is too busy for a brisk client");
 }
 
+#[tokio::test]
+async fn only_some_connections_stay_open_after_a_long_body() {
+    let server = Server::with(Limits {
+        max_kept_buffers: 1,
+        ..Limits::default()
+    })
+    .await;
+    let mut clients = [server.connect().await, server.connect().await];
+    for (client, len, is_kept) in [
+        (0, 70_000, true),
+        (1, 60_000, true),
+        (0, 70_000, true),
+        (1, 70_000, false),
+    ] {
+        let request = format!("PUT /echo HTTP/1.1\r\nHost: h\r\nContent-Length: {len}\r\n\r\n");
+        clients[client].send(request + &"x".repeat(len)).await;
+        let (status, head, body) = clients[client].response_with_head().await;
+        let closes = (head + &body).to_lowercase().contains("connection: close");
+        assert_eq!((status, closes), (200, !is_kept), "{client} {len}");
+    }
+}
+
 /// Gives the longest time that the brisk one sent nothing; if it was long, nothing was asserted.
 async fn one_slow_and_one_brisk() -> Duration {
     let pressed = Arc::new(AtomicBool::new(false));

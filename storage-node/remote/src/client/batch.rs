@@ -5,14 +5,16 @@
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::sync::LazyLock;
 
 use bytes::{Buf, Bytes};
+use holdfast_types::memory::scaled;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 const FULL_BYTES: usize = 512 << 10;
 
-/// The batches of this process that may hold more than one block: 32 MiB.
-static LONG_BATCHES: Semaphore = Semaphore::const_new(64);
+/// The batches of this process that may hold more than one block: up to 32 MiB.
+static LONG_BATCHES: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(scaled(64)));
 
 #[derive(Default)]
 pub(super) struct Batch {

@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Buf as _, Bytes};
 use holdfast_digest::Crc64;
+use holdfast_types::memory::scaled;
 use holdfast_types::spool::{CHUNK_BYTES, Claim, Extent, Spool, Spooled, Wait};
 use holdfast_types::{BlobId, DriveState, Region};
 use http::Method;
@@ -41,7 +42,7 @@ const DEADLINE: Duration = Duration::from_secs(15);
 const COOLDOWN: Duration = Duration::from_secs(10);
 
 /// The blocks that this process may hold for their upload, outside the memory budget. Further ones are not stored.
-static UPLOAD_BYTES: Semaphore = Semaphore::const_new(64 << 20);
+static UPLOAD_BYTES: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(scaled(64 << 20)));
 
 /// The client of all spools in a region.
 pub(super) struct RemoteSpool {

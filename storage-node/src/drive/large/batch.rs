@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use holdfast_types::memory::scaled;
 
 use crate::disk::Cache;
 
@@ -62,9 +63,10 @@ impl Batch {
 
     /// Whether it has its share of the memory, or none is left.
     pub(super) fn is_full(&self) -> bool {
-        let share = self.of.limit_bytes / self.of.batches.load(Ordering::Relaxed).max(1);
+        let limit_bytes = scaled(self.of.limit_bytes);
+        let share = limit_bytes / self.of.batches.load(Ordering::Relaxed).max(1);
         self.len >= share.min(MAX_BATCH_BYTES)
-            || self.of.held_bytes.load(Ordering::Relaxed) >= self.of.limit_bytes
+            || self.of.held_bytes.load(Ordering::Relaxed) >= limit_bytes
     }
 
     /// How it is best written when more will follow.

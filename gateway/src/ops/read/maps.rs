@@ -1,0 +1,247 @@
+//! The maps of large versions: where each of their slices is. All readers of a version share one.
+//!
+//! A map is as good as that of a read which began when it was loaded: a reader that finds a blob moved looks it up again.
+//! It outlives its version and an outage of the database for as long as a reader holds it.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use holdfast_erasure::{GetError, Share};
+use holdfast_metadata::model::{LocatedSlice, Seal, Version};
+use holdfast_types::{BlobId, BlobLocation, DriveId, Generation, Layout, Placement, Region};
+use parking_lot::{Mutex, RwLock};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::Failure;
+use crate::ops::Handler;
+
+/// A new reader loads an older map again. While memory is plentiful, a map stays this long for a player's next seek.
+const MAX_AGE: Duration = Duration::from_secs(60);
+/// About 800 parts of the least size. The range of a query grows if the parts are larger.
+const FIRST_PAGE_BYTES: u64 = 4 << 30;
+const SHORT_PAGE: usize = 400;
+/// The memory of a page's rows, and that of one slice in a map.
+const PAGE_MEMORY_BYTES: u64 = 1 << 20;
+const SLICE_MEMORY_BYTES: u64 = 128;
+
+/// The maps of a gateway, by version.
+#[derive(Default)]
+pub(in crate::ops) struct Maps(Mutex<HashMap<Uuid, Weak<SharedMap>>>);
+
+#[derive(Default)]
+pub(super) struct SharedMap {
+    slices: RwLock<CompactSlices>,
+    /// When it was loaded, and its memory. Locked during a load, which the other new readers wait for.
+    loaded: tokio::sync::Mutex<Option<(Instant, Share)>>,
+}
+
+impl Maps {
+    /// `None` if the version is gone.
+    pub(super) async fn get(
+        &self,
+        gateway: &Handler,
+        version: &Version,
+    ) -> Result<Option<Arc<SharedMap>>, Failure> {
+        let map = self.entry(version.uid);
+        let mut loaded = map.loaded.lock().await;
+        if loaded.as_ref().is_none_or(|it| it.0.elapsed() > MAX_AGE) {
+            let budget = gateway.blobs.documents();
+            let expected =
+                PAGE_MEMORY_BYTES + u64::from(version.parts.unwrap_or(0)) * SLICE_MEMORY_BYTES;
+            let share = budget
+                .acquire(expected, gateway.request.caller().into())
+                .await;
+            let (mut share, began) = (share.map_err(GetError::Busy)?, Instant::now());
+            let Some(slices) = load(gateway, version).await? else {
+                return Ok(None);
+            };
+            share.resize(slices.memory_bytes());
+            *map.slices.write() = slices;
+            *loaded = Some((began, share));
+            if budget.has_plenty_for(0) {
+                let kept = Arc::clone(&map);
+                tokio::spawn(async move {
+                    tokio::time::sleep(MAX_AGE).await;
+                    drop(kept);
+                });
+            }
+        }
+        drop(loaded);
+        Ok(Some(map))
+    }
+
+    fn entry(&self, version: Uuid) -> Arc<SharedMap> {
+        let mut maps = self.0.lock();
+        maps.get(&version)
+            .and_then(Weak::upgrade)
+            .unwrap_or_else(|| {
+                maps.retain(|_, it| it.strong_count() > 0);
+                let map = Arc::default();
+                maps.insert(version, Arc::downgrade(&map));
+                map
+            })
+    }
+}
+
+async fn load(gateway: &Handler, version: &Version) -> Result<Option<CompactSlices>, Failure> {
+    let (mut slices, mut at, mut page_bytes) = (CompactSlices::default(), 0, FIRST_PAGE_BYTES);
+    while at < version.size {
+        let range = at..version.size.min(at + page_bytes);
+        let page = gateway.metadata.slices(version.uid, range).await?;
+        // The slices of a deleted version are removed in steps.
+        if page.first().is_none_or(|it| it.start != at) {
+            return Ok(None);
+        }
+        if page.len() < SHORT_PAGE {
+            page_bytes = version.size.min(2 * page_bytes);
+        }
+        for slice in page {
+            at = slice.start + slice.len;
+            let compact = slices.compact(slice);
+            slices.all.push(compact);
+        }
+    }
+    slices.all.shrink_to_fit();
+    Ok(Some(slices))
+}
+
+impl SharedMap {
+    /// The first `count` slices that overlap `range`.
+    pub(super) fn slices(&self, range: &Range<u64>, count: usize) -> Vec<LocatedSlice> {
+        let slices = self.slices.read();
+        let first = slices.overlapping(range).take(count);
+        first.map(|it| slices.expand(it)).collect()
+    }
+
+    /// The start of the first slice in `range` that is not read from `region`.
+    pub(super) fn first_outside(&self, range: &Range<u64>, region: &Region) -> Option<u64> {
+        let slices = self.slices.read();
+        let is_outside = |it: &&CompactSlice| slices.shapes.get(it.shape).0 != *region;
+        slices
+            .overlapping(range)
+            .find(is_outside)
+            .map(|it| it.start)
+    }
+
+    /// Gives all readers this placement for the slice.
+    pub(super) fn replace(&self, slice: LocatedSlice) {
+        let mut slices = self.slices.write();
+        if let Ok(index) = slices.all.binary_search_by_key(&slice.start, |it| it.start)
+            && slices.all[index].len == slice.len
+        {
+            slices.all[index] = slices.compact(slice);
+        }
+    }
+}
+
+/// Slices in order, with numbers for the values that they have in common. That takes a third of the memory.
+#[derive(Default)]
+struct CompactSlices {
+    all: Vec<CompactSlice>,
+    shapes: Numbered<(Region, Generation, Layout)>,
+    drives: Numbered<Option<DriveId>>,
+}
+
+struct CompactSlice {
+    start: u64,
+    len: u64,
+    blob_offset: u64,
+    blob: BlobId,
+    blob_len: u64,
+    shape: u32,
+    drives: Box<[u32]>,
+    seal: Option<Box<Seal>>,
+}
+
+impl CompactSlices {
+    fn compact(&mut self, slice: LocatedSlice) -> CompactSlice {
+        let Placement {
+            region,
+            generation,
+            layout,
+            drives,
+        } = slice.blob.placement;
+        CompactSlice {
+            start: slice.start,
+            len: slice.len,
+            blob_offset: slice.blob_offset,
+            blob: slice.blob.blob,
+            blob_len: slice.blob.len,
+            shape: self.shapes.number((region, generation, layout)),
+            drives: drives.iter().map(|it| self.drives.number(*it)).collect(),
+            seal: slice.seal.map(Box::new),
+        }
+    }
+
+    fn expand(&self, slice: &CompactSlice) -> LocatedSlice {
+        let (region, generation, layout) = self.shapes.get(slice.shape).clone();
+        let placement = Placement {
+            region,
+            generation,
+            layout,
+            drives: slice
+                .drives
+                .iter()
+                .map(|it| *self.drives.get(*it))
+                .collect(),
+        };
+        LocatedSlice {
+            start: slice.start,
+            len: slice.len,
+            blob_offset: slice.blob_offset,
+            blob: BlobLocation {
+                blob: slice.blob,
+                len: slice.blob_len,
+                placement,
+            },
+            seal: slice.seal.as_deref().cloned(),
+        }
+    }
+
+    fn overlapping(&self, range: &Range<u64>) -> impl Iterator<Item = &CompactSlice> {
+        let first = self
+            .all
+            .partition_point(|it| it.start + it.len <= range.start);
+        self.all[first..]
+            .iter()
+            .take_while(|it| it.start < range.end)
+    }
+
+    /// A seal doubles the size of a slice, and may triple it.
+    fn memory_bytes(&self) -> u64 {
+        let seals = self.all.iter().filter(|it| it.seal.is_some()).count();
+        (self.all.len() + 2 * seals) as u64 * SLICE_MEMORY_BYTES
+    }
+}
+
+/// Distinct values, each with a number.
+struct Numbered<T> {
+    values: Vec<T>,
+    numbers: HashMap<T, u32>,
+}
+
+impl<T> Default for Numbered<T> {
+    fn default() -> Self {
+        Self {
+            values: Vec::new(),
+            numbers: HashMap::new(),
+        }
+    }
+}
+
+impl<T: Clone + Eq + Hash> Numbered<T> {
+    fn number(&mut self, value: T) -> u32 {
+        *self.numbers.entry(value).or_insert_with_key(|value| {
+            self.values.push(value.clone());
+            self.values.len() as u32 - 1
+        })
+    }
+
+    fn get(&self, number: u32) -> &T {
+        &self.values[number as usize]
+    }
+}

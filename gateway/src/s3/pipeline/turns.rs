@@ -1,0 +1,247 @@
+//! Keeps a busy caller's backlog in a queue of its own, so that the requests of other callers pass it.
+//!
+//! The runtime, SQLite's readers and PostgreSQL's pool serve in order of arrival. So a caller may add only a little work
+//! to them at a time. No caller waits for another's permits. A request that waits for its client, a disk or a far region
+//! soon returns its permit, so the limits don't cap such requests' number.
+
+use std::num::NonZero;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
+use std::thread::available_parallelism;
+use std::time::Duration;
+
+use holdfast_s3::op::Operation;
+use holdfast_types::caller::{Caller, PerCaller};
+use http::Method;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// For how long after a request of another caller a caller is not alone.
+const SHARED_MS: u64 = 10_000;
+/// A caller with no more requests in progress has no backlog.
+const FEW_REQUESTS: usize = 4;
+/// A batch of up to so many keys, or a page of up to so many entries, counts as an ordinary request.
+pub(super) const FEW_KEYS: usize = 16;
+/// Listings, and batch deletes, of a caller that is alone. SQLite then still has free readers, and space in its queue.
+const BULK_WHEN_ALONE: u32 = 12;
+/// Writes of a caller beside others. They fill the group commits without making them long.
+const WRITES_PER_CORE: u32 = 6;
+/// Beside other callers, a listing or write keeps its permit for so long. That is several times its CPU time.
+const TIME_SLICE: Duration = Duration::from_millis(25);
+/// Each limited request takes the fraction of these permits that the current limit gives it.
+const PERMITS: u32 = 1 << 16;
+
+/// How much work a request gives the metadata.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Work {
+    Read,
+    Write,
+    Listing,
+    BatchDelete,
+}
+
+impl Work {
+    /// `entries` is the size of the page that the request lists.
+    pub(super) fn of(operation: &Operation, entries: usize, method: &Method) -> Self {
+        match operation {
+            Operation::DeleteObjects(it) if it.objects.len() > FEW_KEYS => Self::BatchDelete,
+            _ if entries > FEW_KEYS => Self::Listing,
+            _ if method.is_safe() => Self::Read,
+            _ => Self::Write,
+        }
+    }
+}
+
+pub(super) struct Turns {
+    cores: u32,
+    callers: PerCaller<Queues>,
+    last_caller: AtomicU64,
+    shared_until_ms: AtomicU64,
+}
+
+/// The queues of one caller.
+struct Queues {
+    starts: Semaphore,
+    writes: Arc<Semaphore>,
+    listings: Arc<Semaphore>,
+    deletes: Arc<Semaphore>,
+}
+
+/// Held while a request runs.
+#[derive(Default)]
+pub(super) struct Turn {
+    _queues: Option<Arc<Queues>>,
+    permit: Option<OwnedSemaphorePermit>,
+    has_time_slice: bool,
+}
+
+impl Turn {
+    pub(super) async fn run<T>(mut self, mut request: Pin<&mut impl Future<Output = T>>) -> T {
+        if self.has_time_slice {
+            match tokio::time::timeout(TIME_SLICE, request.as_mut()).await {
+                Ok(outcome) => return outcome,
+                Err(_) => drop(self.permit.take()),
+            }
+        }
+        request.await
+    }
+}
+
+impl Default for Turns {
+    fn default() -> Self {
+        Self::for_cores(available_parallelism().map_or(1, NonZero::get) as u32)
+    }
+}
+
+impl Turns {
+    fn for_cores(cores: u32) -> Self {
+        Self {
+            cores,
+            callers: PerCaller::default(),
+            last_caller: AtomicU64::new(Caller::PROCESS.0),
+            shared_until_ms: AtomicU64::new(0),
+        }
+    }
+
+    /// Waits until the request may start.
+    pub(super) async fn take(&self, caller: Caller, work: Work, now_ms: u64) -> Turn {
+        let is_alone = self.is_alone(caller, now_ms);
+        if is_alone && matches!(work, Work::Read | Work::Write) {
+            return Turn::default();
+        }
+        let permits = || Arc::new(Semaphore::new(PERMITS as usize));
+        let queues = self.callers.get(caller, || Queues {
+            starts: Semaphore::new(self.cores as usize),
+            writes: permits(),
+            listings: permits(),
+            deletes: permits(),
+        });
+        let has_backlog = Arc::strong_count(&queues) > FEW_REQUESTS;
+        let limited = match work {
+            Work::Write if has_backlog => Some((&queues.writes, WRITES_PER_CORE * self.cores)),
+            Work::Read | Work::Write => None,
+            Work::Listing if is_alone => Some((&queues.listings, BULK_WHEN_ALONE.max(self.cores))),
+            // A listing blocks a thread of the runtime for milliseconds, so one is left to the others.
+            Work::Listing => Some((&queues.listings, self.cores.max(2) - 1)),
+            Work::BatchDelete if is_alone => Some((&queues.deletes, BULK_WHEN_ALONE)),
+            // One batch is being committed while the next is prepared.
+            Work::BatchDelete => Some((&queues.deletes, 2)),
+        };
+        let mut permit = None;
+        if let Some((permits, limit)) = limited {
+            permit = Arc::clone(permits)
+                .acquire_many_owned(PERMITS / limit)
+                .await
+                .ok();
+        }
+        if has_backlog && work == Work::Listing {
+            // The runtime checks its sockets only every few dozen polls, and these polls take milliseconds.
+            tokio::task::yield_now().await;
+        } else if has_backlog && !is_alone {
+            // Each start waits for the tasks that are ready, so the caller's requests start only as fast as they run.
+            let _start = queues.starts.acquire().await;
+            go_to_end_of_run_queue().await;
+        }
+        Turn {
+            _queues: Some(queues),
+            has_time_slice: permit.is_some() && !is_alone && work != Work::BatchDelete,
+            permit,
+        }
+    }
+
+    /// Records the request, and returns whether the recent ones were all this caller's.
+    fn is_alone(&self, caller: Caller, now_ms: u64) -> bool {
+        let last = self.last_caller.load(Ordering::Relaxed);
+        if last != caller.0 {
+            self.last_caller.store(caller.0, Ordering::Relaxed);
+            if last != Caller::PROCESS.0 {
+                self.shared_until_ms
+                    .store(now_ms + SHARED_MS, Ordering::Relaxed);
+            }
+        }
+        now_ms >= self.shared_until_ms.load(Ordering::Relaxed)
+    }
+}
+
+/// Unlike `yield_now`, it does not wait until the runtime is idle, which long transfers could prevent.
+async fn go_to_end_of_run_queue() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use futures::future::join_all;
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    const BUSY: Caller = Caller(7);
+    const QUIET: Caller = Caller(8);
+
+    /// The turns that `caller` gets without waiting for one to end.
+    async fn take_all(turns: &Turns, caller: Caller, work: Work, now_ms: u64) -> Vec<Turn> {
+        let mut taken = Vec::new();
+        let wait = Duration::from_secs(1);
+        while let Ok(turn) = tokio::time::timeout(wait, turns.take(caller, work, now_ms)).await {
+            taken.push(turn);
+        }
+        taken
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn bulk_work_is_limited_for_each_caller_and_more_so_beside_another() {
+        for (work, beside_another) in [(Work::Listing, 4), (Work::BatchDelete, 2)] {
+            let turns = Turns::for_cores(5);
+            let alone = take_all(&turns, BUSY, work, 0).await;
+            assert_eq!(alone.len(), 12);
+            assert_eq!(take_all(&turns, QUIET, work, 0).await.len(), beside_another);
+            drop(alone);
+            assert_eq!(take_all(&turns, BUSY, work, 1).await.len(), beside_another);
+            assert_eq!(take_all(&turns, BUSY, work, SHARED_MS + 1).await.len(), 12);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_that_wait_for_their_clients_hold_up_no_further_ones() {
+        let (turns, began) = (Turns::for_cores(1), tokio::time::Instant::now());
+        turns.take(QUIET, Work::Read, 0).await;
+        let write = async |_| {
+            let turn = turns.take(BUSY, Work::Write, 0).await;
+            let slices = began.elapsed().as_millis() / TIME_SLICE.as_millis();
+            turn.run(std::pin::pin!(tokio::time::sleep(Duration::from_secs(60))))
+                .await;
+            slices
+        };
+        let starts = join_all((0..FEW_REQUESTS + 13).map(write)).await;
+        assert_eq!(
+            starts[FEW_REQUESTS..],
+            [0, 0, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 2]
+        );
+    }
+
+    #[tokio::test]
+    async fn a_request_starts_before_the_backlog_of_another_caller() {
+        let (turns, order) = (Turns::for_cores(2), Mutex::new(Vec::new()));
+        turns.take(QUIET, Work::Read, 0).now_or_never().unwrap();
+        let request = async |caller| {
+            let turn = turns.take(caller, Work::Read, 0).await;
+            order.lock().push(caller);
+            turn
+        };
+        let callers = std::iter::repeat_n(BUSY, 20).chain([QUIET]);
+        // All 21 are in progress at the end, so slow clients don't hold up their own key either.
+        assert_eq!(join_all(callers.map(request)).await.len(), 21);
+        let place = order.lock().iter().position(|it| *it == QUIET);
+        assert_eq!(place, Some(FEW_REQUESTS));
+    }
+}
