@@ -23,6 +23,8 @@ CAP_MIB = int(os.environ.get("HOLDFAST_TEST_CAP_MIB", "256"))
 ADDRESSES = [f"127.0.0.{it}" for it in range(1, 5)]
 # How long stalled clients stay after the last of them has connected.
 STALL_SECONDS = 2
+# The last is for writes of one key that overtake each other.
+EXPECTED_ERRORS = re.compile(b"<Code>SlowDown|<Code>NotImplemented|The write was delayed")
 
 WRAPPER = """#!/bin/sh
 case $1 in serve | gateway | worker | storage-node)
@@ -154,8 +156,8 @@ class Crowd:
                 assert isinstance(outcome, OSError | EOFError | asyncio.CancelledError | None), outcome
 
         asyncio.run(run())
-        failed = [it for it in calls if it.status >= 500 and it.status != 501 and it.method != "HEAD" and b"<Code>SlowDown" not in it.response]
-        failed = [(it.method, it.target[:50], it.status, it.response[:400]) for it in failed if it.response]
+        failed = [(it.method, it.target[:50], it.status, it.response[:400]) for it in calls
+                  if it.status >= 500 and it.response and not EXPECTED_ERRORS.search(it.response)]
         assert not failed, (len(failed), failed[:3])
         return collections.Counter(it.status for it in calls)
 
