@@ -89,7 +89,7 @@ impl Request {
         self.principal.identity()
     }
 
-    /// With whom it shares its turns and its memory for documents.
+    /// With whom it shares its turns.
     pub(crate) fn caller(&self) -> Caller {
         match self.identity() {
             Some(identity) => Caller::named(&identity.access_key_id),

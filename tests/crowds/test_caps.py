@@ -17,7 +17,7 @@ UPLOAD = PART[: 4 << 20]
 PARTS = int(os.environ.get("HOLDFAST_TEST_PARTS", "2000"))
 LONG_KEYS = [f"{it:04}".ljust(1024, "k") for it in range(1000)]
 KEYS = "".join(f"<Object><Key>{it}</Key></Object>" for it in LONG_KEYS)
-RULES = "".join(f"<Rule><ID>{number}</ID><Filter><Prefix>{key}</Prefix></Filter><Status>Enabled</Status>"
+RULES = "".join(f"<Rule><ID>{number}</ID><Filter><Prefix>{key[:900]}</Prefix></Filter><Status>Enabled</Status>"
                 "<Expiration><Days>900</Days></Expiration></Rule>" for number, key in enumerate(LONG_KEYS))
 DOCUMENTS = {
     "DeleteObjects": f"<Delete>{KEYS}</Delete>".encode(),
@@ -88,6 +88,9 @@ def test_crowds_at_the_limits(kind):
             assert story.load("batch deletes", [Call("POST", "/scratch?delete", body, MD5[body]) for _ in range(count)])[200]
         assert story.load("slow listings", [Call("GET", "/full?list-type=2", stall="response") for _ in range(600)])[200]
         story.crowd.stalled_http2(Call("GET", "/full?list-type=2"), 8, lambda: store.assert_alive("listings over HTTP/2"))
+        rules = DOCUMENTS["PutBucketLifecycleConfiguration"]
+        assert story.load("rules", [Call("PUT", "/scratch?lifecycle", rules, MD5[rules]) for _ in range(6)]
+                          + [Call("GET", "/full?lifecycle") for _ in range(60)])[200]
         assert story.load("uploads", [story.upload() for _ in range(400)])[200]
 
         print(f"seed {SEED}")

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import random
+import socket
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 
@@ -72,6 +73,31 @@ def test_readers_of_a_shared_map_get_their_ranges_after_an_overwrite():
         bodies[0].close()
 
 
+def test_a_long_range_is_served_although_a_part_before_it_is_unreadable():
+    with Store() as store:
+        store.crowd.concatenate("/big/parts", ["/big/0"] + ["/big/1"] * 60)
+        store.stop()
+        with contextlib.closing(sqlite3.connect(store.folder / "data/metadata/holdfast.db")) as database, database:
+            database.execute("DELETE FROM placements WHERE blob_id IN (SELECT blob_id FROM blobs WHERE len = ?)", [len(PARTS[0])])
+        BareServe.start(store)
+        store.wait_until_ready()
+        with store.client("s3").get_object(Bucket="big", Key="parts", Range=f"bytes={len(PARTS[0])}-")["Body"] as body:
+            assert body.read(2 * len(PARTS[1])) == 2 * PARTS[1]
+
+
+def test_anonymous_clients_that_stall_leave_memory_to_the_keys():
+    with Store("[gateway]\nmemory_budget_bytes = 67108864") as store, contextlib.ExitStack() as stalled:
+        deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::big/closed/*"}
+        store.s3.put_bucket_policy(Bucket="big", Policy=json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
+        for number in range(1, 5):
+            address = ("127.0.0.1", store.crowd.url.port)
+            client = stalled.enter_context(socket.create_connection(address, source_address=(f"127.0.0.{number}", 0)))
+            client.sendall(b"POST /big?delete HTTP/1.1\r\nHost: h\r\nContent-MD5: 1B2M2Y8AsgTpgAmY7PhCfg==\r\nContent-Length: 8000000\r\n\r\n<")
+        half = b'holdfast_memory_used_bytes{for="documents"} %d\n' % (16 << 20)
+        wait("they hold half", lambda: half in fetch(f"{store.admin_url}/metrics")[2])
+        assert store.client("s3", retries={"total_max_attempts": 1}).list_objects_v2(Bucket="big")["KeyCount"] == 3
+
+
 def test_an_object_that_is_appended_to_itself_keeps_few_slices():
     with Store() as store:
         content, s3, place = PARTS[0], store.s3, {"Bucket": "big", "Key": "0"}
@@ -91,7 +117,7 @@ def test_an_object_that_is_appended_to_itself_keeps_few_slices():
 
 
 def test_a_thousand_lifecycle_rules_read_back():
-    tags = [{"Key": f"tag-{it}", "Value": "v" * 200} for it in range(10)]
+    tags = [{"Key": f"tag-{it}", "Value": "v" * 20} for it in range(8)]
     rules = [{"ID": f"{it:0200}", "Status": "Enabled", "Expiration": {"Days": 30}, "Filter": {"And": {"Prefix": f"{it}/", "Tags": tags}}}
              for it in range(1000)]
     with Store() as store:

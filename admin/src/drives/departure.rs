@@ -89,7 +89,8 @@ impl Departure {
                     if staying < placement.drives.len() {
                         return Err(NotDone::Conflict(format!(
                             "objects are stored as {}, which needs {} drives, and {staying} would be left: convert \
-                             them first with `holdfast admin bucket reencode BUCKET` for each bucket, or add a drive",
+                             them first with `holdfast admin bucket reencode BUCKET` for each bucket, or add a drive. \
+                             Deleted objects count until their space is freed, which a metadata backup can delay",
                             placement.layout,
                             placement.drives.len()
                         )));

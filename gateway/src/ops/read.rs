@@ -151,13 +151,15 @@ impl Handler {
         let Some(mapped) = slices.last().map(|slice| slice.start + slice.len) else {
             return Ok(None);
         };
+        let last_known = slices.last().filter(|_| mapped < range.end);
+        let last_known = last_known.cloned().map(Box::new);
         // The stream moves its state for each block, so that is boxed. Rare steps are boxed to keep the futures small.
         let mut reading = Box::new(Reading::new(self, version, range.clone(), slices, key));
         reading.counted = counted;
         let rest = async {
-            match mapped < range.end {
-                true => self.rest_of_map(version, mapped..range.end).boxed().await,
-                false => Ok(Some(Rest::Own(Vec::new()))),
+            match &last_known {
+                Some(known) => self.rest_of_map(version, known, range.end).boxed().await,
+                None => Ok(Some(Rest::Own(Vec::new()))),
             }
         };
         let (first, rest) = tokio::join!(reading.next(), rest);
@@ -197,15 +199,20 @@ impl Handler {
         Ok(Some((body.boxed(), region)))
     }
 
-    /// `None` if the version is gone.
+    /// The slices after `known`, up to byte `end`. `None` if the version is gone.
     async fn rest_of_map(
         &self,
         version: &Version,
-        range: Range<u64>,
+        known: &LocatedSlice,
+        end: u64,
     ) -> Result<Option<Rest>, Failure> {
+        let range = known.start + known.len..end;
         if range.end - range.start > STRETCH_BYTES {
-            let map = self.maps.get(self, version).await?;
-            return Ok(map.map(|map| Rest::Shared(map, range)));
+            match self.maps.get(self, version, known).await {
+                // The unreadable slice may be outside the range.
+                Err(Failure::Metadata(MetadataError::Lost | MetadataError::Corrupt(_))) => {}
+                map => return Ok(map?.map(|map| Rest::Shared(map, range))),
+            }
         }
         let slices = self.metadata.slices(version.uid, range.clone()).await?;
         // A version that is gone may still have its first slices.

@@ -55,7 +55,9 @@ impl BodyUse {
     pub const CONFIGURATION: Self = Self::Document {
         max_len: MAX_CONFIGURATION_LEN,
     };
-    /// A document that lists keys, parts, or up to a thousand rules.
+    /// A document of up to a thousand rules, with a KiB for each.
+    pub const RULES: Self = Self::Document { max_len: 1 << 20 };
+    /// A document that lists keys or parts.
     pub const LIST: Self = Self::Document {
         max_len: MAX_LIST_LEN,
     };

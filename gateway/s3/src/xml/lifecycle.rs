@@ -14,7 +14,7 @@ use crate::op::{
 use crate::parse::{BodyUse, FromRequest, Request};
 
 impl FromRequest for PutBucketLifecycleInput {
-    const BODY: BodyUse = BodyUse::LIST;
+    const BODY: BodyUse = BodyUse::RULES;
 
     fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
         let minimum = request

@@ -27,7 +27,7 @@ const MAX_PREFIX_LEN: usize = 1024;
 const MAX_DESTINATIONS: usize = 32;
 
 impl FromRequest for PutBucketReplicationInput {
-    const BODY: BodyUse = BodyUse::LIST;
+    const BODY: BodyUse = BodyUse::RULES;
 
     fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
         configuration(request.bucket()?, request.document)

@@ -9,8 +9,10 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use holdfast_erasure::{GetError, Share};
+use holdfast_erasure::{Budget, GetError, Share, Sharer};
 use holdfast_metadata::model::{LocatedSlice, Seal, Version};
+use holdfast_s3::op::MIN_PART_LEN;
+use holdfast_types::memory::scaled;
 use holdfast_types::{BlobId, BlobLocation, DriveId, Generation, Layout, Placement, Region};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
@@ -24,13 +26,29 @@ const MAX_AGE: Duration = Duration::from_secs(60);
 /// About 800 parts of the least size. The range of a query grows if the parts are larger.
 const FIRST_PAGE_BYTES: u64 = 4 << 30;
 const SHORT_PAGE: usize = 400;
-/// The memory of a page's rows, and that of one slice in a map.
-const PAGE_MEMORY_BYTES: u64 = 1 << 20;
+/// The memory of a slice while its page is read, and in a map.
+const ROW_MEMORY_BYTES: u64 = 1 << 10;
 const SLICE_MEMORY_BYTES: u64 = 128;
+/// A hundred objects of 10,000 parts. Maps are held for hours, so they take from no budget that requests wait for.
+const ALL_MAPS_BYTES: usize = 128 << 20;
+/// A reader that has waited so long for its turn to load a map waits no longer for memory.
+const LONG_WAIT: Duration = Duration::from_secs(1);
 
-/// The maps of a gateway, by version.
-#[derive(Default)]
-pub(in crate::ops) struct Maps(Mutex<HashMap<Uuid, Weak<SharedMap>>>);
+/// The maps of a gateway.
+pub(in crate::ops) struct Maps {
+    by_version: Mutex<HashMap<Uuid, Weak<SharedMap>>>,
+    budget: Budget,
+}
+
+impl Default for Maps {
+    fn default() -> Self {
+        let bytes = scaled(ALL_MAPS_BYTES) as u64;
+        Self {
+            by_version: Mutex::default(),
+            budget: Budget::with_limit_per_sharer(bytes, bytes),
+        }
+    }
+}
 
 #[derive(Default)]
 pub(super) struct SharedMap {
@@ -40,29 +58,28 @@ pub(super) struct SharedMap {
 }
 
 impl Maps {
-    /// `None` if the version is gone.
+    /// `None` if the version is gone. `fresh` is a slice that the reader has just looked up: if the map differs from it,
+    /// the version has been moved or its keys wrapped again.
     pub(super) async fn get(
         &self,
         gateway: &Handler,
         version: &Version,
+        fresh: &LocatedSlice,
     ) -> Result<Option<Arc<SharedMap>>, Failure> {
-        let map = self.entry(version.uid);
+        let (map, arrived) = (self.entry(version.uid), Instant::now());
         let mut loaded = map.loaded.lock().await;
-        if loaded.as_ref().is_none_or(|it| it.0.elapsed() > MAX_AGE) {
-            let budget = gateway.blobs.documents();
-            let expected =
-                PAGE_MEMORY_BYTES + u64::from(version.parts.unwrap_or(0)) * SLICE_MEMORY_BYTES;
-            let share = budget
-                .acquire(expected, gateway.request.caller().into())
-                .await;
-            let (mut share, began) = (share.map_err(GetError::Busy)?, Instant::now());
+        let agrees = || map.slices(&(fresh.start..fresh.start + 1), 1).first() == Some(fresh);
+        let is_current = |began: Instant| began > arrived || began.elapsed() <= MAX_AGE && agrees();
+        if !loaded.as_ref().is_some_and(|it| is_current(it.0)) {
+            let mut share = self.reserve(version, arrived).await?;
+            let began = Instant::now();
             let Some(slices) = load(gateway, version).await? else {
                 return Ok(None);
             };
             share.resize(slices.memory_bytes());
             *map.slices.write() = slices;
             *loaded = Some((began, share));
-            if budget.has_plenty_for(0) {
+            if self.budget.has_plenty_for(0) {
                 let kept = Arc::clone(&map);
                 tokio::spawn(async move {
                     tokio::time::sleep(MAX_AGE).await;
@@ -74,8 +91,19 @@ impl Maps {
         Ok(Some(map))
     }
 
+    async fn reserve(&self, version: &Version, arrived: Instant) -> Result<Share, GetError> {
+        let slices = version.parts.map_or(version.size / MIN_PART_LEN, u64::from);
+        let in_page = slices.min(FIRST_PAGE_BYTES / MIN_PART_LEN);
+        let bytes = in_page * ROW_MEMORY_BYTES + slices * SLICE_MEMORY_BYTES;
+        let share = match arrived.elapsed() < LONG_WAIT {
+            true => self.budget.acquire(bytes, Sharer::default()).await,
+            false => self.budget.try_acquire(bytes, Sharer::default()),
+        };
+        share.map_err(GetError::Busy)
+    }
+
     fn entry(&self, version: Uuid) -> Arc<SharedMap> {
-        let mut maps = self.0.lock();
+        let mut maps = self.by_version.lock();
         maps.get(&version)
             .and_then(Weak::upgrade)
             .unwrap_or_else(|| {

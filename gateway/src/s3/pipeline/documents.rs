@@ -17,11 +17,18 @@ use http_body::Body;
 use http_body_util::BodyExt as _;
 
 use super::turns::FEW_KEYS;
+use crate::request::Request;
 
 /// The longest key as a row, as an entry and as XML.
 const BYTES_PER_ENTRY: u64 = 4 << 10;
 /// The document, its tree, the operation's input, and the rows or results for each of its keys or parts.
 const BYTES_PER_DOCUMENT_BYTE: u64 = 6;
+/// Rules are also converted, stored and journaled, each in a copy of its own.
+const BYTES_PER_RULES_BYTE: u64 = 32;
+/// To load the longest rules and write them out.
+const STORED_RULES_BYTES: u64 = 4 << 20;
+/// A response without a share may wait for one if it is no longer than this, as a page of parts is.
+const MAX_WAITING_BYTES: u64 = 384 << 10;
 const FREE_BYTES: u64 = FEW_KEYS as u64 * BYTES_PER_ENTRY;
 
 /// The memory of one request.
@@ -35,16 +42,27 @@ impl<'b> DocumentMemory<'b> {
     /// `body_len` is `None` if the request does not state it.
     pub(super) async fn reserve(
         budget: &'b Budget,
-        caller: Caller,
+        request: &Request,
         route: &Route,
         body_len: Option<u64>,
     ) -> Result<Self, S3Error> {
-        let document_len = match parse::body_use(route.kind) {
-            BodyUse::Document { max_len } => body_len.unwrap_or(u64::MAX).min(max_len as u64),
-            BodyUse::None | BodyUse::Object => 0,
+        let len = |max_len| body_len.unwrap_or(u64::MAX).min(max_len as u64);
+        let bytes = match (parse::body_use(route.kind), route.kind) {
+            (rules @ BodyUse::Document { max_len }, _) if rules == BodyUse::RULES => {
+                len(max_len) * BYTES_PER_RULES_BYTE
+            }
+            (BodyUse::Document { max_len }, _) => len(max_len) * BYTES_PER_DOCUMENT_BYTE,
+            (
+                _,
+                OperationKind::GetBucketLifecycleConfiguration
+                | OperationKind::GetBucketReplication,
+            ) => STORED_RULES_BYTES,
+            _ => page_entries(route) as u64 * BYTES_PER_ENTRY,
         };
-        let bytes =
-            document_len * BYTES_PER_DOCUMENT_BYTE + page_entries(route) as u64 * BYTES_PER_ENTRY;
+        // Addresses cost nothing, so all anonymous clients together get the part of one key.
+        let caller = request
+            .identity()
+            .map_or(Caller::UNNAMED, |_| request.caller());
         let (sharer, mut share) = (caller.into(), None);
         if bytes > FREE_BYTES {
             share = Some(
@@ -72,10 +90,14 @@ impl<'b> DocumentMemory<'b> {
         let Some(len) = len.filter(|len| is_document && *len > FREE_BYTES) else {
             return Ok(response);
         };
-        let mut share = match self
-            .share
-            .map_or_else(|| self.budget.try_acquire(len, self.sharer), Ok)
-        {
+        let share = match self.share {
+            Some(share) => Ok(share),
+            None if is_read && len <= MAX_WAITING_BYTES => {
+                Box::pin(self.budget.acquire(len, self.sharer)).await
+            }
+            None => self.budget.try_acquire(len, self.sharer),
+        };
+        let mut share = match share {
             Ok(share) => share,
             Err(busy) if is_read => return Err(slow_down(busy)),
             Err(_) => return Ok(response),

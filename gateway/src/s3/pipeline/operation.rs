@@ -133,8 +133,8 @@ impl Pipeline {
             return Err(FormReader::no_form());
         }
         read_own_headers(head, &mut request)?;
-        let (caller, body_len) = (request.caller(), body.size_hint().upper());
-        let memory = DocumentMemory::reserve(&self.documents, caller, &route, body_len).await?;
+        let body_len = body.size_hint().upper();
+        let memory = DocumentMemory::reserve(&self.documents, &request, &route, body_len).await?;
         let body = Metered::new(body, meters.clone());
         let (mut operation, bytes) =
             take(head, &request.facts, &route, sender.payload, body).await?;
@@ -159,7 +159,7 @@ impl Pipeline {
         let work = Work::of(&operation, page_entries(&route), &head.method);
         let turn = self
             .turns
-            .take(caller, work, request.received.as_ms())
+            .take(request.caller(), work, request.received.as_ms())
             .await;
         let location = location(head, &route);
         plan.begin().await?;
