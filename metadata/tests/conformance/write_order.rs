@@ -50,8 +50,10 @@ async fn every_kind_of_stalled_write_yields_to_a_later_one(world: World) {
     let source = world.current(&bucket, "source").await.unwrap();
     let newer = world.current(&bucket, "k").await.unwrap();
 
-    // On PostgreSQL these share a set.
-    let puts = join_all(["k", "absent", "free"].map(|key| stalled.put_object(put(key)))).await;
+    // On PostgreSQL these share a set. Each is a new request: the test's clock stands still, so after 100 ms a request
+    // would take its own first arrival for a later one.
+    let stalled_put = async |key| request(&world, 30).put_object(put(key)).await;
+    let puts = join_all(["k", "absent", "free"].map(stalled_put)).await;
     assert_matches!(
         puts[..],
         [
