@@ -363,6 +363,8 @@ def test_a_disk_that_is_nearly_full_and_a_return_cost_nothing_that_minio_last_se
                 continue
             assert "conflicts" not in remedies, obstacles + store.admin("import status")
             remedies.add("conflicts")
+            # A pass that is still running may find further ones.
+            store.admin("import status --watch || true")
             for bucket in ["plain", "versions"]:
                 for key in conflicts(store, bucket):
                     side = rng.choice(["here", "there", "there"])
