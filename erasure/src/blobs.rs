@@ -266,7 +266,7 @@ impl Blobs {
         self.shared.writes.is_exhausted()
     }
 
-    /// The memory for requests' documents, their responses and the maps of objects. One caller gets half of it.
+    /// The memory for requests' documents and their responses. One caller gets half of it.
     #[must_use]
     pub fn documents(&self) -> &Budget {
         &self.shared.documents
