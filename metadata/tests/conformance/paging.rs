@@ -61,6 +61,8 @@ struct Meter {
     connection: PgConnection,
     /// Of the next handle.
     region: Region,
+    /// The size of the next handle's pool.
+    connections: u32,
     failures: Vec<String>,
 }
 
@@ -75,6 +77,7 @@ impl Meter {
             url,
             world,
             region: region(),
+            connections: 16,
             failures: Vec::new(),
         }
     }
@@ -90,7 +93,8 @@ impl Meter {
     /// The result of `work`, and the rows that it read.
     async fn measure<T>(&mut self, work: impl AsyncFnOnce(&Metadata) -> T) -> (T, usize) {
         let (before, _) = self.statistics().await;
-        let (config, clock) = (self.world.place.config("paging"), self.world.clock.clone());
+        let (mut config, clock) = (self.world.place.config("paging"), self.world.clock.clone());
+        config.postgres_connections = self.connections;
         let metadata = Metadata::open(&config, self.region.clone(), clock)
             .await
             .unwrap();

@@ -208,9 +208,11 @@ pub(super) async fn regions(meter: &mut Meter, [wide, _]: &[Bucket; 2]) {
         let after = last.map(|it| &it.place);
         metadata.lost_versions(after, PAGE).await.unwrap()
     };
-    // 11 rows, and a varying rest: a new connection plans its first five pages for their values, and near the end of the
-    // table then sorts all that is left. Doing that for each page would cost 160 rows.
-    meter.pages("lost versions", 30, page).await;
+    // A new connection plans its first five pages for their values, and near the end of the table then sorts all that is
+    // left. With one connection, the count does not depend on when a second one opens.
+    let connections = std::mem::replace(&mut meter.connections, 1);
+    meter.pages("lost versions", 15, page).await;
+    meter.connections = connections;
     let step = async |metadata: &Metadata| {
         metadata
             .coldest_copies("standard", PAGE)
