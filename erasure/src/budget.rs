@@ -74,7 +74,7 @@ pub struct Budget {
 #[derive(Debug)]
 struct Shared {
     units: u64,
-    /// What one sharer may hold.
+    /// The limit for each sharer.
     units_per_sharer: u64,
     /// As in the queue, for who asks often.
     waiting: AtomicUsize,

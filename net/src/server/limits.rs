@@ -12,7 +12,7 @@ use super::pressure::Pressure;
 pub struct Limits {
     /// Connections at once, half of them at most of one client. An idle one gives way to a new one.
     pub max_connections: usize,
-    /// What a connection reads at once, and buffers of a response.
+    /// The size of a connection's read buffer, and of its buffer for responses.
     pub buffer_bytes: usize,
     /// Connections that stay open after a long request body. Each keeps a read buffer of the full size.
     pub max_kept_buffers: usize,
