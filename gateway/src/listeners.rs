@@ -1,7 +1,7 @@
-//! What listens for S3.
+//! The S3 listener.
 //!
-//! Here, and not where they are started, so that the way of a request is compiled with this crate: a
-//! future is compiled by whoever polls it.
+//! It is defined here and not in the crate that starts it, so that the request path is compiled as
+//! part of this crate. A future's code is generated in the crate that polls it.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::s3::pipeline::Pipeline;
 
-/// Serves S3 until `stop`: see [`serve`].
+/// Serves S3 until `stop` is cancelled. See [`serve`].
 pub fn serve_s3(
     listener: TcpListener,
     transport: Transport,

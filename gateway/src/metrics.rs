@@ -1,7 +1,8 @@
-//! What the gateway counts, for `/metrics`: requests, bytes, failed writes, repairs seen.
+//! The gateway's counters for `/metrics`: requests, bytes, failed writes and damaged fragments.
 //!
-//! One struct owns its counters, so that tests and several gateways in one process do not share them. Labels are bounded by construction: operations, statuses and reasons are names
-//! in the code, never something that a client sent.
+//! The counters belong to a struct, so that tests and several gateways in one process do not share
+//! them. The set of label values is bounded: operations, statuses and reasons are constants in the
+//! code and never come from a client.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use prometheus::{
 use crate::outcomes::{Fault, Outcomes};
 use crate::rate::Exceeded;
 
-/// The counters. Cheap to clone: clones count together.
+/// The gateway's counters. Cheap to clone, and clones share the counters.
 #[derive(Debug, Clone)]
 pub struct Metrics(Arc<Counters>);
 
@@ -32,24 +33,24 @@ impl Deref for Metrics {
 /// The fields of [`Metrics`], behind one reference count because each request clones them.
 #[derive(Debug)]
 pub struct Counters {
-    /// Recent results, for the status.
+    /// Recent request results, for the status report.
     pub outcomes: Outcomes,
     requests: IntCounterVec,
     errors: IntCounterVec,
     aborted: IntCounterVec,
     seconds: HistogramVec,
     in_flight: IntGauge,
-    /// Bytes of object data taken from clients.
+    /// Bytes of object data received from clients.
     pub bytes_in: IntCounter,
-    /// Bytes of object data given to clients.
+    /// Bytes of object data sent to clients.
     pub bytes_out: IntCounter,
     put_failures: IntCounterVec,
     debts_reported: IntCounterVec,
     rate_limited: IntCounterVec,
-    /// Debts that were dropped because too many were waiting; a scrub will find them again.
+    /// Reports of damaged fragments that were dropped. A scrub will find the damage again.
     pub debts_dropped: IntCounter,
     pub(crate) audit: AuditMetrics,
-    /// By `ok` or `error`.
+    /// Calls to the key service, labelled `ok` or `error`.
     pub(crate) kms_requests: IntCounterVec,
 }
 
@@ -61,13 +62,13 @@ pub(crate) struct AuditMetrics {
     pub(crate) is_failing: IntGauge,
 }
 
-/// Seconds: from a small read of cached metadata to a long upload.
+/// Histogram bounds in seconds. They range from a small read of cached metadata to a long upload.
 pub const LATENCY_BUCKETS: [f64; 14] = [
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0, 600.0,
 ];
 
 impl Metrics {
-    /// New counters, all zero.
+    /// Creates the counters, all at zero.
     #[must_use]
     pub fn new() -> Self {
         Self(Arc::new(Counters {
@@ -183,7 +184,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a request that was answered with an error.
+    /// Counts an error response.
     pub fn refused(&self, operation: &'static str, code: &'static str) {
         self.errors.with_label_values(&[operation, code]).inc();
     }
@@ -211,12 +212,12 @@ impl Metrics {
         self.rate_limited.with_label_values(&labels).inc();
     }
 
-    /// Counts fragments that were found wanting.
+    /// Counts fragments that were reported as missing or damaged.
     pub fn debts_reported(&self, kind: &'static str, count: u64) {
         self.debts_reported.with_label_values(&[kind]).inc_by(count);
     }
 
-    /// The requests so far: all, those that got a 4xx status, and those that got a 5xx status.
+    /// Returns the number of requests so far: in total, with a 4xx status, and with a 5xx status.
     #[must_use]
     pub fn request_totals(&self) -> [u64; 3] {
         let mut totals = [0; 3];
@@ -235,7 +236,8 @@ impl Metrics {
         totals
     }
 
-    /// The responses so far within each of the [`LATENCY_BUCKETS`], and then all responses.
+    /// Returns the cumulative number of responses for each of the [`LATENCY_BUCKETS`], followed by
+    /// the total.
     #[must_use]
     pub fn latency_totals(&self) -> [u64; LATENCY_BUCKETS.len() + 1] {
         let mut totals = [0; LATENCY_BUCKETS.len() + 1];
@@ -254,10 +256,10 @@ impl Metrics {
         totals
     }
 
-    /// All of it as the text that Prometheus reads.
+    /// Renders all metrics in the Prometheus text format.
     ///
     /// # Errors
-    /// If a collector gives something that cannot be written as text.
+    /// If a collector's output can't be encoded as text.
     pub fn render(&self) -> Result<String, prometheus::Error> {
         let mut page = String::new();
         for family in self.collectors().iter().flat_map(|one| one.collect()) {
@@ -271,8 +273,8 @@ impl Metrics {
     }
 }
 
-/// What is said of a metric that has not counted anything yet, which the encoder refuses: who looks for
-/// it learns that there is one.
+/// Returns the `HELP` and `TYPE` lines of a metric without samples, which the encoder rejects. They
+/// let users see that the metric exists.
 fn head(family: &MetricFamily) -> String {
     let name = family.name();
     let kind = match family.get_field_type() {
@@ -292,22 +294,23 @@ impl Default for Metrics {
 /// Why a write of object data was not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PutFailure {
-    /// The client's body ended early, broke its promises or failed.
+    /// The request body was truncated, failed validation or could not be read.
     Body,
-    /// Too few drives took their fragments.
+    /// Too few drives stored their fragments.
     Quorum,
-    /// Too many writes were under way.
+    /// Too many writes were in progress.
     Busy,
-    /// The metadata refused it: a condition, a bucket or upload that went away.
+    /// The metadata rejected the commit, for example because a condition failed or the bucket or
+    /// upload was deleted.
     Refused,
-    /// The metadata is away, or the outcome of the commit is unknown.
+    /// The metadata is unavailable, or the outcome of the commit is unknown.
     Metadata,
-    /// Anything else inside.
+    /// Any other internal error.
     Internal,
 }
 
 impl PutFailure {
-    /// Its label.
+    /// Returns the metric label.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -321,7 +324,8 @@ impl PutFailure {
     }
 }
 
-/// A request under way. Dropped unanswered (the client left), it counts with status `cancelled`.
+/// Times a request in progress. If dropped before the response (the client disconnected), it counts
+/// the request with status `cancelled`.
 #[derive(Debug)]
 pub struct RequestTimer {
     metrics: Metrics,
@@ -331,7 +335,7 @@ pub struct RequestTimer {
 }
 
 impl RequestTimer {
-    /// The request has been given an answer with this status. Returns how long that took.
+    /// Records a response with this status. Returns the time since the request began.
     pub fn finish(mut self, status: u16) -> Duration {
         self.answered = true;
         let took = self.began.elapsed();

@@ -1,8 +1,9 @@
 //! Counts the S3 requests that succeeded, and those that failed through the store's own fault.
 //!
-//! An error that a client can provoke in a healthy store counts as neither: every 4xx, `SlowDown`, and a 503 for its
-//! concurrent writes or its choice of KMS key, session token, storage class, object size or commit mode. So bad requests
-//! can't raise an alarm, and can't hide one. `timeouts` counts the requests that hang.
+//! An error that a client can cause in a healthy store counts as neither. That covers every 4xx,
+//! `SlowDown`, and a 503 caused by the client's concurrent writes or its choice of KMS key, session
+//! token, storage class, object size or commit mode. Bad requests therefore can neither raise an
+//! alarm nor hide one. `timeouts` counts the requests that hang.
 
 mod timeouts;
 
@@ -37,7 +38,7 @@ const MAX_DISTINCT_ERRORS: usize = 32;
 pub struct Outcomes {
     /// GET, HEAD and GetObjects.
     pub reads: Counter,
-    /// All others.
+    /// All other requests.
     pub writes: Counter,
 }
 
@@ -69,7 +70,8 @@ fn is_fault_of_store(error: &S3Error) -> bool {
     }
 }
 
-/// Whether a client can cause this 503 in a healthy store. Every other 503 counts, also one that is added later.
+/// Whether a client can cause this 503 in a healthy store. Every 503 that is not listed here counts
+/// as a failure.
 fn can_be_provoked(cause: &(dyn Error + 'static)) -> bool {
     use MetadataError::{Abandoned, StaleContext};
     let is_full = |lost: &QuorumLost| {
@@ -78,7 +80,7 @@ fn can_be_provoked(cause: &(dyn Error + 'static)) -> bool {
             .any(|it| it.reason.contains(Drive::FULL))
     };
     cause.is::<Provoked>()
-        // `lacks_drives` decides these by the request.
+        // `lacks_drives` classifies these two, based on the request.
         || cause.is::<TooFewDrives>()
         || cause.is::<RegionFailed>()
         || cause.downcast_ref().is_some_and(is_full)
@@ -99,7 +101,8 @@ fn lacks_drives(error: &S3Error, head: &Parts, operation: &str) -> bool {
     is_unplaced && !chooses_placement(head)
 }
 
-/// A storage class can also be in the query.
+/// Whether the request chooses a storage class or commit mode. The storage class can also be in the
+/// query string.
 fn chooses_placement(head: &Parts) -> bool {
     let query = Query::parse(head.uri.query().unwrap_or_default()).unwrap_or_default();
     let is_standard = Headers::of_unchecked(head, &query)
@@ -121,7 +124,7 @@ pub(crate) struct RegionFailed(pub(crate) String);
 #[derive(Debug, Default)]
 pub struct Counter {
     succeeded: AtomicU64,
-    /// How many of those failed despite their status.
+    /// Number of requests in `succeeded` that failed despite their status.
     retracted: AtomicU64,
     failures: Mutex<Tally>,
 }
@@ -131,20 +134,21 @@ impl Counter {
         self.failures.lock().add(Err(fault).into());
     }
 
-    /// For a request whose status counts as a success.
+    /// Records a failure of a request whose status has counted as a success.
     pub(crate) fn fail_in_body(&self, fault: Fault) {
         self.retracted.fetch_add(1, Ordering::Relaxed);
         self.fail(fault);
     }
 
-    /// A batch has status 200, but counts as one failure if the store failed on any of its objects.
+    /// Records one failure if any object of a batch failed through the store's fault, although the
+    /// batch has status 200.
     pub(crate) fn record_batch<'e>(&self, errors: impl IntoIterator<Item = &'e S3Error>) {
         if let Some(error) = errors.into_iter().find(|it| is_fault_of_store(it)) {
             self.fail_in_body(error.into());
         }
     }
 
-    /// The results since the previous call.
+    /// Returns and resets the results since the previous call.
     pub fn take(&self) -> Tally {
         let mut tally = std::mem::take(&mut *self.failures.lock());
         let succeeded = self.succeeded.swap(0, Ordering::Relaxed);
@@ -158,12 +162,12 @@ impl Counter {
 pub struct Fault {
     /// For an S3 error, `CODE: MESSAGE`.
     pub error: String,
-    /// It may name drives and hosts.
+    /// The cause, which may name drives and hosts.
     pub cause: String,
 }
 
 impl Fault {
-    /// Shortens the cause, because heartbeats carry it.
+    /// Creates a fault. The cause is truncated, because it is sent in heartbeats.
     pub fn new(error: impl Into<String>, cause: &dyn std::fmt::Display) -> Self {
         Self {
             error: error.into(),
@@ -179,12 +183,12 @@ impl From<&S3Error> for Fault {
     }
 }
 
-/// The results of some requests.
+/// The counts of successful and failed requests.
 #[derive(Debug, Clone, Default)]
 pub struct Tally {
-    /// How many succeeded.
+    /// Number of requests that succeeded.
     pub succeeded: u64,
-    /// How many failed.
+    /// Number of requests that failed.
     pub failed: u64,
     /// The count and the latest cause of each error.
     errors: BTreeMap<String, (u64, String)>,
@@ -203,13 +207,13 @@ impl Tally {
         }
     }
 
-    /// 0 without any result.
+    /// Returns the percentage of failed requests, or 0 if there were no requests.
     #[must_use]
     pub fn failed_percent(&self) -> u64 {
         self.failed * 100 / (self.failed + self.succeeded).max(1)
     }
 
-    /// The commonest error, with its latest cause.
+    /// Returns the most frequent error, with its latest cause.
     #[must_use]
     pub fn commonest(&self) -> Option<Fault> {
         let (error, (_, cause)) = self.errors.iter().max_by_key(|(_, it)| it.0)?;

@@ -1,7 +1,8 @@
-//! One request: who sent it, its bucket, and what policies may ask about it.
+//! The context of one request: its caller, its bucket, and the facts that policy conditions can
+//! test.
 //!
-//! The pipeline builds it from one read of the metadata and authorizes it. Operations take the bucket
-//! from here, so they act on the state that was authorized.
+//! The pipeline builds it from one read of the metadata and authorizes it. Operations take the
+//! bucket from here, so they act on the state that was authorized.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -21,30 +22,31 @@ use crate::audit::Trail;
 use crate::rate::Meters;
 use crate::s3::pipeline::{Arrival, OtherWrite};
 
-/// See the module.
+/// An authenticated or anonymous request, with the buckets that it names.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// Its id in the response and in the log.
+    /// The request id, as shown in the response and the log.
     pub id: Arc<str>,
-    /// Who sent it.
+    /// The caller.
     pub principal: Principal,
-    /// The bucket that it names, if that exists.
+    /// The bucket that the request names, if it exists.
     pub bucket: Option<Arc<BucketContext>>,
-    /// The bucket of a copy's source, if it is another one and exists.
+    /// The bucket of a copy's source, if it exists and differs from `bucket`.
     pub source_bucket: Option<Arc<BucketContext>>,
     /// The client's address, or that of a proxy which is not trusted to name the client.
     pub client: IpAddr,
-    /// When its head was read.
+    /// When the request head was read.
     pub received: Timestamp,
     /// Which other regions must have a write before it is acknowledged.
     pub commit: CommitWish,
-    /// The atomic group in which its write is staged.
+    /// The atomic group in which the write is staged.
     pub group: Option<GroupId>,
     pub(crate) facts: Facts,
     pub(crate) trail: Trail,
-    /// The rate limits that a provisionally admitted request is charged to once an object allows it.
+    /// The rate limits of a provisionally admitted request. They are charged once access to an
+    /// object is granted.
     pub(crate) meters: Meters,
-    /// The server sent it to itself, so its buckets were not loaded in advance.
+    /// Whether the server itself made the request. Its buckets are then not loaded in advance.
     pub(crate) is_internal: bool,
     /// Set for a PutObject of unknown length.
     pub(crate) arrival: Option<Arrival>,
@@ -54,13 +56,14 @@ pub struct Request {
     pub(crate) written_by: Option<WrittenBy>,
 }
 
-/// An extension of the console's DeleteObject: it fails with 412 if the object is newer. HTTP's dates have only seconds.
+/// A request extension for the console's DeleteObject, which then fails with 412 if the object is
+/// newer than this time. HTTP dates can't be used, because they have only whole seconds.
 #[derive(Debug, Clone, Copy)]
 pub struct WrittenBy(pub Timestamp);
 
 impl Request {
-    /// A request of the server itself, with the rights of the first account's root key. `name` stands
-    /// for the access key in the change log.
+    /// Creates an internal request with the permissions of the first account's root key. The change
+    /// log records `name` as the access key.
     #[must_use]
     pub fn internal(id: &str, name: &str, received: Timestamp) -> Self {
         Self {
@@ -83,13 +86,14 @@ impl Request {
         }
     }
 
-    /// `None` for an anonymous request.
+    /// Returns the caller's identity, or `None` for an anonymous request.
     #[must_use]
     pub fn identity(&self) -> Option<&Identity> {
         self.principal.identity()
     }
 
-    /// With whom it shares its turns.
+    /// Returns the key for fair queueing: the access key, or the client address if the request is
+    /// anonymous.
     pub(crate) fn caller(&self) -> Caller {
         match self.identity() {
             Some(identity) => Caller::named(&identity.access_key_id),
@@ -97,24 +101,25 @@ impl Request {
         }
     }
 
-    /// Whether it is signed with a limited key from `holdfast admin key create`.
+    /// Whether the request is signed with a limited key from `holdfast admin key create`.
     pub(crate) fn is_released_limited_key(&self) -> bool {
         self.identity().and_then(Identity::released_limit).is_some()
     }
 
-    /// Whether the key may learn of a bucket of its account. Only a released limit hides buckets.
+    /// Whether the access key may see a bucket of its account. Only a limited key from
+    /// `holdfast admin key create` has buckets hidden from it.
     pub(crate) fn is_within_key_limit(&self, bucket: &str) -> bool {
         let limit = self.identity().and_then(Identity::released_limit);
         limit
             .is_none_or(|it| it.allows(action_of(OperationKind::ListObjects), &arn::bucket(bucket)))
     }
 
-    /// Counts it against its rate limits, unless that has been done.
+    /// Charges the request to its rate limits, at most once.
     pub(crate) fn charge(&self) {
         self.meters.confirm(tokio::time::Instant::now());
     }
 
-    /// The loaded bucket of this name.
+    /// Returns the loaded bucket with this name.
     pub(crate) fn bucket_named(&self, name: &BucketName) -> Option<&Arc<BucketContext>> {
         let mut loaded = self.bucket.iter().chain(&self.source_bucket);
         loaded.find(|it| it.bucket.name == name.as_str())

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use holdfast_iam::{IamError, Result};
 use percent_encoding::percent_decode;
 
-/// Fifty tags take 100 parameters, and no call takes many more.
+/// Maximum number of parameters in a request. Fifty tags take 100, and no call takes many more.
 const MAX_PARAMETERS: usize = 256;
 
 /// The decoded parameters of one request.
@@ -48,7 +48,7 @@ impl Form {
         self.0.get(name).map(String::as_str)
     }
 
-    /// The parameters of the call itself, without those of the protocol.
+    /// Returns the call's own parameters, without those of the protocol.
     pub(super) fn arguments(&self) -> impl Iterator<Item = (&String, &String)> {
         let is_protocol =
             |name: &str| matches!(name, "Action" | "Version") || name.starts_with("X-Amz-");
@@ -60,7 +60,7 @@ impl Form {
             .ok_or_else(|| invalid(format!("The parameter {name} is required.")))
     }
 
-    /// A boolean that is false when it is absent.
+    /// Reads a boolean parameter, which defaults to false.
     pub(super) fn flag(&self, name: &str) -> Result<bool> {
         match self.get(name) {
             None | Some("false") => Ok(false),
@@ -74,7 +74,7 @@ impl Form {
         number.map_err(|_| invalid(format!("{name} must be a positive whole number.")))
     }
 
-    /// The values of `name.member.1`, `name.member.2` and so on.
+    /// Returns the values of `name.member.1`, `name.member.2` and so on.
     pub(super) fn list(&self, name: &str) -> Result<Vec<String>> {
         let member = |index| {
             self.required(&format!("{name}.member.{index}"))
@@ -83,7 +83,7 @@ impl Form {
         (1..=self.count_members(name)).map(member).collect()
     }
 
-    /// The values of `PolicyArns.member.N.arn`.
+    /// Returns the values of `PolicyArns.member.N.arn`.
     pub(super) fn policy_arns(&self) -> Result<Vec<String>> {
         let member = |index| {
             self.required(&format!("PolicyArns.member.{index}.arn"))
@@ -97,7 +97,7 @@ impl Form {
         self.get(name).is_some_and(|it| !it.is_empty()) || self.count_members(name) > 0
     }
 
-    /// The keys and values of `Tags.member.N.Key` and `Tags.member.N.Value`.
+    /// Returns the pairs of `Tags.member.N.Key` and `Tags.member.N.Value`.
     pub(super) fn tags(&self) -> Result<Vec<(String, String)>> {
         let field = |index, field| {
             self.required(&format!("Tags.member.{index}.{field}"))
@@ -108,7 +108,8 @@ impl Form {
             .collect()
     }
 
-    /// Counting first makes a gap in the numbers an error instead of the end of the list.
+    /// Counts a list's parameters. Counting first makes a gap in the numbering an error instead of
+    /// the end of the list.
     fn count_members(&self, name: &str) -> usize {
         let prefix = format!("{name}.member.");
         self.0.keys().filter(|key| key.starts_with(&prefix)).count()

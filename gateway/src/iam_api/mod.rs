@@ -1,8 +1,9 @@
 //! The AWS IAM Query API (2010-05-08) and STS (2011-06-15), on the S3 listener.
 //!
-//! A request belongs here if its signature's scope names the service `iam` or `sts`, or if it is an unsigned form, as
-//! AssumeRoleWithWebIdentity is. The signature covers the body's hash without stating it, so the bounded body is read before authentication.
-//! Neither parameters nor responses are logged.
+//! This module handles a request if its signature's scope names the service `iam` or `sts`, or if
+//! it is an unsigned form such as AssumeRoleWithWebIdentity. The signature covers the body's hash,
+//! but the request does not include that hash. The body is therefore read, up to a limit, before
+//! authentication. Neither parameters nor responses are logged.
 
 mod absent;
 mod calls;
@@ -43,7 +44,7 @@ use holdfast_s3::sigv4::{
 use crate::audit::{AuditService, AuditUnavailable, Trail};
 use crate::rate::RateLimits;
 
-/// Holds the largest policy with generous white space, URL-encoded.
+/// Body size limit. Fits the largest policy, URL-encoded and with generous white space.
 const MAX_BODY_BYTES: usize = 256 * 1024;
 
 /// Whether a request is for IAM or STS.
@@ -95,7 +96,8 @@ impl Service {
     }
 }
 
-/// No S3 request looks like this: a browser's upload is `multipart/form-data`, and other POSTs have a query.
+/// Whether an unsigned request is an STS call. No S3 request matches: browser uploads are
+/// `multipart/form-data`, and other POSTs have a query string.
 fn is_unsigned_call(head: &Parts) -> bool {
     match head.uri.query().filter(|it| !it.is_empty()) {
         Some(query) => query
@@ -120,7 +122,8 @@ pub struct IamApi {
 }
 
 impl IamApi {
-    /// `limits` are those of the S3 API: calls count against the same limit of their key.
+    /// Creates the API. `limits` are shared with the S3 API, so an access key has one limit for
+    /// both.
     #[must_use]
     pub fn new(iam: Iam, credentials: Arc<dyn CredentialStore>, limits: RateLimits) -> Self {
         Self {
@@ -131,7 +134,7 @@ impl IamApi {
         }
     }
 
-    /// Sets whether AssumeRole without a role returns the caller's own rights, as at MinIO.
+    /// Sets whether AssumeRole without a role returns the caller's own permissions, as MinIO does.
     #[must_use]
     pub const fn with_optional_role(mut self, is_optional: bool) -> Self {
         self.is_role_optional = is_optional;
@@ -185,7 +188,7 @@ impl IamApi {
         response
     }
 
-    /// The response while a strict audit log can't be written.
+    /// Returns the error response that is sent while a strict audit log can't be written.
     pub(crate) fn refuse_unaudited(head: &Parts, request_id: &str) -> Response<ResponseBody> {
         let fault = Fault {
             message: AuditUnavailable.to_string(),
@@ -213,7 +216,7 @@ impl IamApi {
             trail.operation(service.audited(), action.to_owned());
             Ok::<_, Fault>(action)
         };
-        // Its token is its credential. Some clients sign it anyway, with whatever key they have.
+        // The token authenticates this call. Some clients also sign it, with an arbitrary key.
         if let (Service::Sts, Ok(form)) = (service, &form)
             && form.get("Action") == Some(sts::WEB_IDENTITY)
         {
@@ -222,7 +225,7 @@ impl IamApi {
             let document = xml::response(service, action, result, request_id);
             return Ok(respond(StatusCode::OK, document, request_id));
         }
-        // A mistake in it is reported only to an authenticated caller.
+        // Errors in the form are reported only to authenticated callers.
         let parsed = form
             .as_ref()
             .map_err(|error| Fault::client(error.code(), error.to_string()));
@@ -270,7 +273,7 @@ impl IamApi {
     }
 }
 
-/// The policy that a call stores.
+/// Returns the policy document that a call stores, and its kind.
 fn saved_policy<'f>(action: &str, form: &'f Form) -> Option<(&'f str, PolicyKind)> {
     let (parameter, kind) = match action {
         "CreateRole" => ("AssumeRolePolicyDocument", PolicyKind::Trust),
@@ -281,7 +284,7 @@ fn saved_policy<'f>(action: &str, form: &'f Form) -> Option<(&'f str, PolicyKind
     Some((form.get(parameter)?, kind))
 }
 
-/// The action's name, which is safe to write into XML and the log.
+/// Returns the action's name, after checking that it is safe to write into XML and the log.
 fn action_of(service: Service, form: &Form) -> Result<&str, Fault> {
     let action = form
         .get("Action")

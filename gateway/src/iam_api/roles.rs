@@ -133,7 +133,7 @@ impl<'a> Request<'a> {
             Ok(())
         });
         let created = created.await?;
-        // The response has no place for a warning, so a failure shows only as a finding.
+        // The response has no field for warnings, so a failure appears only as a status finding.
         self.session.test_provider(&created).await;
         Ok(xml::output(move |xml| {
             xml.leaf(PROVIDER_ARN, &created.arn());
@@ -157,7 +157,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Without tags, as in AWS's lists.
+/// Writes a role without its tags, as in AWS's list responses.
 fn role(xml: &mut XmlWriter, role: &IamRole) {
     xml.leaf("Path", &role.path);
     xml.leaf("RoleName", &role.name);

@@ -1,4 +1,4 @@
-//! The calls of STS, and their results.
+//! STS calls and their results.
 
 use holdfast_iam::{AssumeRole, Connection, Iam, Session, TemporaryCredentials};
 use holdfast_iam::{IamError, Result};
@@ -10,10 +10,10 @@ use super::fault::Fault;
 use super::form::Form;
 use super::xml::{self, Output};
 
-/// The one call that needs no signature.
+/// The only call that needs no signature.
 pub(super) const WEB_IDENTITY: &str = "AssumeRoleWithWebIdentity";
 
-/// Policies could rely on these, so they are refused instead of ignored.
+/// Unsupported parameters. Policies could rely on them, so they are rejected instead of ignored.
 const UNSUPPORTED: [&str; 5] = [
     "SourceIdentity",
     "SerialNumber",
@@ -22,7 +22,7 @@ const UNSUPPORTED: [&str; 5] = [
     "ProviderId",
 ];
 
-/// Makes a signed call.
+/// Executes a signed call.
 pub(super) async fn call(session: &Session, action: &str, form: &Form) -> Result<Output, Fault> {
     refuse_unsupported(action, form)?;
     let issued = match action {
@@ -90,7 +90,7 @@ pub(super) async fn web_identity(
     }))
 }
 
-/// As at AWS, it needs no right.
+/// Implements GetCallerIdentity. As on AWS, it requires no permission.
 fn caller_identity(session: &Session) -> Output {
     let (account, arn) = (session.account().to_string(), session.caller().arn());
     let id = session.caller().user_id();

@@ -1,4 +1,4 @@
-//! The Query API as an SDK sends it.
+//! Tests the Query API with requests like those that SDKs send.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};

@@ -21,7 +21,7 @@ pub(super) fn output(fill: impl FnOnce(&mut XmlWriter) + Send + 'static) -> Outp
     Some(Box::new(fill))
 }
 
-/// A result that is one element.
+/// Builds a result that consists of one element.
 pub(super) fn one<T: Send + 'static>(
     name: &'static str,
     item: T,
@@ -30,7 +30,7 @@ pub(super) fn one<T: Send + 'static>(
     output(move |xml| xml.element(name, |xml| write(xml, &item)))
 }
 
-/// A result that is one page of a list.
+/// Builds a result that consists of one page of a list.
 pub(super) fn list<T: Send + 'static>(
     name: &'static str,
     page: Page<T>,
@@ -95,7 +95,7 @@ pub(super) fn holders(page: Page<PolicyHolder>) -> Output {
     })
 }
 
-/// Without tags, as in AWS's lists.
+/// Writes a user without its tags, as in AWS's list responses.
 pub(super) fn user(xml: &mut XmlWriter, user: &IamUser) {
     xml.leaf("Path", &user.path);
     xml.leaf("UserName", &user.name);
@@ -126,7 +126,7 @@ pub(super) fn tag(xml: &mut XmlWriter, (key, value): &(String, String)) {
     xml.leaf("Value", value);
 }
 
-/// Without description and tags, as in AWS's lists.
+/// Writes a policy without its description and tags, as in AWS's list responses.
 pub(super) fn policy(xml: &mut XmlWriter, info: &PolicyInfo) {
     let policy = &info.policy;
     xml.leaf("PolicyName", &policy.name);
@@ -168,7 +168,8 @@ pub(super) fn version_with_document(xml: &mut XmlWriter, info: &VersionInfo) {
     document(xml, "Document", &info.version.document);
 }
 
-/// URL-encoded as in RFC 3986, and without a byte order mark, which clients can't parse as JSON.
+/// Writes a policy document, URL-encoded as in RFC 3986. Strips a byte order mark, which clients
+/// can't parse as JSON.
 pub(super) fn document(xml: &mut XmlWriter, name: &str, text: &str) {
     xml.leaf(
         name,
@@ -255,7 +256,8 @@ pub(super) fn error(service: Service, fault: &Fault, request_id: &str) -> String
     })
 }
 
-/// [`XmlWriter`] knows only the namespace of S3, so the attribute is added to the root's start tag.
+/// Writes the root element. [`XmlWriter`] supports only the S3 namespace, so the `xmlns` attribute
+/// is inserted afterwards.
 fn root(service: Service, name: &str, fill: impl FnOnce(&mut XmlWriter)) -> String {
     let mut xml = XmlWriter::new();
     xml.element(name, fill);

@@ -1,4 +1,4 @@
-//! The failures of a key service that the status reports.
+//! Records key service failures for the status report.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The cause of a recent failure. Clones share it.
+/// The cause of a recent failure. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub struct RecentFailure(Arc<Mutex<Causes>>);
 
@@ -21,12 +21,12 @@ impl RecentFailure {
         self.0.lock().of_request = Some((Instant::now() + lasts, cause));
     }
 
-    /// The result of a periodic check, which holds until the next one.
+    /// Records the result of a periodic check. It stays valid until the next check.
     pub(super) fn record_check(&self, cause: Option<String>) {
         self.0.lock().of_check = cause;
     }
 
-    /// `None` if there was no failure, or its time is over.
+    /// Returns the cause, or `None` if there was no failure or its record has expired.
     #[must_use]
     pub fn cause(&self) -> Option<String> {
         let causes = self.0.lock();

@@ -1,6 +1,8 @@
-//! Keys in a local file, one `NAME:BASE64` a line. The last line of a name wraps new object keys, and all unwrap.
+//! Keys in a local file, one `NAME:BASE64` per line.
 //!
-//! The file is read for each call, so it can change while the server runs.
+//! Lines with the same name are versions of one key. The last version wraps new object keys, and
+//! every version can unwrap. The file is read for each call, so it can change while the server
+//! runs.
 
 use std::path::PathBuf;
 
@@ -13,22 +15,22 @@ use super::{KeyService, KmsError, KmsKeyName, ObjectKey};
 /// A key service that reads a local file.
 pub struct KeyFile {
     path: PathBuf,
-    /// The text, if it was given instead of a file.
+    /// The keys as text, if they were given directly instead of in a file.
     fixed: Option<Zeroizing<String>>,
 }
 
 impl KeyFile {
-    /// Checks the file once.
+    /// Opens the key file and validates it once.
     ///
     /// # Errors
-    /// If it can't be read, or a line is not a key.
+    /// If the file can't be read, or a line is not a key.
     pub fn open(path: PathBuf) -> Result<Self, KmsError> {
         let file = Self { path, fixed: None };
         file.parse(std::fs::read_to_string(&file.path))?;
         Ok(file)
     }
 
-    /// The keys in the value of a variable.
+    /// Reads the keys from the value of an environment variable.
     ///
     /// # Errors
     /// If a line is not a key.
@@ -63,7 +65,7 @@ impl KeyFile {
         .collect()
     }
 
-    /// The versions of a key, oldest first.
+    /// Returns the versions of a key, oldest first.
     async fn versions(&self, name: &KmsKeyName) -> Result<Vec<MasterKey>, KmsError> {
         let keys = match &self.fixed {
             Some(text) => self.parse(Ok(text.to_string()))?,

@@ -1,18 +1,18 @@
-//! The name of a key, and the ways in which clients write it.
+//! KMS key names, and the key id formats that clients use.
 
 use std::fmt;
 
 use holdfast_identity::AccountId;
 
-/// The name of a key in the key service. It can stand in a URL and in an ARN as it is.
+/// The name of a key in the key service. It needs no escaping in a URL or an ARN.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct KmsKeyName(String);
 
 impl KmsKeyName {
-    /// The rule that [`Self::parse`] applies, for messages.
+    /// Describes the rule that [`Self::parse`] applies, for error messages.
     pub const RULE: &str = "a key's name has 1 to 128 letters, digits, `-`, `_` and `.`, and begins with a letter or digit";
 
-    /// Reads a bare name.
+    /// Parses a bare key name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let is_valid = name.len() <= 128
@@ -23,8 +23,8 @@ impl KmsKeyName {
         is_valid.then(|| Self(name.to_owned()))
     }
 
-    /// Reads `NAME`, `alias/NAME`, the ARN of a key or alias, or MinIO's `arn:aws:kms:NAME`. The region and the
-    /// account in an ARN are ignored: the name alone selects the key.
+    /// Parses `NAME`, `alias/NAME`, the ARN of a key or alias, or MinIO's `arn:aws:kms:NAME`. The
+    /// region and account in an ARN are ignored: only the name selects the key.
     #[must_use]
     pub fn of_id(key_id: &str) -> Option<Self> {
         if key_id.len() > 256 || !key_id.bytes().all(|it| it.is_ascii_graphic()) {
@@ -40,18 +40,20 @@ impl KmsKeyName {
         Self::parse(name.unwrap_or(resource))
     }
 
-    /// Whether `key_id` is AWS's alias of its own key for S3, which selects the server's default key.
+    /// Whether `key_id` is the alias of the AWS-managed key for S3. That alias selects the server's
+    /// default key.
     pub(crate) fn is_default_alias(key_id: &str) -> bool {
         key_id.rsplit(':').next() == Some("alias/aws/s3")
     }
 
-    /// The text of the name.
+    /// Returns the name as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Its ARN in policies. A key belongs to the first account, unless its name begins with another's id and `-`.
+    /// Returns the key's ARN for use in policies. A key belongs to the first account, unless its
+    /// name begins with another account's id and `-`.
     #[must_use]
     pub fn arn(&self, region: &str) -> String {
         let named = self

@@ -1,11 +1,13 @@
 //! Keys from a key service, for SSE-KMS.
 //!
-//! The service wraps an *object key*, which the version stores. That key, combined with the encryption context, wraps
-//! the data keys of the version's blobs as a customer's key does. So only reads and writes of content need the
-//! service: repair, copies between regions and verification handle ciphertext.
+//! The service wraps an *object key*, which is stored with the object version. That key, combined
+//! with the encryption context, wraps the data keys of the version's blobs, just as an SSE-C key
+//! does. Only reads and writes of content therefore need the service. Repair, copies between
+//! regions and verification work on ciphertext.
 //!
-//! Object keys stay in memory for the cache time, and new objects share one for that long. The service therefore sees
-//! about one call for each key and cache time, and a key that it revokes stops working within that time.
+//! Object keys are cached in memory for the cache time, and new objects share one object key for
+//! that long. The service therefore receives about one call per key and cache time, and a revoked
+//! key stops working within that time.
 
 mod failure;
 mod file;
@@ -30,45 +32,47 @@ pub use self::key_id::KmsKeyName;
 pub use self::vault::Vault;
 use crate::metrics::Metrics;
 
-/// With more object keys than this in use, the others are not cached.
+/// Maximum number of cached object keys. Further keys are not cached.
 const MAX_CACHED: usize = 50_000;
-/// For one lookup, with the time that it waits for an equal one.
+/// Timeout of one lookup, including the wait for a concurrent lookup of the same key.
 const DEADLINE: Duration = Duration::from_secs(6);
-/// After a lookup that took this long to fail, calls fail at once for as long. Otherwise a GetObjects of 5,000 keys
-/// would wait out hundreds of deadlines.
+/// If a lookup takes this long to fail, further calls fail immediately for the same duration.
+/// Otherwise a GetObjects of 5,000 keys would wait for hundreds of timeouts.
 const HANG: Duration = Duration::from_secs(2);
 const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 
-/// Why a key service gave no key. The text is for the log.
+/// Why a key service returned no key. The message is meant for the log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KmsError {
     /// The service has no key of that name.
     #[error("the key service has no key named {0}")]
     NoSuchKey(String),
-    /// It has the key, but can't unwrap this object key: the key's version is retired or missing.
+    /// The service has the key, but can't unwrap this object key: the key version is retired or
+    /// missing.
     #[error("{0}")]
     Rejected(String),
-    /// It accepts this process, but not for a key of that name. The key may not exist.
+    /// The service accepts this process's credentials, but denies access to this key name. The key
+    /// may not exist.
     #[error("{0}")]
     Denied(String),
-    /// It is unreachable or sealed, or refuses this process.
+    /// The service is unreachable or sealed, or rejects this process's credentials.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// A key in both forms.
+/// An object key in plaintext and in wrapped form.
 #[derive(Debug)]
 pub struct ObjectKey {
-    /// Never stored.
+    /// The plaintext key, which is never stored.
     pub plain: CustomerKey,
-    /// Text that only the service can unwrap.
+    /// The wrapped key, as text that only the service can unwrap.
     pub wrapped: String,
 }
 
 /// Holds named keys, and wraps object keys with them.
 #[async_trait]
 pub trait KeyService: Send + Sync + 'static {
-    /// A new object key, wrapped by the newest version of the key `name`.
+    /// Generates an object key, wrapped by the newest version of the key `name`.
     ///
     /// # Errors
     /// See [`KmsError`].
@@ -80,13 +84,13 @@ pub trait KeyService: Send + Sync + 'static {
     /// See [`KmsError`].
     async fn unwrap(&self, name: &KmsKeyName, wrapped: &str) -> Result<CustomerKey, KmsError>;
 
-    /// Keeps its credentials valid and reports their problems. Never returns.
+    /// Keeps the service credentials valid and reports problems with them. Never returns.
     async fn maintain(&self, _failure: &RecentFailure) {
         std::future::pending::<()>().await;
     }
 }
 
-/// A key's name, and a wrapped object key or `None` for the one that new objects get.
+/// A key name and a wrapped object key. `None` stands for the object key of new objects.
 type CacheKey = (KmsKeyName, Option<String>);
 type Cached = Arc<Entry>;
 
@@ -107,7 +111,8 @@ pub struct Kms {
 }
 
 impl Kms {
-    /// `default_key` is for requests and buckets that ask for `aws:kms` without a key. Needs a Tokio runtime.
+    /// Creates the cache and starts its background task, which needs a Tokio runtime. `default_key`
+    /// applies to requests and buckets that specify `aws:kms` without a key.
     #[must_use]
     pub fn new(
         service: Box<dyn KeyService>,
@@ -139,7 +144,7 @@ impl Kms {
         self.default_key.as_deref()
     }
 
-    /// The object key that `wrapped` holds, or with `None` the one for a new object.
+    /// Unwraps the object key `wrapped`. With `None`, returns the object key for a new object.
     pub(crate) async fn object_key(
         &self,
         name: &KmsKeyName,
@@ -164,7 +169,8 @@ impl Kms {
         match &found {
             Err(_) => self.forget(&id, &entry),
             Ok(key) if wrapped.is_none() => {
-                // So that a new object can be read without a call.
+                // Also cache the key by its wrapped form, so that reading the new object needs no
+                // call.
                 let id = (name.clone(), Some(key.wrapped.clone()));
                 self.keep(&mut self.cache.lock(), id, &entry);
             }
@@ -213,7 +219,8 @@ impl Kms {
         }
     }
 
-    /// Wipes expired keys that are not looked up again.
+    /// Periodically wipes expired keys, which would otherwise stay in memory until their next
+    /// lookup.
     async fn sweep(kms: Weak<Self>) {
         loop {
             sleep(SWEEP_PERIOD).await;

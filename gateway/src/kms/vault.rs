@@ -1,7 +1,8 @@
 //! Keys in the transit engine of Vault or OpenBao.
 //!
-//! The token file is read for each call, so an agent can replace the token. The token needs `update` on
-//! `MOUNT/datakey/plaintext/NAME` and `MOUNT/decrypt/NAME`. Neither path creates a key that is missing.
+//! The token file is read for each call, so an agent can replace the token. The token needs
+//! `update` on `MOUNT/datakey/plaintext/NAME` and `MOUNT/decrypt/NAME`. Neither path creates a
+//! missing key.
 
 mod token;
 
@@ -34,9 +35,9 @@ pub struct Vault {
     pub url: HttpUrl,
     /// Plain TCP or TLS.
     pub wire: Wire,
-    /// The engine's path, after its namespace if it has one.
+    /// The engine's mount path, prefixed with its namespace if it has one.
     pub mount: String,
-    /// Holds the token.
+    /// The file that contains the token.
     pub token_file: PathBuf,
     /// Whether a missing token file is reported only when a request needs it.
     pub is_token_optional: bool,
@@ -75,7 +76,8 @@ impl Vault {
         self.url.as_str().trim_end_matches('/')
     }
 
-    /// A POST, or without a body a GET. A standby redirects it to the active server.
+    /// Sends a POST, or a GET if there is no body. Follows a standby's redirect to the active
+    /// server.
     async fn send(
         &self,
         path: &str,
@@ -91,7 +93,7 @@ impl Vault {
                 Method::GET
             })
             .header(CONTENT_TYPE, "application/json")
-            // Vault Agent and Vault Proxy can be set to require it.
+            // Vault Agent and Vault Proxy can be configured to require this header.
             .header("x-vault-request", "true")
             .header("x-vault-token", token);
         let body = body.map(|it| it.to_string()).unwrap_or_default();
@@ -137,7 +139,8 @@ impl Vault {
             StatusCode::BAD_REQUEST => Err(KmsError::Rejected(format!(
                 "Vault refuses key {name}: {errors:.300}"
             ))),
-            // Vault gives this status both for a bad token and for a name outside the token's policy.
+            // Vault returns this status both for a bad token and for a name outside the token's
+            // policy.
             StatusCode::FORBIDDEN => {
                 self.require_mount(&token).await.map_err(unavailable)?;
                 Err(KmsError::Denied(described(format!(

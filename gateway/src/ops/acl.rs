@@ -1,7 +1,7 @@
-//! The ACLs of buckets and objects: reading, replacing, and choosing one at creation.
+//! Reads and replaces the ACLs of buckets and objects, and chooses the ACL of new ones.
 //!
 //! The decisions are in [`rules`]; this file loads their inputs and stores their results. The
-//! metadata checks a replaced ACL again under the bucket's lock.
+//! metadata validates a replacement ACL again under the bucket's lock.
 
 mod rules;
 
@@ -26,8 +26,9 @@ use super::version::{LOOKUPS, kept_changing};
 use crate::access::uses_acls;
 
 impl Handler {
-    /// The owner and ACL of an object that this request creates. `None` stands for a private object
-    /// of the bucket's owner. Queries the metadata only for grants to other accounts.
+    /// Returns the owner and ACL of an object that this request creates. `None` stands for a
+    /// private object of the bucket's owner. Queries the metadata only for grants to other
+    /// accounts.
     pub(super) async fn new_object_access(
         &self,
         bucket: &BucketContext,
@@ -51,7 +52,7 @@ impl Handler {
         Ok(rules::stored_object_access(access, owner, acl))
     }
 
-    /// Refuses to publish an ACL that was chosen earlier, if it is public and that is blocked now.
+    /// Fails if an ACL that was chosen earlier is public and the bucket now blocks public ACLs.
     pub(super) fn check_stored_acl(
         bucket: &BucketContext,
         attributes: &Attributes,
@@ -62,7 +63,7 @@ impl Handler {
         }
     }
 
-    /// The owner and access settings of a bucket that this request creates.
+    /// Returns the owner and access settings of a bucket that this request creates.
     pub(super) async fn new_bucket_access(
         &self,
         input: &CreateBucketInput,
@@ -119,7 +120,8 @@ impl Handler {
         })
     }
 
-    /// Changes exactly the version that was authorized, never one that replaced it meanwhile.
+    /// Sets the ACL of exactly the version that was authorized, never of a version that has
+    /// replaced it since.
     pub(super) async fn put_object_acl(
         &self,
         input: PutObjectAclInput,
@@ -131,7 +133,8 @@ impl Handler {
             let found = self.find(name, &object.key, version).await?;
             let stored = found.version.attributes.access.as_ref();
             let has_acls = rules::acls_apply(&bucket.access);
-            // While ACLs are disabled, a stored owner is suspended like the grants, and is cleared with them.
+            // While ACLs are disabled, a stored owner is ignored like the grants, and is cleared
+            // with them.
             let owner = stored
                 .filter(|_| has_acls)
                 .map_or(&bucket.access.owner, |stored| &stored.owner);
@@ -164,7 +167,7 @@ impl Handler {
         Err(kept_changing())
     }
 
-    /// The checked new ACL of a bucket or object that belongs to `owner`.
+    /// Validates and returns the new ACL of a bucket or object that belongs to `owner`.
     async fn replacement_acl(
         &self,
         name: &BucketName,
@@ -203,7 +206,8 @@ impl Handler {
         Ok(Acl { grants })
     }
 
-    /// `known` holds the accounts that need no query, and gains the one that is found.
+    /// Resolves a grantee. `known` caches accounts to avoid queries, and a newly found account is
+    /// added to it.
     async fn grantee(
         &self,
         name: &BucketName,

@@ -1,9 +1,10 @@
 //! Operations on buckets.
 //!
-//! A LocationConstraint names our region or a policy; a policy becomes the bucket's own. Making a
-//! bucket that is there already is `BucketAlreadyOwnedByYou`, but in us-east-1, where scripts rely on
-//! its being 200: there it is, as long as nothing is asked for that the bucket does not have. The name
-//! of another account's bucket is `BucketAlreadyExists`.
+//! A LocationConstraint names this region or a storage policy, which then becomes the bucket's
+//! policy. Creating a bucket that already exists fails with `BucketAlreadyOwnedByYou`, or with
+//! `BucketAlreadyExists` if another account owns it. The exception is us-east-1, where scripts rely
+//! on status 200. There the owner's request succeeds if the bucket already has the requested
+//! settings.
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateBucket;
@@ -23,13 +24,13 @@ use super::Handler;
 use super::error::{Target, corrupt, metadata_failure, provoked};
 use super::tags;
 
-/// AWS's first region, which has habits of its own.
+/// AWS's first region, which behaves differently from the others.
 const FIRST_REGION: &str = "us-east-1";
 
-/// The most buckets of one page: AWS's own.
+/// Maximum number of buckets in one page, as on AWS.
 const MAX_BUCKETS: u32 = 10_000;
 
-/// Buckets of one question to the metadata.
+/// Number of buckets fetched by one metadata query.
 const ASKED: usize = 1000;
 
 impl Handler {
@@ -56,7 +57,7 @@ impl Handler {
         })
     }
 
-    /// Succeeds if the bucket that exists already can stand for the one that was requested.
+    /// Succeeds if the existing bucket satisfies the CreateBucket request.
     async fn accept_existing(
         &self,
         input: &CreateBucketInput,
@@ -95,7 +96,7 @@ impl Handler {
         if location == self.region.as_str() {
             return Ok(self.default_policy.to_string());
         }
-        // Written out where a policy has the name of a region.
+        // The prefix `policy:` selects a policy that has the same name as a region.
         let policy = location.strip_prefix("policy:").unwrap_or(location);
         let policy = self.metadata.policy(policy).await;
         match policy.map_err(|e| Target::bucket(&input.bucket).error(e))? {
@@ -137,7 +138,7 @@ impl Handler {
         &self,
         input: &GetBucketLocationInput,
     ) -> Result<GetBucketLocationOutput, S3Error> {
-        // Clients sign for the region that they find here, so it is never a policy's name.
+        // Clients sign their requests for the region returned here, so it is never a policy name.
         self.check_exists(&input.bucket).await?;
         Ok(GetBucketLocationOutput {
             region: self.region.to_string(),
@@ -153,7 +154,7 @@ impl Handler {
         let owner = Owner::from(account);
         let prefix = input.prefix.as_deref().unwrap_or_default();
         let region = input.region.as_deref();
-        // No name has a NUL, and PostgreSQL refuses text with one.
+        // No bucket name contains NUL, and PostgreSQL rejects text that does.
         if prefix.contains('\0') || region.is_some_and(|it| it != self.region.as_str()) {
             return Ok(ListBucketsOutput {
                 owner,
@@ -161,12 +162,13 @@ impl Handler {
             });
         }
         let page = input.max_buckets.unwrap_or(MAX_BUCKETS).min(MAX_BUCKETS) as usize;
-        // The same names follow a text and its part before a NUL.
+        // Truncating the marker at a NUL does not change which names sort after it.
         let after = input.after.as_ref().and_then(|it| it.split('\0').next());
         let mut after = after.map(str::to_owned);
         let mut buckets: Vec<BucketEntry> = Vec::new();
         let sees_all = crate::access::may_list_all_buckets(&self.request);
-        // One more than is shown says whether there is more. A key may see few of many.
+        // One extra entry shows whether another page follows. Several queries may be needed,
+        // because the caller may see only a few of the buckets.
         while buckets.len() <= page {
             let found = self
                 .metadata

@@ -27,7 +27,8 @@ impl Handler {
             reader: self.request.identity(),
         };
         let facts = checker.facts(&policy).await.map_err(metadata_failure)?;
-        // An imported policy is in force at its source. Refusing it would drop its valid Denies too.
+        // An imported policy is already in effect at its source. Rejecting it would also drop its
+        // valid Deny statements.
         if !self.request.is_internal {
             let checked = policy.check_new_denies(bucket.access.policy.as_deref(), &facts);
             checked

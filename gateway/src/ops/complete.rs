@@ -1,10 +1,11 @@
-//! CompleteMultipartUpload: an object made of parts, without touching a byte.
+//! CompleteMultipartUpload: builds an object from its parts without copying their data.
 //!
-//! The client's list is checked against the parts that are there, ETag and checksum are computed
-//! from theirs, and one command makes the object, if no part was replaced in between. A Complete
-//! that is sent again after it succeeded is given the same answer for seven days.
+//! The client's list is checked against the stored parts, and the object's ETag and checksum are
+//! computed from those of the parts. One command then creates the object, unless a part was
+//! replaced in the meantime. A retry of a successful request gets the same response for seven days.
 //!
-//! Only the parts that an upload had before a copied part gave it SSE-S3 are written again.
+//! Data is rewritten in one case: if a copied part has switched the upload to SSE-S3, the earlier
+//! unencrypted parts are encrypted.
 
 use std::collections::HashMap;
 
@@ -30,7 +31,7 @@ use super::handler::WriteMode;
 use super::{convert, kms};
 use crate::s3::pipeline::Arrival;
 
-/// How often parts that were replaced between the lookup and the command are looked up again.
+/// Maximum number of attempts if parts are replaced between the lookup and the command.
 const ATTEMPTS: u32 = 3;
 
 impl Handler {
@@ -49,10 +50,11 @@ impl Handler {
             let (upload, stored) = found.map_err(|e| target.error(e))?;
             match &upload.state {
                 UploadState::Open => {}
-                // With another group, or without its own, this is no retry.
+                // A request counts as a retry only if it names the same atomic group as the
+                // original, or both name none.
                 UploadState::Completed(outcome) if outcome.group == self.mode.group() => {
                     if let Some(group) = self.mode.group() {
-                        // The group may have been aborted since, and the object with it.
+                        // The group may have been aborted since, which discards the object.
                         let state = self.metadata.group_state(&bucket.name, group).await;
                         state.map_err(|e| target.error(e))?;
                     }
@@ -71,7 +73,7 @@ impl Handler {
             let encryption = self.shown(&input, &upload).await?;
             let (chosen, unlisted) = match Self::chosen_parts(&input, &upload, stored) {
                 Ok(chosen) => chosen,
-                // Another Complete or an Abort may have taken the parts since: look again.
+                // A concurrent Complete or Abort may have removed the parts. If so, retry.
                 Err(error) if error.code() == ErrorCode::InvalidPart => {
                     let (_, now) = self
                         .upload(&input.bucket, &input.key, &input.upload_id)
@@ -89,7 +91,8 @@ impl Handler {
                 let (_, now) = self
                     .upload(&input.bucket, &input.key, &input.upload_id)
                     .await?;
-                // What is in the way may be what this very request made, when it was sent first.
+                // The condition may have failed on the object that an earlier attempt of this
+                // request created.
                 if now.state == UploadState::Open {
                     return Err(refused);
                 }
@@ -116,7 +119,7 @@ impl Handler {
                         ..output
                     });
                 }
-                // A part was replaced, or another Complete or an Abort came first: look again.
+                // A part was replaced, or another Complete or an Abort came first. Retry.
                 Err(MetadataError::SourceChanged | MetadataError::NoSuchUpload) => {}
                 Err(MetadataError::PlainParts(numbers)) => {
                     let is_plain = |it: &&Part| numbers.binary_search(&it.part_number).is_ok();
@@ -134,8 +137,8 @@ impl Handler {
         ))
     }
 
-    /// How the object is encrypted. Nothing is encrypted here, so the key service is not called and the customer's key
-    /// need not be sent; one that is sent must be the right one.
+    /// Returns the encryption to report in the response. Nothing is encrypted here, so the key
+    /// service is not called and the SSE-C key is optional. If a key is sent, it must be correct.
     async fn shown(
         &self,
         input: &CompleteMultipartUploadInput,
@@ -155,7 +158,8 @@ impl Handler {
         }
     }
 
-    /// When lifecycle will remove what an upload became, as long as it is the current version.
+    /// Returns the lifecycle expiration of a completed upload's object, if that is still the
+    /// current version.
     async fn expiration_again(
         &self,
         bucket: &Bucket,
@@ -174,9 +178,9 @@ impl Handler {
         self.expiration_of(bucket, &current).await
     }
 
-    /// The stored parts that the client lists, in its order.
+    /// Returns the stored parts that the client lists, in the listed order.
     #[tracing::instrument(level = "debug", skip_all, fields(parts = input.parts.len()))]
-    /// Also returns the sorted numbers of the other parts.
+    /// Also returns the sorted numbers of the unlisted parts.
     fn chosen_parts(
         input: &CompleteMultipartUploadInput,
         upload: &Upload,
@@ -250,14 +254,14 @@ impl Handler {
     }
 }
 
-/// What the parts come to.
+/// The ETag and checksum of the assembled object.
 struct Object {
     etag: String,
     checksum: Option<ObjectChecksum>,
 }
 
 impl Object {
-    /// Computes it, and compares it with what the client claims.
+    /// Computes the ETag and checksum, and validates the checksum and size that the client sent.
     fn of(
         input: &CompleteMultipartUploadInput,
         upload: &Upload,
@@ -284,7 +288,8 @@ impl Object {
     }
 }
 
-/// The object's checksum from those of its parts; `None` if one has none by this algorithm.
+/// Combines the parts' checksums into the object's. Returns `None` if a part has no checksum of
+/// this algorithm.
 fn of_parts(
     algorithm: ChecksumAlgorithm,
     kind: ChecksumType,
@@ -339,7 +344,8 @@ fn check_part(
         .as_ref()
         .map(convert::part_checksum)
         .transpose()?;
-    // Where the upload names no algorithm, the part was answered with the one that it was sent with.
+    // If the upload specifies no algorithm, UploadPart returned the client's checksum, whose
+    // algorithm may differ from the stored one.
     let is_another = stored
         .as_ref()
         .is_some_and(|stored| stored.algorithm != claimed.algorithm);
@@ -396,7 +402,7 @@ fn check_claim(
         return Ok(());
     };
     let same = found.is_some_and(|found| {
-        // The `-N` behind a composite value may be left out, but not be wrong.
+        // The `-N` suffix of a composite checksum is optional, but must be correct if present.
         found.checksum == claimed.checksum && (claimed.parts.is_none() || claimed == found)
     });
     if same {
@@ -466,7 +472,7 @@ fn completed_before(
     })
 }
 
-/// A part of an upload that was begun with a checksum has none.
+/// A part has no checksum, although its upload was created with a checksum algorithm.
 #[derive(Debug, thiserror::Error)]
 #[error("a part lacks the {0} checksum that its upload was created with")]
 struct NoPartChecksum(&'static str);

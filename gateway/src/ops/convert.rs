@@ -1,8 +1,9 @@
-//! Between the edge's types and the metadata's: attributes, checksums, conditions, ids.
+//! Converts between S3 protocol types and metadata types: attributes, checksums, conditions and
+//! ids.
 //!
-//! The edge's types are parsed and bounded, the metadata's are plain values. What is read back was
-//! once written by this very file, so that a value that does not parse is a corrupt row and is
-//! answered as `InternalError`, never guessed at.
+//! The protocol types are parsed and bounded, while the metadata types are plain values. Every
+//! stored value was produced by this module. A value that does not parse therefore means a corrupt
+//! row, and always results in `InternalError`.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,7 @@ pub(super) const WEBSITE_REDIRECT_LOCATION: &str = "x-amz-website-redirect-locat
 const CONTENT_LANGUAGE: &str = "content-language";
 const EXPIRES: &str = "expires";
 
-/// What is kept with an object.
+/// Converts an object's attributes to their stored form.
 pub fn stored_attributes(
     attributes: ObjectAttributes,
     checksum: Option<&ObjectChecksum>,
@@ -69,14 +70,14 @@ pub fn stored_attributes(
     }
 }
 
-/// A storage class as it is kept: `STANDARD` is the absence of one.
+/// Converts a storage class to its stored form. `STANDARD` is stored as `None`.
 pub fn stored_class(class: Option<&StorageClass>) -> Option<String> {
     class
         .filter(|class| !class.is_standard())
         .map(|class| class.as_str().to_owned())
 }
 
-/// What a client sees of what is kept with an object.
+/// Converts stored attributes to the form that clients see.
 pub(super) fn object_attributes(stored: &Attributes) -> ObjectAttributes {
     let header = |name: &str| stored.headers.get(name).cloned();
     let user = stored
@@ -98,20 +99,20 @@ pub(super) fn object_attributes(stored: &Attributes) -> ObjectAttributes {
     }
 }
 
-/// Tags as they are kept.
+/// Converts tags to their stored form.
 pub(super) fn stored_tags(tags: &TagSet) -> BTreeMap<String, String> {
     tags.iter()
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .collect()
 }
 
-/// An object's tags as they were kept.
+/// Returns an object's stored tags.
 #[must_use]
 pub fn tags(stored: &Attributes) -> TagSet {
     TagSet::unchecked(stored.tags.clone())
 }
 
-/// The storage class that a client sees.
+/// Parses a stored storage class. `None` means `STANDARD`.
 pub(super) fn storage_class(stored: Option<&str>) -> Result<StorageClass, S3Error> {
     stored.map_or_else(
         || Ok(StorageClass::standard()),
@@ -119,7 +120,7 @@ pub(super) fn storage_class(stored: Option<&str>) -> Result<StorageClass, S3Erro
     )
 }
 
-/// An object's checksum as it is kept.
+/// Converts an object's checksum to its stored form.
 pub(super) fn stored_checksum(checksum: &ObjectChecksum) -> StoredChecksum {
     StoredChecksum {
         algorithm: checksum.checksum.algorithm.as_str().to_owned(),
@@ -128,17 +129,17 @@ pub(super) fn stored_checksum(checksum: &ObjectChecksum) -> StoredChecksum {
     }
 }
 
-/// An object's checksum as it was kept.
+/// Parses an object's stored checksum.
 pub(super) fn object_checksum(stored: &StoredChecksum) -> Result<ObjectChecksum, S3Error> {
     ObjectChecksum::parse(algorithm(&stored.algorithm)?, &stored.value).map_err(corrupt)
 }
 
-/// A part's checksum as it was kept.
+/// Parses a part's stored checksum.
 pub(super) fn part_checksum(stored: &StoredChecksum) -> Result<Checksum, S3Error> {
     object_checksum(stored).map(|checksum| checksum.checksum)
 }
 
-/// An object's checksum as a listing shows it.
+/// Returns the algorithm and type of a stored checksum, for listings.
 pub(super) fn listed_checksum(
     stored: Option<&StoredChecksum>,
 ) -> Result<Option<(ChecksumAlgorithm, ChecksumType)>, S3Error> {
@@ -152,7 +153,7 @@ pub(super) fn listed_checksum(
         .transpose()
 }
 
-/// An upload's checksum as it is kept.
+/// Converts an upload's checksum algorithm and type to their stored form.
 pub(super) fn stored_upload_checksum(
     (algorithm, kind): (ChecksumAlgorithm, ChecksumType),
 ) -> UploadChecksum {
@@ -162,7 +163,7 @@ pub(super) fn stored_upload_checksum(
     }
 }
 
-/// An upload's checksum as it was kept.
+/// Parses an upload's stored checksum algorithm and type.
 pub(super) fn upload_checksum(
     stored: Option<&UploadChecksum>,
 ) -> Result<Option<(ChecksumAlgorithm, ChecksumType)>, S3Error> {
@@ -188,7 +189,7 @@ const fn checksum_type(composite: bool) -> ChecksumType {
     }
 }
 
-/// A write's condition as the metadata decides it.
+/// Converts a write condition to the form that the metadata evaluates.
 pub(super) fn stored_condition(condition: &WriteCondition) -> StoredCondition {
     let none = StoredCondition::default();
     match condition {
@@ -227,10 +228,10 @@ fn stored_etags(condition: &ETagCondition) -> EtagSet {
     }
 }
 
-/// Which version a request means.
+/// Returns the selector for the version that a request refers to.
 ///
 /// # Errors
-/// `InvalidArgument` for an id that this store never gives out.
+/// `InvalidArgument` for an id that this store never issues.
 pub(super) fn selector(
     version: Option<&VersionId>,
     bucket: BucketMode,
@@ -240,10 +241,10 @@ pub(super) fn selector(
     })
 }
 
-/// A version's id as the metadata knows it.
+/// Converts a version id to its stored form.
 ///
 /// # Errors
-/// `InvalidArgument` for an id that this store never gives out.
+/// `InvalidArgument` for an id that this store never issues.
 pub(super) fn stored_version_id(
     id: &VersionId,
     bucket: BucketMode,
@@ -260,19 +261,19 @@ pub(super) fn is_own_version_id(id: &str) -> bool {
     id.len() == 32 && id.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// A version's id as the edge writes it.
+/// Parses a stored version id.
 pub(super) fn version_id(stored: &StoredVersionId) -> Result<VersionId, S3Error> {
     VersionId::parse(&stored.0).map_err(corrupt)
 }
 
-/// The same of one that may not be there.
+/// Parses an optional stored version id.
 pub(super) fn maybe_version_id(
     stored: Option<&StoredVersionId>,
 ) -> Result<Option<VersionId>, S3Error> {
     stored.map(version_id).transpose()
 }
 
-/// The id that is sent with a version: none where its bucket never had versions.
+/// Returns the version id for a response, or `None` if versioning was never enabled on the bucket.
 pub(super) fn shown_version_id(
     versioning: Versioning,
     version: &Version,
@@ -283,40 +284,40 @@ pub(super) fn shown_version_id(
     }
 }
 
-/// A key as the edge writes it.
+/// Parses a stored object key.
 pub(super) fn object_key(stored: Vec<u8>) -> Result<ObjectKey, S3Error> {
     ObjectKey::parse(&text(stored)?).map_err(corrupt)
 }
 
-/// A key or prefix as text: it was UTF-8 when it came in, and prefixes end where a delimiter, which
-/// is UTF-8 too, ends.
+/// Converts a stored key or prefix to text. Keys are UTF-8 when they are written, and a prefix ends
+/// after a delimiter, which is UTF-8 too.
 pub fn text(stored: Vec<u8>) -> Result<String, S3Error> {
     String::from_utf8(stored).map_err(corrupt)
 }
 
-/// A tag as the edge writes it.
+/// Converts a stored ETag to the protocol type.
 pub(super) fn etag(stored: &str) -> ETag {
     ETag::from_text(stored)
 }
 
-/// An upload's id as the metadata knows it.
+/// Converts an upload id to its stored form.
 ///
 /// # Errors
-/// `NoSuchUpload` for an id that this store never gives out.
+/// `NoSuchUpload` for an id that this store never issues.
 pub(super) fn upload_uuid(id: &UploadId) -> Result<Uuid, S3Error> {
     let parsed = Uuid::try_parse(id.as_str()).ok();
-    // Only the canonical text is the id: a second spelling would be a second name.
+    // Accept only the canonical spelling, so that each upload has exactly one id.
     parsed
         .filter(|uuid| uuid.as_simple().to_string() == id.as_str())
         .ok_or_else(|| S3Error::no_such_upload(id))
 }
 
-/// An upload's id as the edge writes it.
+/// Converts a stored upload id to the protocol type.
 pub(super) fn upload_id(uuid: Uuid) -> Result<UploadId, S3Error> {
     UploadId::parse(&uuid.as_simple().to_string()).map_err(corrupt)
 }
 
-/// A stored name that this binary does not know.
+/// A stored checksum algorithm that this binary does not support.
 #[derive(Debug, thiserror::Error)]
 #[error("unknown checksum algorithm `{0}`")]
 struct UnknownName(String);

@@ -1,9 +1,10 @@
-//! CopyObject: a second version that shares the source's bytes.
+//! CopyObject: creates a version that shares the source's blobs.
 //!
-//! Where the copy shall be encrypted as its source is, needs no more protection, and neither bucket is confined to
-//! regions, no byte moves: the copy's manifest names the same blobs, and keeps their layout. So its ETag and checksum are the
-//! source's, a multipart one included (AWS, which rewrites the bytes, makes new ones). The bytes are read only for a
-//! requested checksum that does not follow from the stored ones.
+//! No data is copied if the copy has the same encryption as its source, needs no more redundancy,
+//! and neither bucket is confined to regions. The copy then references the same blobs, in their
+//! existing layout. It therefore keeps the source's ETag and checksum, even those of a multipart
+//! object (AWS rewrites the data and computes new ones). The data is read only if a requested
+//! checksum can't be derived from the stored ones.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -34,10 +35,10 @@ use super::whole::whole;
 use crate::access;
 use crate::s3::pipeline::Arrival;
 
-/// How often a source that went away between the lookup and the command is looked up again.
+/// Maximum number of attempts if the source disappears between the lookup and the command.
 const ATTEMPTS: u32 = 3;
 
-/// The most parts that an object has.
+/// Maximum number of parts in an object.
 const MAX_PARTS: usize = 10_000;
 
 impl Handler {
@@ -48,7 +49,7 @@ impl Handler {
         let context = self.bucket_context(&input.bucket).await?;
         let bucket = context.bucket.clone();
         let access = self.new_object_access(&context, input.acl.as_ref()).await?;
-        // The class must exist, although the bytes may stay as they are.
+        // The storage class must exist, even if the data is not rewritten.
         let policy = self
             .policy(&input.bucket, &bucket, input.storage_class.as_ref())
             .await?;
@@ -57,12 +58,12 @@ impl Handler {
         let chosen = self
             .encryption_of_write(&bucket, &input.encryption, &target)
             .await?;
-        // At AWS a bucket's default encryption counts as a change, even for an encrypted object.
+        // On AWS, a bucket's default encryption counts as a change, even for an encrypted object.
         let changes_nothing = input.changes_nothing() && chosen == Chosen::Plain;
         for _ in 0..ATTEMPTS {
             let found = self.copy_source(&input).await?;
             let stored = found.version.attributes.encryption.as_ref();
-            // Also from the bucket's own past.
+            // This includes a copy from a past state of the same bucket.
             let is_itself = input.source.bucket.as_str() == input.bucket.as_str()
                 && input.source.key == input.key;
             let chosen = match stored {
@@ -118,7 +119,7 @@ impl Handler {
         ))
     }
 
-    /// The answer with when lifecycle will remove the copy.
+    /// Adds the copy's lifecycle expiration to the response.
     async fn dated(
         &self,
         bucket: &Bucket,
@@ -137,7 +138,7 @@ impl Handler {
         }
     }
 
-    /// The version that a copy or a part is made of.
+    /// Looks up the source version of a CopyObject or UploadPartCopy.
     pub(super) async fn find_copied(&self, source: &CopySource) -> Result<Found, S3Error> {
         let found = self.find_to_share(&source.bucket, &source.key, source.version_id.as_ref());
         let found = found.await.map_err(of_source)?;
@@ -180,7 +181,7 @@ impl Handler {
     ) -> Result<Published, MetadataError> {
         let attributes = Attributes {
             access,
-            // The bytes are shared, and so is how they are encrypted.
+            // The copy shares the source's data, so it has the same encryption.
             encryption: found.version.attributes.encryption.clone(),
             has_foreign_etag: found.version.attributes.has_foreign_etag,
             ..Self::copied_attributes(input, found, checksum)
@@ -209,7 +210,7 @@ impl Handler {
         }
     }
 
-    /// What is kept with the copy, except for its encryption, owner and ACL.
+    /// Returns the copy's attributes, except for its encryption, owner and ACL.
     pub(super) fn copied_attributes(
         input: &CopyObjectInput,
         found: &Found,
@@ -248,8 +249,9 @@ impl Handler {
         }
     }
 
-    /// The copy's checksum. With a requested algorithm it covers all bytes, as at AWS. Otherwise it is the
-    /// source's, joined from its parts where that is possible. The outer `None`: the source has gone away.
+    /// Returns the copy's checksum. If an algorithm is requested, this is a full-object checksum,
+    /// as on AWS. Otherwise it is the source's checksum, converted to a full-object one where
+    /// possible. The outer `None` means that the source no longer exists.
     async fn copied_checksum(
         &self,
         input: &CopyObjectInput,
@@ -272,8 +274,8 @@ impl Handler {
         }
     }
 
-    /// The checksum over all bytes of an object that has one over those of its parts; `None` where it
-    /// does not follow from them.
+    /// Derives a full-object checksum from the part checksums of an object with a composite
+    /// checksum. Returns `None` if that is not possible.
     async fn joined_checksum(
         &self,
         version: &Version,
@@ -299,8 +301,8 @@ impl Handler {
             .map(ObjectChecksum::full_object))
     }
 
-    /// A source's bytes; `None` if it has gone away. All of them are compared with what is kept of
-    /// them, as when they are sent: damage must not get a new checksum.
+    /// Opens a range of the source, or returns `None` if the source no longer exists. A read of the
+    /// whole object is verified as in a download, so that corrupt data does not get a new checksum.
     pub(super) async fn source_bytes(
         &self,
         source: &CopySource,
@@ -344,7 +346,7 @@ impl Handler {
     }
 }
 
-/// A delete marker that was named is no source, in other words than those of a read.
+/// Replaces the read error for a delete marker's version id with the error that copies return.
 fn of_source(error: S3Error) -> S3Error {
     match error.code() {
         ErrorCode::MethodNotAllowed => S3Error::invalid_request(

@@ -1,9 +1,9 @@
-//! Copies whose bytes have to be written anew, because they shall be encrypted, protected or placed in another way.
+//! Copies that rewrite the data, because they need different encryption, redundancy or placement.
 //!
-//! The source is read, opened, and written like the body of a PUT: nothing is held but what is
-//! between the two. What comes out is what a PUT of the same bytes would have made, with a tag and a
-//! checksum of its own, as on AWS. The source's bytes stay while they are read, so a source that is
-//! replaced meanwhile is copied as it was when it was looked up.
+//! The source is read, decrypted and streamed through the write path like the body of a PUT. As on
+//! AWS, the result equals a PUT of the same bytes, with its own ETag and checksum. The source's
+//! data stays available during the read, so a source that is replaced meanwhile is copied as it was
+//! at the lookup.
 
 use std::ops::Range;
 
@@ -35,7 +35,7 @@ use super::version::Found;
 use super::write::Written;
 
 impl Handler {
-    /// CopyObject through the pipeline; `None` if the source has gone away.
+    /// Performs CopyObject by rewriting the data. Returns `None` if the source no longer exists.
     #[tracing::instrument(level = "debug", skip_all)]
     pub(super) async fn copy_bytes(
         &self,
@@ -97,7 +97,8 @@ impl Handler {
         }))
     }
 
-    /// UploadPartCopy through the pipeline; `None` if the source has gone away.
+    /// Performs UploadPartCopy by rewriting the data. Returns `None` if the source no longer
+    /// exists.
     #[tracing::instrument(level = "debug", skip_all, fields(?range))]
     pub(super) async fn copy_part_bytes(
         &self,
@@ -148,7 +149,8 @@ impl Handler {
         }))
     }
 
-    /// Replaces a plain part by the same bytes with SSE-S3. Does nothing if the part or its upload has gone away.
+    /// Rewrites an unencrypted part with SSE-S3. Does nothing if the part or its upload no longer
+    /// exists.
     pub(super) async fn encrypt_part(
         &self,
         input: &CompleteMultipartUploadInput,
@@ -188,7 +190,7 @@ impl Handler {
         }
     }
 
-    /// The source's bytes as the body of a write; `None` if it has gone away.
+    /// Opens the source as the body of a write. Returns `None` if the source no longer exists.
     async fn source_body(
         &self,
         source: &CopySource,
@@ -199,7 +201,7 @@ impl Handler {
     ) -> Result<Option<ObjectBody>, S3Error> {
         let len = range.end - range.start;
         let opened = self.source_bytes(source, found, range, key).await?;
-        // Nobody makes claims about them.
+        // There is no client-supplied digest to verify.
         let claims = BodyClaims {
             md5: None,
             checksum: ChecksumClaim::Algorithm(algorithm),
@@ -208,7 +210,7 @@ impl Handler {
     }
 }
 
-/// A part owns slices as a version does, so it can be read as one.
+/// Presents a part as a version, so that the read path can read its slices.
 fn as_version(upload: &Upload, part: &Part) -> Version {
     Version {
         uid: part.uid,
@@ -228,7 +230,7 @@ fn as_version(upload: &Upload, part: &Part) -> Version {
     }
 }
 
-/// Bytes that come from within, as a body.
+/// Wraps an internal byte stream as a request body that computes its digests.
 pub fn digested(bytes: ByteStream, len: u64, claims: BodyClaims) -> ObjectBody {
     let digests = DigestSlot::new();
     let hashing = Hashing {

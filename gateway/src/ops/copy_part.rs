@@ -1,12 +1,14 @@
-//! UploadPartCopy: a part of bytes that another object has.
+//! UploadPartCopy: creates a part from the data of another object.
 //!
-//! Where the part is encrypted as its source is, needs no more protection, and neither bucket is confined to regions,
-//! no byte is stored again: the part's slices are sub-slices of the source's, unless those are many and short. But its ETag is the MD5 of its bytes, as on AWS, and
-//! its checksum follows its upload, so the bytes are read through to compute the two; not where the part is a
-//! whole object or one of its parts, and has an MD5 and the checksum that is needed.
-//! Whether the source is still there is decided by the command.
+//! No data is rewritten if the part has the same encryption as its source, needs no more
+//! redundancy, and neither bucket is confined to regions. The part then references ranges of the
+//! source's slices, unless those are many and short. As on AWS, the part's ETag is the MD5 of its
+//! bytes, and its checksum uses the upload's algorithm, so the data is still read to compute both.
+//! That read is skipped if the range is a whole object or one of its parts, and already has an MD5
+//! and the required checksum. The metadata command checks that the source still exists.
 //!
-//! An encrypted source gives SSE-S3 to an upload without encryption, and so to all parts of its object.
+//! An encrypted source switches an unencrypted upload to SSE-S3, which then applies to all its
+//! parts.
 
 use std::ops::Range;
 
@@ -29,10 +31,11 @@ use super::encryption::check_key;
 use super::error::{Target, provoked};
 use super::version::Found;
 
-/// How often a source that went away between the lookup and the command is looked up again.
+/// Maximum number of attempts if the source disappears between the lookup and the command.
 const ATTEMPTS: u32 = 3;
 
-/// A part shares at most this many slices, and one more for each of these lengths. Uploaded parts are longer.
+/// A part may share this many slices, plus one per `MIN_MEAN_SLICE_BYTES` of its length. Uploaded
+/// parts are longer than that.
 const MAX_SHORT_SLICES: u64 = 8;
 const MIN_MEAN_SLICE_BYTES: u64 = 2 << 20;
 
@@ -125,7 +128,8 @@ impl Handler {
         ))
     }
 
-    /// The source, whose conditions hold, and which of its bytes are copied.
+    /// Looks up the source, checks the copy conditions, and returns the source with the range to
+    /// copy.
     async fn part_source(
         &self,
         input: &UploadPartCopyInput,
@@ -144,8 +148,8 @@ impl Handler {
         Ok((found, range))
     }
 
-    /// Whether the range has so many slices that reading it would cost more than its bytes do. Otherwise an object that is
-    /// appended to itself would double its slices each time.
+    /// Whether the range has so many slices that they would dominate the cost of reading it.
+    /// Without this check, an object that is appended to itself would double its slices each time.
     async fn is_fragmented(
         &self,
         found: &Found,
@@ -160,7 +164,7 @@ impl Handler {
         Ok(count.map_err(|error| target.error(error))? > most)
     }
 
-    /// The digests from the source's upload, if the range is one of its parts.
+    /// Returns the stored ETag and checksum if the range is exactly one part of the source.
     async fn digests_of_part(
         &self,
         found: &Found,
@@ -181,7 +185,8 @@ impl Handler {
         Ok(None)
     }
 
-    /// Reads the bytes through; `None` if the source has gone away.
+    /// Reads the range to compute its ETag and checksum. Returns `None` if the source no longer
+    /// exists.
     #[tracing::instrument(level = "debug", skip_all, fields(?range))]
     async fn digest(
         &self,
@@ -228,7 +233,7 @@ impl Handler {
     }
 }
 
-/// The bytes that are copied: at most those of one part, and all of them in the source.
+/// Validates the range to copy. It must lie within the source and not exceed the maximum part size.
 fn source_range(asked: Option<(u64, u64)>, source_len: u64) -> Result<Range<u64>, S3Error> {
     let range = match asked {
         None => 0..source_len,
@@ -250,7 +255,8 @@ fn source_range(asked: Option<(u64, u64)>, source_len: u64) -> Result<Range<u64>
     Ok(range)
 }
 
-/// Tag and checksum of a part that is a whole plain object, where it has the right ones already.
+/// Returns the source's ETag and checksum if the range is the whole object, the ETag is an MD5 and
+/// the checksum has the required algorithm.
 fn known_digests(
     source: &Version,
     range: &Range<u64>,

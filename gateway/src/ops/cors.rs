@@ -1,4 +1,4 @@
-//! Cross-origin rules: a setting of their bucket.
+//! CORS rules, stored as a bucket setting.
 
 use holdfast_metadata::identity::BucketContext;
 use holdfast_s3::error::{ErrorCode, S3Error};
@@ -7,7 +7,7 @@ use holdfast_s3::op::{BucketInput, CorsConfiguration, PutBucketCorsInput};
 use super::Handler;
 use super::error::corrupt;
 
-/// The setting: the rules as JSON.
+/// Name of the bucket setting that holds the rules as JSON.
 const SETTING: &str = "cors";
 
 impl Handler {
@@ -32,7 +32,7 @@ impl Handler {
     }
 }
 
-/// A bucket's rules, if it has any.
+/// Returns a bucket's CORS rules, if it has any.
 pub(crate) fn stored_cors_rules(
     bucket: &BucketContext,
 ) -> Result<Option<CorsConfiguration>, S3Error> {

@@ -1,7 +1,8 @@
-//! Writes a small blob by the default policy, reads it back and deletes it.
+//! Writes a small blob under the default policy, reads it back and deletes it.
 //!
-//! The metadata never learns of the blob, so it is in no listing, quota, event or journal. If the process crashes
-//! before the deletion, the inventory finds the fragments like those of any interrupted write.
+//! The blob is never recorded in the metadata, so it appears in no listing, quota, event or
+//! journal. If the process crashes before the deletion, the inventory finds the fragments like
+//! those of any interrupted write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use super::write::Unpublished;
 
 const CONTENT: &[u8] = b"A gateway wrote this to check that the drives work.";
 const LEN: u64 = CONTENT.len() as u64;
-/// A stopping process waits for the deletion.
+/// Timeout of the deletion, which a process waits for at shutdown.
 const DELETE_LIMIT: Duration = Duration::from_secs(3);
 const MAX_LEFTOVERS: usize = 32;
 
@@ -32,7 +33,8 @@ pub struct DataProbe {
     policy: Arc<str>,
     blobs: Blobs,
     tasks: TaskTracker,
-    /// The next probe deletes these again: a slow drive may commit a fragment after its first deletion.
+    /// Fragments that the next probe deletes again, because a slow drive may commit a fragment
+    /// after its first deletion.
     leftovers: Arc<Mutex<Vec<(DriveId, FragmentId)>>>,
 }
 
@@ -41,12 +43,13 @@ pub struct DataProbe {
 pub enum DataFault {
     /// The blob was not stored.
     Write(String),
-    /// It was stored, but not read back.
+    /// The blob was stored, but could not be read back.
     Read(String),
 }
 
 impl DataProbe {
-    /// `blobs` must not be the gateway's own, whose counters and memory belong to its clients.
+    /// Creates a probe. `blobs` must not be the gateway's own instance, whose counters and memory
+    /// budget are for client requests.
     #[must_use]
     pub fn new(gateway: &Gateway, blobs: Blobs) -> Self {
         Self {
@@ -58,7 +61,8 @@ impl DataProbe {
         }
     }
 
-    /// Does nothing in a region without drives. The blob is deleted even if this future is dropped.
+    /// Runs the probe, unless the region has no drives. The blob is deleted even if this future is
+    /// dropped.
     ///
     /// # Errors
     /// See [`DataFault`].

@@ -1,10 +1,10 @@
-//! Reports of missing and rotten fragments, on their way from a read to the metadata.
+//! Records the missing and corrupt fragments that reads find as debts (pending repairs) in the
+//! metadata.
 //!
-//! A read that had to go around a fragment says so and goes on: the report is put on a bounded
-//! queue and written by one task, in batches. A reader never waits for it, and a full queue drops
-//! the report (counted), because the next read or scrub finds the same fragment again. What was
-//! reported a short while ago is not reported twice, so that a hot object with a missing drive
-//! does not turn each of its reads into a write.
+//! A read puts its report on a bounded queue and continues without waiting. One task writes the
+//! reports in batches. If the queue is full, the report is counted and dropped, because the next
+//! read or scrub finds the same fragment again. Recent reports are not repeated, so that a hot
+//! object on a missing drive does not cause a metadata write for each read.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -21,26 +21,26 @@ use tokio::sync::mpsc;
 
 use crate::metrics::Metrics;
 
-/// The most reports that wait: 4096 reports are about a megabyte.
+/// Maximum number of queued reports, which take about a megabyte.
 const QUEUE_LEN: usize = 4096;
 
-/// The most reports that are written as one command.
+/// Maximum number of reports in one command.
 const BATCH_LEN: usize = 256;
 
-/// The most fragments that are remembered as reported; beyond it the memory starts afresh.
+/// Maximum size of the set of recently reported fragments. A full set is cleared.
 const REMEMBERED: usize = 65_536;
 
-/// A fragment that is still wanting after this time is reported again: its debt may have been
-/// settled wrongly in between.
+/// A fragment that is still damaged after this time is reported again, because its debt may have
+/// been cleared by mistake.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 
-/// Between two attempts to write a batch while the metadata is away.
+/// Delay between attempts to write a batch while the metadata is unavailable.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// How often a batch is tried before it is dropped and forgotten.
+/// Number of attempts to write a batch before it is dropped.
 const ATTEMPTS: u32 = 5;
 
-/// Takes the reports of reads. Cheap to clone; never waits.
+/// Queues damage reports from reads. Cheap to clone, and never blocks.
 #[derive(Clone)]
 pub struct DebtReporter {
     queue: mpsc::Sender<Debt>,
@@ -49,7 +49,7 @@ pub struct DebtReporter {
     metrics: Metrics,
 }
 
-/// Writes what the reporters took; its [`DebtWriter::run`] is a task of its own.
+/// Writes the queued reports to the metadata. [`DebtWriter::run`] runs as a separate task.
 pub struct DebtWriter {
     queue: mpsc::Receiver<Debt>,
     recent: Arc<Mutex<Recent>>,
@@ -57,7 +57,7 @@ pub struct DebtWriter {
 }
 
 impl DebtReporter {
-    /// A reporter and the writer behind it.
+    /// Creates a reporter and the writer that drains its queue.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, metrics: Metrics) -> (Self, DebtWriter) {
         let (sender, receiver) = mpsc::channel(QUEUE_LEN);
@@ -93,7 +93,7 @@ impl DebtObserver for DebtReporter {
 }
 
 impl DebtWriter {
-    /// Writes reports until all reporters are gone and the queue is empty.
+    /// Writes reports until all reporters have been dropped and the queue is empty.
     #[boxed]
     pub async fn run(mut self, metadata: Metadata) {
         let mut batch = Vec::with_capacity(BATCH_LEN);
@@ -122,7 +122,7 @@ impl DebtWriter {
                 }
             }
         }
-        // The next read that finds them reports them again.
+        // Allow the next read to report these fragments again.
         let mut recent = self.recent.lock();
         debts.iter().for_each(|debt| recent.forget(&debt.fragment));
         self.metrics.debts_dropped.inc_by(debts.len() as u64);
@@ -135,7 +135,7 @@ impl DebtWriter {
     }
 }
 
-/// What was reported a short while ago.
+/// The recently reported fragments.
 #[derive(Debug, Default)]
 struct Recent {
     fragments: HashSet<FragmentId>,

@@ -1,7 +1,7 @@
 //! DeleteObject and DeleteObjects.
 //!
-//! Only the metadata changes: the bytes stay for their grace and are then the sweeper's. Many
-//! deletes of one request run side by side, so that they share a few transactions.
+//! Only the metadata changes. The data stays on the drives for the grace period, and then the sweep
+//! deletes it. The deletes of one request run concurrently, so that they share a few transactions.
 
 use futures::FutureExt;
 use futures::future::join_all;
@@ -23,8 +23,8 @@ use super::handler::WriteMode;
 use crate::access::{self, Object};
 use crate::s3::pipeline::Arrival;
 
-/// Deletes of one request that are under way at once: enough to fill a group commit, few enough
-/// that one request leaves room in the queue for others.
+/// Number of concurrent deletes per request. It is enough to fill a group commit, but leaves space
+/// in the queue for other requests.
 const SIDE_BY_SIDE: usize = 64;
 
 impl Handler {
@@ -45,7 +45,7 @@ impl Handler {
         &self,
         input: DeleteObjectsInput,
     ) -> Result<DeleteObjectsOutput, S3Error> {
-        // A missing bucket is the request's failure, not that of each object.
+        // A missing bucket fails the whole request, not each object.
         let context = &*self.bucket_context(&input.bucket).await?;
         let bucket = &input.bucket;
         let bypass = self.bypass(input.bypass);
@@ -66,7 +66,8 @@ impl Handler {
             }
         };
         let (mut objects, mut results) = (input.objects.into_iter(), Vec::new());
-        // A sliding window would start them one by one, and so in many small transactions.
+        // Run the deletes in batches. A sliding window would start them one by one, in many small
+        // transactions.
         while !objects.as_slice().is_empty() {
             let deletes = join_all(objects.by_ref().take(SIDE_BY_SIDE).map(delete));
             results.extend(deletes.await);
@@ -133,7 +134,7 @@ impl Handler {
                 version_id: convert::maybe_version_id(outcome.version_id.as_ref())?,
                 delete_marker: outcome.delete_marker,
             }),
-            // What is not there need not be deleted: AWS answers 204.
+            // As on AWS, deleting a missing object succeeds with 204.
             Err(MetadataError::NoSuchKey | MetadataError::NoSuchVersion)
                 if !object.condition.needs_object() =>
             {

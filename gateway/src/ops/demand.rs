@@ -1,7 +1,8 @@
 //! Counts reads for copies on demand (`holdfast_metadata::regions::demand`).
 //!
-//! A read only updates a bounded table in memory. One task sends the table to the metadata once an interval, and runs
-//! only while there are reads to send. Counts are hints: a full table or a failed report loses some.
+//! A read only updates a bounded table in memory. One task sends the table to the metadata once per
+//! interval, and runs only while there are reads to send. The counts are hints: a full table or a
+//! failed report loses some.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,12 +14,12 @@ use holdfast_metadata::regions::demand::{REPORT_INTERVAL, ReadCount, ReadReport}
 use holdfast_types::BlobId;
 use parking_lot::Mutex;
 
-/// Different blobs of one policy in one interval.
+/// Maximum number of distinct blobs that are counted per policy and interval.
 const MAX_BLOBS: usize = 16_384;
 
-/// See the module.
+/// The table of read counts.
 pub(super) struct ReadCounter {
-    /// Of the database's leader: a request's own handle may read from a standby.
+    /// A handle to the database leader. A request's own handle may read from a standby.
     metadata: Metadata,
     state: Mutex<State>,
 }
@@ -43,7 +44,8 @@ impl ReadCounter {
         })
     }
 
-    /// `None` unless the bucket's policy has a rule for this region.
+    /// Returns a counter for one download, or `None` unless the bucket's policy has a demand rule
+    /// for this region.
     pub(super) fn for_bucket(self: &Arc<Self>, bucket: &BucketContext) -> Option<CountedDownload> {
         let policy = bucket.storage_policy.as_ref()?;
         policy.demand_in(self.metadata.region())?;
@@ -82,7 +84,8 @@ impl ReadCounter {
 }
 
 impl CountedDownload {
-    /// Counts a read of `bytes` of a slice. A read within the region only keeps its copy from becoming cold.
+    /// Counts a read of `bytes` bytes of a slice. A read of a local copy only keeps that copy from
+    /// becoming cold.
     pub(super) fn count(&self, slice: &LocatedSlice, bytes: u64) {
         let count = match slice.blob.placement.region == *self.counter.metadata.region() {
             true => ReadCount::default(),

@@ -1,9 +1,9 @@
-//! How what is written is encrypted, and which key a read needs.
+//! Chooses the encryption of writes, and finds the key that a read needs.
 //!
-//! What a write follows is chosen once, before its body is read: the request's own words, else its
-//! bucket's. A version keeps which kind it is; each blob keeps its own data key, wrapped.
-//! So copies that change nothing share the blobs with their keys, and a new master key changes no
-//! version.
+//! A write's encryption is chosen once, before its body is read: from the request's headers, or
+//! else from the bucket's default. A version records the kind of encryption, and each blob stores
+//! its own wrapped data key. Copies with unchanged encryption can therefore share blobs and their
+//! keys, and a new master key changes no version.
 
 use futures::FutureExt;
 use holdfast_metadata::model::{
@@ -25,18 +25,18 @@ use crate::kms::KmsKeyName;
 /// How the bytes of one write are encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Chosen {
-    /// Not at all.
+    /// No encryption.
     Plain,
-    /// By a data key that a master key wraps.
+    /// SSE-S3: a master key wraps the data key.
     Server,
-    /// By a data key that the customer's key wraps.
+    /// SSE-C: the customer's key wraps the data key.
     Customer(CustomerKey),
-    /// By a data key that this key from the key service wraps.
+    /// SSE-KMS: this key from the key service wraps the data key.
     Kms(Box<KmsEncryption>, CustomerKey),
 }
 
 impl Chosen {
-    /// As a version keeps it.
+    /// Returns the form that is stored with a version.
     pub(super) fn stored(&self) -> Option<StoredEncryption> {
         match self {
             Self::Plain => None,
@@ -49,7 +49,7 @@ impl Chosen {
         }
     }
 
-    /// As an answer shows it.
+    /// Returns the form that a response reports.
     pub(super) fn shown(&self) -> Option<AppliedEncryption> {
         match self {
             Self::Plain => None,
@@ -59,7 +59,8 @@ impl Chosen {
         }
     }
 
-    /// The tag of what was written: its MD5, but where only the customer may know that.
+    /// Returns the ETag of the written data. It is the MD5, except with SSE-C, where the MD5 must
+    /// stay secret.
     pub(super) fn etag(&self, write: OpId, md5: &[u8; 16]) -> ETag {
         match self {
             Self::Plain | Self::Server | Self::Kms(..) => ETag::from_md5(md5),
@@ -67,7 +68,7 @@ impl Chosen {
         }
     }
 
-    /// The encryption of copied bytes: those of an encrypted `source` get at least SSE-S3.
+    /// Returns the encryption of a copy. A copy of an encrypted `source` gets at least SSE-S3.
     pub(super) const fn for_copy_of(&self, source: Option<&StoredEncryption>) -> &Self {
         match (self, source) {
             (Self::Plain, Some(_)) => &Self::Server,
@@ -75,7 +76,7 @@ impl Chosen {
         }
     }
 
-    /// Whether bytes that are kept as `stored` says are already as they shall be.
+    /// Whether data with the encryption `stored` already matches this choice, and so can be shared.
     pub(super) const fn is_as(&self, stored: Option<&StoredEncryption>) -> bool {
         matches!(
             (self, stored),
@@ -83,7 +84,7 @@ impl Chosen {
         )
     }
 
-    /// A new data key, if there shall be one.
+    /// Generates a data key, unless the write is unencrypted.
     pub(super) fn data_key(&self) -> Option<DataKey> {
         match self {
             Self::Plain => None,
@@ -93,10 +94,10 @@ impl Chosen {
 }
 
 impl Handler {
-    /// What a write to a bucket follows.
+    /// Chooses the encryption of a write to a bucket.
     ///
     /// # Errors
-    /// `AccessDenied` where the bucket refuses customers' keys; those of the key service.
+    /// `AccessDenied` if the bucket blocks SSE-C, and the errors of the key service.
     pub(super) async fn encryption_of_write(
         &self,
         bucket: &Bucket,
@@ -111,7 +112,8 @@ impl Handler {
         };
         match asked {
             WriteEncryption::Kms(asked) => by_kms(asked.clone()).await,
-            // An import: whatever the source used, the bucket's key decides who can read the object.
+            // In an import, the bucket's KMS key controls access to the object, whatever encryption
+            // the source used.
             WriteEncryption::BucketDefault | WriteEncryption::ServerKey
                 if of_bucket.is_some()
                     && self.request.is_internal
@@ -149,7 +151,7 @@ impl Handler {
         }
     }
 
-    /// The KMS key that a bucket's new objects get by default.
+    /// Returns the default KMS key for a bucket's new objects.
     pub(super) fn default_kms_key(&self, bucket: &Bucket) -> Result<Option<KmsKeyName>, S3Error> {
         let default = bucket_encryption(bucket)?.and_then(|it| it.kms);
         default
@@ -157,11 +159,11 @@ impl Handler {
             .transpose()
     }
 
-    /// What a part of an upload follows: as the upload was begun, with the same key.
+    /// Returns the encryption of a part, which uses the same kind and key as its upload.
     ///
     /// # Errors
-    /// `InvalidRequest` for another key than the upload's, for none, and for one that it has no use
-    /// for.
+    /// `InvalidRequest` if the SSE-C key is wrong or missing, or is sent for an upload without
+    /// SSE-C.
     pub(super) async fn encryption_of_part(
         &self,
         upload: &Upload,
@@ -202,7 +204,7 @@ impl Handler {
         }
     }
 
-    /// A new data key under the KMS key and the context of an existing object.
+    /// Returns an encryption with the KMS key and context of an existing object.
     pub(super) async fn with_same_kms_key(
         &self,
         stored: &KmsEncryption,
@@ -214,7 +216,8 @@ impl Handler {
             .await
     }
 
-    /// The key that a read of a version's content needs, other than a master key. `given` has been checked.
+    /// Returns the SSE-C or SSE-KMS key that is needed to read a version. The caller must have
+    /// validated `given`.
     pub(super) async fn key_of_read(
         &self,
         version: &Version,
@@ -234,7 +237,7 @@ impl Handler {
         }
     }
 
-    /// Refuses what no master key can be used for now, before its body is read.
+    /// Fails an SSE-S3 write before its body is read if no master key is currently usable.
     pub(super) fn check_wrapping(&self, chosen: &Chosen) -> Result<(), S3Error> {
         match chosen {
             Chosen::Server => self
@@ -270,7 +273,7 @@ impl Handler {
         }))
     }
 
-    /// The data key of a blob that is read.
+    /// Unwraps the data key of a blob for reading.
     pub(super) fn unseal(
         &self,
         blob: BlobId,
@@ -345,13 +348,13 @@ fn no_wrapping_key(error: NoWrappingKey) -> S3Error {
     refusal.because(error)
 }
 
-/// Why a blob's key could not be had.
+/// Why a blob's data key could not be unwrapped.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Unopened {
-    /// A master key is missing: an operator must bring it back.
+    /// A master key is missing. An operator must restore it.
     #[error(transparent)]
     MasterKey(#[from] UnknownMasterKey),
-    /// The row is not what was written.
+    /// The blob's metadata row is corrupt.
     #[error("can't unwrap the data key of blob {0}")]
     Row(BlobId),
 }
@@ -377,11 +380,11 @@ fn verifier(salt: &str, code: &str) -> KeyVerifier {
     }
 }
 
-/// Whether a request may see a version, and what it is told of its encryption.
+/// Checks a request's SSE-C key against a version, and returns the encryption to report.
 ///
 /// # Errors
-/// `InvalidRequest` without the key that it needs, and with one that it does not; `AccessDenied`
-/// with another key.
+/// `InvalidRequest` if a required key is missing or an unneeded key is sent. `AccessDenied` if the
+/// key is wrong.
 pub(super) fn check_key(
     version: &Attributes,
     given: Option<&CustomerKey>,

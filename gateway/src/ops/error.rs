@@ -18,7 +18,7 @@ use holdfast_types::{Drive, FailureDomain, Layout, Region};
 use crate::metrics::PutFailure;
 use crate::outcomes::Provoked;
 
-/// What a request is about: the names that go into an error's details.
+/// The resource that a request refers to. Its names appear in error details.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Target<'a> {
     bucket: &'a BucketName,
@@ -28,13 +28,13 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// The ARN of its object, if it names one.
+    /// Returns the object's ARN, if the target has a key.
     pub(super) fn object_arn(&self) -> Option<String> {
         self.key
             .map(|key| holdfast_identity::arn::object(self.bucket.as_str(), key.as_str()))
     }
 
-    /// A bucket.
+    /// Creates a target for a bucket.
     pub(super) const fn bucket(bucket: &'a BucketName) -> Self {
         Self {
             bucket,
@@ -44,7 +44,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// An object.
+    /// Creates a target for an object.
     pub(super) const fn object(
         bucket: &'a BucketName,
         key: &'a ObjectKey,
@@ -58,7 +58,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// An upload.
+    /// Creates a target for a multipart upload.
     pub(super) const fn upload(
         bucket: &'a BucketName,
         key: &'a ObjectKey,
@@ -72,7 +72,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// A metadata error about it, in S3's codes.
+    /// Converts a metadata error about this target to an S3 error.
     pub(super) fn error(&self, error: MetadataError) -> S3Error {
         match error {
             MetadataError::NoSuchBucket => S3Error::no_such_bucket(self.bucket),
@@ -158,7 +158,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Like [`Self::error`], for a request about a snapshot itself.
+    /// Like [`Self::error`], for a request that manages a snapshot.
     pub(super) fn snapshot_error(&self, error: MetadataError) -> S3Error {
         match error {
             MetadataError::History(missing @ HistoryError::NoSuchSnapshot { .. }) => {
@@ -170,7 +170,7 @@ impl<'a> Target<'a> {
 
     fn history_error(&self, error: &HistoryError) -> S3Error {
         let code = match error {
-            // A client stops at this code. It could take an unknown 404 for a missing key.
+            // Clients stop on this code. They could mistake an unknown 404 for a missing key.
             HistoryError::NoSuchSnapshot { .. } | HistoryError::OutsideWindow(_) => {
                 ErrorCode::NoSuchBucket
             }
@@ -188,7 +188,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// A failure that is about no particular bucket or object.
+/// Converts a metadata error that concerns no particular bucket or object.
 pub fn metadata_failure(error: MetadataError) -> S3Error {
     match error {
         MetadataError::Unavailable(_) | MetadataError::Abandoned | MetadataError::StaleContext => {
@@ -206,8 +206,9 @@ pub fn metadata_failure(error: MetadataError) -> S3Error {
     }
 }
 
-/// The error of a request that has committed something, or may have. A later failure of the metadata must not read as a
-/// rollback. Other errors come before a request's effect, after commits that only prepare it.
+/// Adjusts the error of a request that has, or may have, committed something. A later metadata
+/// outage must not look like a rollback. Other errors stay unchanged: they occur before the request
+/// takes effect, after commits that only prepare it.
 pub(super) fn after_commit(error: S3Error) -> S3Error {
     let cause = error
         .source()
@@ -218,17 +219,18 @@ pub(super) fn after_commit(error: S3Error) -> S3Error {
     }
 }
 
-/// Whether a request that failed so may have changed something all the same.
+/// Whether a request that failed with this error may still have changed something.
 pub(crate) fn may_have_taken_effect(error: &S3Error) -> bool {
     error.text() == MAY_HAVE_TAKEN_EFFECT
 }
 
-/// 400: versions of this bucket can't be locked.
+/// Returns the 400 error for a bucket without Object Lock.
 pub(super) fn no_object_lock() -> S3Error {
     S3Error::invalid_request("Bucket is missing Object Lock Configuration")
 }
 
-/// 403: a retry does not help until something was removed.
+/// Returns the quota error. Its status is 403, because a retry can't succeed until something is
+/// deleted.
 pub(super) fn over_quota(over: OverQuota) -> S3Error {
     let OverQuota { of, what, limit } = over;
     let message =
@@ -238,23 +240,24 @@ pub(super) fn over_quota(over: OverQuota) -> S3Error {
         .with("Quota", limit.to_string())
 }
 
-/// 503 with a reason. Clients retry it by themselves.
+/// Returns a 503 error with a reason. Clients retry it automatically.
 pub fn unavailable(reason: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
     S3Error::message(ErrorCode::ServiceUnavailable, reason)
 }
 
-/// [`unavailable`] for a reason that a client can provoke. It does not count against the store's health.
+/// Like [`unavailable`], for a condition that a client can cause. It does not count against the
+/// store's health.
 pub fn provoked(reason: impl Into<String>) -> S3Error {
     let reason = reason.into();
     unavailable(reason.clone()).because(Provoked(reason))
 }
 
-/// 500: a row or a value inside is not what was once written.
+/// Returns the 500 error for a corrupt row or internal value.
 pub(super) fn corrupt(cause: impl StdError + Send + Sync + 'static) -> S3Error {
     S3Error::internal(cause)
 }
 
-/// The metric under which a failed commit is counted.
+/// Returns the metric label for a failed commit.
 pub(super) fn commit_failure(error: &MetadataError) -> PutFailure {
     match error {
         MetadataError::OutcomeUnknown(_)
@@ -265,7 +268,7 @@ pub(super) fn commit_failure(error: &MetadataError) -> PutFailure {
     }
 }
 
-/// Why bytes were not stored, in S3's codes, and the metric under which it is counted.
+/// Converts a failed data write to a metric label and an S3 error.
 pub(super) fn put_error(error: PutError<S3Error>) -> (PutFailure, S3Error) {
     match error {
         PutError::Body(error) => (PutFailure::Body, error),
@@ -324,7 +327,8 @@ fn store_is_full(drives: usize) -> String {
     )
 }
 
-/// There are enough drives, and too many of them in one node or zone.
+/// Returns the message for a write that has enough drives, but too many of them in one node or
+/// zone.
 fn unprotected(layout: Layout, protect: FailureDomain) -> String {
     let domain = match protect {
         FailureDomain::Drive => "drive",
@@ -341,7 +345,7 @@ fn drives_failed(words: String) -> S3Error {
     S3Error::message(ErrorCode::ServiceUnavailable, words)
 }
 
-/// Why bytes could not be read, in S3's codes.
+/// Converts a failed data read to an S3 error.
 pub(super) fn get_error(error: GetError) -> S3Error {
     match error {
         GetError::Busy(busy) => S3Error::new(ErrorCode::SlowDown).because(busy),
@@ -353,7 +357,7 @@ pub(super) fn get_error(error: GetError) -> S3Error {
     }
 }
 
-/// 503 for bytes that none of their regions can serve.
+/// Returns the 503 error for data that none of its regions can serve.
 pub(super) fn unavailable_in(regions: &[Region]) -> S3Error {
     let names: Vec<&str> = regions.iter().map(Region::as_str).collect();
     let noun = if names.len() == 1 {

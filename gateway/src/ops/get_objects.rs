@@ -1,10 +1,12 @@
-//! GetObjects: many objects in request order, with few queries and few calls to drives.
+//! GetObjects: returns many objects in request order, with few queries and few calls to drives.
 //!
-//! Keys are looked up a window at a time, by one statement. Small objects are then read together, one call per drive.
-//! Everything else is an ordinary GetObject: larger objects, objects in other regions or with SSE-KMS, and small objects that failed at
-//! the first try. So this file needs no retries of its own, and a row that has become stale does no harm: a blob's
-//! id is never used again, and GetObject looks the key up anew. Nothing is read ahead of the current window.
-//! In a past state or a fork, every object is an ordinary GetObject.
+//! Keys are looked up one window at a time, with one statement per window. Small objects are then
+//! read together, with one call per drive. Nothing is read ahead of the current window.
+//!
+//! An ordinary GetObject reads all other objects: those that are large, in other regions or
+//! encrypted with SSE-KMS, and small objects whose first read failed. This module therefore needs
+//! no retries of its own. A stale row is harmless, because blob ids are never reused and GetObject
+//! looks the key up again. In a past state or a fork, GetObject reads every object.
 
 mod memory;
 mod small;
@@ -34,10 +36,11 @@ use super::Handler;
 use super::encryption::kms_of;
 use crate::access::{self, Object};
 
-/// How many ordinary GetObjects of one request run at once.
+/// Maximum number of concurrent GetObject reads per request.
 const CONCURRENT_GETS: usize = 16;
 
-/// The age at which the caller's rights are loaded again. A slow client can keep a request open for days.
+/// Age after which the caller's permissions are reloaded. A slow client can keep a request open for
+/// days.
 const RIGHTS_MAX_AGE: Duration = Duration::from_secs(5);
 
 /// A request in progress.
@@ -45,9 +48,9 @@ struct Batch {
     gateway: Handler,
     input: GetObjectsInput,
     bucket: Arc<BucketContext>,
-    /// How many objects have been handed out.
+    /// Number of objects that have been sent.
     sent: usize,
-    /// For the objects from `sent` on that have been looked up.
+    /// Read plans for the objects that have been looked up, starting at index `sent`.
     plans: VecDeque<Plan>,
     window: Window,
     rights_loaded: Instant,
@@ -60,14 +63,14 @@ struct Batch {
 enum Plan {
     Failed(S3Error),
     Small(Box<SmallRead>),
-    /// By GetObject, which is expected to return `len` bytes.
+    /// Read with GetObject, which is expected to return `len` bytes.
     Get {
         len: u64,
     },
 }
 
 impl Plan {
-    /// By GetObject, and never into memory.
+    /// Streamed with GetObject, and never buffered.
     const STREAM: Self = Self::Get { len: u64::MAX };
 
     fn memory_bytes(&self) -> u64 {
@@ -103,7 +106,8 @@ impl Handler {
             has_logged_failure: false,
             _list_memory: self.batch_memory.reserve_list(&input.objects)?,
         };
-        // Until the response begins, a failure of the metadata can still be an S3 error.
+        // Query before the response begins, so that a metadata failure can still be returned as an
+        // S3 error.
         batch.plan_window().await?;
         let pieces = stream::try_unfold(batch, |mut batch| async move {
             let piece = batch.next().await.inspect_err(|error| {
@@ -133,7 +137,8 @@ impl Handler {
         self.get_object(&input).boxed().await
     }
 
-    /// `None` if the object has been replaced by one of more than `max_len` bytes since it was looked up.
+    /// Reads an object into memory. Returns `None` if it has been replaced by one of more than
+    /// `max_len` bytes since the lookup.
     async fn get_buffered(
         &self,
         bucket: &BucketName,
@@ -175,12 +180,13 @@ impl Batch {
         Ok(Some(piece))
     }
 
-    /// Makes the current policies decide on the remaining keys. A caller whose key has ended continues as anonymous.
+    /// Reloads the policies that authorize the remaining keys. A caller whose access key is no
+    /// longer valid continues as anonymous.
     async fn reload_rights(&mut self) -> Result<(), S3Error> {
         let (name, signer) = (&self.input.bucket, self.gateway.request.identity());
         let access_key = signer.map(|it| it.access_key_id.as_str());
         let context = self.gateway.load_context(access_key, Some(name)).await?;
-        // A name can belong to another bucket by now, and an access key to another user.
+        // The name may now belong to another bucket, and the access key to another user.
         let bucket = context
             .bucket
             .filter(|it| it.bucket.id == self.bucket.bucket.id);
@@ -197,7 +203,8 @@ impl Batch {
         Ok(())
     }
 
-    /// The request's own log line says 200, so a failure of the server is logged and counted here, once per request.
+    /// Logs and counts the request's first server error, because the request's own log line shows
+    /// status 200.
     fn log_first_failure(&mut self, piece: &ObjectsPiece) {
         let (ObjectsPiece::Buffered(objects), false) = (piece, self.has_logged_failure) else {
             return;
@@ -218,7 +225,7 @@ impl Batch {
 
     /// Authorizes and looks up the next keys.
     async fn plan_window(&mut self) -> Result<(), S3Error> {
-        // The previous window's memory is returned first.
+        // Release the previous window's memory first.
         self.window = Window::SMALL;
         self.window = self.gateway.batch_memory.window();
         let (gateway, bucket) = (&self.gateway, &self.input.bucket);
@@ -249,7 +256,7 @@ impl Batch {
                 (Ok(()), Some(None)) => Plan::Failed(S3Error::no_such_key(&object.key)),
                 (Ok(()), Some(Some(row))) => {
                     let size = row.0.size;
-                    // GetObject decides about a range that holds no byte.
+                    // An empty range is left to GetObject.
                     let range = object
                         .range
                         .map_or(0..size, |it| it.resolve(size).unwrap_or(0..0));
@@ -303,7 +310,7 @@ impl Batch {
         let mut read = Vec::with_capacity(count);
         for (object, outcome) in objects.iter().zip(outcomes) {
             let Some(outcome) = outcome.or_else(|| got.next()?.transpose()) else {
-                // It has grown. It is streamed next, and the objects after it are read again.
+                // The object has grown. Stream it next, and read the objects after it again.
                 self.plans[read.len()] = Plan::STREAM;
                 break;
             };

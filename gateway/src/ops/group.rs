@@ -1,4 +1,5 @@
-//! Atomic groups: opened, read, committed and aborted. Their writes take the usual way, and are staged at its end.
+//! Creates, reads, commits and aborts atomic groups. A group's writes use the normal write path,
+//! but are staged instead of published.
 
 use std::collections::HashMap;
 
@@ -99,7 +100,7 @@ impl Handler {
         }
     }
 
-    /// Fails if the request names a group that is not open, before a body is read for it.
+    /// Fails if the request names a group that is not open. Called before the body is read.
     pub(super) async fn check_group(&self, bucket: &Bucket) -> Result<(), MetadataError> {
         match self.mode.group() {
             Some(group)
@@ -111,8 +112,8 @@ impl Handler {
         }
     }
 
-    /// What the commit mode promises. Each write kept its own when it was staged, but the policy may ask for more by
-    /// now, and so may this request.
+    /// Returns the replication that the commit mode requires. Each write met its requirement when
+    /// it was staged, but the current policy or this request may require more.
     async fn promises(
         &self,
         name: &BucketName,

@@ -17,15 +17,15 @@ use uuid::Uuid;
 use super::Gateway;
 use crate::request::Request;
 
-/// A gateway that works for one request. Cheap to clone.
+/// The gateway and the state of one request. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Handler {
-    /// Its memory is charged to the request's client.
+    /// The gateway, set up to charge memory use to the request's client.
     gateway: Gateway,
     pub(super) request: Arc<Request>,
-    /// What the change log records. Empty for reads.
+    /// The origin of writes, for the change log. Empty for reads.
     pub(super) origin: Origin,
-    /// The commit mode that the request asks for, beyond the storage policy's.
+    /// The commit mode that the request requires in addition to the storage policy's.
     pub(super) commit: CommitMode,
     pub(super) mode: WriteMode,
 }
@@ -73,7 +73,8 @@ impl Handler {
     pub(super) fn for_write(gateway: &Gateway, request: &Arc<Request>, cause: ChangeCause) -> Self {
         let mut handler = Self::for_read(gateway, request);
         if let Some(authorized) = &request.bucket {
-            // Another account may delete the bucket and create one of its name during a long upload.
+            // During a long upload, the bucket may be deleted and another account may reuse its
+            // name.
             handler.gateway.metadata = gateway.metadata.for_bucket(authorized.bucket.id);
         }
         let principal = request
@@ -88,21 +89,23 @@ impl Handler {
         handler
     }
 
-    /// Commits nothing more once `left` is cancelled, nor over a later write once the request has stalled.
+    /// Stops further commits once `left` is cancelled. Once the request has stalled, also keeps it
+    /// from overwriting a later write.
     pub(super) fn abandon_when(&mut self, left: CancellationToken) {
         self.gateway.metadata =
             self.metadata
                 .for_request(self.request.caller(), left, self.request.timer.clone());
     }
 
-    /// A clone whose reads of blobs count as one download.
+    /// Returns a clone whose blob reads count as one download.
     pub(super) fn for_download(&self) -> Self {
         let mut handler = self.clone();
         handler.gateway.blobs = self.blobs.for_download();
         handler
     }
 
-    /// The bucket for which the request was authorized. Only an internal request needs a query.
+    /// Returns the bucket for which the request was authorized. Only an internal request needs a
+    /// query.
     pub(super) async fn bucket_context(
         &self,
         name: &BucketName,
@@ -115,7 +118,7 @@ impl Handler {
         found.ok_or_else(|| S3Error::no_such_bucket(name))
     }
 
-    /// The row of [`Self::bucket_context`].
+    /// Returns the bucket row from [`Self::bucket_context`].
     pub(super) async fn bucket(&self, name: &BucketName) -> Result<Bucket, S3Error> {
         Ok(self.bucket_context(name).await?.bucket.clone())
     }

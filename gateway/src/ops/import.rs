@@ -1,4 +1,5 @@
-//! The gateway's side of an import: which requests need the source, and the trait through which they reach it.
+//! The gateway's part of an import: decides which requests need the source, and defines the trait
+//! for accessing it.
 
 use std::ops::Range;
 
@@ -15,40 +16,42 @@ use super::error::{Target, unavailable};
 use super::overlay::KeyWrite;
 use super::{Gateway, Handler, convert};
 
-/// Keys of one DeleteObjects that are imported at once.
+/// Number of keys of one DeleteObjects request that are imported concurrently.
 const KEYS_AT_ONCE: usize = 8;
 
-/// The versions that must be imported before a client's write to a key.
+/// The state that must be imported before a client writes to a key.
 #[derive(Clone, Copy)]
 pub enum CopyUp<'a> {
-    /// Its current version.
+    /// The key's current version.
     Current,
-    /// All its versions.
+    /// All versions of the key.
     All,
-    /// The source's latest tags and lock of the imported version of this id, or of the current one.
+    /// The source's latest tags and lock for the imported version with this id, or for the current
+    /// version.
     Labels(Option<&'a str>),
-    /// The record that clients have seen that version.
+    /// Records that clients have seen the version with this id, or the current version.
     Seen(Option<&'a str>),
-    /// The source's deletes. The bytes of the copies that they remove are kept in another bucket.
+    /// Deletes made at the source. The data of the local copies that they remove is kept in another
+    /// bucket.
     Deletes,
-    /// The same before a write that replaces the object anyway, so no bytes are kept.
+    /// Like `Deletes`, but before a write that replaces the object anyway, so no data is kept.
     DeletesBeforeReplace,
 }
 
-/// Which side decides a lookup.
+/// The result of a lookup at an import's source.
 pub enum SourceLookup {
-    /// The rows here, which the caller must read afterwards.
+    /// The local metadata is authoritative. The caller must query it afterwards.
     Here,
     /// The source has this version.
     Found(Box<Found>),
-    /// The source has deleted the version that has a copy here.
+    /// The source has deleted the version, although a local copy exists.
     Deleted,
 }
 
-/// The sources of imports. `gateway` is that of the client's request.
+/// Access to the sources of imports. `gateway` is the one that serves the client's request.
 #[async_trait]
 pub trait ImportSource: Send + Sync {
-    /// Looks up the version of an id, or the current one.
+    /// Looks up the version with this id, or the current version.
     async fn find(
         &self,
         gateway: &Gateway,
@@ -57,7 +60,7 @@ pub trait ImportSource: Send + Sync {
         id: Option<&VersionId>,
     ) -> Result<SourceLookup, S3Error>;
 
-    /// A page of the objects, or of the versions, of both sides.
+    /// Returns a page of objects or versions, merged from the source and the local bucket.
     async fn list(
         &self,
         gateway: &Gateway,
@@ -65,7 +68,8 @@ pub trait ImportSource: Send + Sync {
         has_versions: bool,
     ) -> Result<ListPage, S3Error>;
 
-    /// The bytes of a version at the source; `None` if it has to be looked up again.
+    /// Reads a range of a version from the source. Returns `None` if the version must be looked up
+    /// again.
     async fn read(
         &self,
         gateway: &Gateway,
@@ -73,7 +77,7 @@ pub trait ImportSource: Send + Sync {
         range: Range<u64>,
     ) -> Result<Option<ByteStream>, S3Error>;
 
-    /// Up to `limit` parts of a version at the source, after a part number.
+    /// Returns up to `limit` parts of a version at the source, starting after part number `after`.
     async fn parts(
         &self,
         gateway: &Gateway,
@@ -117,7 +121,7 @@ impl Gateway {
 }
 
 impl Handler {
-    /// Imports the versions that the commands of these writes have to see.
+    /// Imports the versions that the metadata commands of these writes depend on.
     pub(super) async fn import_before(
         &self,
         name: &BucketName,
@@ -171,7 +175,8 @@ impl Handler {
         Ok(())
     }
 
-    /// Removes a copy that the source has deleted. At the upload's completion that would count as a concurrent write.
+    /// Removes a local copy that the source has deleted. Doing so when the upload completes would
+    /// count as a concurrent write.
     pub(in crate::ops) async fn import_before_upload(&self, bucket: &Bucket, key: &ObjectKey) {
         if let (true, false, Ok(source)) = (
             bucket.mode.is_importing(),
@@ -203,7 +208,8 @@ impl Handler {
                     SourceLookup::Deleted => None,
                 };
                 let mut deletes = CopyUp::Deletes;
-                // A write that will fail needs no copy. DeleteObjects reports that for each key by itself.
+                // Skip the import if the write's condition will fail. DeleteObjects is exempt,
+                // because it reports failures per key.
                 if let KeyWrite::Replace(_, _, condition) = write
                     && !current.as_ref().is_some_and(|it| it.is_delete_marker)
                     && self.request.facts.operation() != OperationKind::DeleteObjects

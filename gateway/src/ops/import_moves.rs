@@ -1,7 +1,8 @@
 //! A guard for copies and renames in a bucket that has an import or a mirror.
 //!
-//! A client that moves an object deletes its old key next. The mirror then deletes that key at the source, and the import
-//! no longer compares it. So the new key must be readable here.
+//! A client that moves an object deletes its old key next. The mirror then deletes that key at the
+//! source, and the import no longer compares it. The data must therefore be readable locally under
+//! the new key.
 
 use futures::{FutureExt, TryStreamExt};
 use holdfast_metadata::model::{Bucket, Encryption, Version};
@@ -12,9 +13,10 @@ use super::Handler;
 use super::error::metadata_failure;
 
 impl Handler {
-    /// Fails if a version's first byte can't be read here while an import's source may have its bytes.
+    /// Fails if a version's first byte is unreadable locally while an import's source may still
+    /// have the data.
     ///
-    /// Copies and renames move no bytes, so they would not notice.
+    /// Copies and renames read no data, so they would not detect the damage.
     pub(super) async fn check_movable(
         &self,
         name: &BucketName,
@@ -34,7 +36,7 @@ impl Handler {
             return Ok(());
         }
         let (owner, _) = self.as_owner(name, bucket.id).await?;
-        // The command notices a version that was replaced meanwhile.
+        // The metadata command detects a version that was replaced meanwhile.
         if let Some(mut first_byte) = owner.read(name, version, 0..version.size.min(1)).await? {
             first_byte.try_next().await?;
         }

@@ -1,4 +1,5 @@
-//! SSE-KMS: which key an object gets, who may use it, and its object key from the key service.
+//! SSE-KMS: selects an object's KMS key, authorizes its use, and fetches the object key from the
+//! key service.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +19,13 @@ use super::error::{Target, unavailable};
 use crate::access::{KeyUse, authorize_key_use, has_key_rights_by_object};
 use crate::kms::{Kms, KmsError, KmsKeyName};
 
-/// How long the status reports a failure. A later success says nothing about other keys and key versions.
+/// How long the status reports a failure. A later success does not clear it, because other keys or
+/// key versions may still fail.
 const FAILURE_SHOWN: Duration = Duration::from_secs(300);
 
 impl Handler {
-    /// The key service, and the id and the name of the key that `key_id` or the server's default selects.
+    /// Returns the key service, and the id and name of the key that `key_id` or the server's
+    /// default selects.
     pub(super) fn kms_key(
         &self,
         key_id: Option<&str>,
@@ -44,7 +47,7 @@ impl Handler {
         Ok((kms, key_id.to_owned(), key_name(key_id)?))
     }
 
-    /// The encryption of a new object or upload.
+    /// Returns the SSE-KMS encryption for a new object or upload.
     pub(super) async fn new_kms_encryption(
         &self,
         asked: KmsRequest,
@@ -60,7 +63,8 @@ impl Handler {
                     let message = format!("The key service has no key named {name}.");
                     S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), &key_id)
                 }
-                // The operator chose the server's default key, so a refusal of that one is a finding.
+                // The operator chose the server's default key, so a denial for that key is a status
+                // finding instead of a client error.
                 KmsError::Denied(_) if kms.default_key().and_then(KmsKeyName::of_id).as_ref() != Some(&name) => {
                     let message = format!("The key service has no key named {name} that this server may use. Check the name.");
                     S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), &key_id).because(error)
@@ -81,7 +85,7 @@ impl Handler {
         Ok(Chosen::Kms(Box::new(stored), plain))
     }
 
-    /// The key that wraps the data keys of an existing object or upload.
+    /// Returns the key that wraps the data keys of an existing object or upload.
     pub(super) async fn stored_kms_key(
         &self,
         stored: &KmsEncryption,
@@ -105,7 +109,8 @@ impl Handler {
         Ok(key.plain.for_context(&context_json(&stored.context)))
     }
 
-    /// A rename uses no key, but it must not move an object past a condition on its ARN.
+    /// Authorizes the KMS key for both names of a rename. A rename uses no key, but must not bypass
+    /// a policy condition on the object's ARN.
     pub(super) fn authorize_renamed_key(
         &self,
         stored: &KmsEncryption,
@@ -124,7 +129,8 @@ impl Handler {
         Ok(())
     }
 
-    /// An object that is still at an import's source needs the right to the key that it will get.
+    /// Authorizes reading an object that is still at an import's source, against the KMS key that
+    /// it will get on import.
     pub(super) fn authorize_default_key(
         &self,
         version: &Version,
@@ -143,7 +149,8 @@ impl Handler {
         Ok(())
     }
 
-    /// Refuses a part whose headers ask for SSE-KMS, unless its upload has that with the same key.
+    /// Rejects a part whose headers specify SSE-KMS, unless its upload uses SSE-KMS with the same
+    /// key.
     pub(super) fn check_repeated_kms(&self, upload: Option<&KmsEncryption>) -> Result<(), S3Error> {
         let headers = self.request.facts.headers();
         if headers.get(&header::ENCRYPTION)? != Some("aws:kms") {
@@ -187,7 +194,7 @@ impl Handler {
     }
 }
 
-/// As a response shows it.
+/// Converts stored SSE-KMS settings to the form that a response reports.
 pub(super) fn shown(stored: &KmsEncryption) -> AppliedEncryption {
     AppliedEncryption::Kms {
         key_id: stored.key_id.clone(),
@@ -196,7 +203,8 @@ pub(super) fn shown(stored: &KmsEncryption) -> AppliedEncryption {
     }
 }
 
-/// Compact, with sorted names. Keys are derived from these bytes, so they must never change.
+/// Serializes an encryption context as compact JSON with sorted names. Keys are derived from these
+/// bytes, so the format must never change.
 pub fn context_json(context: &BTreeMap<String, String>) -> Vec<u8> {
     serde_json::to_vec(context).expect("a map of texts is JSON")
 }
@@ -211,7 +219,8 @@ fn key_name(key_id: &str) -> Result<KmsKeyName, S3Error> {
     })
 }
 
-/// A missing key is a 503 too: an operator can bring it back, and another gateway may have it.
+/// Converts a key service error to a 503. This includes a missing key: an operator can restore it,
+/// and another gateway may have it.
 fn failure(name: &KmsKeyName, error: KmsError) -> S3Error {
     let message = match error {
         KmsError::Unavailable(_) | KmsError::Denied(_) => {

@@ -1,7 +1,8 @@
-//! Lifecycle rules: kept as the client said them, followed as the metadata understands them.
+//! Lifecycle configuration: stored as the client sent it, and translated into rules for the
+//! metadata.
 //!
-//! The rules are decided in the metadata, where versions are dated by them; here they are only
-//! translated, and asked what to tell a client of one object.
+//! The metadata evaluates the rules and computes when each version is due. This module only
+//! translates them, and queries them for the lifecycle headers of responses.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,12 +27,12 @@ use super::error::{Target, corrupt, metadata_failure};
 use super::{Gateway, Handler};
 use crate::access;
 
-/// The bucket setting.
+/// The stored form of a bucket's lifecycle configuration.
 #[derive(Serialize, Deserialize)]
 struct Document {
     #[serde(flatten)]
     configuration: LifecycleConfiguration,
-    /// Whether its author had the right to change the audit log's bucket.
+    /// Whether the author had permission to change the audit log's bucket.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_change_audit_log: bool,
 }
@@ -46,7 +47,8 @@ impl Document {
 }
 
 impl Gateway {
-    /// Disables the lifecycle rules of the audit log's bucket, unless their author had the right to change it.
+    /// Disables the lifecycle rules of the audit log's bucket, unless their author had permission
+    /// to change that bucket.
     pub(crate) async fn guard_audit_lifecycle(&self, bucket: &Bucket) -> Result<(), S3Error> {
         if bucket.lifecycle_generation == 0 {
             return Ok(());
@@ -128,8 +130,8 @@ impl Handler {
         }
     }
 
-    /// When a current object expires, and by which rule. What can't be found out is not said: the
-    /// object itself is answered.
+    /// Returns when a current object expires, and by which rule. If the rules can't be read,
+    /// returns `None` so that the request still succeeds.
     pub(super) async fn expiration(
         &self,
         bucket: &Bucket,
@@ -148,7 +150,7 @@ impl Handler {
         notice(rules.expiry_of(&subject, self.metadata.lifecycle_day()))
     }
 
-    /// The same of a version that was found.
+    /// Like `expiration`, for a stored version.
     pub(super) async fn expiration_of(
         &self,
         bucket: &Bucket,
@@ -162,7 +164,7 @@ impl Handler {
             .await
     }
 
-    /// When an upload is aborted, and by which rule.
+    /// Returns when an incomplete upload will be aborted, and by which rule.
     pub(super) async fn abortion_of(
         &self,
         bucket: &Bucket,
@@ -191,7 +193,7 @@ fn notice(due: Option<(u64, &LifecycleRule)>) -> Option<LifecycleNotice> {
     })
 }
 
-/// The rules that are to be followed.
+/// Returns the enabled rules in the metadata's form.
 fn enabled(configuration: &LifecycleConfiguration) -> LifecycleRules {
     let enabled = configuration
         .rules()

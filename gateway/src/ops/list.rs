@@ -1,7 +1,8 @@
-//! Listings of objects: version 1 and version 2, which differ in how a page says where it ended.
+//! ListObjects and ListObjectsV2, which differ in how they mark the end of a page.
 //!
-//! A page costs what it shows: the metadata jumps over common prefixes, and an entry (a key or a
-//! common prefix) after which the next page begins is all that has to be remembered.
+//! The cost of a page is proportional to its entries, because the metadata skips the keys under a
+//! common prefix. The only state between pages is the last entry, which is a key or a common
+//! prefix.
 
 use holdfast_identity::BucketAccess;
 use holdfast_metadata::model::{BucketId, ListEntry, ListPage, ListQuery, Version};
@@ -69,7 +70,7 @@ impl Handler {
     }
 }
 
-/// What the metadata is asked; `None` where a page of no entries was asked for.
+/// Builds the metadata query. Returns `None` if the request asks for zero entries.
 pub(super) fn query(bucket: BucketId, filter: &ListFilter, after: &[u8]) -> Option<ListQuery> {
     let limit = filter.max_keys.min(MAX_KEYS) as usize;
     let after = entry_of(filter, after);
@@ -83,7 +84,8 @@ pub(super) fn query(bucket: BucketId, filter: &ListFilter, after: &[u8]) -> Opti
     })
 }
 
-/// The entry of a listing that a marker is, or lies in: what is in a common prefix is not after it.
+/// Returns the common prefix that contains the marker, or else the marker itself. The listing then
+/// continues after the whole prefix.
 fn entry_of<'m>(filter: &ListFilter, marker: &'m [u8]) -> &'m [u8] {
     let in_prefix = marker.strip_prefix(filter.prefix.as_bytes());
     let (Some(delimiter), Some(rest)) = (delimiter(filter), in_prefix) else {
@@ -98,7 +100,7 @@ fn entry_of<'m>(filter: &ListFilter, marker: &'m [u8]) -> &'m [u8] {
     }
 }
 
-/// The delimiter, if there is one: an empty one is none.
+/// Returns the delimiter. An empty delimiter counts as absent.
 pub(super) fn delimiter(filter: &ListFilter) -> Option<&[u8]> {
     filter
         .delimiter
@@ -151,7 +153,7 @@ fn object_entry(bucket: &BucketAccess, version: Version) -> Result<ObjectEntry, 
     })
 }
 
-/// The index of current objects holds a delete marker.
+/// Error for a delete marker in the index of current objects.
 #[derive(Debug, thiserror::Error)]
 #[error("a delete marker (sequence {0}) is among the current objects")]
 struct MarkerListed(u64);

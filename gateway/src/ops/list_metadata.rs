@@ -1,4 +1,5 @@
-//! MinIO's `metadata=true` on listings. An entry shows only what its caller could read from the object itself.
+//! MinIO's `metadata=true` on listings. An entry shows only the metadata that the caller could read
+//! from the object itself.
 
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Encryption, ListEntry, ListPage, Version};
@@ -11,7 +12,8 @@ use super::Handler;
 use crate::access::{Object, would_allow};
 
 impl Handler {
-    /// One item for each version of `page`, or none if the request does not ask for metadata.
+    /// Returns one item for each version in `page`, or an empty list if the request does not ask
+    /// for metadata.
     pub(super) fn listed_metadata(
         &self,
         name: &BucketName,

@@ -1,4 +1,4 @@
-//! Listing of open uploads: by key, within a key by when they began.
+//! Lists open multipart uploads, ordered by key and then by start time.
 
 use holdfast_identity::BucketAccess;
 use holdfast_metadata::foreign::Provenance;
@@ -26,7 +26,8 @@ impl Handler {
         if limit == 0 {
             return Ok(ListMultipartUploadsOutput::default());
         }
-        // A marker that is no upload's id names no place among them: all of the key's are past it.
+        // If the marker is not a valid upload id, the listing continues after all uploads of the
+        // marker key.
         let marker = input
             .upload_id_marker
             .as_ref()
@@ -60,7 +61,8 @@ fn shown(bucket: &BucketAccess, page: UploadPage) -> Result<ListMultipartUploads
     };
     for entry in page.entries {
         match entry {
-            // Some clients resume any upload that they find for their key.
+            // Hide the uploads of an import, because some clients resume any upload that they find
+            // for their key.
             FoundEntry::Upload(upload)
                 if upload.attributes.provenance == Some(Provenance::Import) => {}
             FoundEntry::Upload(upload) => output.uploads.push(upload_entry(bucket, upload)?),

@@ -1,4 +1,4 @@
-//! Listing of versions and delete markers: by key, within a key the newest first.
+//! Lists versions and delete markers, ordered by key and then newest first.
 
 use holdfast_identity::BucketAccess;
 use holdfast_metadata::model::{ListEntry, Version};

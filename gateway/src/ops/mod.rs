@@ -1,12 +1,15 @@
-//! S3's operations over the rooms behind the gateway: metadata decides, `erasure` moves the bytes.
+//! The S3 operations, built on the metadata database and on `erasure`, which stores the data.
 //!
-//! [`Gateway`] implements [`S3Service`](crate::s3::service::S3Service), with a method of `Handler` for each
-//! operation; each group of them is a file of its own. The order is the same everywhere: bytes first,
-//! truth second. A write's bytes are durable on their quorum before the one metadata command that
-//! makes them visible, and the answer follows that command. Everything that writes runs in a task of
-//! its own, so that a client that leaves never cancels half of it: the metadata refuses its command, and the
-//! task removes the bytes. The gateway knows no storage node
-//! and deletes nothing but the fragments of a blob that it has first made sure can never be published.
+//! [`Gateway`] implements [`S3Service`](crate::s3::service::S3Service) with one `Handler` method
+//! per operation. Related operations share a file.
+//!
+//! Every write follows the same order. Its data becomes durable on a write quorum, one metadata
+//! command makes it visible, and then the response is sent. Each write runs in its own task, so
+//! that a client's disconnect never cancels it halfway. Instead the metadata rejects its command,
+//! and the task deletes the data.
+//!
+//! The gateway does not address storage nodes directly. It deletes a blob's fragments only after
+//! ensuring that the blob can never be published.
 
 mod acl;
 mod bucket;
@@ -92,7 +95,7 @@ pub(crate) use error::{may_have_taken_effect, metadata_failure};
 pub use stream_in::NewObject;
 pub(crate) use website::stored_website;
 
-/// The store behind S3, of one region. Cheap to clone.
+/// Serves the S3 operations of one region. Cheap to clone.
 #[derive(Clone)]
 pub struct Gateway {
     metadata: Metadata,
@@ -120,15 +123,15 @@ pub struct GatewayState {
     compatibility: Compatibility,
 }
 
-/// Requests that are accepted although AWS refuses them.
+/// Options that accept requests which AWS rejects.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Compatibility {
     /// CreateBucket may name any region.
     pub any_region: bool,
-    /// As at MinIO, new buckets have no public access block, requested ACLs are ignored where ACLs are disabled, and
-    /// locked objects need no digest.
+    /// Behave like MinIO: new buckets have no public access block, requested ACLs are ignored where
+    /// ACLs are disabled, and locked objects need no digest.
     pub minio: bool,
-    /// Uploads that ask for no encryption get SSE-S3.
+    /// Uploads that specify no encryption get SSE-S3.
     pub encrypts_all: bool,
 }
 
@@ -140,27 +143,27 @@ impl std::ops::Deref for Gateway {
     }
 }
 
-/// What a gateway is made of.
+/// The dependencies and settings of a gateway.
 pub struct GatewayParts {
-    /// The truth.
+    /// The metadata database.
     pub metadata: Metadata,
-    /// The bytes.
+    /// The store for object data.
     pub blobs: Blobs,
-    /// The region that clients know the store by.
+    /// The region name that clients see.
     pub region: Region,
-    /// The policy of buckets that are made without naming one.
+    /// The storage policy of buckets that are created without one.
     pub default_policy: String,
-    /// What it counts.
+    /// The gateway's counters.
     pub metrics: Metrics,
-    /// The master keys, of which the newest wraps the keys of what is encrypted.
+    /// The master keys. The newest one wraps new data keys.
     pub keyring: Keyring,
-    /// The ownership of a bucket that is created without one. With any but `BucketOwnerEnforced` the
-    /// bucket also has no public access block.
+    /// The object ownership of a bucket that is created without one. With any value but
+    /// `BucketOwnerEnforced`, the bucket also gets no public access block.
     pub new_bucket_ownership: ObjectOwnership,
 }
 
 impl Gateway {
-    /// A gateway over these parts.
+    /// Creates a gateway.
     #[must_use]
     pub fn new(parts: GatewayParts) -> Self {
         let state = GatewayState {
@@ -186,7 +189,7 @@ impl Gateway {
         }
     }
 
-    /// Serves SSE-KMS with these keys.
+    /// Enables SSE-KMS with this key service.
     #[must_use]
     pub fn with_kms(mut self, kms: Option<Arc<Kms>>) -> Self {
         let state = Arc::make_mut(&mut self.state);
@@ -198,27 +201,27 @@ impl Gateway {
         self
     }
 
-    /// Accepts these requests too.
+    /// Sets the compatibility options.
     #[must_use]
     pub fn with_compatibility(mut self, compatibility: Compatibility) -> Self {
         Arc::make_mut(&mut self.state).compatibility = compatibility;
         self
     }
 
-    /// Whether this process was started with MinIO's behaviour.
+    /// Whether this process runs in MinIO compatibility mode.
     #[must_use]
     pub fn is_like_minio(&self) -> bool {
         self.compatibility.minio
     }
 
-    /// Serves buckets that are being imported.
+    /// Sets the source through which buckets are read while they are being imported.
     #[must_use]
     pub fn with_import_source(mut self, source: Arc<dyn import::ImportSource>) -> Self {
         Arc::make_mut(&mut self.state).import_source = Some(source);
         self
     }
 
-    /// The same gateway for the requests of clients: see [`Metadata::for_clients`].
+    /// Returns a clone for serving client requests. See [`Metadata::for_clients`].
     #[must_use]
     pub fn for_clients(&self) -> Self {
         Self {
@@ -227,27 +230,27 @@ impl Gateway {
         }
     }
 
-    /// Its latest failure to get a key of SSE-KMS.
+    /// Returns the record of the latest failure to get an SSE-KMS key.
     #[must_use]
     pub fn kms_failure(&self) -> RecentFailure {
         self.kms_failure.clone()
     }
 
-    /// What it counts.
+    /// Returns the gateway's counters.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
-    /// Waits until all writes and clean-ups that have begun are over. Call it after the last
-    /// request has been taken and before the metadata is closed.
+    /// Waits for all running writes and clean-ups to finish. Call this after the last request has
+    /// been accepted and before the metadata is closed.
     #[boxed]
     pub async fn drain(&self) {
         self.tasks.close();
         self.tasks.wait().await;
     }
 
-    /// The time of day, by which dates of conditions are judged.
+    /// Returns the wall-clock time, against which date conditions are evaluated.
     fn now(&self) -> Timestamp {
         Timestamp::from_ms(self.metadata.now_ms())
     }
@@ -262,7 +265,7 @@ impl Gateway {
         context.map_err(metadata_failure)
     }
 
-    /// Runs `work` to its end even if the caller goes away.
+    /// Runs `work` to completion even if the caller's future is dropped.
     async fn to_its_end<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, S3Error>> + Send + 'static,

@@ -1,5 +1,5 @@
-//! Who is told of what happens in a bucket: rows of their own, because every change carries the
-//! number of those that held when it was committed.
+//! A bucket's event notification rules. They are stored in their own rows, because each change
+//! records the number of the configuration that was in effect at its commit.
 
 use holdfast_metadata::notification::NotificationRule as StoredRule;
 use holdfast_s3::error::{ErrorCode, S3Error};
@@ -19,7 +19,8 @@ impl Handler {
         &self,
         input: PutBucketNotificationConfigurationInput,
     ) -> Result<PolicyWarnings, S3Error> {
-        // Checked before the names are, so that other accounts can't find out which exist.
+        // Check this before the webhook names, so that other accounts can't discover which webhooks
+        // exist.
         if let Some(rule) = input.configuration.rules().first() {
             let bucket = self.bucket_context(&input.bucket).await?;
             if !bucket.access.owner.id.is_first() {
@@ -65,7 +66,7 @@ impl Handler {
         Ok(NotificationConfiguration::from_stored(shown))
     }
 
-    /// Also sets the rules' authors.
+    /// Authorizes the rules, and sets their authors.
     async fn authorize_events(
         &self,
         name: &BucketName,
@@ -119,7 +120,7 @@ fn shown(rule: StoredRule) -> Result<NotificationRule, S3Error> {
     })
 }
 
-/// AWS's words and elements.
+/// Returns the error for an invalid destination, with AWS's message and XML elements.
 fn unreachable_target(arn: &str, reason: String) -> S3Error {
     let message = "Unable to validate the following destination configurations";
     S3Error::message(ErrorCode::InvalidArgument, message)
@@ -127,7 +128,8 @@ fn unreachable_target(arn: &str, reason: String) -> S3Error {
         .with("ArgumentValue1", reason)
 }
 
-/// Warns of the events that AWS sends and Holdfast does not. Few clients show the response's headers, so it logs too.
+/// Warns about events that AWS sends and Holdfast does not. Also logs the warnings, because few
+/// clients show response headers.
 fn unsent_events(input: &PutBucketNotificationConfigurationInput) -> PolicyWarnings {
     let events = input
         .configuration

@@ -1,4 +1,4 @@
-//! GetObjectAttributes: a version's row, and a page of its parts if they are asked for.
+//! GetObjectAttributes: returns a version's attributes and, on request, a page of its parts.
 
 use holdfast_metadata::model::{ObjectPart, Version};
 use holdfast_s3::error::S3Error;
@@ -32,7 +32,7 @@ impl Handler {
             ) {
                 (true, Some(total)) => match self.parts_page(input, &found.version, total).await? {
                     Some(page) => Some(page),
-                    // The version has gone away since.
+                    // The version was deleted after the lookup.
                     None => continue,
                 },
                 _ => None,
@@ -55,7 +55,7 @@ impl Handler {
         Err(kept_changing())
     }
 
-    /// A page of the parts that a version was made of; `None` if it has none any more.
+    /// Returns a page of a version's parts, or `None` if its parts no longer exist.
     async fn parts_page(
         &self,
         input: &GetObjectAttributesInput,
@@ -63,7 +63,7 @@ impl Handler {
         total: u32,
     ) -> Result<Option<ObjectPartsPage>, S3Error> {
         let target = Target::object(&input.bucket, &input.key, input.version_id.as_ref());
-        // One more than is shown says whether there is more; a page of none, whether there is any.
+        // One extra entry shows whether another page follows. This also works for a page size of 0.
         let limit = input.max_parts as usize;
         let after = input.part_number_marker;
         let mut found = if version.is_at_source() {
@@ -78,7 +78,7 @@ impl Handler {
             found.map_err(|e| target.error(e))?
         };
         if found.is_empty() && !version.is_at_source() {
-            // Behind the last part, or gone.
+            // Either the marker is past the last part, or the version was deleted.
             let first = self.metadata.object_parts(version.uid, 0, 1).await;
             if first.map_err(|e| target.error(e))?.is_empty() {
                 return Ok(None);

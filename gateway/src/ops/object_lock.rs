@@ -1,7 +1,7 @@
-//! Object lock: what a bucket gives to new versions, and what keeps a version.
+//! Object Lock: a bucket's default retention, and the retention and legal hold of versions.
 //!
-//! What is asked for is looked at before a body is read; whether a lock lets a version go, or lets
-//! itself be made weaker, is decided by the metadata, under the key's lock.
+//! A requested lock is validated before the body is read. The metadata decides, under the key's
+//! lock, whether a locked version may be deleted or its lock weakened.
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{PutLegalHold, PutRetention};
@@ -23,16 +23,16 @@ use super::Handler;
 use super::error::{Target, corrupt, no_object_lock};
 use super::version::{LOOKUPS, kept_changing};
 
-/// What carries the bytes of an object that is to be locked, for AWS's words about it.
+/// The operation that uploads the data of a locked object. It selects AWS's error message.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Carrier {
-    /// PutObject, or a form.
+    /// PutObject or a form upload.
     Object,
     /// UploadPart.
     Part,
 }
 
-/// What a version's lock is changed to.
+/// A change to a version's lock.
 #[derive(Debug, Clone, Copy)]
 enum LockChange {
     Retention(Option<model::Retention>, Bypass),
@@ -88,8 +88,8 @@ impl Handler {
         self.change_lock(&input.object, change).await
     }
 
-    /// Changes the lock of the very version that was found. A delete marker is told from a version
-    /// here, because only the edge says what is wrong with it.
+    /// Changes the lock of exactly the version that the lookup found. Delete markers are detected
+    /// here, because only the gateway can return the right S3 error for them.
     async fn change_lock(
         &self,
         object: &ObjectLockInput,
@@ -100,7 +100,7 @@ impl Handler {
             let version = self.lockable(object).await?;
             match self.put_lock(object, version, change).await {
                 Ok(()) => return Ok(()),
-                // It went away since: look again which one is meant.
+                // The version was deleted after the lookup. Look it up again.
                 Err(MetadataError::NoSuchVersion) => {}
                 Err(error) => return Err(target.error(error)),
             }
@@ -154,7 +154,7 @@ impl Handler {
         }
     }
 
-    /// The version that is meant, in a bucket whose versions can be locked.
+    /// Looks up the requested version. Fails if the bucket does not have Object Lock.
     async fn lockable(&self, input: &ObjectLockInput) -> Result<model::Version, S3Error> {
         let bucket = self.bucket(&input.bucket).await?;
         if bucket.object_lock == BucketLock::Off {
@@ -165,8 +165,8 @@ impl Handler {
         Ok(found.version)
     }
 
-    /// Refuses what a new object can't be locked with. The bucket may still change until it is
-    /// published, which decides.
+    /// Rejects a lock that is invalid for a new object. The bucket may change before the object is
+    /// published, so the commit checks again.
     pub(super) fn check_lock(&self, bucket: &Bucket, lock: &ObjectLock) -> Result<(), S3Error> {
         if lock.is_empty() {
             return Ok(());
@@ -180,8 +180,8 @@ impl Handler {
         }
     }
 
-    /// Refuses bytes of an object that is to be locked and that come without a digest, as AWS does. A
-    /// form's sender can't make one: what it is told is in the form's policy.
+    /// Rejects data for a locked object if it has no digest, as AWS does. Form uploads are exempt,
+    /// because their sender can't compute a digest.
     pub(super) fn check_digest(
         &self,
         bucket: &Bucket,
@@ -221,7 +221,8 @@ impl Handler {
         ))
     }
 
-    /// What may be bypassed. A caller without `s3:BypassGovernanceRetention` was refused before.
+    /// Converts the request's bypass flag. A caller without `s3:BypassGovernanceRetention` has
+    /// already been rejected.
     pub(super) const fn bypass(&self, asked: GovernanceBypass) -> Bypass {
         match asked {
             GovernanceBypass::Asked => Bypass::Governance,
@@ -230,7 +231,7 @@ impl Handler {
     }
 }
 
-/// A lock as it is asked for.
+/// Converts a requested lock to its stored form.
 pub fn stored_lock(lock: ObjectLock) -> LockState {
     LockState {
         retention: lock.retention.map(stored_retention),
@@ -238,7 +239,8 @@ pub fn stored_lock(lock: ObjectLock) -> LockState {
     }
 }
 
-/// A version's lock as a client sees it. One that can't be read locks all the same, and says nothing.
+/// Converts a version's lock to the form that clients see. An unreadable lock is shown as empty,
+/// but still protects the version.
 pub fn shown_lock(lock: &VersionLock) -> ObjectLock {
     match lock {
         VersionLock::Known(state) => shown_state(state),
@@ -300,7 +302,7 @@ fn shown_default(default: model::DefaultRetention) -> DefaultRetention {
     }
 }
 
-/// A row's lock is not what was once written.
+/// Error for a stored lock that can't be parsed.
 #[derive(Debug, thiserror::Error)]
 #[error("can't read the object lock: treating the affected versions as locked")]
 struct Unreadable;

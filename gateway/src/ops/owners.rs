@@ -5,14 +5,14 @@ use holdfast_metadata::identity::Initiator;
 use holdfast_metadata::model::{Attributes, Upload};
 use holdfast_s3::op::Owner;
 
-/// The owner of an object; `None` if it is the bucket's owner.
+/// Returns the owner of an object, or `None` if it is the bucket's owner.
 pub(super) fn of_object(bucket: &BucketAccess, object: &Attributes) -> Option<Owner> {
     let stored = object.access.as_ref()?;
     let counts = bucket.ownership != ObjectOwnership::BucketOwnerEnforced;
     counts.then(|| Owner::from(&stored.owner))
 }
 
-/// The owner and the initiator of an upload.
+/// Returns the owner and the initiator of an upload.
 pub(super) fn of_upload(bucket: &BucketAccess, upload: &Upload) -> (Owner, Owner) {
     let owner = of_object(bucket, &upload.attributes).unwrap_or_else(|| Owner::from(&bucket.owner));
     let initiator = match upload.attributes.initiator.clone() {
@@ -22,7 +22,8 @@ pub(super) fn of_upload(bucket: &BucketAccess, upload: &Upload) -> (Owner, Owner
     (owner, initiator)
 }
 
-/// The initiator to store with a new upload; `None` for the bucket's owner and for anonymous callers.
+/// Returns the initiator to store with a new upload, or `None` for the bucket's owner and for
+/// anonymous callers.
 pub(super) fn initiator(bucket: &BucketAccess, caller: Option<&Identity>) -> Option<Initiator> {
     let caller = caller?;
     match &caller.user {

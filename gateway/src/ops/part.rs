@@ -1,10 +1,12 @@
-//! Parts of an upload: written and listed.
+//! UploadPart and ListParts.
 //!
-//! That the upload is open is looked at before the body is read, and decided again by the command
-//! that commits the part. A part must name the checksum algorithm that its upload was begun with,
-//! as on AWS; where the upload's checksum is one over all bytes, a part that names none gets it
-//! computed here. So does a part of an upload that was begun with none: what it names is verified,
-//! and CRC64NVME is kept. (boto3 by default begins uploads with none and sends parts with CRC32.)
+//! The upload must be open. This is checked before the body is read, and again by the command that
+//! commits the part.
+//!
+//! As on AWS, a part must use the checksum algorithm that its upload was created with. If the
+//! upload has a full-object checksum and the part specifies none, the gateway computes it. If the
+//! upload has no algorithm, the gateway verifies any checksum that the part specifies and stores
+//! CRC64NVME. (By default, boto3 creates uploads without an algorithm and sends parts with CRC32.)
 
 use std::sync::Arc;
 
@@ -29,7 +31,7 @@ use super::quota::Adds;
 use super::write::Written;
 use super::{convert, owners};
 
-/// The most parts of one page: AWS's own.
+/// Maximum number of parts in one page, as on AWS.
 const MAX_PARTS: u32 = 1000;
 
 impl Handler {
@@ -68,7 +70,8 @@ impl Handler {
                 (body, Some(hasher))
             }
         };
-        // A copy into an upload that names no algorithm needs this one, and would read the part over the link for it.
+        // Also compute the default checksum. A later copy into an upload without an algorithm needs
+        // it, and would otherwise read the part from another region.
         let by_default = ChecksumAlgorithm::Crc64Nvme;
         let is_another = wanted.is_some_and(|(algorithm, _)| algorithm != by_default);
         let (body, default_hasher) = match is_another && self.blobs.region_count() > 1 {
@@ -83,7 +86,8 @@ impl Handler {
             None => written.digests.checksum.clone(),
             Some(hasher) => hasher.finish(),
         };
-        // The client compares what it sent, whichever checksum the upload keeps.
+        // The client compares the response with the checksum that it sent, whichever one the upload
+        // stores.
         let answered = match input.claims.checksum.algorithm() {
             Some(_) => written.digests.checksum.clone(),
             None => checksum.clone(),
@@ -134,7 +138,7 @@ impl Handler {
         if limit == 0 {
             return Ok(output);
         }
-        // One more than is shown says whether there is more.
+        // One extra entry shows whether another page follows.
         let found = self
             .metadata
             .parts(upload.id, input.part_number_marker, limit + 1)
@@ -149,16 +153,17 @@ impl Handler {
     }
 }
 
-/// Who computes a part's checksum.
+/// Which component computes the checksum that is stored with a part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Computes {
-    /// The body's reader: by the algorithm that the request names, or CRC64NVME.
+    /// The body reader, with the request's algorithm or else CRC64NVME.
     Reader,
-    /// The operation, beside the reader.
+    /// An additional hasher in this operation.
     Us(ChecksumAlgorithm),
 }
 
-/// Compares what a part names with what its upload was begun with.
+/// Validates a part's checksum algorithm against its upload's, and decides where the checksum is
+/// computed.
 fn who_computes(
     wanted: Option<(ChecksumAlgorithm, ChecksumType)>,
     named: Option<ChecksumAlgorithm>,
@@ -187,7 +192,7 @@ fn mismatch(wanted: Option<ChecksumAlgorithm>, named: Option<ChecksumAlgorithm>)
     ))
 }
 
-/// A hasher that sees a body go by.
+/// An additional hasher that is fed as the body streams through.
 struct Beside(Arc<Mutex<ChecksumHasher>>);
 
 impl Beside {
@@ -239,7 +244,7 @@ fn part_entry(part: &Part) -> Result<PartEntry, S3Error> {
     })
 }
 
-/// A stored part has a number that no part can have.
+/// Error for a stored part with an invalid number.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} is not a valid part number")]
 pub(super) struct NoPartNumber(pub(super) u32);

@@ -1,8 +1,9 @@
-//! The plan of a write: how its bytes are stored, and which regions must have them before the answer.
+//! The plan of a write: how its data is stored, and which regions must have it before the response.
 //!
-//! A storage class chooses the layout, and may add regions or a stronger commit mode to those of the bucket's policy.
-//! The request may raise the commit mode too. An operator may let a bucket go on without a
-//! region that is down; that never weakens what a request itself asks for.
+//! A storage class chooses the layout, and may add regions or a stronger commit mode to those of
+//! the bucket's policy. The request may strengthen the commit mode too. An operator may let a
+//! bucket continue without a region that is down, but that never weakens the request's own
+//! requirement.
 
 use std::ops::RangeInclusive;
 
@@ -19,26 +20,27 @@ use holdfast_types::Region;
 use super::error::{Target, corrupt};
 use super::{Handler, convert};
 
-/// See the module.
+/// The storage policy, regions and commit mode of one write.
 #[derive(Debug)]
 pub(super) struct WritePlan {
     /// The policy, with only the rules for the object's key.
     pub(super) policy: Policy,
-    /// The regions that the commit mode is about.
+    /// The regions to which the commit mode applies.
     promised: Vec<Destination>,
     commit: CommitMode,
 }
 
-/// The policies that a write follows.
+/// The storage policies that apply to a write.
 #[derive(Debug, Clone)]
 pub(super) struct WritePolicies {
     of_bucket: Policy,
-    /// If the storage class names another one.
+    /// The storage class's policy, if it differs from the bucket's.
     of_class: Option<Policy>,
 }
 
 impl Handler {
-    /// The policies that new bytes of a bucket follow. The bytes must be allowed in this region.
+    /// Returns the policies for new data in a bucket. Fails if the bucket's data may not be stored
+    /// in this region.
     pub(super) async fn policy(
         &self,
         name: &BucketName,
@@ -64,7 +66,8 @@ impl Handler {
         })
     }
 
-    /// The same for an object that exists: if the policy of its class was deleted, it follows its bucket's.
+    /// Like `policy`, for an existing object. Uses the bucket's policy if the policy of the
+    /// object's class was deleted.
     pub(super) async fn stored_policies(
         &self,
         name: &BucketName,
@@ -133,7 +136,7 @@ impl Handler {
         })
     }
 
-    /// Plans a write to an upload whose object will have one of `sizes`.
+    /// Plans a write to an upload whose final size will be within `sizes`.
     pub(super) async fn plan_upload(
         &self,
         name: &BucketName,
@@ -151,7 +154,8 @@ impl Handler {
 }
 
 impl WritePlan {
-    /// For bytes that are written in `here`: the other regions that count, and how many must have them.
+    /// For data that is written in `here`, returns the other eligible regions and how many of them
+    /// must have a copy.
     pub(super) fn awaited(&self, here: &Region) -> (Vec<Region>, usize) {
         let others: Vec<Region> = self.regions().filter(|it| it != here).collect();
         let least = match self.commit {
@@ -162,8 +166,8 @@ impl WritePlan {
         (others, least)
     }
 
-    /// The same for bytes that are stored already, wherever that is, so that `here` counts too. `None` if nothing
-    /// is waited for.
+    /// Like `awaited`, for data that is already stored in some region, so `here` counts too.
+    /// Returns `None` if there is nothing to wait for.
     pub(super) fn promise(&self, bytes: BytesOf, here: &Region) -> Option<Promise> {
         let mut regions: Vec<Region> = self.regions().collect();
         let least = match self.commit {
@@ -171,7 +175,7 @@ impl WritePlan {
             CommitMode::SemiSync(others) => (usize::from(others) + 1).min(regions.len()),
             CommitMode::Sync => regions.len(),
         };
-        // A region that is not promised counts only where the mode leaves a choice.
+        // A region outside `promised` counts only if the commit mode allows a choice of regions.
         let has_choice =
             matches!(self.commit, CommitMode::SemiSync(others) if usize::from(others) < least);
         if has_choice && !regions.contains(here) {
@@ -192,7 +196,7 @@ impl WritePlan {
     }
 }
 
-/// A bucket names a policy that is not there.
+/// Error for a bucket whose storage policy does not exist.
 #[derive(Debug, thiserror::Error)]
 #[error("the bucket's policy `{0}` does not exist")]
 struct NoPolicy(String);

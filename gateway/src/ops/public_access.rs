@@ -1,5 +1,5 @@
-//! A bucket's public access block and ownership controls, and the one way in which its access
-//! settings are changed.
+//! A bucket's public access block and ownership controls. All changes to a bucket's access settings
+//! go through this module.
 
 use holdfast_metadata::identity::{AccessRefusal, BucketAccessChange};
 use holdfast_s3::error::{ErrorCode, S3Error};
@@ -12,7 +12,7 @@ use holdfast_s3::op::{
 use super::Handler;
 use super::error::Target;
 
-/// The stored value of a setting that reads back as absent while its default stays in force.
+/// The stored value of a setting that is reported as absent while its default stays in effect.
 const DELETED_MARKER: &str = "\"deleted\"";
 
 impl Handler {
@@ -89,8 +89,9 @@ impl Handler {
         .await
     }
 
-    /// A limited key from before 0.6.0 gains no power to weaken a bucket. As in those releases, its
-    /// deletion only makes the setting read back as absent.
+    /// Deletes a public access block or ownership controls. A limited key from before 0.6.0 must
+    /// not gain the power to weaken a bucket. As in those releases, its deletion only makes the
+    /// setting appear absent.
     async fn delete_safeguard(
         &self,
         input: &BucketInput,
@@ -109,7 +110,8 @@ fn absent(code: ErrorCode, input: &BucketInput) -> S3Error {
     S3Error::new(code).with("BucketName", input.bucket.as_str())
 }
 
-/// S3's error for a policy, ACL or setting that conflicts with the bucket's other access settings.
+/// Returns the S3 error for a policy, ACL or setting that conflicts with the bucket's other access
+/// settings.
 pub(super) fn refusal(refusal: &AccessRefusal) -> S3Error {
     let code = match refusal {
         AccessRefusal::PublicPolicyBlocked | AccessRefusal::PublicAclBlocked => {

@@ -1,7 +1,8 @@
 //! PutObject.
 //!
-//! A condition is decided by the command that publishes, under the key's lock. It is also looked at
-//! before the body is read: what fails now need not be uploaded first.
+//! The publishing command evaluates a write condition under the key's lock. The condition is also
+//! checked before the body is read, so that a request that already fails it need not upload its
+//! data.
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::PutObject;
@@ -21,7 +22,8 @@ use super::object_lock::Carrier;
 use super::quota::Adds;
 use super::write::Written;
 
-/// A far gateway writes this many bytes sooner than it checks a condition at the leader.
+/// A gateway far from the database leader writes this many bytes faster than it can check a
+/// condition there.
 const SMALL_BODY_LEN: u64 = 1 << 20;
 
 impl Handler {
@@ -51,7 +53,7 @@ impl Handler {
             convert::stored_attributes(input.attributes, None, input.storage_class.as_ref());
         let mut object = Candidate::new(input.key.as_bytes(), &attributes, body.len);
         if self.origin.cause == ChangeCause::Form {
-            // A form says only at its end how long its file was.
+            // The length of a form's file is known only at its end.
             object.sizes = 0..=body.len;
         }
         let plan = self.plan(policy, bucket, &object)?;
@@ -122,7 +124,8 @@ impl Handler {
         })
     }
 
-    /// Fails if the condition does not hold now. That it holds now means nothing yet.
+    /// Fails if the condition is false now. Success is no guarantee, because the commit evaluates
+    /// it again.
     pub(super) async fn check_early(
         &self,
         bucket: &Bucket,

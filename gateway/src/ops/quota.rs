@@ -1,7 +1,7 @@
-//! Quotas: what is sure to be refused is refused before its bytes are read.
+//! Rejects a write that is certain to exceed a quota, before its body is read.
 //!
-//! The command that publishes decides. Here only a write that adds all its bytes, whatever it
-//! replaces, is looked at, so that nothing is refused that might fit.
+//! The publishing command makes the final decision. This check rejects only writes that replace
+//! nothing and so add their full size. A write that might fit is never rejected.
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{
@@ -15,20 +15,22 @@ use uuid::Uuid;
 use super::Handler;
 use super::error::{Target, over_quota};
 
-/// A smaller body is not worth a query for the account's totals. The command that publishes it has them anyway.
+/// Minimum body size that justifies a query for the account's totals. The publishing command checks
+/// them in any case.
 const ACCOUNT_CHECK_BYTES: u64 = 16 << 20;
 
-/// What a body becomes.
+/// The object or part that a request body creates.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Adds<'k> {
-    /// An object of this key.
+    /// An object with this key.
     Object(&'k ObjectKey),
-    /// The part of an upload that has this number.
+    /// A part, given by upload id and part number.
     Part(Uuid, u32),
 }
 
 impl Handler {
-    /// Refuses `len` bytes that the quota of the bucket or its account, or the state of its history, does not allow now.
+    /// Fails if `len` more bytes would exceed the quota of the bucket or its account, or if the
+    /// bucket's history is full.
     pub(super) async fn check_quota(
         &self,
         bucket: &Bucket,
@@ -39,7 +41,7 @@ impl Handler {
         if bucket.mode.is_deleting() {
             return Err(target.error(MetadataError::NoSuchBucket));
         }
-        // A form says only at its end how long its file was.
+        // The length of a form's file is known only at its end.
         if self.origin.cause == ChangeCause::Form {
             return Ok(());
         }
@@ -74,7 +76,7 @@ impl Handler {
         }
     }
 
-    /// Whether something may go that makes room.
+    /// Whether the write may replace an object or part, and so free some quota.
     async fn may_replace(&self, bucket: &Bucket, adds: Adds<'_>) -> bool {
         match (bucket.versioning, adds) {
             (_, Adds::Part(upload, number)) => {

@@ -1,11 +1,13 @@
-//! GetObject: the bytes of a version, whole or in part, from the blobs that hold them.
+//! GetObject: reads a version, or a range of it, from its blobs.
 //!
-//! Where the bytes are is read from the metadata as far as the range needs, and before the answer
-//! begins: where the first of them is together with the version, the rest while the first block is being
-//! read. From then on the read holds its map (a long one is shared: `maps.rs`), so that an overwrite or a delete in the meantime does
-//! not end it (the sweeper spares its version). The first bytes are read before the answer's head
-//! is made: what can't be read is an S3 error then, and later it cuts the connection. A read never
-//! ends short and well, and one of a whole object not with other bytes either: see `whole.rs`.
+//! The slices that the range needs are looked up before the response begins: the first together
+//! with the version, and the rest while the first block is being read. The read then keeps this map
+//! of slices (large maps are shared, see `maps.rs`). A concurrent overwrite or delete therefore
+//! does not interrupt it, and the sweep spares its version.
+//!
+//! The first bytes are read before the response head is sent, so an early failure becomes an S3
+//! error. A later failure closes the connection. A truncated read always ends in an error, and so
+//! does a read of a whole object that has the wrong content (see `whole.rs`).
 
 mod arrivals;
 mod maps;
@@ -35,8 +37,9 @@ use super::error::{Target, corrupt, get_error, unavailable_in};
 use super::version::{LOOKUPS, View, kept_changing};
 use super::whole::whole;
 
-/// The bytes whose rows are read before the first block if that one's is not known yet, and by one lookup of [`Arrivals`].
-/// With parts of 5 MiB or more, these are at most about 50 rows. A longer read uses the version's shared map.
+/// Length of the range whose slices one query loads, either before the first block (if its slice is
+/// not known yet) or for [`Arrivals`]. With parts of 5 MiB or more, that is at most about 50 rows.
+/// A longer read uses the version's shared map.
 const STRETCH_BYTES: u64 = 256 << 20;
 
 impl Handler {
@@ -75,7 +78,7 @@ impl Handler {
         Err(kept_changing())
     }
 
-    /// Begins a read, before it is looked up where its bytes are.
+    /// Registers a read. Must be called before the location of its data is looked up.
     pub(super) fn start_read(&self) -> Start {
         Start {
             reader: self.blobs.readers().begin(),
@@ -84,8 +87,8 @@ impl Handler {
         }
     }
 
-    /// The bytes of a range, the first of them at hand; `None` if the version has gone away. `key`: the
-    /// customer's or the key service's, where the version needs one.
+    /// Opens a range and reads its first bytes. Returns `None` if the version no longer exists.
+    /// `key` is the SSE-C or SSE-KMS key, if the version needs one.
     pub(super) async fn open(
         &self,
         start: Start,
@@ -97,7 +100,7 @@ impl Handler {
         Ok(opened.map(|(body, _)| body))
     }
 
-    /// The same for an import or a link, without authorization.
+    /// Like `open`, for an import or a link, without authorization.
     pub(super) async fn read_for_transfer(
         &self,
         bucket: &BucketName,
@@ -114,7 +117,7 @@ impl Handler {
         opened.map_err(|failure| failure.of(&Target::bucket(bucket)))
     }
 
-    /// The same, and the region that the first bytes came from.
+    /// Like `open`, but also returns the region that the first bytes came from.
     #[tracing::instrument(name = "open", level = "debug", skip_all, fields(?range))]
     async fn open_located(
         &self,
@@ -153,7 +156,8 @@ impl Handler {
         };
         let last_known = slices.last().filter(|_| mapped < range.end);
         let last_known = last_known.cloned().map(Box::new);
-        // The stream moves its state for each block, so that is boxed. Rare steps are boxed to keep the futures small.
+        // The stream moves its state for each block, so the state is boxed. Rare steps are boxed to
+        // keep the futures small.
         let mut reading = Box::new(Reading::new(self, version, range.clone(), slices, key));
         reading.counted = counted;
         let rest = async {
@@ -190,7 +194,8 @@ impl Handler {
         let body = stream::once(async move { Ok(first) })
             .chain(later)
             .inspect(move |piece| {
-                // It ends with the body, not with its last piece.
+                // Keep the read registered until the body is dropped, not just until its last
+                // chunk.
                 let _in_progress = &reader;
                 if let Ok(bytes) = piece {
                     sent.inc_by(bytes.len() as u64);
@@ -199,7 +204,8 @@ impl Handler {
         Ok(Some((body.boxed(), region)))
     }
 
-    /// The slices after `known`, up to byte `end`. `None` if the version is gone.
+    /// Loads the slices after `known`, up to byte `end`. Returns `None` if the version no longer
+    /// exists.
     async fn rest_of_map(
         &self,
         version: &Version,
@@ -215,7 +221,7 @@ impl Handler {
             }
         }
         let slices = self.metadata.slices(version.uid, range.clone()).await?;
-        // A version that is gone may still have its first slices.
+        // A deleted version may still have its first slices.
         let is_complete = slices
             .last()
             .is_some_and(|it| it.start + it.len >= range.end);
@@ -223,7 +229,8 @@ impl Handler {
     }
 }
 
-/// The first byte that a request asks for, where it can say so without knowing the object.
+/// Returns the offset of the first requested byte, if the request alone determines it. A negative
+/// offset counts from the end.
 fn first_byte(select: Select) -> Option<i64> {
     let signed = |it| i64::try_from(it).unwrap_or(i64::MAX);
     match select {
@@ -236,16 +243,16 @@ fn first_byte(select: Select) -> Option<i64> {
     }
 }
 
-/// A read that has begun: what is removed from now on stays until it ends.
+/// A registered read. Data that is deleted from now on stays on the drives until the read ends.
 pub(super) struct Start {
     reader: Reader,
-    /// Where its first byte is, if that is known.
+    /// The slice that contains the first byte, if known.
     first: Option<LocatedSlice>,
-    /// If it counts towards a copy on demand.
+    /// Set if the read counts towards a copy on demand.
     counted: Option<CountedDownload>,
 }
 
-/// A read under way: the map of what is to come, and the blob that is being read.
+/// The state of a read in progress: its upcoming slices and the blob that is being read.
 struct Reading {
     gateway: Handler,
     version: uuid::Uuid,
@@ -254,9 +261,9 @@ struct Reading {
     current: Option<Current>,
     arrivals: Arrivals,
     counted: Option<CountedDownload>,
-    /// Where the read began.
+    /// Object offset at which the read began.
     start: u64,
-    /// The next byte of the object.
+    /// Object offset of the next byte.
     at: u64,
     end: u64,
 }
@@ -265,14 +272,14 @@ struct Reading {
 struct Current {
     bytes: BlobBytes,
     slice: LocatedSlice,
-    /// Where it ends in the object.
+    /// Object offset at which reading this slice ends.
     end: u64,
     looked_again: LookedAgain,
-    /// Regions where it could not be read.
+    /// Regions in which reading this slice has failed.
     given_up: Vec<Region>,
 }
 
-/// A blob's bytes, or those of its content.
+/// A blob's byte stream, which is decrypted if the blob is encrypted.
 enum BlobBytes {
     Plain(BlobStream),
     Sealed(Box<Open<BlobStream>>),
@@ -287,7 +294,7 @@ impl BlobBytes {
     }
 }
 
-/// Whether a blob's placement has been read a second time, after the first could not be read.
+/// Whether a blob's placement has been reloaded after a failed read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LookedAgain {
     No,
@@ -317,7 +324,7 @@ impl Reading {
         }
     }
 
-    /// The next bytes; `None` when all have been given.
+    /// Returns the next chunk, or `None` at the end of the range.
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         while self.at < self.end {
             self.use_arrived_copies();
@@ -343,7 +350,8 @@ impl Reading {
             match current.bytes.next().await {
                 Some(Ok(bytes)) => {
                     self.at += bytes.len() as u64;
-                    // A slow download may outlast several moves of its blob.
+                    // Allow another reload, because a blob may move several times during a slow
+                    // download.
                     current.looked_again = LookedAgain::No;
                     return Ok(Some(bytes));
                 }
@@ -356,11 +364,11 @@ impl Reading {
         Ok(None)
     }
 
-    /// Continues from this region's copies once they exist.
+    /// Switches to this region's copies once they exist.
     fn use_arrived_copies(&mut self) {
         let metadata = &self.gateway.metadata;
         let own = metadata.region();
-        // A copy here that could not be read is not tried again.
+        // A local copy that could not be read is not tried again.
         let is_far = |it: &Current| {
             self.at < it.end && it.slice.blob.placement.region != *own && !it.given_up.contains(own)
         };
@@ -401,7 +409,7 @@ impl Reading {
         };
         let bytes = match &slice.seal {
             None => BlobBytes::Plain(get(location, range)),
-            // The mutant: what a range asks for is taken out of the sealed bytes.
+            // This mutant takes the range from the ciphertext without decrypting it.
             Some(seal) if mutant::active(Mutant::SkipDecrypt) && range != (0..seal.content_len) => {
                 BlobBytes::Plain(get(location, range))
             }
@@ -424,8 +432,8 @@ impl Reading {
         Ok(())
     }
 
-    /// Begins with the slice as it is now: its key was wrapped anew, and the master key that wrapped
-    /// it before was taken away, since its row was read.
+    /// Reloads the current slice and opens it. This handles a data key that was rewrapped, and
+    /// whose old master key was removed, after the slice was loaded.
     async fn begin_rewrapped(&mut self) -> Result<(), Failure> {
         let slices = self
             .gateway
@@ -436,8 +444,8 @@ impl Reading {
         self.begin(slice.ok_or(Failure::Hole { at: self.at })?, LookedAgain::No)
     }
 
-    /// Reads the placement once more: the blob may have been moved since. If it was, the read goes
-    /// on from where it is; else from the nearest other region that has it.
+    /// Reloads the placement after a read error. If the blob has moved, the read continues at the
+    /// new location. Otherwise it continues in the nearest other region that has the blob.
     async fn look_again(&mut self, error: GetError) -> Result<(), Failure> {
         let Some(current) = self.current.take() else {
             return Err(error.into());
@@ -448,7 +456,7 @@ impl Reading {
         let metadata = &self.gateway.metadata;
         let slices = metadata.slices(self.version, self.at..self.at + 1).await?;
         let placed = current.slice.blob.clone();
-        // A version that was replaced has no slices any more, but its blobs stay until this read ends.
+        // A replaced version has no slices, but its blobs stay until this read ends.
         let slice = slices.into_iter().next().unwrap_or(current.slice);
         let mut places = metadata.everywhere(slice.blob.blob).await?;
         let region = &placed.placement.region;
@@ -478,37 +486,38 @@ impl Reading {
     }
 }
 
-/// Why a read could not begin or go on.
+/// Why a read could not begin or continue.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
-    /// The bytes can't be had.
+    /// The data can't be read from the drives.
     #[error(transparent)]
     Bytes(#[from] GetError),
-    /// None of the regions that store the bytes can serve them. The error is that of the last one.
+    /// None of the regions that store the data can serve it. The error is from the last region
+    /// tried.
     #[error("{1}")]
     Regions(Vec<Region>, GetError),
-    /// Where they are can't be found out.
+    /// The location of the data can't be looked up.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
-    /// The key of a blob can't be had.
+    /// A blob's data key can't be unwrapped.
     #[error(transparent)]
     Key(#[from] Unopened),
-    /// A blob is not what was sealed, although its fragments are what was written.
+    /// A blob fails authentication on decryption, although its fragments are intact.
     #[error(transparent)]
     Tampered(#[from] Tampered),
-    /// The source of an import did not serve them.
+    /// The source of an import failed to serve the data.
     #[error(transparent)]
     Source(S3Error),
-    /// The slices of a version leave a byte out.
+    /// The slices of a version have a gap.
     #[error("no slice holds byte {at} of the version")]
     Hole {
-        /// The byte.
+        /// Offset of the missing byte.
         at: u64,
     },
 }
 
 impl Failure {
-    /// As the answer to a request.
+    /// Converts the failure to an error response.
     pub(super) fn of(self, target: &Target<'_>) -> S3Error {
         match self {
             Self::Bytes(error) => get_error(error),
@@ -519,7 +528,8 @@ impl Failure {
         }
     }
 
-    /// As the last item of a body: nobody sees more of it than that the connection ends.
+    /// Converts the failure to an error in the body stream. The client sees only a closed
+    /// connection.
     fn in_the_middle(self) -> S3Error {
         match self {
             Self::Bytes(error) => get_error(error),

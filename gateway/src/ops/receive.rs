@@ -1,7 +1,8 @@
-//! Writes that carry the identity of a version of another bucket, in the header `x-amz-holdfast-replica`.
+//! Replica writes, which carry the identity of another bucket's version in the header
+//! `x-amz-holdfast-replica`.
 //!
-//! Its value is `VERSION_ID LAST_MODIFIED_MS ORIGIN ETAG`, without the ETag for a delete marker. The name begins with
-//! `x-amz-` so that it has to be signed.
+//! The value is `VERSION_ID LAST_MODIFIED_MS ORIGIN ETAG`, without the ETag for a delete marker.
+//! The header's name begins with `x-amz-` so that it has to be signed.
 
 use std::sync::Arc;
 
@@ -21,7 +22,8 @@ use crate::ops::{Handler, convert};
 
 const MAX_FIELD_LEN: usize = 128;
 
-/// The id of a version's replica at a Holdfast. A null version and an imported one get an ordinary id.
+/// Returns the id of a version's replica in a Holdfast store. Null and imported versions get an id
+/// in Holdfast's own format.
 pub fn replica_id(version: &Version) -> String {
     match &version.version_id.0 {
         id if convert::is_own_version_id(id) => id.clone(),
@@ -29,7 +31,7 @@ pub fn replica_id(version: &Version) -> String {
     }
 }
 
-/// The header that makes a write a replica of `version`.
+/// Returns the header that makes a write a replica of `version`.
 pub fn replica_header(version: &Version, origin: &str) -> (String, String) {
     let value = format!(
         "{} {} {origin} {}",
@@ -85,7 +87,8 @@ impl Handler {
         Ok(self)
     }
 
-    /// `PreconditionFailed` if the version is already here, or if an import has to read the key again.
+    /// Commits a replica or an imported version. Fails with `PreconditionFailed` if the version
+    /// already exists, or if an import must read the key again.
     pub(super) async fn insert_foreign(
         &self,
         foreign: &Foreign,
@@ -101,12 +104,13 @@ impl Handler {
         }
     }
 
-    /// Whether its writes are those of an import.
+    /// Whether this handler writes for an import.
     pub(super) fn is_import(&self) -> bool {
         matches!(&self.mode, WriteMode::Foreign(it) if matches!(it.arrival, Arrival::Import(_)))
     }
 
-    /// The worst of the version's states in other regions and on the bucket's routes.
+    /// Returns the version's worst replication state over all other regions and the bucket's
+    /// routes.
     pub(super) async fn replication_status(
         &self,
         bucket: &Bucket,
@@ -122,7 +126,8 @@ impl Handler {
                 .await
                 .map_err(metadata_failure)?;
         }
-        // The sender's comparison relies on this, also when the store has only one region left.
+        // Report a lost replica as failed, even if only one region is left. The sender's comparison
+        // relies on this.
         if version.replica_origin().is_some()
             && self.request.facts.operation() == OperationKind::HeadObject
             && self

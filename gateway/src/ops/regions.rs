@@ -1,5 +1,7 @@
-//! Bytes that other regions must have before a write is acknowledged, as its policy says. A promise that can't be
-//! kept is 503 with the region's name, and leaves nothing visible; it never becomes a weaker one.
+//! Stores data in the other regions that must have it before a write is acknowledged.
+//!
+//! If the commit mode can't be met, the write fails with a 503 that names the region, and nothing
+//! becomes visible. It never falls back to a weaker mode.
 
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ use crate::metrics::PutFailure;
 use crate::outcomes::RegionFailed;
 
 impl Handler {
-    /// Refuses bytes of a bucket that may not be in this region.
+    /// Fails if the bucket is confined to other regions.
     pub(super) fn check_region(&self, bucket: &Bucket) -> Result<(), S3Error> {
         let own = self.metadata.region();
         if bucket.admits(own) {
@@ -34,7 +36,8 @@ impl Handler {
         Err(S3Error::message(ErrorCode::AccessDenied, message).with("Regions", names))
     }
 
-    /// Makes a body durable where it must be before it is published: in this region, and in others.
+    /// Writes a body durably to this region and to the other regions that must have it before it is
+    /// published.
     pub(super) async fn put(
         &self,
         plan: &WritePlan,
@@ -52,7 +55,7 @@ impl Handler {
                 Err(error) => Err(self.give_up(error, &[])),
             };
         }
-        // Those first that can take it now, and of these the nearest.
+        // Prefer regions that can accept the write now, and among those the nearest.
         others.sort_by_cached_key(|region| {
             let is_unable = self.blobs.choose(&in_region(region)).is_err();
             (is_unable, self.blobs.round_trip(region))
@@ -83,7 +86,7 @@ impl Handler {
         }
     }
 
-    /// Sees to what a put has left.
+    /// Discards the fragments that a failed write left behind, and converts its error.
     fn give_up(&self, error: PutError<S3Error>, left: &[Receipt]) -> (PutFailure, S3Error) {
         let lost = match &error {
             PutError::Quorum(lost) => Unpublished::left_by(lost),
@@ -94,7 +97,8 @@ impl Handler {
         put_error(error)
     }
 
-    /// Waits until the regions that a policy wants have bytes that are about to become a version of `bucket`.
+    /// Waits until the regions that the plan requires have the data that is about to become a
+    /// version in `bucket`.
     pub(super) async fn await_regions(
         &self,
         plan: &WritePlan,
@@ -108,7 +112,7 @@ impl Handler {
         }
     }
 
-    /// The same for many objects, which are copied side by side and have one deadline.
+    /// Like `await_regions`, for many objects. They are copied concurrently and share one deadline.
     pub(super) async fn await_promises(
         &self,
         mut open: Vec<Promise>,
@@ -151,7 +155,8 @@ const fn is_of_body(error: &PutError<S3Error>) -> bool {
     )
 }
 
-/// `cause` names drives and hosts, so it goes only to the log.
+/// Returns the 503 error for a required region that is unavailable. `cause` names drives and hosts,
+/// so it goes only to the log.
 fn not_in(region: &Region, cause: &str) -> S3Error {
     let message = format!(
         "Region {region} is unavailable for writes, and the commit mode requires a copy there. Please retry later."
@@ -160,6 +165,6 @@ fn not_in(region: &Region, cause: &str) -> S3Error {
         .because(RegionFailed(format!("region {region}: {cause}")))
 }
 
-/// How long a request waits for bytes that are being copied.
+/// How long a request waits for its data to be copied.
 const PATIENCE: Duration = Duration::from_secs(20);
 const ASK_EVERY: Duration = Duration::from_millis(200);

@@ -1,8 +1,10 @@
-//! RenameObject: conditions are decided here, and the metadata moves the object if neither key has changed since.
+//! RenameObject: evaluates the conditions here, then has the metadata move the object if neither
+//! key has changed since.
 //!
-//! No byte is read, so an object of any size or encryption can be renamed. The new key may pass a copy filter that the
-//! old one did not, so a synchronous commit mode waits for regions as a copy does. If the new key needs more protection, the
-//! rename waits until the object has been re-encoded.
+//! No data is read, so an object of any size or encryption can be renamed. The new key may match a
+//! copy filter that the old one did not, so a synchronous commit mode waits for other regions, as
+//! it does for a copy. If the new key needs more redundancy, the rename waits until the object has
+//! been re-encoded.
 
 use holdfast_metadata::command::{ClientToken, ExpectedObject, RenameObject};
 use holdfast_metadata::model::{Bucket, Detail, OpId};
@@ -29,7 +31,7 @@ impl Handler {
         for _ in 0..LOOKUPS {
             let rename = match (self.prepare_rename(&input, token).await, &token) {
                 (Ok(rename), _) => rename,
-                // After a rename that succeeded, its repetition finds no source or fails its conditions.
+                // A retry of a successful rename finds no source, or fails its conditions.
                 (Err(refusal), Some(token)) => {
                     let was_renamed = self.metadata.was_renamed(token).await;
                     let was_renamed = was_renamed.map_err(|error| target.error(error))?;
@@ -107,7 +109,7 @@ impl Handler {
         if *conditions == ReadConditions::default() {
             return Ok(ExpectedObject::Any);
         }
-        // The conditions were authorized with the head, as those of a PUT are.
+        // The conditions were authorized with the request head, like those of a PUT.
         match self
             .look_up(
                 (&input.bucket, bucket),
@@ -123,7 +125,8 @@ impl Handler {
                 Ok(ExpectedObject::Version(found.version.uid))
             }
             Err(error) if error.code() != ErrorCode::NoSuchKey => Err(error),
-            // Not `NoSuchKey` as for a PUT: that would say that the source is missing.
+            // Unlike a PUT, don't return `NoSuchKey`, which would suggest that the source is
+            // missing.
             Err(_) if conditions.if_match.is_some() => {
                 Err(S3Error::precondition_failed("If-Match"))
             }
@@ -135,7 +138,7 @@ impl Handler {
     }
 }
 
-/// `prefix` is what the names of the conditions' headers begin with.
+/// Evaluates the conditions. `prefix` is the prefix of their header names, for the error.
 fn check(conditions: &ReadConditions, found: &Found, prefix: &str) -> Result<(), S3Error> {
     let (etag, last_modified) = found.validators();
     match conditions.check(&etag, last_modified) {
@@ -146,7 +149,8 @@ fn check(conditions: &ReadConditions, found: &Found, prefix: &str) -> Result<(),
     }
 }
 
-/// The digests are stored, so their input must stay the same in later releases.
+/// Hashes the idempotency token and the request. The digests are stored, so their input must not
+/// change in later releases.
 fn client_token(bucket: &Bucket, input: &RenameObjectInput) -> Option<ClientToken> {
     let mut fields = vec![bucket.id.0.to_string(), input.client_token.clone()?];
     let token = digest(&fields);

@@ -77,7 +77,8 @@ impl Handler {
             .map_err(|e| Target::bucket(&input.bucket).error(e))
     }
 
-    /// Returns no author for rules of an older release that exceed the caller's rights and are put again unchanged.
+    /// Authorizes a route and returns its author. Returns no author if unchanged rules from an
+    /// older release exceed the caller's permissions.
     async fn authorize_route(
         &self,
         name: &BucketName,
@@ -111,7 +112,7 @@ impl Handler {
             .map(Some)
     }
 
-    /// Returns the destination if it is in this store.
+    /// Validates a route's destination, and returns the bucket if it is in this store.
     async fn check_route_to(
         &self,
         source: &BucketContext,
@@ -152,7 +153,8 @@ impl Handler {
         }
     }
 
-    /// `regions`: those that may have the bucket's bytes.
+    /// Converts a rule to its stored form. `regions` are the regions that may store the bucket's
+    /// data.
     fn stored_rule(
         &self,
         rule: ReplicationRule,

@@ -1,4 +1,4 @@
-//! RestoreObject: an archived object counts as restored already, which AWS answers with 200.
+//! RestoreObject. An archived object always counts as already restored, for which AWS returns 200.
 //!
 //! An object that is still at the source of an import has the state that the source reports.
 
@@ -15,7 +15,7 @@ pub(super) fn is_restored(version: &Version) -> bool {
     !version.is_at_source() && convert::storage_class(class).is_ok_and(|it| it.is_archive())
 }
 
-/// The value of `x-amz-restore`.
+/// Returns the value of the `x-amz-restore` header.
 pub(super) fn status(version: &Version) -> Option<String> {
     if let VersionLocation::AtSource { restore } = &version.location {
         return restore.clone();

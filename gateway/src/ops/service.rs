@@ -1,5 +1,5 @@
-//! [`Gateway`] as an [`S3Service`]: each operation of the list is the method of that
-//! name of the request's `Handler`.
+//! Implements [`S3Service`] for [`Gateway`]. Each operation calls the `Handler` method of the same
+//! name.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use super::{Gateway, Handler};
 use crate::s3::pipeline::LocalStore;
 use crate::s3::service::{RequestContext, S3Service};
 
-/// What set off an operation's changes, for the change log.
+/// Returns the cause that the change log records for an operation's changes.
 const fn cause(kind: OperationKind) -> ChangeCause {
     match kind {
         OperationKind::CopyObject => ChangeCause::Copy,
@@ -30,20 +30,21 @@ const fn cause(kind: OperationKind) -> ChangeCause {
     }
 }
 
-/// Runs the gateway's method of an operation.
+/// Calls the handler method of an operation.
 macro_rules! run {
-    // Where it is asked: a client that leaves ends it.
+    // A read runs in the caller's task, so a disconnect cancels it.
     (read $name:ident, $self:ident, $context:ident, $method:ident($input:ident)) => {
         Handler::for_read($self, $context).$method(&$input).await
     };
-    // In a task of its own, which learns that the client has left when this future is dropped.
+    // A write runs in its own task. Dropping this future notifies that task of the disconnect.
     (write $name:ident, $self:ident, $context:ident, $method:ident($input:ident $(, $body:ident)?)) => {{
         let mut handler = Handler::for_write($self, $context, cause(OperationKind::$name)).with_replica()?;
         let left = CancellationToken::new();
         let _waiting = left.clone().drop_guard();
-        // Boxed at once: it has many kilobytes, and each move would copy them.
+        // Box the future immediately. It takes many kilobytes, which each move would copy.
         let work = Box::pin(async move {
-            // This changes no content, and a long copy must finish for the client's next attempt to succeed.
+            // Not cancelled by a disconnect: this changes no content, and a long copy must finish
+            // for the client's retry to succeed.
             handler.inherit($input.changed_keys()).await?;
             handler.abandon_when(left);
             handler.$method($input $(, $body)?).await

@@ -1,4 +1,5 @@
-//! Whether a copy or a rename may take over stored bytes: only if they have the protection that a PUT would give them.
+//! Decides whether a copy or a rename may reuse stored blobs. They must have the redundancy that a
+//! PUT would give them.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -40,7 +41,8 @@ impl Handler {
             .is_empty())
     }
 
-    /// Has a version re-encoded for its future `owner` if it is not protected as `plan` requires, and waits for that.
+    /// Queues a version for re-encoding for its future `owner` if it has less redundancy than
+    /// `plan` requires, and waits for the result.
     pub(super) async fn await_protection(
         &self,
         plan: &WritePlan,

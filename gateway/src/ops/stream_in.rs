@@ -1,9 +1,9 @@
-//! An object out of a stream whose length nobody knows beforehand: what this process itself keeps in
-//! a bucket.
+//! Writes an object from a stream of unknown length, for data that the server itself stores in a
+//! bucket.
 //!
-//! It takes the way of a client's multipart upload, so that the bucket's policy, encryption, lock,
-//! quota and notifications hold for it too, and nobody sees it before it is whole. One part is held
-//! in memory at a time.
+//! The stream is written as an ordinary multipart upload. The bucket's policy, encryption, lock,
+//! quota and notifications therefore apply, and the object is invisible until it is complete. One
+//! part is held in memory at a time.
 
 use std::sync::Arc;
 
@@ -31,10 +31,10 @@ use super::{Gateway, Handler};
 use crate::request::Request;
 use crate::s3::service::{RequestContext, S3Service};
 
-/// Bytes of a part, and of memory: 10,000 of them are 156 GiB.
+/// Part size, which is also the buffer size. The limit of 10,000 parts allows 156 GiB.
 const PART_LEN: usize = 16 << 20;
 
-/// Where an object shall be that is not there yet.
+/// The location of an object to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewObject {
     /// The bucket.
@@ -43,7 +43,7 @@ pub struct NewObject {
     pub key: ObjectKey,
 }
 
-/// An upload under way.
+/// A multipart upload in progress.
 pub(super) struct Parts<'a> {
     gateway: &'a Gateway,
     context: &'a RequestContext,
@@ -55,10 +55,11 @@ pub(super) struct Parts<'a> {
 }
 
 impl Gateway {
-    /// A bucket of the first account, which is created if it is missing. `request` is an internal one.
+    /// Returns a bucket of the first account, and creates it if it is missing. `request` must be
+    /// internal.
     ///
     /// # Errors
-    /// `AccessDenied` if another account owns the bucket; those of CreateBucket.
+    /// `AccessDenied` if another account owns the bucket, and the errors of CreateBucket.
     #[boxed]
     pub async fn own_bucket(
         &self,
@@ -91,13 +92,14 @@ impl Gateway {
         Ok(bucket)
     }
 
-    /// Makes an object of `chunks`, which replaces none. After an error nothing of it is visible,
-    /// unless it is the last question that fails: what became of it.
+    /// Creates an object from `chunks`. Never replaces an existing object. After an error nothing
+    /// is visible, unless only the final lookup of the new version failed.
     ///
-    /// Memory: 16 MiB and one chunk, and what a part's write takes.
+    /// Memory: 16 MiB, one chunk, and the buffers for writing one part.
     ///
     /// # Errors
-    /// What a client would be told; `PreconditionFailed` if there is an object; the stream's own.
+    /// `PreconditionFailed` if the object exists, the other errors of a client's upload, and the
+    /// stream's errors.
     pub async fn put_stream(
         &self,
         context: &RequestContext,
@@ -237,7 +239,8 @@ impl<'a> Parts<'a> {
             key: self.object.key.clone(),
             upload_id: self.upload.clone(),
         };
-        // If that fails too, it is an open upload that anybody can see and abort.
+        // If the abort fails too, the upload stays open, and can be listed and aborted like any
+        // other.
         let aborted = S3Service::abort_multipart_upload(self.gateway, self.context, input);
         if let Err(error) = aborted.await {
             tracing::warn!(%error, bucket = self.object.bucket.as_str(), "an upload was left open");

@@ -1,7 +1,8 @@
-//! PutObject with a body of unknown length, in a bucket that accepts that.
+//! PutObject with a body of unknown length, in buckets that allow it.
 //!
-//! A blob's layout depends on its length. So a short body is collected and then written as any other, and a longer one
-//! becomes a multipart upload, which is aborted if the stream is cut. One part is in memory at a time.
+//! A blob's layout depends on its length. A short body is therefore buffered and written normally.
+//! A longer one becomes a multipart upload, which is aborted if the stream is interrupted. One part
+//! is in memory at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,16 +26,17 @@ use super::object_lock::Carrier;
 use super::stream_in::Parts;
 use crate::s3::pipeline::Arrival;
 
-/// The least that a part may have.
+/// The minimum part size.
 const PART_LEN: usize = 5 << 20;
 
-/// A shorter body needs no slot, so that playlists never wait behind segments.
+/// A shorter body needs no slot, so that video playlists never wait behind segments.
 const SMALL_LEN: usize = 256 << 10;
 
-/// Together they hold 320 MiB at most.
+/// Number of concurrent uploads that buffer a part. Together they hold at most 320 MiB.
 const SLOTS: usize = 64;
 
-/// Waiting comes before a refusal, which an encoder would not notice.
+/// How long an upload waits for a slot. Waiting is better than a rejection, which a video encoder
+/// would not notice.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Bounds the memory of all streamed uploads.
@@ -61,12 +63,13 @@ impl StreamSlots {
 struct PartReader {
     stream: ByteStream,
     part: Vec<u8>,
-    /// What was read and did not fit.
+    /// Bytes that were read but did not fit in the part.
     rest: Bytes,
 }
 
 impl PartReader {
-    /// Reads until the part has `len` bytes. Returns whether more follow; otherwise the body has been verified.
+    /// Reads until the part has `len` bytes. Returns whether more data follows. If none does, the
+    /// body has been verified.
     async fn fill(&mut self, len: usize) -> Result<bool, S3Error> {
         loop {
             let taken = self
@@ -94,7 +97,8 @@ impl PartReader {
 }
 
 impl Handler {
-    /// The argument of [`Arrival::overtake`], for each commit that replaces or deletes a key's current version.
+    /// Returns the argument for [`Arrival::overtake`]. Every commit that replaces or deletes a
+    /// key's current version uses it.
     pub(super) fn among_streams(&self, bucket: &str, key: &[u8]) -> Option<Arrival> {
         self.request.other_write.as_ref()?.at(bucket, key)
     }
@@ -144,7 +148,7 @@ impl Handler {
             .await
     }
 
-    /// `reader` has the first part.
+    /// Writes the body as a multipart upload. `reader` already holds the first part.
     async fn put_in_parts(
         &self,
         arrival: &Arrival,

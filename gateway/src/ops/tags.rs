@@ -1,6 +1,7 @@
 //! Tags of objects and buckets.
 //!
-//! An object's tags are part of its version's row and change in place; a bucket's are a setting.
+//! An object's tags are stored in its version's row and updated in place. A bucket's tags are a
+//! bucket setting.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +20,11 @@ use super::convert;
 use super::error::{Target, corrupt};
 use super::version::{LOOKUPS, kept_changing};
 
-/// The setting that a bucket's tags are: a JSON object.
+/// Name of the bucket setting that holds the tags as a JSON object.
 const SETTING: &str = "tags";
 
-/// A bucket's tags as its setting: name and value. No tags are no setting, as at AWS.
+/// Converts a bucket's tags to a setting's name and value. As on AWS, an empty tag set counts as
+/// absent.
 pub(super) fn setting_of(tags: &TagSet) -> Result<Option<(String, String)>, S3Error> {
     if tags.is_empty() {
         return Ok(None);
@@ -45,7 +47,8 @@ impl Handler {
         })
     }
 
-    /// Tags the very version that was found, so that the answer names the one that was changed.
+    /// Tags exactly the version that the lookup found, so that the response names the version that
+    /// was changed.
     pub(super) async fn put_object_tagging(
         &self,
         input: PutObjectTaggingInput,
@@ -75,7 +78,7 @@ impl Handler {
                         tags,
                     });
                 }
-                // It went away since: look again which one is meant.
+                // The version was deleted after the lookup. Look it up again.
                 Err(MetadataError::NoSuchVersion) => {}
                 Err(error) => return Err(target.error(error)),
             }
@@ -106,7 +109,7 @@ impl Handler {
         self.set_setting(&input.bucket, SETTING, None).await
     }
 
-    /// A bucket's setting, as it was written.
+    /// Returns the stored value of a bucket setting.
     pub(super) async fn setting(
         &self,
         name: &BucketName,
@@ -117,7 +120,7 @@ impl Handler {
         found.map_err(|e| Target::bucket(name).error(e))
     }
 
-    /// Gives a bucket's setting a value, or takes it away.
+    /// Sets a bucket setting, or removes it if `value` is `None`.
     pub(super) async fn set_setting(
         &self,
         name: &BucketName,

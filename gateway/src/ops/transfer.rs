@@ -1,5 +1,5 @@
-//! What imports and links need of the gateway: requests in the name of a bucket's owner, and conversions between
-//! stored values and S3's.
+//! The gateway's interface for imports and links: requests on behalf of a bucket's owner, and
+//! conversions between stored values and S3 types.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -37,32 +37,32 @@ use crate::access::{self, Facts};
 use crate::request::Request;
 use crate::s3::dispatch::{Asked, dispatch};
 
-/// Makes requests to one bucket in its owner's name, without authorization. Cheap to clone.
+/// Makes requests to one bucket on behalf of its owner, without authorization. Cheap to clone.
 #[derive(Clone)]
 pub struct Owner {
     handler: Handler,
 }
 
 impl Gateway {
-    /// Its handle of the metadata.
+    /// Returns the metadata handle.
     #[must_use]
     pub const fn metadata(&self) -> &Metadata {
         &self.metadata
     }
 
-    /// The region that clients know the store by.
+    /// Returns the region name that clients see.
     #[must_use]
     pub fn client_region(&self) -> &str {
         self.region.as_str()
     }
 
-    /// Its access to the drives.
+    /// Returns the blob store.
     #[must_use]
     pub const fn blobs(&self) -> &holdfast_erasure::Blobs {
         &self.blobs
     }
 
-    /// A bucket with its current settings, or `NoSuchBucket`.
+    /// Loads a bucket with its current settings. Fails with `NoSuchBucket` if it does not exist.
     #[boxed]
     pub async fn existing_bucket(&self, name: &BucketName) -> Result<Arc<BucketContext>, S3Error> {
         let found = self.load_context(None, Some(name)).await?.bucket;
@@ -84,7 +84,8 @@ impl Gateway {
         request
     }
 
-    /// The bucket's owner, and its current settings. `NoSuchBucket` also if the name is now another bucket's.
+    /// Returns a handle that acts as the bucket's owner, and the bucket's current settings. Fails
+    /// with `NoSuchBucket` also if the name now belongs to another bucket.
     #[boxed]
     pub async fn as_owner(
         &self,
@@ -156,7 +157,8 @@ impl Gateway {
     }
 }
 
-/// Puts the deciding statement into the message of a refusal, which only operators read.
+/// Puts the deciding policy statement into the message of an `AccessDenied`. Only operators read
+/// this message.
 fn with_statement(error: S3Error) -> S3Error {
     match error
         .cause()
@@ -171,14 +173,14 @@ fn with_statement(error: S3Error) -> S3Error {
 }
 
 impl Owner {
-    /// Gives the version that it writes the identity of one in another store.
+    /// Makes the written version take the identity of a version in another store.
     #[must_use]
     pub fn with_foreign(mut self, foreign: Foreign) -> Self {
         self.handler.mode = WriteMode::Foreign(Arc::new(foreign));
         self
     }
 
-    /// Refuses bytes of a bucket that may not be in this region.
+    /// Fails if the bucket is confined to other regions.
     pub fn check_region(&self, bucket: &Bucket) -> Result<(), S3Error> {
         self.handler.check_region(bucket)
     }
@@ -194,7 +196,7 @@ impl Owner {
         Ok(!has_key && self.has_default_key(bucket)?)
     }
 
-    /// `None` if the version is gone.
+    /// Reads a range of a version. Returns `None` if the version no longer exists.
     #[boxed]
     pub async fn read(
         &self,
@@ -205,7 +207,7 @@ impl Owner {
         self.handler.read_for_transfer(bucket, version, range).await
     }
 
-    /// Runs an operation that has no object as its body, as a client's would run.
+    /// Runs an operation that has no object body, in the same way as a client's request.
     #[boxed]
     pub async fn run(&self, operation: Operation) -> Result<Response<ResponseBody>, S3Error> {
         self.check(operation.kind())?;
@@ -218,7 +220,7 @@ impl Owner {
         dispatch(asked, operation).await
     }
 
-    /// PutObject.
+    /// Runs PutObject.
     #[boxed]
     pub async fn put_object(
         &self,
@@ -229,7 +231,7 @@ impl Owner {
         self.handler.put_object(input, body).await
     }
 
-    /// DeleteObject.
+    /// Runs DeleteObject.
     #[boxed]
     pub async fn delete_object(
         &self,
@@ -239,7 +241,7 @@ impl Owner {
         self.handler.delete_object(input).await
     }
 
-    /// CreateMultipartUpload.
+    /// Runs CreateMultipartUpload.
     #[boxed]
     pub async fn create_multipart_upload(
         &self,
@@ -249,7 +251,7 @@ impl Owner {
         self.handler.create_multipart_upload(input).await
     }
 
-    /// UploadPart.
+    /// Runs UploadPart.
     #[boxed]
     pub async fn upload_part(
         &self,
@@ -259,7 +261,7 @@ impl Owner {
         self.handler.upload_part(input, body).await
     }
 
-    /// CompleteMultipartUpload.
+    /// Runs CompleteMultipartUpload.
     #[boxed]
     pub async fn complete_multipart_upload(
         &self,

@@ -1,4 +1,4 @@
-//! Multipart uploads: begun and aborted.
+//! CreateMultipartUpload and AbortMultipartUpload.
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateUpload;
@@ -51,7 +51,7 @@ impl Handler {
             checksum: input.checksum.map(convert::stored_upload_checksum),
             lock: convert::stored_lock(input.lock),
         };
-        // A commit mode that can't be had is refused before any part is sent.
+        // Reject an unsatisfiable commit mode before any part is sent.
         let object = Candidate {
             sizes: 0..=u64::MAX,
             ..Candidate::new(&command.key, &command.attributes, 0)
@@ -60,7 +60,7 @@ impl Handler {
         let target = Target::object(&input.bucket, &input.key, None);
         let begun = self.metadata.create_upload(command).await;
         let begun = begun.map_err(|error| match (error, class) {
-            // It was deleted since it was looked at.
+            // The storage class's policy was deleted after the lookup.
             (MetadataError::NotFound("policy"), Some(class)) => {
                 StorageClass::invalid(class.as_str())
             }
@@ -94,8 +94,8 @@ impl Handler {
         Ok(AbortMultipartUploadOutput {})
     }
 
-    /// Only its initiator was authorized for an upload's tags and ACL. Any other caller who adds to
-    /// it or completes it must have the right to set them.
+    /// Authorizes a caller to add to or complete an upload. Only the initiator was authorized for
+    /// the upload's tags and ACL, so any other caller needs permission to set them.
     pub(super) async fn authorize_upload(
         &self,
         bucket: &BucketName,
@@ -103,7 +103,8 @@ impl Handler {
         upload: &Upload,
     ) -> Result<(), S3Error> {
         let context = self.bucket_context(bucket).await?;
-        // A key with a limit, or a session with a session policy, may have fewer rights than the key that began the upload.
+        // A limited key, or a session with a session policy, may have fewer permissions than the
+        // key that began the upload.
         let caller = self.request.identity().filter(|it| it.key_limit.is_none());
         if caller.is_some()
             && owners::initiator(&context.access, caller) == upload.attributes.initiator
@@ -119,7 +120,7 @@ impl Handler {
         access::authorize_inherited(&self.request, object, &upload.attributes)
     }
 
-    /// An upload in any state, and its bucket.
+    /// Looks up an upload in any state, and its bucket.
     pub(super) async fn upload(
         &self,
         bucket_name: &BucketName,
@@ -133,7 +134,7 @@ impl Handler {
         Ok((bucket, upload.map_err(|e| target.error(e))?))
     }
 
-    /// An upload that takes parts, and its bucket.
+    /// Looks up an open upload and its bucket.
     pub(super) async fn open_upload(
         &self,
         bucket: &BucketName,

@@ -1,4 +1,4 @@
-//! Which version a read means, and what of it: lookups, conditions, ranges, parts.
+//! Resolves the version and the bytes that a read refers to: lookups, conditions, ranges and parts.
 
 use std::ops::Range;
 
@@ -22,24 +22,24 @@ use super::error::{Target, provoked};
 use super::object_lock;
 use crate::access::{self, Object};
 
-/// How often a version that went away between two questions is looked up again. Two questions are
-/// less than a millisecond apart, so even a key that is overwritten all the time is found.
+/// Maximum number of lookups if a version disappears between two queries. The queries are less than
+/// a millisecond apart, so even a constantly overwritten key is found.
 pub(super) const LOOKUPS: u32 = 10;
 
-/// A version that is an object, and the bucket it was found in.
+/// A version that is not a delete marker, and its bucket.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) bucket: Bucket,
     pub(super) version: Version,
-    /// Where the first byte is that was asked for, if one was.
+    /// The slice that contains the first requested byte, if a byte was requested.
     pub(super) first: Option<LocatedSlice>,
-    /// Whether all regions have it that are to get it: for who asked for no byte.
+    /// The state of replication to other regions. Set only for lookups that request no byte.
     pub(super) replication: Option<Replication>,
-    /// The regions that have all its bytes, if that was asked.
+    /// The regions that have all the version's data, if the lookup requested them.
     durable_in: Vec<Region>,
 }
 
-/// What a read of a version shows.
+/// The headers and byte range of a read's response.
 #[derive(Debug)]
 pub(super) struct View {
     pub(super) head: ObjectHead,
@@ -48,14 +48,14 @@ pub(super) struct View {
 }
 
 impl View {
-    /// The bytes that are sent.
+    /// Returns the range of bytes to send.
     pub(super) fn bytes(&self) -> Range<u64> {
         self.range.clone().unwrap_or(0..self.head.object_len)
     }
 }
 
 impl Found {
-    /// The version's tag and Last-Modified, on which conditions are decided.
+    /// Returns the ETag and Last-Modified, against which conditions are evaluated.
     pub(super) fn validators(&self) -> (holdfast_s3::op::ETag, Timestamp) {
         (
             convert::etag(&self.version.etag),
@@ -63,7 +63,8 @@ impl Found {
         )
     }
 
-    /// The version's id as it is sent: none where the bucket never had versions.
+    /// Returns the version id for a response, or `None` if versioning was never enabled on the
+    /// bucket.
     pub(super) fn shown_id(&self) -> Result<Option<VersionId>, S3Error> {
         convert::shown_version_id(self.bucket.versioning, &self.version)
     }
@@ -96,11 +97,11 @@ impl Found {
 }
 
 impl Handler {
-    /// The version that a request names, if it is an object and the caller may access it.
+    /// Looks up the object version that a request names, and authorizes access to it.
     ///
     /// # Errors
-    /// A delete marker is `NoSuchKey` where it is the current version, and `MethodNotAllowed` where
-    /// it was named. A caller who may not list the key gets `AccessDenied` for one that is missing.
+    /// A delete marker gives `NoSuchKey` if it is the current version, and `MethodNotAllowed` if it
+    /// was requested by id. A missing key gives `AccessDenied` if the caller may not list it.
     #[tracing::instrument(level = "debug", skip_all)]
     pub(super) async fn find(
         &self,
@@ -112,7 +113,8 @@ impl Handler {
             .await
     }
 
-    /// The same for a write that takes over its bytes. In a store with one region it includes the first blob.
+    /// Like `find`, for a write that reuses the version's data. In a single-region store, also
+    /// returns the first slice.
     pub(super) async fn find_to_share(
         &self,
         bucket_name: &BucketName,
@@ -124,7 +126,7 @@ impl Handler {
             .await
     }
 
-    /// The same, and where its byte `at` is.
+    /// Like `find`, but also returns the slice that contains byte `at`.
     async fn find_with(
         &self,
         bucket_name: &BucketName,
@@ -160,7 +162,7 @@ impl Handler {
             .await?;
         let authorized = self.request.bucket_named(bucket_name);
         if authorized.is_some_and(|it| it.bucket.id != found.bucket.id) {
-            // The bucket was deleted, and this is another one of its name.
+            // The bucket was deleted, and another one was created with the same name.
             return Err(S3Error::no_such_bucket(bucket_name));
         }
         let version = found.version;
@@ -183,8 +185,8 @@ impl Handler {
         })
     }
 
-    /// The version that a read means, and what of it is shown, once its conditions hold; and where its
-    /// byte `at` is.
+    /// Looks up the version for a read, with the slice that contains byte `at`. Checks the
+    /// conditions, and returns the version with its response headers and range.
     pub(super) async fn look(
         &self,
         input: &GetObjectInput,
@@ -206,7 +208,8 @@ impl Handler {
         Err(kept_changing())
     }
 
-    /// What is shown of this version; `None` if it has gone away.
+    /// Checks the conditions and builds the response headers and range. Returns `None` if the
+    /// version no longer exists.
     async fn view(&self, found: &Found, input: &GetObjectInput) -> Result<Option<View>, S3Error> {
         let key = input.customer_key.as_ref();
         let encryption = check_key(&found.version.attributes, key)?;
@@ -281,7 +284,7 @@ impl Handler {
         Ok(())
     }
 
-    /// A part; `None` if there is no such part.
+    /// Looks up a part. Returns `None` if it does not exist.
     async fn part(
         &self,
         input: &GetObjectInput,
@@ -324,7 +327,7 @@ const fn is_missing(error: &S3Error) -> bool {
     )
 }
 
-/// Adds to a 304 the headers that tell a cache how long its copy stays fresh: RFC 9110 (15.4.5).
+/// Adds the cache freshness headers to a 304, as RFC 9110 (15.4.5) requires.
 fn with_freshness(mut error: S3Error, found: &Found, overrides: &ResponseOverrides) -> S3Error {
     if error.code() != ErrorCode::NotModified {
         return error;
@@ -341,8 +344,8 @@ fn with_freshness(mut error: S3Error, found: &Found, overrides: &ResponseOverrid
     error
 }
 
-/// The checksum that is sent with a part: the part's own if the object's is composite, and the object's
-/// if the part holds all its bytes.
+/// Returns the checksum to send with a part. That is the part's own if the object's is composite,
+/// and the object's if the part is the whole object.
 fn checksum_of_part(
     head: &ObjectHead,
     part: &ObjectPart,
@@ -360,7 +363,7 @@ fn checksum_of_part(
     }))
 }
 
-/// A plain object is its own first and only part.
+/// Treats an object that was not uploaded in parts as a single part with number 1.
 fn whole_as_part(version: &Version, number: PartNumber) -> Result<Option<Range<u64>>, S3Error> {
     match number.get() {
         1 => Ok((version.size > 0).then_some(0..version.size)),
@@ -368,7 +371,7 @@ fn whole_as_part(version: &Version, number: PartNumber) -> Result<Option<Range<u
     }
 }
 
-/// What a read is told whose version went away each time it looked.
+/// Returns the error for a request whose version was replaced during every lookup.
 pub(super) fn kept_changing() -> S3Error {
     provoked("Other writes kept replacing the object while it was looked up. Please retry.")
 }

@@ -38,7 +38,7 @@ impl Handler {
     }
 }
 
-/// The bucket's website configuration; `NoSuchWebsiteConfiguration` if it has none.
+/// Returns the bucket's website configuration, or `NoSuchWebsiteConfiguration` if it has none.
 pub(crate) fn stored_website(bucket: &BucketContext) -> Result<WebsiteConfiguration, S3Error> {
     match &bucket.website {
         Some(stored) => serde_json::from_str(stored).map_err(corrupt),

@@ -1,9 +1,12 @@
-//! The body of a whole object: its last bytes are held back until all agree with what is kept of it.
+//! Verifies the download of a whole object against its stored length and checksum.
 //!
-//! Each block is verified on its drive, but which blocks an object is of, and how long it is, are rows
-//! of a database that has no checksums. A client that has all the bytes it was promised takes them
-//! for the object; one that lacks the last piece sees an error. The sum is a CRC, which costs next to
-//! nothing; where only a SHA or a checksum of checksums is kept, the length alone is compared.
+//! Each block is verified on its drive. But the list of an object's blocks and its length are in a
+//! database that has no checksums. A client that receives the announced number of bytes assumes
+//! that they are correct. The last chunk is therefore held back until verification succeeds, so
+//! that a mismatch shows as a truncated response.
+//!
+//! Only a full-object CRC is verified, because it costs almost nothing. For a SHA or a composite
+//! checksum, only the length is compared.
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -15,7 +18,7 @@ use holdfast_s3::op::checksum::{Checksum, ChecksumType};
 
 use super::convert;
 
-/// The bytes that were read are not those that were written.
+/// Error for data that differs from what was written.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the data of {object} differs from what was written: {what}. The response was aborted before \
@@ -27,20 +30,20 @@ struct OtherBytes {
     what: String,
 }
 
-/// The body under way.
+/// The state of a body that is being verified.
 struct Whole {
     bytes: ByteStream,
-    /// What is summed up, and what must come out.
+    /// The running checksum and its expected value.
     sum: Option<(ChecksumHasher, Checksum)>,
-    /// Bytes that are still to come.
+    /// Number of bytes still expected.
     left: u64,
-    /// Whether the answer has begun: then nobody else tells the operator of an error.
+    /// Whether the response has begun. After that, no other code logs an error.
     has_begun: bool,
     object: String,
 }
 
-/// All of a version's bytes, of which the last come only if all are right. The first are at hand: if
-/// they are the last, it is an error before the answer begins.
+/// Wraps a version's data so that the last chunk is released only after verification. The first
+/// chunk is read immediately, so an object of one chunk fails before the response begins.
 pub(super) async fn whole(
     version: &Version,
     object: String,
@@ -69,7 +72,7 @@ pub(super) async fn whole(
     Ok(stream::once(async { Ok(first) }).chain(later).boxed())
 }
 
-/// The checksum over all bytes that is kept with a version, if it is a cheap one.
+/// Returns a hasher and the expected value, if the version has a full-object CRC.
 fn sum_of(version: &Version) -> Result<Option<(ChecksumHasher, Checksum)>, S3Error> {
     let Some(stored) = &version.attributes.checksum else {
         return Ok(None);

@@ -1,10 +1,10 @@
-//! The way of a body: durable first, then published, or made sure that it never is.
+//! Writes a request body to the drives, then commits its metadata.
 //!
-//! A body that fails its own checks is never stored; one that is stored and whose commit is refused
-//! is garbage: its id is condemned in the metadata, in the very table that a publish inserts into,
-//! and only then are its fragments removed. Where the outcome of a commit is unknown nothing is
-//! freed. What a crash, or drives that were not in the receipt, leave behind is the census's to
-//! find.
+//! A body that fails validation is never stored. If a body is stored but its commit is rejected,
+//! its blob id is first *condemned*: recorded in the table that publishing inserts into, so that
+//! the blob can never be published. Only then are its fragments deleted. If the outcome of a commit
+//! is unknown, nothing is deleted. The inventory finds fragments that a crash leaves behind, and
+//! those on drives that were not in the receipt.
 
 use std::future::Future;
 use std::time::Duration;
@@ -26,17 +26,17 @@ use super::error::{commit_failure, corrupt, unavailable};
 use super::plan::WritePlan;
 use crate::metrics::PutFailure;
 
-/// A body that is durable and visible to nobody.
+/// A body that is durable but not yet published.
 pub(super) struct Written {
-    /// The attempt to publish it.
+    /// The id of the operation that publishes the body.
     pub(super) op: OpId,
-    /// Its bytes; `None` if there are none.
+    /// The blob, or `None` for an empty body.
     pub(super) blob: Option<NewBlob>,
-    /// What was computed over them.
+    /// The digests computed over the body.
     pub(super) digests: BodyDigests,
-    /// How many of the blob's bytes are the body's, where it has some behind them that are padding.
+    /// The body's length, if the blob has padding after it.
     pub(super) taken_len: Option<u64>,
-    /// What is to be removed if it is never published.
+    /// The fragments to delete if the body is never published.
     pub(super) unpublished: Option<Unpublished>,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Unpublished {
 }
 
 impl Unpublished {
-    /// All fragments that a put may have left: those of its placement, those that were late, and
+    /// Collects all fragments that a write may have left: those in its placement, late ones, and
     /// those whose drive failed at the end.
     pub(super) fn of(receipt: &Receipt) -> Self {
         let location = BlobLocation {
@@ -74,13 +74,13 @@ impl Unpublished {
         }
     }
 
-    /// With what is in another region.
+    /// Adds the blob's fragments in another region.
     pub(super) fn and(mut self, other: Self) -> Self {
         self.fragments.extend(other.fragments);
         self
     }
 
-    /// What a put has left that failed at its end.
+    /// Collects the fragments of a write that lost its quorum at the end.
     pub(super) fn left_by(lost: &QuorumLost) -> Option<Self> {
         let (_, first) = lost.left.first()?;
         Some(Self {
@@ -109,13 +109,14 @@ impl Handler {
         })
     }
 
-    /// Refuses a body that could not be published: it would lie on the drives for days.
+    /// Waits briefly for the metadata to become writable, and fails otherwise. A body that can't be
+    /// published would stay on the drives for days.
     async fn wait_for_metadata(&self) -> Result<(), S3Error> {
         for _ in 0..12 {
             if self.metadata.writable().is_ok() {
                 return Ok(());
             }
-            // It tries again every second.
+            // The metadata retries writing every second.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         self.metadata.writable().map_err(|reason| {
@@ -166,7 +167,7 @@ impl Handler {
         });
         let mut blob = receipts.map(new_blob);
         if let (Some(blob), Some(key)) = (&mut blob, &key) {
-            // By the master key that wraps now, not when the body began.
+            // Wrap with the current master key, which may have changed since the body began.
             match self.seal(chosen, blob.id, key, len) {
                 Ok(seal) => blob.seal = seal,
                 Err(error) => {
@@ -180,7 +181,7 @@ impl Handler {
             .map_or_else(OpId::generate, |blob| blob.id.into());
         match digests.take().await {
             Some(digests) if digests.object_len == 0 => {
-                // All of it is padding.
+                // The blob contains only padding.
                 self.discard(unpublished);
                 Ok(Written {
                     op: OpId::generate(),
@@ -204,7 +205,7 @@ impl Handler {
         }
     }
 
-    /// Awaits the command that publishes, and sees to the bytes if it was refused.
+    /// Awaits the publishing command, and discards the fragments if the command definitely failed.
     #[tracing::instrument(level = "debug", skip_all)]
     pub(super) async fn publish<T>(
         &self,
@@ -244,7 +245,7 @@ impl Handler {
             Ok(CondemnOutcome::Known) => {
                 tracing::warn!(%blob, "keeping a blob that was published although its commit reported an error");
             }
-            // The bytes stay: the census finds blobs that the metadata does not know.
+            // The fragments stay until the inventory finds that the metadata has no such blob.
             Err(error) => {
                 tracing::info!(%blob, %error, "can't remove the fragments of a failed write now")
             }
@@ -252,7 +253,7 @@ impl Handler {
     }
 }
 
-/// Reads a body of no bytes to its end: what the client claims of it is checked there.
+/// Reads an empty body to its end, which is where its digests are verified.
 async fn end_of_nothing(
     stream: impl Stream<Item = Result<Bytes, S3Error>> + Send,
 ) -> Result<(), S3Error> {
@@ -300,7 +301,7 @@ fn too_large(len: u64) -> S3Error {
         .closing()
 }
 
-/// The reader of a body broke its contract.
+/// Error for a body reader that ended without providing its digests.
 #[derive(Debug, thiserror::Error)]
 #[error("a request body ended without its digests")]
 struct NoDigests;

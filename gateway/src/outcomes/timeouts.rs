@@ -20,10 +20,11 @@ use tokio::time::Instant;
 use super::{Counter, Fault, Outcomes, chooses_placement};
 use crate::s3::pipeline::InternalBody;
 
-/// Twice the queueing time at which an overloaded gateway responds with `SlowDown`, and below the common timeout of 5 s.
+/// Threshold for a long wait. It is twice the queueing time at which an overloaded gateway responds
+/// with `SlowDown`, and below the common client timeout of 5 s.
 const LONG_WAIT: Duration = Duration::from_secs(4);
 
-/// When the store last received a piece of the body. `None` while it waits for the next.
+/// When the store last received a chunk of the body. `None` while it waits for the next chunk.
 type Progress = Arc<Mutex<Option<Instant>>>;
 
 /// Counts a failure if it is dropped after a long wait, without [`Self::finish`].
@@ -36,7 +37,7 @@ pub(crate) struct TimeoutWatch<'o> {
 }
 
 impl Outcomes {
-    /// The request must be served from the returned body.
+    /// Starts watching a request. The request must be served from the returned body.
     pub(crate) fn watch<'o>(
         &'o self,
         head: &'o Parts,
@@ -67,7 +68,7 @@ impl Outcomes {
 }
 
 impl TimeoutWatch<'_> {
-    /// The request has a result.
+    /// Stops watching, because the request has a result.
     pub(crate) fn finish(mut self) {
         self.watched = None;
     }

@@ -1,4 +1,4 @@
-//! Keeps the limits of this process as the metadata has them.
+//! Keeps this process's rate limits in sync with the metadata.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,17 +10,18 @@ use tokio::time::Instant;
 
 use super::RateLimits;
 
-/// Reads all limits now and then, and at once when one was set here: no request reads them.
+/// Reloads all limits periodically, and immediately after this process changes one. Requests never
+/// query the limits.
 #[derive(Debug)]
 pub struct RateLimitKeeper {
     metadata: Metadata,
     limits: RateLimits,
-    /// Held from reading to setting: what was read earlier never replaces what was read later.
+    /// Held from the query until the update, so that an older result never replaces a newer one.
     reading: Mutex<()>,
 }
 
 impl RateLimitKeeper {
-    /// A keeper whose limits are none until [`RateLimitKeeper::read`].
+    /// Creates an instance that enforces no limits until [`RateLimitKeeper::read`] is called.
     #[must_use]
     pub fn new(metadata: Metadata) -> Self {
         Self {
@@ -30,16 +31,16 @@ impl RateLimitKeeper {
         }
     }
 
-    /// The limits, for those who ask of each request.
+    /// Returns the limits against which requests are checked.
     #[must_use]
     pub const fn limits(&self) -> &RateLimits {
         &self.limits
     }
 
-    /// Reads all limits, once, and holds requests to them.
+    /// Loads all limits once and starts enforcing them.
     ///
     /// # Errors
-    /// Those of [`Metadata::all_rate_limits`]; the limits stay as they were.
+    /// The errors of [`Metadata::all_rate_limits`]. The previous limits then stay in effect.
     #[boxed]
     pub async fn read(&self) -> Result<(), MetadataError> {
         let _reading = self.reading.lock().await;
@@ -48,7 +49,7 @@ impl RateLimitKeeper {
         Ok(())
     }
 
-    /// Reads them every few seconds, for ever: what another process set is held to here soon.
+    /// Reloads the limits every few seconds to pick up changes by other processes. Never returns.
     #[boxed]
     pub async fn run(self: Arc<Self>) {
         let mut is_away = false;
@@ -66,5 +67,5 @@ impl RateLimitKeeper {
     }
 }
 
-/// How soon what another process set is held to.
+/// Interval between reloads.
 const PERIOD: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! A body that takes what flows through it off of the limits of its request.
+//! A body wrapper that charges its bytes to the request's rate limits.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::Meters;
 
-/// Passes a body on unchanged, and never holds it up.
+/// Passes a body through unchanged, and never delays it.
 #[derive(Debug)]
 pub struct Metered<B> {
     inner: Pin<Box<B>>,
@@ -17,7 +17,7 @@ pub struct Metered<B> {
 }
 
 impl<B> Metered<B> {
-    /// This body, metered by these.
+    /// Wraps `inner` so that its bytes are charged to `meters`.
     pub fn new(inner: B, meters: Meters) -> Self {
         Self {
             inner: Box::pin(inner),

@@ -1,12 +1,11 @@
-//! Rate limits: how many requests, and how many bytes, in a second are let through of a bucket or
-//! by an access key or an account.
+//! Rate limits on the requests and bytes per second of a bucket, an access key or an account.
 //!
-//! Only what an operator gave a limit has token buckets here: no name that a client sends is ever
-//! remembered. A request is let in or refused when its head is known; what is let in is never
-//! stopped half-way. The bytes of its body and of its answer's body are taken off as they flow, and
-//! may overdraw: then the next request waits the debt off, which is two minutes long at most. A
-//! refused request takes nothing, so that asking again and again does not shut oneself out. Each
-//! process counts for itself. The model is the rate limits of Ceph's object gateway.
+//! Token buckets exist only for limits that an operator has set, so names sent by clients never
+//! consume memory. A request is admitted or rejected as soon as its head is read, and an admitted
+//! request is never interrupted. Request and response bodies are charged as they flow, and may
+//! overdraw the limit. Later requests are then rejected until the deficit is repaid, which takes at
+//! most two minutes. A rejected request is not charged, so retries can't lock a client out. Each
+//! process counts separately. The design follows the rate limits of Ceph's object gateway.
 
 mod keeper;
 mod metered;
@@ -25,7 +24,7 @@ use tokio::time::Instant;
 pub use self::keeper::RateLimitKeeper;
 pub use self::metered::Metered;
 
-/// All limits that this process holds requests to. Cheap to clone; clones share everything.
+/// All rate limits that this process enforces. Cheap to clone, and clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct RateLimits {
     set: Arc<RwLock<Set>>,
@@ -38,20 +37,22 @@ struct Set {
     keys: HashMap<String, Arc<Limiter>>,
 }
 
-/// Why a request is not let in.
+/// The limit that caused a request to be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the {}'s limit of {} is reached", whose(*of), what.as_str())]
 pub struct Exceeded {
-    /// Whose limit it is; where several are reached, the one with the longest wait.
+    /// The kind of entity that the limit belongs to. If several limits are reached, this is the one
+    /// with the longest wait.
     pub of: RateLimited,
-    /// Which limit.
+    /// Whether the limit is on requests or on bytes.
     pub what: Rate,
-    /// How long until another request would be let in, if nobody else asks.
+    /// Time until a request would be admitted, if there is no other traffic.
     pub wait: Duration,
 }
 
 impl Exceeded {
-    /// The wait in whole seconds, and not 0: that would be an invitation.
+    /// Returns the wait rounded up to seconds. It is never 0, which would invite an immediate
+    /// retry.
     #[must_use]
     pub fn retry_after_seconds(&self) -> u64 {
         let begun = u64::from(self.wait.subsec_nanos() > 0);
@@ -67,7 +68,7 @@ const fn whose(of: RateLimited) -> &'static str {
     }
 }
 
-/// What a limit counts.
+/// The unit that a limit counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rate {
     /// Requests.
@@ -77,7 +78,7 @@ pub enum Rate {
 }
 
 impl Rate {
-    /// In metrics and messages.
+    /// Returns the name used in metrics and messages.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -87,17 +88,17 @@ impl Rate {
     }
 }
 
-/// Takes off what a request that was let in moves. Empty for most.
+/// The limits to which an admitted request is charged. Most requests have none.
 #[derive(Debug, Clone, Default)]
 pub struct Meters {
     account: Option<Arc<Limiter>>,
     key: Option<Arc<Limiter>>,
     bucket: Option<Arc<Limiter>>,
-    /// For a provisional admission: whether it has been confirmed. Until then nothing is taken.
+    /// For a provisional admission, whether it has been confirmed. Nothing is charged until then.
     confirmed: Option<Arc<AtomicBool>>,
 }
 
-/// What is left to one bucket or key.
+/// The remaining allowance of one account, bucket or access key.
 #[derive(Debug)]
 struct Limiter {
     left: Mutex<Left>,
@@ -111,8 +112,8 @@ struct Left {
 }
 
 impl RateLimits {
-    /// Holds requests to these limits and no others. A limit that stays the same goes on from where
-    /// it is; a changed one begins anew, without the old one's debt.
+    /// Replaces all limits. An unchanged limit keeps its state. A changed limit starts afresh,
+    /// without the old one's deficit.
     pub fn set_all(&self, limits: Vec<NamedRateLimit>, now: Instant) {
         let mut set = self.set.write();
         let mut old = std::mem::take(&mut *set);
@@ -123,11 +124,11 @@ impl RateLimits {
         }
     }
 
-    /// Lets a request in, of whoever was found to have this key, or says how long to wait. What is
-    /// refused takes nothing, of the other limit neither.
+    /// Admits a request by an authenticated access key, or returns how long to wait. A rejected
+    /// request is not charged to any limit.
     ///
     /// # Errors
-    /// [`Exceeded`]: answer 503.
+    /// [`Exceeded`], for which the caller responds with 503.
     pub fn admit(
         &self,
         access_key: &str,
@@ -139,7 +140,8 @@ impl RateLimits {
         Ok(meters)
     }
 
-    /// [`Self::admit`] with the limit of the caller's account. An anonymous request counts against its bucket only.
+    /// Like [`Self::admit`], but also applies the limit of the caller's account. An anonymous
+    /// request counts only against its bucket.
     pub(crate) fn admit_request(
         &self,
         caller: Option<&Identity>,
@@ -151,8 +153,8 @@ impl RateLimits {
         Ok(meters)
     }
 
-    /// [`Self::admit_request`] for a request that may yet be refused. It must find room too, but takes
-    /// nothing before [`Meters::confirm`].
+    /// Like [`Self::admit_request`], for a request that may still be denied. The limits are
+    /// checked, but nothing is charged until [`Meters::confirm`].
     pub(crate) fn admit_provisionally(
         &self,
         caller: Option<&Identity>,
@@ -167,7 +169,7 @@ impl RateLimits {
 
     fn meters_of(&self, caller: Option<&Identity>, bucket: Option<&str>) -> Meters {
         let set = self.set.read();
-        // Most stores limit no account, and need not format its id.
+        // Most stores have no account limits, so avoid formatting the account id.
         let limited = caller.filter(|_| !set.accounts.is_empty());
         Meters {
             account: limited.and_then(|it| set.accounts.get(&it.account.id.to_string()).cloned()),
@@ -175,7 +177,7 @@ impl RateLimits {
         }
     }
 
-    /// How many requests this limit has refused since it was set, or since the process began.
+    /// Returns how many requests this limit has rejected since it was set or the process started.
     #[must_use]
     pub fn refused(&self, of: RateLimited, name: &str) -> u64 {
         let set = self.set.read();
@@ -210,7 +212,7 @@ impl Set {
 }
 
 impl Meters {
-    /// Whether there is nothing to take anything off of.
+    /// Whether no limit applies.
     #[must_use]
     pub const fn is_none(&self) -> bool {
         self.account.is_none() && self.key.is_none() && self.bucket.is_none()
@@ -232,7 +234,7 @@ impl Meters {
         }
     }
 
-    /// Takes bytes that have flowed.
+    /// Charges transferred bytes.
     pub fn take_bytes(&self, count: u64, now: Instant) {
         let confirmed = self.confirmed.as_ref();
         if confirmed.is_some_and(|it| !it.load(Ordering::Relaxed)) {
@@ -248,9 +250,9 @@ impl Meters {
         }
     }
 
-    /// Takes one request from every limit, or from none.
+    /// Charges one request to every limit, or to none if any limit is reached.
     fn take_request(&self, now: Instant) -> Result<(), Exceeded> {
-        // Always in this order, so that no two requests wait for each other.
+        // Always lock in this order to avoid deadlock.
         let mut account = self.account.as_ref().map(|limiter| limiter.left.lock());
         let mut key = self.key.as_ref().map(|limiter| limiter.left.lock());
         let mut bucket = self.bucket.as_ref().map(|limiter| limiter.left.lock());
@@ -309,7 +311,7 @@ impl Left {
         }
     }
 
-    /// What must be waited for longest, if anything must.
+    /// Returns the exhausted limit with the longest wait, if any.
     fn wait(&mut self, now: Instant) -> Option<(Rate, Duration)> {
         let of = |rate, tokens: &mut Option<TokenBucket>| Some((rate, tokens.as_mut()?.wait(now)?));
         [

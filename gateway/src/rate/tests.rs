@@ -1,4 +1,4 @@
-//! Limits of buckets and keys, with a clock that is given.
+//! Tests the rate limits of buckets and keys with an injected clock.
 
 use bytes::Bytes;
 use http_body::Body as _;
@@ -45,7 +45,7 @@ fn a_limit_is_met_exactly_and_passed_by_none() {
         refused.to_string(),
         "the bucket's limit of requests is reached"
     );
-    // The key has two left: what the bucket refused took nothing of it.
+    // The key has two requests left, because the bucket's rejection did not charge it.
     for _ in 0..2 {
         limits.admit("k", Some("other"), now).unwrap();
     }
@@ -55,7 +55,7 @@ fn a_limit_is_met_exactly_and_passed_by_none() {
         refused.to_string(),
         "the access key's limit of requests is reached"
     );
-    // Nor did what the key refused take anything of the bucket.
+    // Likewise, the key's rejection did not charge the bucket.
     let later = now + Duration::from_millis(334);
     assert!(limits.admit("k", Some("b"), later).is_ok());
     assert_eq!(
@@ -90,7 +90,7 @@ fn where_both_must_wait_the_longer_wait_is_told() {
     assert_eq!(refused.retry_after_seconds(), 11);
 }
 
-/// Among limits that were read again and again nobody gains or loses anything.
+/// Reloading unchanged limits neither adds nor removes tokens.
 #[test]
 fn limits_that_stay_the_same_go_on_where_they_are() {
     let now = Instant::now();
@@ -101,18 +101,18 @@ fn limits_that_stay_the_same_go_on_where_they_are() {
     limits.admit("k", Some("b"), now).unwrap();
     limits.set_all(first.to_vec(), now);
     assert!(limits.admit("k", Some("b"), now).is_err());
-    // A body that began before the limits were read again still counts.
+    // A body that began before the reload still counts.
     meters.take_bytes(300, now + secs(1));
     let refused = limits.admit("k", None, now + secs(1)).unwrap_err();
     assert_eq!((refused.of, refused.what), (KEY, Rate::Bytes));
-    // A changed limit begins anew; the other one of the same bucket does not.
+    // A changed limit starts afresh, but the bucket's other limit does not.
     let changed = vec![limit(BUCKET, "b", 3, 100), limit(KEY, "k", 0, 101)];
     limits.set_all(changed, now + secs(1));
     assert!(limits.admit("k", None, now + secs(1)).is_ok());
     let refused = limits.admit("k", Some("b"), now + secs(1)).unwrap_err();
     assert_eq!((refused.of, refused.what), (BUCKET, Rate::Bytes));
     assert_eq!(limits.refused(BUCKET, "b"), 2);
-    // A limit that was taken away is gone, with what it counted.
+    // Removing a limit also removes its counters.
     limits.set_all(Vec::new(), now + secs(1));
     assert!(limits.admit("k", Some("b"), now).unwrap().is_none());
     assert_eq!(limits.refused(BUCKET, "b"), 0);

@@ -1,7 +1,7 @@
-//! From an operation to the store and back.
+//! Calls the store for a parsed operation, and builds the response.
 //!
-//! Most operations are the store's method of their name, and `operations.rs` says how its answer is
-//! written. The functions below are those of which there is more to say.
+//! Most operations call the store method of the same name, and `operations.rs` specifies how the
+//! response is written. The functions below handle the operations that need more.
 
 use holdfast_metadata::model::Versioning;
 use holdfast_s3::error::{ErrorCode, S3Error};
@@ -19,30 +19,30 @@ use http::{Response, StatusCode};
 
 use crate::s3::service::{RequestContext, S3Service};
 
-/// What an operation is answered with: or AWS's error.
+/// An operation's response or S3 error.
 type Answer = Result<Response<ResponseBody>, S3Error>;
 
-/// A request that asks for an operation: all but what the operation itself says.
+/// Everything that dispatch needs besides the operation's own input.
 pub struct Asked<'a> {
     /// The store.
     pub service: &'a dyn S3Service,
-    /// Who asks.
+    /// The request's context, including the caller.
     pub context: &'a RequestContext,
-    /// The bytes of PutObject, PostObject and UploadPart.
+    /// The body of PutObject, PostObject and UploadPart.
     pub body: Option<ObjectBody>,
-    /// Where the request's object is, for the answers of CompleteMultipartUpload and PostObject.
+    /// The object's location, for the responses of CompleteMultipartUpload and PostObject.
     pub location: &'a str,
 }
 
 impl Asked<'_> {
-    /// Only those operations take it that are given one, and they always are: the pipeline sees to it.
+    /// Takes the body. The pipeline always provides one for the operations that call this.
     fn body(&mut self) -> Result<ObjectBody, S3Error> {
         let body = self.body.take();
         body.ok_or(S3Error::new(ErrorCode::InternalError))
     }
 }
 
-/// One arm of the dispatch, by how its entry of the list says that it is answered.
+/// Expands to one match arm of `dispatch`, according to the operation's entry in the list.
 macro_rules! answer {
     ($asked:ident, $input:ident, read $method:ident() => $answer:expr) => {{
         let output = $asked
@@ -79,10 +79,10 @@ macro_rules! dispatch {
             }
         )* }
     ) => {
-        /// Asks the store, and writes its answer.
+        /// Runs an operation on the store, and builds its response.
         ///
         /// # Errors
-        /// What the store says.
+        /// The store's error.
         pub async fn dispatch(mut asked: Asked<'_>, operation: Operation) -> Answer {
             match operation {
                 $(Operation::$name(input) => {
@@ -127,7 +127,8 @@ async fn post_object(mut asked: Asked<'_>, input: PostObjectInput) -> Answer {
     Ok(post::post_object(&input, &put.await?, asked.location))
 }
 
-/// Tells a link that asks whether the bucket takes replicas.
+/// Runs HeadBucket. If a link sends the replica header, also reports whether the bucket accepts
+/// replicas.
 async fn head_bucket(asked: Asked<'_>, input: HeadBucketInput) -> Answer {
     let request = asked.context;
     let mut response = response::head_bucket(&asked.service.head_bucket(request, input).await?);
@@ -197,7 +198,7 @@ async fn delete_object_tagging(asked: Asked<'_>, object: ObjectTaggingInput) -> 
     Ok(response::delete_object_tagging(&tagged))
 }
 
-/// A current delete marker is 404 to those who read the object, and 405 to those who ask for tags.
+/// Converts the 404 for a current delete marker into the 405 that tagging requests return.
 fn a_marker_has_no_tags(error: S3Error) -> S3Error {
     let of_marker: Vec<_> = error.headers().cloned().collect();
     let is_marker = of_marker.iter().any(|(name, _)| *name == DELETE_MARKER);
@@ -218,14 +219,14 @@ async fn get_object_lock(
     write(&asked.service.get_object_lock(asked.context, input).await?)
 }
 
-/// A configuration that a bucket has by itself, or can't have at all.
+/// Responds to a request for a bucket configuration that is fixed or unsupported.
 async fn not_configured(asked: Asked<'_>, input: BucketInput, kind: OperationKind) -> Answer {
     let bucket = input.bucket.clone();
     bucket_is_there(asked.service, asked.context, input).await?;
     response::not_configured(kind).map_err(|error| error.with("BucketName", bucket.as_str()))
 }
 
-/// Fails as a HEAD of the bucket fails.
+/// Checks that the bucket exists, with the same errors as HeadBucket.
 async fn bucket_is_there(
     service: &dyn S3Service,
     context: &RequestContext,

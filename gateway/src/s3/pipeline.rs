@@ -1,6 +1,6 @@
-//! Takes a request from its head to its response.
+//! Processes a request from its head to its response.
 //!
-//! IAM and website requests are handed to their services. An S3 request is routed here and run by
+//! IAM and website requests are passed to their services. An S3 request is routed here and run by
 //! `operation.rs`. Every response carries `x-amz-request-id` and `x-amz-id-2`.
 
 mod cached;
@@ -61,14 +61,15 @@ pub use self::minio::HealthProbe;
 pub use self::read_modes::LocalStore;
 pub(crate) use self::streamed::{Arrival, OtherWrite};
 
-/// The one body type inside the pipeline. With a type parameter, each kind of body would compile all of it again.
+/// The only body type inside the pipeline. With a type parameter, the pipeline would be compiled
+/// once per body type.
 pub type InternalBody = UnsyncBoxBody<Bytes, BodyError>;
 
-/// What a pipeline is made of.
+/// The dependencies and settings of a pipeline.
 pub struct PipelineParts {
     /// The store.
     pub service: Arc<dyn S3Service>,
-    /// Who may ask.
+    /// Verifies request signatures.
     pub verifier: Verifier,
     /// How requests name buckets.
     pub addressing: Addressing,
@@ -76,11 +77,11 @@ pub struct PipelineParts {
     pub region: String,
     /// The value of `x-amz-id-2` and `HostId`. Every client sees it, so it must not name a host.
     pub host_id: String,
-    /// The time of day.
+    /// The wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Where requests are counted.
+    /// The request counters.
     pub metrics: Metrics,
-    /// What buckets and keys may have in a second.
+    /// The rate limits of buckets and keys.
     pub limits: RateLimits,
 }
 
@@ -96,7 +97,8 @@ pub struct Pipeline {
     iam: Option<IamApi>,
     /// Set if the listener is compatible with MinIO.
     minio: Option<HealthProbe>,
-    /// The patterns of the origins that it then allows on buckets without CORS rules. Empty for all.
+    /// In MinIO mode, the origin patterns that are allowed on buckets without CORS rules. An empty
+    /// list allows all origins.
     minio_origins: Vec<String>,
     alternative: Option<(Arc<AtomicBool>, Arc<Pipeline>)>,
     audit: AuditLog,
@@ -112,7 +114,7 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
-    /// Puts a pipeline together.
+    /// Creates a pipeline.
     #[must_use]
     pub fn new(parts: PipelineParts) -> Self {
         Self {
@@ -153,7 +155,7 @@ impl Pipeline {
         self
     }
 
-    /// Records its requests in `audit`.
+    /// Records requests in `audit`.
     #[must_use]
     pub fn with_audit(mut self, audit: AuditLog) -> Self {
         self.audit = audit;
@@ -173,7 +175,7 @@ impl Pipeline {
         is_on.load(Ordering::Relaxed).then_some(other)
     }
 
-    /// Answers one request, under the id that the server gave it.
+    /// Serves one request, using the request id that the server assigned.
     pub fn serve<B>(&self, request: Request<B>) -> BoxFuture<'_, Response<ResponseBody>>
     where
         B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
@@ -181,7 +183,7 @@ impl Pipeline {
         self.send(request.map(InternalBody::new))
     }
 
-    /// [`Pipeline::serve`] for a body that is boxed already.
+    /// Like [`Pipeline::serve`], for a body that is already boxed.
     #[boxed]
     pub async fn send(&self, request: Request<InternalBody>) -> Response<ResponseBody> {
         if let Some(other) = self.active_alternative() {
@@ -264,7 +266,7 @@ impl Pipeline {
         let timer = self.metrics.request(operation);
         let target = Target::of(head, &addressing).ok();
         let bucket = target.as_ref().and_then(Target::bucket);
-        // The server's span: its fields are the request's one line in the log.
+        // The fields of the server's span become the request's log line.
         let line = Span::current();
         line.record("operation", operation);
         if let Some(bucket) = bucket {
@@ -305,15 +307,17 @@ impl Pipeline {
             response
         });
         plan.finish(&mut response).await;
-        // Of a bucket below `localhost` too that is not there: strangers learn of none whether it is.
+        // Also for `NAME.localhost` if that bucket does not exist, so that the header does not
+        // reveal which buckets exist.
         if (bucket.is_some() || self.addressing.below_localhost(head).is_some())
             && let Ok(region) = HeaderValue::from_bytes(self.region.as_bytes())
         {
-            // Clients that were told no region sign for it after this, of errors too.
+            // Clients without a configured region take it from this header, also in error
+            // responses.
             response.headers_mut().insert(header::BUCKET_REGION, region);
         }
         if head.version >= Version::HTTP_2 {
-            // There a connection is shared, and the header that would close it is an error.
+            // HTTP/2 connections are shared, and the `Connection` header is a protocol error.
             response.headers_mut().remove(CONNECTION);
         }
         self.identify(&mut response, id);
@@ -327,9 +331,11 @@ impl Pipeline {
         response
     }
 
-    /// How this request names its bucket: below `localhost` by the host, if that bucket is there,
-    /// or where there is none in the path and nothing else could be meant. And how it is served, which
-    /// depends on the bucket.
+    /// Decides how the request addresses its bucket, and plans how to serve it, which depends on
+    /// the bucket.
+    ///
+    /// A host `NAME.localhost` names the bucket if that bucket exists, or if the path names none
+    /// and the request can't mean anything else.
     async fn addressing_of(
         &self,
         head: &Parts,
@@ -348,7 +354,8 @@ impl Pipeline {
         Ok((Cow::Borrowed(&self.addressing), plan))
     }
 
-    /// After a change of DNS or of a load balancer, an import would otherwise read from itself in an endless loop.
+    /// Rejects a request from this store's own import. After a DNS or load balancer change, the
+    /// import would otherwise read from itself in an endless loop.
     fn refuse_own_import(&self, head: &Parts) -> Result<(), S3Error> {
         if head
             .headers
@@ -361,7 +368,7 @@ impl Pipeline {
         Err(S3Error::message(ErrorCode::InvalidBucketState, message))
     }
 
-    /// Answers what a browser asks before a page's script may ask. It is not signed: see `cors`.
+    /// Responds to a CORS preflight request. Preflights are unsigned (see `cors`).
     async fn preflight(
         &self,
         head: &Parts,
@@ -382,7 +389,8 @@ impl Pipeline {
         preflight.answer(configuration.as_ref(), &target)
     }
 
-    /// Adds what lets a browser show the answer, of an error too, to the page whose script asked.
+    /// Adds the CORS headers that let the calling script read the response, including an error
+    /// response.
     async fn let_page_read(
         &self,
         head: &Parts,
@@ -390,8 +398,9 @@ impl Pipeline {
         loaded: Option<&BucketContext>,
         response: &mut Response<ResponseBody>,
     ) {
-        // Without it a browser reuses the response to an `<img>`, which has no CORS headers, for a script's
-        // request. It is sent whether the bucket has rules or not, which saves a query for each read.
+        // Without `Vary`, a browser reuses the response to an `<img>`, which has no CORS headers,
+        // for a script's request. The header is sent whether or not the bucket has rules, which
+        // saves a query for each read.
         if matches!(head.method, Method::GET | Method::HEAD) {
             cors::vary(response.headers_mut());
         }
@@ -410,7 +419,7 @@ impl Pipeline {
                 cors::let_any_origin_read(response.headers_mut(), &origin, Cookies::Allowed);
             }
             Ok(None) => {}
-            // The answer stands; the page's script can't read it.
+            // The response is still sent, but the script can't read it.
             Err(error) => tracing::info!(%error, "cross-origin rules could not be read"),
         }
     }
@@ -474,12 +483,12 @@ impl HttpService for Pipeline {
     }
 }
 
-/// What a browser's questions are counted as.
+/// The operation label for CORS preflight requests.
 const PREFLIGHT: &str = "Preflight";
-/// What requests that ask for nothing we have are counted as.
+/// The operation label for requests that match no supported operation.
 const UNROUTED: &str = "Unrouted";
 
-/// Takes what the answer's body sends off of the request's limits, if it has any.
+/// Charges the response body to the request's rate limits, if it has any.
 fn metered(answer: Response<ResponseBody>, meters: Meters) -> Response<ResponseBody> {
     if meters.is_none() {
         return answer;
@@ -554,7 +563,7 @@ fn note_error(trail: &Trail, head: &Parts, addressing: &Addressing, error: &S3Er
         note_target(trail, head, &route);
     }
     if is_refusal {
-        // The messages about a form repeat its fields, which include the signature and the token.
+        // Error messages about a form repeat its fields, which include the signature and the token.
         let text = match head.method {
             Method::POST => code.message(),
             _ => error.text(),
@@ -567,13 +576,14 @@ fn note_error(trail: &Trail, head: &Parts, addressing: &Addressing, error: &S3Er
     }
 }
 
-/// Once, here: below, errors are only passed on.
+/// Logs a request's error. Lower layers only propagate errors, so each is logged once.
 fn log(error: &S3Error) {
     let cause = std::error::Error::source(error);
     let (code, message) = (error.code().as_str(), error.text());
     match error.code() {
         ErrorCode::InternalError => tracing::error!(code, message, cause, "request failed"),
-        // The request's own line has the reason; a second line would count the refusal twice.
+        // Record the cause in the request's own log line. A second line would count the failure
+        // twice.
         _ if error.abort_reason().is_some()
             || (error.status().is_server_error() && cause.is_some()) =>
         {

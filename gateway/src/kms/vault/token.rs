@@ -11,14 +11,16 @@ use zeroize::Zeroizing;
 use super::{Reply, Vault};
 use crate::kms::RecentFailure;
 
-/// How often the file is read. A new token is checked at once, because it may be short-lived.
+/// Interval between reads of the token file. A new token is checked immediately, because it may be
+/// short-lived.
 const FILE_PERIOD: Duration = Duration::from_secs(1);
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
-/// A token is reported in the last twentieth of its life. An agent replaces it before that.
+/// A token's expiry is reported in the last twentieth of its lifetime. An agent replaces it
+/// earlier.
 const LAST_PART: u64 = 20;
 
-/// A token's life, in seconds. Both times are 0 if it never expires.
+/// A token's remaining and initial lifetime, in seconds. Both are 0 if it never expires.
 #[derive(Deserialize)]
 struct Lease {
     ttl: u64,
@@ -38,7 +40,8 @@ impl Vault {
         token.map_err(|_| format!("{file} must hold only the token"))
     }
 
-    /// Fails unless the token is valid and has some right in the mount. This call needs no right of its own.
+    /// Fails unless the token is valid and has some permission in the mount. The check itself
+    /// requires no permission.
     pub(super) async fn require_mount(&self, token: &HeaderValue) -> Result<(), String> {
         let (file, mount) = (self.token_file.display(), self.mount.trim_matches('/'));
         let path = format!("sys/internal/ui/mounts/{mount}");
@@ -75,7 +78,8 @@ impl Vault {
         }
     }
 
-    /// Renews the token after a third of its life. Returns the time until the next check.
+    /// Checks the token, and renews it after a third of its lifetime. Returns the time until the
+    /// next check.
     async fn check(&self, token: &HeaderValue) -> Result<Duration, String> {
         let Some(reply) = self
             .token_call("auth/token/lookup-self", token, None)
@@ -114,7 +118,7 @@ impl Vault {
         Ok(CHECK_PERIOD.min(Duration::from_secs(ttl / 4)))
     }
 
-    /// `None` if Vault forbids it.
+    /// Calls Vault with the token. Returns `None` if the response is 403.
     async fn token_call(
         &self,
         path: &str,

@@ -1,4 +1,4 @@
-//! What ownership controls and the public access block mean for a requested ACL. No I/O.
+//! Applies ownership controls and the public access block to a requested ACL. Does no I/O.
 
 use holdfast_identity::{
     Account, AccountId, Acl, BucketAccess, CannedAcl, Grant, Grantee, ObjectAccess,
@@ -13,8 +13,8 @@ use holdfast_s3::op::{
 use crate::ops::Compatibility;
 use crate::ops::public_access::refusal;
 
-/// The owner of a new object; `None` if the bucket has ACLs disabled. `writer` is `None` for an
-/// anonymous upload.
+/// Returns the owner of a new object, or `None` if the bucket has ACLs disabled. `writer` is `None`
+/// for an anonymous upload.
 pub(super) fn new_object_owner<'a>(
     bucket: &'a BucketAccess,
     writer: Option<&'a Account>,
@@ -27,7 +27,7 @@ pub(super) fn new_object_owner<'a>(
         };
         return Ok(Some(bucket.object_owner(writer, canned)));
     }
-    // With ACLs disabled, a request may only ask for full control for the bucket's owner.
+    // With ACLs disabled, a request may only grant full control to the bucket's owner.
     let is_accepted = match requested {
         None | Some(AclRequest::Canned(CannedAcl::BucketOwnerFullControl)) => true,
         Some(AclRequest::Canned(CannedAcl::Private)) => {
@@ -49,7 +49,8 @@ fn lists_only_the_owner(bucket: &BucketAccess, requested: &AclRequest) -> bool {
             && grant.grantee == RequestedGrantee::Id(bucket.owner.canonical_id.clone())))
 }
 
-/// A private object of the bucket's owner stores nothing, so older releases read it correctly.
+/// Returns the owner and ACL to store. Nothing is stored for a private object of the bucket's
+/// owner, so older releases read it correctly.
 pub(super) fn stored_object_access(
     bucket: &BucketAccess,
     owner: &Account,
@@ -70,8 +71,9 @@ pub(super) fn check_block(bucket: &BucketAccess, acl: &Acl) -> Result<(), S3Erro
     Ok(())
 }
 
-/// Refuses PutBucketAcl and PutObjectAcl if the document names another owner. While ACLs are disabled, only
-/// the grant that is in force may be put: s3cmd puts it back after each copy. MinIO also takes `private`.
+/// Rejects PutBucketAcl and PutObjectAcl if the document names another owner. While ACLs are
+/// disabled, only the grant that is already in effect is accepted, because s3cmd writes it back
+/// after each copy. In MinIO mode, `private` is accepted too.
 pub(super) fn check_update(
     bucket: &BucketAccess,
     owner: &Account,
@@ -92,7 +94,8 @@ pub(super) fn check_update(
     }
 }
 
-/// The settings of a new bucket. A server whose default enables ACLs sets no public access block.
+/// Returns the access settings of a new bucket. If the server's default enables ACLs, no public
+/// access block is set.
 pub(super) fn new_bucket(
     owner: AccountId,
     acl: Acl,
@@ -117,7 +120,7 @@ pub(super) fn new_bucket(
     })
 }
 
-/// The owner and the grants that have an effect, given those that are stored.
+/// Returns the effective owner and grants, given the stored ones.
 pub(super) fn in_force(bucket: &BucketAccess, owner: &Account, acl: &Acl) -> AccessControlPolicy {
     let private = Acl::private(&bucket.owner);
     let (owner, acl) = if acls_apply(bucket) {

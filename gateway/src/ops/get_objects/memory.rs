@@ -1,6 +1,7 @@
 //! Bounds the memory of all GetObjects requests of a gateway.
 //!
-//! It is not taken from the budget of reads: slow clients hold it for long, and must not starve downloads.
+//! This budget is separate from that of reads, because slow clients hold it for a long time and
+//! must not starve downloads.
 
 use std::sync::Arc;
 
@@ -10,13 +11,13 @@ use holdfast_s3::op::ObjectToGet;
 use holdfast_types::memory::scaled;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How many requests have a large window at once.
+/// Maximum number of requests that have a large window at the same time.
 const LARGE_WINDOWS: usize = 16;
-/// The key lists of all requests together, without the short ones.
+/// Memory for the key lists of all requests together. Short lists are not counted.
 const LISTS_BYTES: usize = 32 << 20;
-/// Above the size of the longest list, which must fit.
+/// Lower bound of the list budget. It exceeds the size of the longest list, which must always fit.
 const MAX_LIST_BYTES: usize = 6 << 20;
-/// A list of up to this size is short.
+/// Maximum size of a list that counts as short.
 const SHORT_LIST_BYTES: usize = 128 << 10;
 
 pub(in crate::ops) struct BatchMemory {
@@ -32,7 +33,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Always available: one block, as a slow download holds.
+    /// The window that is always available. It takes one block, like a slow download.
     pub(super) const SMALL: Self = Self {
         keys: 32,
         bytes: 128 << 10,
@@ -50,7 +51,7 @@ impl Default for BatchMemory {
 }
 
 impl BatchMemory {
-    /// A large window if one is free, else a small one.
+    /// Returns a large window if one is free, and a small one otherwise.
     pub(super) fn window(&self) -> Window {
         match Arc::clone(&self.windows).try_acquire_owned() {
             Ok(permit) => Window {
@@ -62,7 +63,7 @@ impl BatchMemory {
         }
     }
 
-    /// Accounts for a request's keys until the permit is dropped.
+    /// Reserves memory for a request's key list until the permit is dropped.
     pub(super) fn reserve_list(
         &self,
         objects: &[ObjectToGet],

@@ -22,7 +22,7 @@ pub(super) struct SmallRead {
 }
 
 impl SmallRead {
-    /// `None` unless the object is small and the range has bytes.
+    /// Returns `None` unless the object is small and the range is not empty.
     pub(super) fn new(
         row: &Arc<(Version, Option<LocatedSlice>)>,
         range: Range<u64>,
@@ -44,7 +44,8 @@ impl SmallRead {
 }
 
 impl Handler {
-    /// Each object, in order; `None` where GetObject must read it, or say what is wrong.
+    /// Reads the objects, in order. `None` means that GetObject must read the object or report its
+    /// error.
     pub(super) async fn read_small(&self, reads: &[&SmallRead]) -> Vec<Option<BufferedObject>> {
         // Repair yields to reads in progress.
         let _in_progress = self.blobs.readers().begin();
@@ -79,7 +80,7 @@ impl Handler {
         let len = read.range.end - read.range.start;
         if len == version.size {
             let all = stream::iter(bytes).map(Ok).boxed();
-            // GetObject names the object if this fails.
+            // If verification fails, the fallback to GetObject reports the object's name.
             let verified = whole(version, String::new(), all).await.ok()?;
             bytes = verified.try_collect().await.ok()?;
         }

@@ -1,8 +1,9 @@
-//! Buckets that show objects for which they have no rows: forks, imports and past states.
+//! Overlays: buckets that show objects for which they have no rows. These are forks, imports and
+//! past states.
 //!
-//! A bucket's own rows decide about a key if it has any, and otherwise its [`Base`] does. Operations look up and list
-//! through `read`, and `write` copies an object up before a command changes it.
-//! See `docs/internals/adr/0026-imports-are-overlays.md`.
+//! If the bucket has its own rows for a key, they take precedence. Otherwise the key is resolved in
+//! its [`Base`]. The `read` module does lookups and listings, and `write` copies an object from the
+//! base before a command changes it. See `docs/internals/adr/0026-imports-are-overlays.md`.
 
 mod read;
 mod write;
@@ -22,7 +23,8 @@ enum Base {
 }
 
 impl Base {
-    /// `None` for the present state of an ordinary bucket. A bucket that is being imported has no history.
+    /// Returns `None` for the current state of an ordinary bucket. A bucket that is being imported
+    /// has no history.
     fn of(name: &BucketName, bucket: &Bucket) -> Option<Self> {
         if name.point().is_some() || bucket.mode.is_fork() {
             Some(Self::Snapshot)

@@ -1,4 +1,4 @@
-//! Lookups and listings that show a bucket and its base as one.
+//! Lookups and listings that merge a bucket with its base.
 //!
 //! The futures that read a base are boxed, so that they don't enlarge those of ordinary requests.
 
@@ -25,19 +25,20 @@ type Row = Arc<(Version, Option<LocatedSlice>)>;
 #[derive(Default)]
 pub(in crate::ops) struct FoundMany {
     rows: HashMap<Vec<u8>, Row>,
-    /// Whether a key without a row has no object.
+    /// Whether a key that is absent from `rows` is known to have no object.
     is_complete: bool,
 }
 
 impl FoundMany {
-    /// `None` if the key needs a lookup of its own.
+    /// Returns the key's row, if any. The outer `None` means that the key needs a separate lookup.
     pub(in crate::ops) fn get(&self, key: &ObjectKey) -> Option<Option<&Row>> {
         Some(self.rows.get(key.as_bytes())).filter(|row| row.is_some() || self.is_complete)
     }
 }
 
 impl Handler {
-    /// A version or a delete marker in the state that `name` addresses, and the slice that has its byte `at`.
+    /// Looks up a version or delete marker in the state that `name` addresses, along with the slice
+    /// that contains byte `at`.
     pub(in crate::ops) async fn find_visible(
         &self,
         (name, bucket): (&BucketName, &Bucket),
@@ -72,7 +73,7 @@ impl Handler {
         found.await.map_err(failure)
     }
 
-    /// The current objects of many keys, as far as one query finds them.
+    /// Looks up the current objects of many keys with one query. Some keys may remain unresolved.
     pub(in crate::ops) async fn find_many_visible(
         &self,
         (name, bucket): (&BucketName, &Bucket),
@@ -133,7 +134,7 @@ impl Handler {
         }
     }
 
-    /// A page of the objects in the state that `name` addresses.
+    /// Lists a page of the objects in the state that `name` addresses.
     pub(in crate::ops) async fn list_visible(
         &self,
         name: &BucketName,
@@ -153,7 +154,7 @@ impl Handler {
         page.map_err(|e| Target::bucket(name).error(e))
     }
 
-    /// The same for versions and delete markers.
+    /// Like `list_visible`, for versions and delete markers.
     pub(in crate::ops) async fn list_visible_versions(
         &self,
         name: &BucketName,
@@ -175,7 +176,7 @@ impl Handler {
         page.map_err(|e| Target::bucket(name).error(e))
     }
 
-    /// Fails unless the bucket exists, and also the past state if `name` addresses one.
+    /// Fails unless the bucket exists. If `name` addresses a past state, that must exist too.
     pub(in crate::ops) async fn check_exists(&self, name: &BucketName) -> Result<(), S3Error> {
         let context = self.bucket_context(name).await?;
         let Some(point) = name.point() else {

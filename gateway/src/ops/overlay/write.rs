@@ -1,8 +1,8 @@
-//! Before a write changes a key of a fork or an import, the bucket copies in the object that it inherits under that key.
+//! Copies an inherited object into a fork or an importing bucket before a write changes its key.
 //!
-//! Commands see only a bucket's own rows. Without the copy, a deleted object would stay visible and a condition would
-//! miss it. `service.rs` calls [`Handler::inherit`] before every write, so a new write does not compile until its input
-//! implements [`Write`].
+//! Commands see only a bucket's own rows. Without the copy, a deleted object would stay visible and
+//! a condition would miss it. `service.rs` calls [`Handler::inherit`] before every write, so a new
+//! write operation does not compile until its input implements [`Write`].
 
 use futures::FutureExt;
 use holdfast_metadata::identity::BucketContext;
@@ -18,29 +18,30 @@ use crate::ops::error::Target;
 
 /// The input of an operation that writes.
 pub(in crate::ops) trait Write {
-    /// The keys that it may change, and their bucket.
+    /// Returns the keys that the write may change, and their bucket.
     fn changed_keys(&self) -> Option<(&BucketName, Keys<'_>)>;
 }
 
-/// The keys of a write, by how they are authorized.
+/// The keys of a write, grouped by how they are authorized.
 #[derive(Clone, Copy)]
 pub(in crate::ops) enum Keys<'a> {
-    /// A key that the request's head names.
+    /// The key named in the request head.
     One(KeyWrite<'a>),
     /// The source and the destination of a rename.
     Two(&'a ObjectKey, &'a ObjectKey),
-    /// The keys of DeleteObjects, each of which is authorized by itself.
+    /// The keys of DeleteObjects, which are authorized individually.
     Listed(&'a [ObjectToDelete]),
 }
 
 /// A write's effect on one key.
 #[derive(Clone, Copy)]
 pub(in crate::ops) enum KeyWrite<'a> {
-    /// Writes or deletes the object, or deletes the version of an id.
+    /// Writes or deletes the object, or deletes the version with this id.
     Replace(&'a ObjectKey, Option<&'a VersionId>, &'a WriteCondition),
     /// Either key of a rename.
     Rename(&'a ObjectKey),
-    /// Changes a version's tags, ACL or lock. Its own ACL and tags decide whether that is allowed.
+    /// Changes a version's tags, ACL or lock. Authorization depends on the version's own ACL and
+    /// tags.
     Update(&'a ObjectKey, Option<&'a VersionId>),
 }
 
@@ -52,7 +53,8 @@ impl<'a> KeyWrite<'a> {
 }
 
 impl Handler {
-    /// Does nothing unless the write changes keys of a fork or an import.
+    /// Copies the changed keys from the base of a fork or an import. Does nothing for other
+    /// buckets.
     pub(in crate::ops) async fn inherit(
         &self,
         changed: Option<(&BucketName, Keys<'_>)>,
@@ -114,7 +116,7 @@ impl Handler {
     }
 }
 
-/// Implements [`Write`] for each of the inputs by one expression.
+/// Implements [`Write`] for several input types with the same expression.
 macro_rules! changes {
     ($($input:ident),+ => |$it:pat_param| $keys:expr) => {
         $(impl Write for op::$input {

@@ -15,10 +15,11 @@ use uuid::Uuid;
 use super::STRETCH_BYTES;
 
 const PERIOD: Duration = Duration::from_secs(2);
-/// A read advances this far between two lookups, so that many slow clients don't load the database.
+/// Minimum progress of a read between two lookups, so that many slow clients don't overload the
+/// database.
 const PERIOD_BYTES: u64 = 1 << 20;
 
-/// The lookups of one read.
+/// The state of one read's background lookups.
 pub(super) struct Arrivals {
     next_time: Instant,
     next_byte: u64,
@@ -26,7 +27,7 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    /// For a read that is at byte `at` of its object, and has just read its placements.
+    /// Creates the state for a read that is at offset `at` and has just loaded its placements.
     pub(super) fn after(at: u64) -> Self {
         Self {
             next_time: Instant::now() + PERIOD,
@@ -39,7 +40,8 @@ impl Arrivals {
         self.lookup.is_none() && at >= self.next_byte && Instant::now() >= self.next_time
     }
 
-    /// Begins a lookup for the start of `rest`. `None` ends the lookups, because all that remains is in this region.
+    /// Starts a lookup for the beginning of `rest`. `None` ends the lookups, because all remaining
+    /// data is in this region.
     pub(super) fn look_up(&mut self, metadata: &Metadata, version: Uuid, rest: Option<Range<u64>>) {
         let Some(rest) = rest else {
             self.next_byte = u64::MAX;
@@ -51,7 +53,7 @@ impl Arrivals {
         self.lookup = Some(AbortOnDropHandle::new(tokio::spawn(lookup)));
     }
 
-    /// The slices that a finished lookup has found in this region.
+    /// Returns the slices that a finished lookup found in this region.
     pub(super) fn take(&mut self, metadata: &Metadata, at: u64) -> Vec<LocatedSlice> {
         let Some(lookup) = self.lookup.take_if(|it| it.is_finished()) else {
             return Vec::new();
@@ -62,7 +64,8 @@ impl Arrivals {
             .unwrap_or_default();
         let all = slices.len();
         slices.retain(|it| it.blob.placement.region == *metadata.region());
-        // After a stretch that has arrived completely, the next lookup follows at once, to stay ahead of the read.
+        // If the whole range has arrived, the next lookup follows immediately, to stay ahead of the
+        // read.
         if slices.is_empty() || slices.len() < all {
             *self = Self::after(at);
         }

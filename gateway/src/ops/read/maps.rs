@@ -1,7 +1,9 @@
-//! The maps of large versions: where each of their slices is. All readers of a version share one.
+//! Slice maps of large versions, which give the location of each slice. All readers of a version
+//! share one map.
 //!
-//! A map is as good as that of a read which began when it was loaded: a reader that finds a blob moved looks it up again.
-//! It outlives its version and an outage of the database for as long as a reader holds it.
+//! A map may be stale, like the slices of any long read. A reader that finds a blob moved looks it
+//! up again. While a reader holds the map, it survives both the deletion of its version and a
+//! database outage.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -21,17 +23,21 @@ use uuid::Uuid;
 use super::Failure;
 use crate::ops::Handler;
 
-/// A new reader loads an older map again. While memory is plentiful, a map stays this long for a player's next seek.
+/// Age after which a new reader reloads a map. While memory is plentiful, a map is also cached this
+/// long for a media player's next seek.
 const MAX_AGE: Duration = Duration::from_secs(60);
-/// About 800 parts of the least size. The range of a query grows if the parts are larger.
+/// Range of the first query: about 800 parts of the minimum size. The range grows if the parts are
+/// larger.
 const FIRST_PAGE_BYTES: u64 = 4 << 30;
 const SHORT_PAGE: usize = 400;
-/// The memory of a slice while its page is read, and in a map.
+/// Memory per slice while its page is being loaded. The next constant gives the memory per slice in
+/// a map.
 const ROW_MEMORY_BYTES: u64 = 1 << 10;
 const SLICE_MEMORY_BYTES: u64 = 128;
-/// A hundred objects of 10,000 parts. Maps are held for hours, so they take from no budget that requests wait for.
+/// Memory for all maps, enough for 100 objects of 10,000 parts. Maps are held for hours, so this is
+/// separate from the budgets that requests wait for.
 const ALL_MAPS_BYTES: usize = 128 << 20;
-/// A reader that has waited so long for its turn to load a map waits no longer for memory.
+/// A reader that has waited this long for its turn to load a map does not also wait for memory.
 const LONG_WAIT: Duration = Duration::from_secs(1);
 
 /// The maps of a gateway.
@@ -53,13 +59,15 @@ impl Default for Maps {
 #[derive(Default)]
 pub(super) struct SharedMap {
     slices: RwLock<CompactSlices>,
-    /// When it was loaded, and its memory. Locked during a load, which the other new readers wait for.
+    /// The load time and the memory reservation. Locked during a load, so that other new readers
+    /// wait for it.
     loaded: tokio::sync::Mutex<Option<(Instant, Share)>>,
 }
 
 impl Maps {
-    /// `None` if the version is gone. `fresh` is a slice that the reader has just looked up: if the map differs from it,
-    /// the version has been moved or its keys wrapped again.
+    /// Returns the version's map, or `None` if the version no longer exists. `fresh` is a slice
+    /// that the reader has just looked up. If the map disagrees with it, the data has moved or its
+    /// keys were rewrapped, and the map is reloaded.
     pub(super) async fn get(
         &self,
         gateway: &Handler,
@@ -138,14 +146,14 @@ async fn load(gateway: &Handler, version: &Version) -> Result<Option<CompactSlic
 }
 
 impl SharedMap {
-    /// The first `count` slices that overlap `range`.
+    /// Returns the first `count` slices that overlap `range`.
     pub(super) fn slices(&self, range: &Range<u64>, count: usize) -> Vec<LocatedSlice> {
         let slices = self.slices.read();
         let first = slices.overlapping(range).take(count);
         first.map(|it| slices.expand(it)).collect()
     }
 
-    /// The start of the first slice in `range` that is not read from `region`.
+    /// Returns the offset of the first slice in `range` that is read from outside `region`.
     pub(super) fn first_outside(&self, range: &Range<u64>, region: &Region) -> Option<u64> {
         let slices = self.slices.read();
         let is_outside = |it: &&CompactSlice| slices.shapes.get(it.shape).0 != *region;
@@ -155,7 +163,7 @@ impl SharedMap {
             .map(|it| it.start)
     }
 
-    /// Gives all readers this placement for the slice.
+    /// Replaces the slice's placement for all readers.
     pub(super) fn replace(&self, slice: LocatedSlice) {
         let mut slices = self.slices.write();
         if let Ok(index) = slices.all.binary_search_by_key(&slice.start, |it| it.start)
@@ -166,7 +174,7 @@ impl SharedMap {
     }
 }
 
-/// Slices in order, with numbers for the values that they have in common. That takes a third of the memory.
+/// Slices in order, with their common values interned. That takes a third of the memory.
 #[derive(Default)]
 struct CompactSlices {
     all: Vec<CompactSlice>,
@@ -239,14 +247,14 @@ impl CompactSlices {
             .take_while(|it| it.start < range.end)
     }
 
-    /// A seal doubles the size of a slice, and may triple it.
+    /// Estimates the memory in use. Encryption data doubles or triples the size of a slice.
     fn memory_bytes(&self) -> u64 {
         let seals = self.all.iter().filter(|it| it.seal.is_some()).count();
         (self.all.len() + 2 * seals) as u64 * SLICE_MEMORY_BYTES
     }
 }
 
-/// Distinct values, each with a number.
+/// An interning table that assigns a number to each distinct value.
 struct Numbered<T> {
     values: Vec<T>,
     numbers: HashMap<T, u32>,

@@ -1,4 +1,5 @@
-//! The slices that a read has not begun. The next ones are announced to `erasure`, which reads ahead into them.
+//! The slices that a read has not reached yet. The next few are announced to `erasure`, which
+//! prefetches them.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -15,17 +16,18 @@ use tokio::time::timeout;
 use super::maps::SharedMap;
 use crate::ops::Handler;
 
-/// How long a read waits to learn of a nearer region: a failover of the database must not stall a download.
+/// Timeout of the query for a nearer region. A database failover must not stall a download.
 const NEAREST_WAIT: Duration = Duration::from_secs(1);
-/// Slices that are announced together. With three regions or more, each may take a query.
+/// Maximum number of slices that are announced together. With three or more regions, each may need
+/// a query.
 const MAX_BATCH: usize = 16;
 
-/// See the module.
+/// The queue of a read's remaining slices.
 pub(super) struct Upcoming {
     announced: VecDeque<Candidates>,
-    /// Has a batch of slices, or all that are left.
+    /// Slices that are not announced yet: at least one batch, or all that remain.
     later: VecDeque<LocatedSlice>,
-    /// The map of the bytes that follow, and their range.
+    /// The shared map for the data after `later`, and the range of that data.
     shared: Option<(Arc<SharedMap>, Range<u64>)>,
 }
 
@@ -35,7 +37,7 @@ pub(super) enum Rest {
     Shared(Arc<SharedMap>, Range<u64>),
 }
 
-/// A slice, and the places of its blob if there may be a choice.
+/// A slice, and the locations of its blob if there may be more than one.
 struct Candidates {
     slice: LocatedSlice,
     places: Vec<BlobLocation>,
@@ -69,7 +71,7 @@ impl Upcoming {
         }
     }
 
-    /// The next slice, as the nearest region has it.
+    /// Returns the next slice, with its location in the nearest region.
     pub(super) async fn next(&mut self, gateway: &Handler) -> Option<LocatedSlice> {
         let mut next = match self.announced.pop_front() {
             Some(next) => next,
@@ -81,12 +83,12 @@ impl Upcoming {
         Some(next.slice)
     }
 
-    /// Makes a slice that was begun the next one again.
+    /// Puts a partly read slice back at the front of the queue.
     pub(super) fn resume(&mut self, slice: LocatedSlice) {
         self.announced.push_front(Candidates::only(slice));
     }
 
-    /// Uses this placement for the slice, if that is still to come and was in another region.
+    /// Replaces the placement of an upcoming slice that was to be read from another region.
     pub(super) fn replace(&mut self, gateway: &Handler, slice: LocatedSlice) {
         if let Ok(index) = self.later.binary_search_by_key(&slice.start, |it| it.start) {
             self.later[index] = slice;
@@ -103,7 +105,7 @@ impl Upcoming {
         }
     }
 
-    /// The start of the first slice that is not read from `region`.
+    /// Returns the offset of the first slice that is read from outside `region`.
     pub(super) fn first_outside(&self, region: &Region) -> Option<u64> {
         let mut all = self.announced.iter().map(|it| &it.slice).chain(&self.later);
         let own = all.find(|it| it.blob.placement.region != *region);
@@ -151,12 +153,13 @@ impl Candidates {
         }
     }
 
-    /// The metadata has named this region if it has the blob, else any other.
+    /// Looks up the blob's other locations if needed. The metadata returned this region if it has
+    /// the blob, and otherwise an arbitrary one.
     async fn of(gateway: &Handler, slice: LocatedSlice) -> Self {
         let is_here = slice.blob.placement.region == *gateway.metadata.region();
         let mut places = Vec::new();
         if !is_here && gateway.blobs.region_count() >= 3 {
-            // Without an answer, the place that is known will do.
+            // If the query fails or times out, use the known location.
             let found = gateway.metadata.everywhere(slice.blob.blob);
             let found = timeout(NEAREST_WAIT, found).boxed().await;
             places = found.ok().and_then(Result::ok).unwrap_or_default();

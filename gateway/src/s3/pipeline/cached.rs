@@ -1,8 +1,10 @@
-//! Runs the hot operations on a cached context, which saves a round trip to PostgreSQL.
+//! Runs the most frequent operations on a cached request context, which saves a round trip to
+//! PostgreSQL.
 //!
-//! The metadata handle checks the context with the operation's first statement. This file confirms it before any
-//! other response leaves, and runs the request again on a fresh context if it was stale. An operation that
-//! [`Caching::of`] does not name loads a fresh context. See `docs/internals/adr/0016-cached-request-contexts.md`.
+//! The metadata handle validates the context with the operation's first statement. If a response is
+//! ready without that check, this module validates the context before sending it. A request with a
+//! stale context is run again on a fresh one. Operations that [`Caching::of`] does not list always
+//! load a fresh context. See `docs/internals/adr/0016-cached-request-contexts.md`.
 
 use std::sync::Arc;
 
@@ -26,16 +28,17 @@ use super::{InternalBody, Pipeline};
 use crate::audit::Trail;
 use crate::ops::metadata_failure;
 
-/// The longest body that is kept for a second attempt: 1 MiB and its chunk signatures.
+/// Maximum length of a body that is buffered for a retry: 1 MiB plus its chunk signatures.
 const MAX_COPY_LEN: u32 = (1 << 20) + (16 << 10);
 
-/// The copies of all requests together. A request that finds no free space loads a fresh context.
+/// Memory for the buffered bodies of all requests. A request that finds no free space loads a fresh
+/// context.
 const ALL_COPIES_LEN: usize = 32 << 20;
 
 const REFUSED: &str = "The request was refused";
 const FAILED_OVER: &str = "The request met a failover, and may or may not have taken effect";
 
-/// The free space for copies of bodies, in bytes.
+/// The free space for buffered bodies, in bytes.
 #[derive(Clone)]
 pub(super) struct CopyBudget(pub(super) Arc<Semaphore>);
 
@@ -49,7 +52,7 @@ impl Default for CopyBudget {
 #[derive(Clone, Copy)]
 struct Caching {
     usage: CacheUse,
-    /// Whether it reads its body before it sends its first statement.
+    /// Whether the operation reads its body before it sends its first statement.
     reads_body_first: bool,
 }
 
@@ -76,7 +79,7 @@ impl Caching {
     }
 }
 
-/// What a request needs to run on a cached context.
+/// The resources for running a request on a cached context.
 struct Attempt<'p> {
     pipeline: Pipeline,
     metadata: Metadata,
@@ -94,7 +97,8 @@ fn is_bucket_setup(kind: OperationKind) -> bool {
     kind != OperationKind::ListBuckets && subjects.iter().any(|it| kind.name().contains(it))
 }
 
-/// Reads a hold again before it refuses a request, so that the hold ends at once on all gateways.
+/// Rejects a request if a hold applies to it. The hold is reloaded first, so that lifting it takes
+/// effect immediately on all gateways.
 async fn check_hold(
     metadata: &Metadata,
     head: &Parts,
@@ -125,7 +129,8 @@ async fn check_hold(
 }
 
 impl Pipeline {
-    /// [`Pipeline::answer`] by the leader, on a cached context where the operation allows it.
+    /// Runs [`Pipeline::answer`] against the leader, on a cached context if the operation allows
+    /// it.
     pub(super) async fn answer_strongly(
         &self,
         head: &Parts,
@@ -176,7 +181,8 @@ impl Pipeline {
                 .pipeline
                 .answer(head, addressing, route, InternalBody::new(body), id, plan);
         let first = Box::pin(first).await;
-        // A 503 reveals nothing, and a confirmation would wait for an absent database a second time.
+        // A 503 reveals nothing, and validating the context would wait for an unavailable database
+        // a second time.
         let is_unavailable =
             matches!(&first, Err(error) if error.code() == ErrorCode::ServiceUnavailable);
         if is_unavailable && attempt.metadata.context_status() != ContextStatus::Stale {
@@ -197,7 +203,8 @@ impl Pipeline {
         }
     }
 
-    /// Refuses a request before it costs the overloaded database a query, or the drives a write.
+    /// Rejects a request if the database is overloaded, before it causes a query or a write to the
+    /// drives.
     fn check_database_load(
         &self,
         head: &Parts,
@@ -218,7 +225,7 @@ impl Pipeline {
         ))
     }
 
-    /// `None` if the request must load a fresh context.
+    /// Prepares a run on a cached context. Returns `None` if the request must load a fresh one.
     fn attempt(&self, kind: OperationKind, body_len: Option<u64>) -> Option<Box<Attempt<'_>>> {
         let (store, caching) = (self.local_store.as_ref()?, Caching::of(kind)?);
         let metadata = store.leader().with_cached_contexts(caching.usage)?;

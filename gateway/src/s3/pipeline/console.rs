@@ -17,14 +17,15 @@ use super::Pipeline;
 use crate::ops::metadata_failure;
 
 impl Pipeline {
-    /// Tells browsers that open the listener's root where the console is.
+    /// Sets the console address that is shown to browsers that open the listener's root.
     #[must_use]
     pub const fn with_console(mut self, address: Option<(Scheme, SocketAddr)>) -> Self {
         self.console = address;
         self
     }
 
-    /// Refuses a share link that was revoked. Asks the leader whatever the read mode is, so that this holds at once.
+    /// Rejects a revoked share link. Queries the leader in every read mode, so that revocation
+    /// takes effect immediately.
     pub(super) async fn require_share(&self, id: &str) -> Result<(), S3Error> {
         let record = match &self.local_store {
             Some(store) => store.leader().console_record(RecordKind::Share, id).await,
@@ -39,7 +40,8 @@ impl Pipeline {
         }
     }
 
-    /// The refusal of a browser's anonymous `GET /`, as a page. The status stays 403, which health checks expect.
+    /// Returns an HTML error page for a browser's anonymous `GET /`. The status stays 403, which
+    /// health checks expect.
     pub(super) fn console_hint(
         &self,
         head: &Parts,

@@ -1,7 +1,8 @@
 //! Charges a request's document, its parsed form and its response to the memory budget.
 //!
-//! The share is taken before the document is read or a page is listed, and returned when the client has the response.
-//! A small request takes none: the limit on requests bounds those.
+//! The memory is reserved before the document is read or a page is listed, and released when the
+//! response has been sent. Small requests reserve nothing, because the limit on concurrent requests
+//! bounds their memory.
 
 use bytes::Bytes;
 use holdfast_erasure::{Budget, Busy, Share, Sharer};
@@ -19,19 +20,22 @@ use http_body_util::BodyExt as _;
 use super::turns::FEW_KEYS;
 use crate::request::Request;
 
-/// The longest key as a row, as an entry and as XML.
+/// Memory per listing entry: the longest key as a row, as an entry and as XML.
 const BYTES_PER_ENTRY: u64 = 4 << 10;
-/// The document, its tree, the operation's input, and the rows or results for each of its keys or parts.
+/// Memory per document byte. Covers the document, its tree, the operation's input, and the rows or
+/// results for its keys or parts.
 const BYTES_PER_DOCUMENT_BYTE: u64 = 6;
-/// Rules are also converted, stored and journaled, each in a copy of its own.
+/// Memory per byte of a rules document. Rules are also converted, stored and journaled, and each
+/// step makes a copy.
 const BYTES_PER_RULES_BYTE: u64 = 32;
-/// To load the longest rules and write them out.
+/// Memory to load and serialize the largest rule set.
 const STORED_RULES_BYTES: u64 = 4 << 20;
-/// A response without a share may wait for one if it is no longer than this, as a page of parts is.
+/// Maximum size of a response that may wait for memory without a prior reservation. A page of parts
+/// fits.
 const MAX_WAITING_BYTES: u64 = 384 << 10;
 const FREE_BYTES: u64 = FEW_KEYS as u64 * BYTES_PER_ENTRY;
 
-/// The memory of one request.
+/// The memory reservation of one request.
 pub(super) struct DocumentMemory<'b> {
     budget: &'b Budget,
     sharer: Sharer,
@@ -39,7 +43,8 @@ pub(super) struct DocumentMemory<'b> {
 }
 
 impl<'b> DocumentMemory<'b> {
-    /// `body_len` is `None` if the request does not state it.
+    /// Reserves the memory that a request will need. `body_len` is `None` if the request does not
+    /// state it.
     pub(super) async fn reserve(
         budget: &'b Budget,
         request: &Request,
@@ -59,7 +64,8 @@ impl<'b> DocumentMemory<'b> {
             ) => STORED_RULES_BYTES,
             _ => page_entries(route) as u64 * BYTES_PER_ENTRY,
         };
-        // Addresses cost nothing, so all anonymous clients together get the part of one key.
+        // Clients can change their address at no cost, so all anonymous clients share the allowance
+        // of one access key.
         let caller = request
             .identity()
             .map_or(Caller::UNNAMED, |_| request.caller());
@@ -78,7 +84,8 @@ impl<'b> DocumentMemory<'b> {
         })
     }
 
-    /// Keeps as much as the response's document needs, until that has been sent. Only a read is refused for want of it.
+    /// Holds enough memory for the response document until it has been sent. Only reads are
+    /// rejected for lack of memory.
     pub(super) async fn keep_for(
         self,
         response: Response<ResponseBody>,
@@ -113,7 +120,8 @@ impl<'b> DocumentMemory<'b> {
     }
 }
 
-/// The connection may still hold these bytes after the response's body has ended.
+/// A document with its memory reservation. The connection may still hold the bytes after the
+/// response body has ended.
 struct Charged {
     document: Bytes,
     _share: Share,
@@ -125,7 +133,7 @@ impl AsRef<[u8]> for Charged {
     }
 }
 
-/// How many keys a request may list. 0 if it is no such listing.
+/// Returns the maximum number of keys that a request may list, or 0 for other operations.
 pub(super) fn page_entries(route: &Route) -> usize {
     let parameter = match route.kind {
         OperationKind::ListObjects
