@@ -1,4 +1,4 @@
-//! The address of a PostgreSQL database, which may have a password in it.
+//! The URL of a PostgreSQL database, which may contain a password.
 
 mod parameters;
 mod tls;
@@ -14,12 +14,13 @@ use self::parameters::Parameters;
 use self::tls::Tls;
 pub(crate) use self::tls::explain_certificate;
 
-/// `postgres://USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE?OPTIONS`, with as many hosts as there are servers
-/// that may lead. Shown, it has no password.
+/// `postgres://USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE?OPTIONS`, with one host for each server
+/// that may become the leader. `Display` and `Debug` omit the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PostgresUrl(String);
 
-/// Why a text is no such address. It does not repeat the text, which may have a password.
+/// Error for text that is not a PostgreSQL URL. It does not quote the text, which may contain a
+/// password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not a PostgreSQL URL: write postgres://USER:PASSWORD@HOST/DATABASE")]
 pub struct NotPostgres;
@@ -27,16 +28,16 @@ pub struct NotPostgres;
 const SCHEMES: [&str; 2] = ["postgres://", "postgresql://"];
 
 impl PostgresUrl {
-    /// The whole address, password and all.
+    /// Returns the full URL, including the password.
     #[must_use]
     pub fn secret(&self) -> &str {
         &self.0
     }
 
-    /// Checks its parameters as a start does.
+    /// Validates the URL's parameters in the same way as at startup.
     ///
     /// # Errors
-    /// What to correct, in words for an operator.
+    /// A message that tells the operator what to correct.
     pub fn check(&self) -> Result<(), String> {
         with_tls(&self.0, options(&self.0).unwrap_or_default()).map(drop)
     }
@@ -65,10 +66,10 @@ impl fmt::Debug for PostgresUrl {
     }
 }
 
-/// How to connect to each server that an address names; `None` if it is no address.
+/// Returns the connection options for each server in a URL, or `None` if the URL is invalid.
 ///
-/// Several are written as PostgreSQL's own programs take them: between commas, each with a port of its
-/// own, or as `?host=ONE,OTHER&port=ONE,OTHER`. A list of one is for all of them.
+/// Multiple servers use libpq's syntax: comma-separated hosts, each with its own port, or
+/// `?host=ONE,OTHER&port=ONE,OTHER`. A single value applies to all servers.
 pub(crate) fn options(url: &str) -> Option<Vec<PgConnectOptions>> {
     let url = url.trim();
     let (address, query) = url.split_once('?').unwrap_or((url, ""));
@@ -77,7 +78,7 @@ pub(crate) fn options(url: &str) -> Option<Vec<PgConnectOptions>> {
     let (user, hosts) = place.rsplit_once('@').unwrap_or(("", place));
     let query = query.replace("%2C", ",").replace("%2c", ",");
     let parameters = query.split('&').filter_map(|one| one.split_once('='));
-    // Which of them leads is found out here, whatever else is asked for.
+    // Holdfast finds the leader itself, so `target_session_attrs` is ignored.
     let parameters: Vec<(&str, &str)> = parameters
         .filter(|(name, _)| *name != "target_session_attrs")
         .collect();
@@ -125,7 +126,7 @@ fn parse_one(url: &str) -> Option<PgConnectOptions> {
     Some(options.host(&host))
 }
 
-/// A host as it is connected to: URLs write an IPv6 address in brackets.
+/// Strips the brackets that URLs put around an IPv6 address.
 pub(crate) fn without_brackets(host: &str) -> &str {
     let inner = host
         .strip_prefix('[')
@@ -133,7 +134,8 @@ pub(crate) fn without_brackets(host: &str) -> &str {
     inner.unwrap_or(host)
 }
 
-/// Gives the `hosts` of `url` the TLS settings that libpq would use, or says which parameter is refused.
+/// Applies the TLS settings that libpq would use for `url` to `hosts`. The error names the rejected
+/// parameter.
 pub(crate) fn with_tls(
     url: &str,
     hosts: Vec<PgConnectOptions>,
@@ -143,7 +145,8 @@ pub(crate) fn with_tls(
     hosts.into_iter().map(|host| tls.apply(host)).collect()
 }
 
-/// sqlx connects to `PGHOSTADDR` whatever the host is, so several servers would all be the same one.
+/// Rejects `PGHOSTADDR` with several servers, because sqlx would connect to that one address for
+/// every host.
 pub(crate) fn refuse_shared_address(server_count: usize) -> Result<(), String> {
     let is_set = std::env::var("PGHOSTADDR").is_ok_and(|it| it.parse::<IpAddr>().is_ok());
     if is_set && server_count > 1 {
@@ -162,7 +165,7 @@ pub(crate) async fn connect(options: &PgConnectOptions) -> Result<PgConnection, 
     fresh.connect().await
 }
 
-/// More servers than any cluster has.
+/// Upper limit on the hosts in a URL, well above the size of any cluster.
 const MOST_HOSTS: usize = 16;
 
 /// Whether a parameter may have a value for each server.
@@ -170,7 +173,7 @@ fn is_list(name: &str) -> bool {
     ["host", "hostaddr", "port"].contains(&name)
 }
 
-/// What a list has for one of `count` servers.
+/// Returns the value for server `index` of `count` from a comma-separated list.
 fn nth(list: &str, index: usize, count: usize) -> Option<&str> {
     let values: Vec<&str> = list.split(',').collect();
     let value = match values.len() {
@@ -181,7 +184,8 @@ fn nth(list: &str, index: usize, count: usize) -> Option<&str> {
     (values.len() == 1 || !value.is_empty()).then_some(value)
 }
 
-/// An address without its user and password, and without its options, where a password may stand too.
+/// Formats a URL for display. Omits the user, the password and the options, which may also contain
+/// a password.
 pub(crate) fn shown(url: &str) -> String {
     let (address, options) = url.split_once('?').unwrap_or((url, ""));
     let Some((scheme, rest)) = address.split_once("://") else {
@@ -189,7 +193,7 @@ pub(crate) fn shown(url: &str) -> String {
     };
     match rest.rsplit_once('@') {
         Some((_, place)) => format!("{scheme}://{place}"),
-        // A password with a `?` that was not encoded: what stands before it is no host.
+        // The password contains an unencoded `?`, so the text before it is not a host.
         None if options.contains('@') => format!("{scheme}://..."),
         None => format!("{scheme}://{rest}"),
     }

@@ -1,8 +1,10 @@
-//! An acknowledged write has the protection of its own bucket and class, also if it shares stored bytes.
+//! Ensures that an acknowledged write has the redundancy of its own bucket and storage class, even
+//! if it shares blobs with another object.
 //!
-//! [`protects`] decides whether stored bytes suffice. If they don't, a copy writes its own. A rename can't, so it queues
-//! the blobs for the worker `re-encode` and waits. A restore or a fork queues them too, as does a scan of the copies that
-//! earlier releases made; those blobs are *underprotected* meanwhile, and the status says so.
+//! [`protects`] decides whether an existing blob is redundant enough. If not, CopyObject writes a
+//! new blob. A rename can't do that, so it queues the blobs for the `re-encode` worker and waits.
+//! Restores, forks and a scan for copies made by earlier releases also queue such blobs. Until they
+//! are re-encoded, the status reports these blobs as *underprotected*.
 
 use std::collections::HashMap;
 
@@ -19,10 +21,11 @@ use crate::regions::tables::copies::Policies;
 use crate::sql::{Reads, Tx, values};
 use crate::tables::layout_checks;
 
-/// The setting that the schema's migration gives a store of an earlier release.
+/// The setting by which a schema migration requests the scan for a store from an earlier release.
 const SCAN: &str = "protection-scan";
 
-/// Whether a placement survives all losses that a write by `scheme` does. Missing fragments are left to repair.
+/// Whether a placement survives every failure that a write with `scheme` would survive. Missing
+/// fragments are left to repair.
 #[must_use]
 pub fn protects(placement: &Placement, scheme: &Scheme, drives: &[Drive]) -> bool {
     let parity = placement.layout.m();
@@ -57,7 +60,7 @@ pub struct WeakBlob {
 pub struct Strengthen {
     /// The blobs.
     pub blobs: Vec<WeakBlob>,
-    /// False if the owners' writes wait for the result.
+    /// False if the owners' writes are not committed yet and wait for the re-encoding.
     pub are_owners_stored: bool,
 }
 
@@ -79,7 +82,8 @@ impl Apply for Strengthen {
     }
 }
 
-/// Queues the blobs of a version that `bucket` takes from a past state, if they have less parity than its policy requires by now.
+/// Queues the blobs of a version that `bucket` takes from history, if they have less parity than
+/// the current policy requires.
 pub(crate) async fn strengthen_past(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
@@ -118,12 +122,12 @@ pub(crate) async fn strengthen_past(
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scan {
-    /// It has not begun.
+    /// The scan has not started.
     #[default]
     Due,
-    /// It is in the bucket of this name, or past it if there is no cursor.
+    /// The scan is in the named bucket, or has finished that bucket if there is no cursor.
     At(String, Option<Cursor>),
-    /// It has ended, or the store needs none.
+    /// The scan has finished, or the store needs none.
     Done,
 }
 
@@ -141,12 +145,14 @@ pub(crate) async fn scan(tx: &mut Tx<'_>, region: &Region) -> Result<Scan> {
     serde_json::from_str(&saved).map_err(|error| MetadataError::Corrupt(error.to_string()))
 }
 
-/// What is known about a region's underprotected blobs.
+/// A summary of a region's underprotected blobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Underprotected {
-    /// Those that are queued, up to [`Self::MAX_COUNTED`]. A blob counts once for each such owner.
+    /// Number of queued blobs, capped at [`Self::MAX_COUNTED`]. A blob counts once per
+    /// underprotected owner.
     pub blobs: u64,
-    /// While the scan is not done, a blob with less parity than this may be another one. 0 afterwards.
+    /// Until the scan finishes, any blob with less parity than this may also be underprotected. 0
+    /// afterwards.
     pub unchecked_below_parity: u8,
 }
 
@@ -157,7 +163,7 @@ impl Underprotected {
 
 pub(crate) async fn underprotected(tx: &mut Tx<'_>, region: &Region) -> Result<Underprotected> {
     let mut found = Underprotected::default();
-    // In this order, because the scan queues its last blobs before it ends.
+    // Check the scan before counting, because the scan queues its last blobs before it finishes.
     if scan(tx, region).await? != Scan::Done {
         for row in tx.fetch("SELECT detail FROM policies", values![]).await? {
             for scheme in row.json::<Policy>(0)?.schemes_in(region) {

@@ -1,7 +1,8 @@
-//! Which kinds of background work are pending, by one statement for all workers of a process.
+//! Polls for pending background work, with one statement for all workers of a process.
 //!
-//! A condition may hold although its worker finds nothing to do. It must hold whenever the worker would find
-//! something, or that work starts up to a minute late. Large tables are read by `MIN` over an index.
+//! A condition may hold although its worker finds nothing to do. It must hold whenever the worker
+//! would find work, or that work starts up to a minute late. Large tables are read with `MIN` over
+//! an index.
 
 pub(crate) mod floors;
 pub(crate) mod old_transaction;
@@ -19,12 +20,12 @@ use crate::command::{COMPLETED_UPLOAD_KEPT, UPLOAD_EXPIRY};
 use crate::error::{MetadataError, Result};
 use crate::sql::{Dialect, Row, Tx, values};
 
-/// Rows that give a worker something to do.
+/// A kind of pending work for a background worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Queue {
     /// The change log.
     Changes,
-    /// Other regions, or copies and backfills that are left from them.
+    /// Additional regions, or the pending copies and backfills that removed regions left behind.
     Copies,
     /// A request for a recovery drill.
     Drills,
@@ -52,9 +53,9 @@ pub enum Queue {
     Repairs,
     /// Samples that are due.
     Samples,
-    /// Uploads to abort, release or forget.
+    /// Uploads to abort, release or delete.
     Uploads,
-    /// Changes of totals that are not folded yet.
+    /// Usage deltas that are not merged into the totals yet.
     UsageDeltas,
     /// Webhook targets.
     Webhooks,
@@ -90,7 +91,8 @@ const CONDITIONS: &[(Queue, &str)] = &[
     (Queue::Reencodes, "EXISTS (SELECT 1 FROM reencode_jobs WHERE state = 'running')"),
     (Queue::Reencodes, "(SELECT MIN(due_ms) FROM layout_checks WHERE region = own_region) IS NOT NULL"),
     (Queue::Repairs, "(SELECT blob_id FROM debts ORDER BY blob_id LIMIT 1) IS NOT NULL"),
-    // Each copy leaves deleted strays, in no order. While an old snapshot keeps those, live ones wait for up to a minute.
+    // Each copy to a region leaves deleted stray rows in no particular order. While an old snapshot
+    // retains them, this check is skipped, and live strays wait for up to a minute.
     (Queue::Repairs, "CASE WHEN garbage_floor = 0 THEN (SELECT MIN(drive_number) FROM strays) END IS NOT NULL"),
     (Queue::Samples, "(SELECT MIN(due_ms) FROM samples WHERE due_ms >= samples_floor) <= now_ms"),
     (Queue::Uploads, "(SELECT MIN(since_ms) FROM uploads WHERE state = 'open') <= expired_ms"),
@@ -114,7 +116,8 @@ fn by_queue() -> impl Iterator<Item = &'static [(Queue, &'static str)]> {
     CONDITIONS.chunk_by(|a, b| a.0 == b.0)
 }
 
-/// One column for each queue, which is evaluated up to the first condition that holds.
+/// Builds the poll statement, with one column per queue. Evaluation stops at a queue's first true
+/// condition.
 fn statement(last_columns: &str) -> String {
     let column = |conditions: &[(Queue, &str)]| {
         let holds = Vec::from_iter(conditions.iter().map(|it| it.1)).join(" OR ");
@@ -124,7 +127,8 @@ fn statement(last_columns: &str) -> String {
     format!("{GIVEN} SELECT {columns}, {last_columns} FROM given")
 }
 
-/// The queues in which the workers of `region` may find work. On PostgreSQL also the facts for the next floors.
+/// Returns the queues in which the workers of `region` may find work. On PostgreSQL, also returns
+/// the observation from which the next floors are computed.
 pub(crate) async fn pending(
     tx: &mut Tx<'_>,
     region: &Region,

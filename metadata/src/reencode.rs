@@ -1,16 +1,20 @@
-//! What a re-encode asks the metadata and tells it.
+//! Metadata requests and results for re-encoding.
 //!
-//! A blob gets a *new generation* of its placement: fragments of another layout, on drives of their
-//! own. The order is a repair's, for a whole blob: *begin* (a generation that no attempt had
-//! before, and a stray row for each drive, committed before the first byte is written there),
-//! write, *switch* (one transaction that makes the new generation current, if the old one still is,
-//! and leaves a stray for each old fragment, to be removed after the grace). An attempt that dies
-//! leaves strays that the next begin, or time, makes due. Two attempts never share a generation, so
-//! that fragments of different layouts can never be taken for one another.
+//! Re-encoding gives a blob a *new generation* of its placement: fragments in another layout, on
+//! newly chosen drives. The steps are those of a repair, applied to the whole blob:
 //!
-//! The jobs that bring a bucket's old objects over are rows too: who works at one holds a lease,
-//! and saves a cursor and counts with it. Single blobs whose owners got another storage class are queued as
-//! [`LayoutCheck`]s.
+//! 1. *Begin* allocates an unused generation and a stray row for each target drive. It commits
+//!    before the first byte is written.
+//! 2. The worker writes the fragments.
+//! 3. *Switch* makes the new generation current if the old one still is. The same transaction
+//!    records each old fragment as a stray, to be deleted after the grace period.
+//!
+//! A failed attempt leaves strays, which fall due at the next begin or after a timeout. Attempts
+//! never share a generation, so fragments of different layouts can't be confused.
+//!
+//! Jobs that re-encode a bucket's existing objects are rows too. A worker holds a lease on its job,
+//! and saves a cursor and counters with it. Individual blobs whose owners changed storage class are
+//! queued as [`LayoutCheck`]s.
 
 use std::collections::BTreeMap;
 
@@ -22,65 +26,65 @@ use uuid::Uuid;
 use crate::model::{Attributes, Bucket, BucketId};
 use crate::storage_class;
 
-/// Asks for drives to write a new generation of a blob to.
+/// A request to reserve drives for a new generation of a blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BeginMove {
     /// The blob.
     pub blob: BlobId,
     /// The region of the placement.
     pub region: Region,
-    /// The generation that it has now.
+    /// The current generation.
     pub from: Generation,
-    /// Which drive each fragment shall go to.
+    /// The target drive of each fragment.
     pub targets: Vec<(FragmentIndex, DriveId)>,
 }
 
-/// What became of a [`BeginMove`].
+/// The result of a [`BeginMove`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Begun {
-    /// Write fragments of this generation, on these drives and no others.
+    /// The caller may write fragments of this generation, only to the reserved drives.
     Generation(Generation),
-    /// The blob is not live any more, or has another placement by now.
+    /// The blob is no longer live, or its placement has changed.
     Gone,
 }
 
-/// Makes a generation that is durable on its write quorum the blob's placement.
+/// Switches a blob's placement to a new generation that has reached its write quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SwitchPlacement {
     /// The blob.
     pub blob: BlobId,
-    /// The generation that it had when the move began.
+    /// The blob's generation when the move began.
     pub from: Generation,
-    /// The new one. Each of its drives was asked for with [`BeginMove`].
+    /// The new placement. Each of its drives was reserved with [`BeginMove`].
     pub to: Placement,
-    /// Fragments that are owed, each with the drive it was meant for.
+    /// Fragments that were not written and need repair, each with its intended drive.
     pub debts: Vec<(FragmentIndex, Option<DriveId>)>,
-    /// The job that did it: it does not move the blob again.
+    /// The job that moved the blob. It will not move the blob again.
     pub job: u64,
 }
 
-/// What became of a [`SwitchPlacement`].
+/// The result of a [`SwitchPlacement`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Switched {
-    /// The new generation is current, the old one goes when its grace is over.
+    /// The new generation is current. The old one is deleted after the grace period.
     Made,
-    /// Nothing was changed: the blob is gone, has another placement by now, or a fragment that was
-    /// written was given up meanwhile. Abandon what was written.
+    /// Nothing changed: the blob was deleted, its placement has changed, or a written fragment has
+    /// lost its reservation. The caller abandons the written fragments.
     Not,
 }
 
-/// A blob as a re-encode meets it: through one of the objects or parts that refer to it.
+/// A blob that the re-encode walk found through an object or part that refers to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetBlob {
-    /// Where the walk is after it.
+    /// The walk's position after this blob.
     pub cursor: Cursor,
     /// The key of the object or the upload.
     pub key: Vec<u8>,
-    /// Its storage class, where it is not `STANDARD`.
+    /// The owner's storage class, unless it is `STANDARD`.
     pub storage_class: Option<String>,
-    /// The blob and where it is.
+    /// The blob and its placement.
     pub blob: BlobLocation,
-    /// The job that made this placement; 0: no job.
+    /// The job that created this placement, or 0 for none.
     pub made_by: u64,
 }
 
@@ -89,24 +93,24 @@ pub struct MetBlob {
 pub struct LayoutCheck {
     /// Identifies the entry; a blob may have several.
     pub number: u64,
-    /// How often it was postponed.
+    /// Number of times the check was postponed.
     pub attempts: u32,
-    /// Whether the region is still to get the blob.
+    /// Whether a copy of the blob to the region is still pending.
     pub is_owed: bool,
     /// The blob, if it is live and in the region.
     pub placed: Option<BlobLocation>,
     /// If set, the check only gives the blob the [protection](crate::protection) that this owner needs.
     pub owner: Option<BlobOwner>,
-    /// Whether that owner was stored when the check was queued.
+    /// Whether that owner was already committed when the check was queued.
     pub is_underprotected: bool,
 }
 
-/// Ends layout checks, or postpones them.
+/// Completes or postpones layout checks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SettleLayoutChecks {
-    /// The numbers of those that are done.
+    /// The numbers of the completed checks.
     pub done: Vec<u64>,
-    /// The numbers of the others, each with its delay in milliseconds.
+    /// The numbers of the postponed checks, each with its delay in milliseconds.
     pub postponed: Vec<(u64, u64)>,
 }
 
@@ -115,14 +119,14 @@ pub struct SettleLayoutChecks {
 pub struct BlobOwner {
     /// Its key.
     pub key: Vec<u8>,
-    /// Its storage class, where it is not `STANDARD`.
+    /// Its storage class, unless it is `STANDARD`.
     pub storage_class: Option<String>,
     /// The name of its bucket's policy.
     pub bucket_policy: String,
 }
 
 impl BlobOwner {
-    /// An object of a bucket.
+    /// Describes an object in `bucket` as an owner.
     #[must_use]
     pub fn new(bucket: &Bucket, key: &[u8], attributes: &Attributes) -> Self {
         Self {
@@ -136,19 +140,22 @@ impl BlobOwner {
 /// The owners of one blob.
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct BlobOwners {
-    /// The oldest first.
+    /// The owners that were read, oldest first.
     pub known: Vec<BlobOwner>,
-    /// Whether the blob has more than [`Self::LIMIT`], so that some may be missing.
+    /// Whether the blob has more than [`Self::LIMIT`] owners, so that some may be missing.
     pub is_truncated: bool,
-    /// Whether one is in a bucket with history or object lock, which protect it against that bucket's clients.
+    /// Whether an owner is in a bucket with history or Object Lock, which protect it from that
+    /// bucket's clients.
     pub is_protected: bool,
 }
 
 impl BlobOwners {
-    /// Each copy into another class causes a check, so reading all owners would be quadratic in their number.
+    /// Maximum number of owners read. Each copy into another class causes a check, so reading all
+    /// owners would take quadratic time.
     pub const LIMIT: usize = 100;
 
-    /// Whether an owner of this class may decide the layout: no other is hotter. Unknown owners count as `STANDARD`.
+    /// Whether no owner has a hotter class than `class`, so that `class` may decide the layout.
+    /// Unknown owners count as `STANDARD`.
     #[must_use]
     pub fn is_hottest(&self, class: Option<&str>) -> bool {
         let known = self.known.iter().map(|it| it.storage_class.as_deref());
@@ -158,95 +165,96 @@ impl BlobOwners {
     }
 }
 
-/// Where a walk over a bucket's blobs is. Parts of open uploads come first: completed later, they
-/// are not met again.
+/// The position of a walk over a bucket's blobs. Parts of open uploads come first, so the walk does
+/// not miss an upload that is completed while it runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cursor {
-    /// Behind this slice of a part.
+    /// After this slice of a part.
     Part {
-        /// The upload.
+        /// The upload's id.
         upload: Uuid,
-        /// The part.
+        /// The part number.
         number: u32,
-        /// Where the slice begins.
+        /// The slice's start offset.
         start: u64,
     },
-    /// Behind this slice of a version.
+    /// After this slice of a version.
     Version {
-        /// Its key.
+        /// The version's key.
         key: Vec<u8>,
-        /// Its place among the key's changes.
+        /// The version's sequence number within the key.
         sequence: u64,
-        /// Where the slice begins.
+        /// The slice's start offset.
         start: u64,
     },
 }
 
-/// What is to be done about a bucket.
+/// The kind of a re-encode job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobKind {
-    /// Blobs that are not kept as the policy says are brought over.
+    /// Re-encodes the blobs whose layout differs from the policy.
     Reencode,
-    /// They are only counted.
+    /// Only counts those blobs.
     DryRun,
 }
 
-/// A job.
+/// A job that re-encodes a bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReencodeJob {
-    /// Its number: never used again.
+    /// The job's number, which is never reused.
     pub number: u64,
     /// Its bucket.
     pub bucket: BucketId,
-    /// The bucket's name when the job was made.
+    /// The bucket's name when the job was created.
     pub bucket_name: String,
-    /// Only keys that begin with this.
+    /// The job covers only keys with this prefix.
     pub prefix: Vec<u8>,
-    /// What it does.
+    /// Whether the job re-encodes or only counts.
     pub kind: JobKind,
-    /// How it stands.
+    /// The job's state.
     pub state: JobState,
-    /// When it was made.
+    /// When the job was created.
     pub created_ms: u64,
     /// When it ended.
     pub ended_ms: Option<u64>,
-    /// How far it is: in all regions together, and for a worker that takes it in that worker's region.
+    /// Progress summed over all regions. A worker that claims the job gets only its own region's
+    /// progress.
     pub progress: JobProgress,
-    /// Of an open job in several regions, those that have not finished. `None` is the first region.
+    /// The regions that have not finished an open multi-region job. `None` is the first region.
     pub unfinished_in: Vec<Option<Region>>,
 }
 
-/// How far a job is: what its worker saves, all at once.
+/// A job's progress, which its worker saves atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobProgress {
-    /// What it is at: first all is counted, then moved.
+    /// The current stage. A job first counts all blobs and then moves them.
     pub stage: Stage,
-    /// Where; `None`: at the beginning.
+    /// The position within the stage, or `None` at its start.
     pub cursor: Option<Cursor>,
-    /// What there was to move when it was counted, by layouts: `4+2 -> 8+3`. A blob counts once for
+    /// The blobs to move, as counted, by layout change such as `4+2 -> 8+3`. A blob counts once for
     /// each object that refers to it.
     pub planned: BTreeMap<String, Amount>,
-    /// Blobs that were met, moved or not.
+    /// Blobs that were visited, whether moved or not.
     pub met: Amount,
-    /// Those of them that were planned for, counted as the plan counts.
+    /// The visited blobs that were in the plan, counted in the same way as `planned`.
     pub settled: Amount,
-    /// Blobs that were moved, with their own bytes (not those of their fragments).
+    /// Blobs that were moved. The bytes are blob lengths, without redundancy.
     pub moved: Amount,
     /// Blobs that could not be moved.
     pub failed: Amount,
-    /// Milliseconds that moving has taken so far, with the rests that its pace asks for.
+    /// Milliseconds spent moving so far, including throttling pauses.
     pub worked_ms: u64,
-    /// What went wrong, the last of it.
+    /// The most recent errors.
     pub errors: Vec<JobError>,
-    /// Why it does not get on now; empty when it does.
+    /// Why the job is stalled. Empty while it makes progress.
     pub waiting_for: String,
 }
 
 impl JobProgress {
-    /// Adds what another region has done in the same time.
+    /// Adds the progress that another region made concurrently.
     pub(crate) fn add_region(&mut self, region: &Region, other: Self) {
         let add = |sum: &mut Amount, more: Amount| {
             sum.blobs += more.blobs;
@@ -272,7 +280,7 @@ impl JobProgress {
         }
     }
 
-    /// All that was planned.
+    /// Returns the total of `planned`.
     #[must_use]
     pub fn planned_in_all(&self) -> Amount {
         let mut all = Amount::default();
@@ -283,21 +291,21 @@ impl JobProgress {
         all
     }
 
-    /// Bytes of the plan that are still ahead.
+    /// Returns the planned bytes that are not processed yet.
     #[must_use]
     pub fn remaining_bytes(&self) -> u64 {
         let planned = self.planned_in_all().bytes;
         planned.saturating_sub(self.settled.bytes)
     }
 
-    /// Bytes a second, rests and all; 0 before anything was moved.
+    /// Returns the average rate, including pauses. 0 until something has been moved.
     #[must_use]
     pub fn bytes_per_second(&self) -> u64 {
         let bytes = u128::from(self.settled.bytes) * 1000;
         u64::try_from(bytes / u128::from(self.worked_ms.max(1))).unwrap_or(u64::MAX)
     }
 
-    /// Seconds that are left at the rate so far; `None` while there is none.
+    /// Estimates the remaining seconds from the average rate. `None` while there is no rate yet.
     #[must_use]
     pub fn eta_seconds(&self) -> Option<u64> {
         match (self.stage, self.remaining_bytes(), self.bytes_per_second()) {
@@ -308,34 +316,34 @@ impl JobProgress {
     }
 }
 
-/// Blobs and their bytes.
+/// A number of blobs and their total size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Amount {
-    /// Blobs.
+    /// Number of blobs.
     pub blobs: u64,
-    /// Bytes.
+    /// Total size in bytes.
     pub bytes: u64,
 }
 
 impl Amount {
-    /// One more blob.
+    /// Counts one more blob of `bytes` bytes.
     pub const fn add(&mut self, bytes: u64) {
         self.blobs += 1;
         self.bytes += bytes;
     }
 }
 
-/// Saves what a lease's holder has done, and keeps the lease.
+/// Saves a job's progress and renews its lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SaveJob {
-    /// The job.
+    /// The job's number.
     pub number: u64,
-    /// Who has the lease.
+    /// The holder of the lease.
     pub holder: Uuid,
-    /// How far it is.
+    /// The progress to save.
     pub progress: JobProgress,
-    /// Whether all is done.
+    /// Whether the work is finished.
     pub done: bool,
-    /// How long the lease holds from now on.
+    /// Duration of the renewed lease.
     pub lease_ms: u64,
 }

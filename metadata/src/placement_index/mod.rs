@@ -1,14 +1,18 @@
-//! The placement index: which blobs have a fragment on a drive, and how many, without reading all placements.
+//! The placement index finds and counts the blobs on a drive without reading all placements.
 //!
-//! Live placements with the same layout, the same drives in any order, and debts on the same of these drives form a
-//! *placement set*. The index has a row with counters for each set, and the members of each. Writes choose among a
-//! bounded number of drive tuples, so the number of sets follows the number of drives (ADR 17).
+//! Live placements form a *placement set* if they have the same layout, the same drives in any
+//! order, and debts (pending repairs) on the same drives. The index stores the counters and the
+//! members of each set. Writes choose among a bounded number of drive tuples, so the number of sets
+//! depends on the number of drives (ADR 17).
 //!
-//! - **It is derived.** Triggers queue each blob whose placement, debts or state changes. `update.rs` takes blobs
-//!   off the queue and makes their rows match the tables, which is safe to repeat.
-//! - **Readers never depend on the updater.** A [`SetWalk`] reads the queued blobs one by one, and takes them out of
-//!   their former sets. While the index is being built, it reads all placements that way.
-//! - **Members are a hint.** A [`MemberWalk`] returns each blob as it is now, which may no longer fit its set.
+//! - **The index is derived data.** Triggers queue each blob whose placement, debts or state
+//!   changes. `update.rs` dequeues blobs and updates their index rows from the tables, which is
+//!   idempotent.
+//! - **Readers never depend on the updater.** A [`SetWalk`] reads the queued blobs one by one and
+//!   subtracts them from their former sets. While the index is being built, the walk reads all
+//!   placements one by one.
+//! - **Membership is a hint.** A [`MemberWalk`] returns the current state of each blob, which may
+//!   no longer match its set.
 
 pub(crate) mod current;
 pub(crate) mod read;
@@ -21,33 +25,33 @@ use holdfast_types::{BlobId, BlobLocation, DriveId, Region};
 use crate::error::{MetadataError, Result};
 use crate::repair::{OwedBlob, OwedFragment};
 
-/// Blobs that lie alike.
+/// A group of blobs with the same layout, the same drives and debts on the same drives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlacementSet {
-    /// Stands for all members: their layout and drives, and their mean length. The order of the drives, the id and
-    /// the generation mean nothing.
+    /// A representative with the layout, drives and mean length of the members. Its drive order, id
+    /// and generation are meaningless.
     pub sample: BlobLocation,
     /// Bit n is set if the fragments on the sample's drive n have a debt.
     pub damaged: u64,
     /// The number of members.
     pub blobs: u64,
-    /// The bytes that the members have on each of the drives.
+    /// Total bytes that the members occupy on each drive.
     pub bytes: u64,
-    /// No debt of a member is older than this; 0 without debts.
+    /// Lower bound on the creation time of the members' debts, or 0 if there are none.
     pub oldest_ms: u64,
     pub(crate) members: Members,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Members {
-    /// Those that the index has under this id.
+    /// The members that the index lists under this set id.
     Indexed(i64),
-    /// The sample itself, with these debts.
+    /// The sample is the only member, and has these debts.
     Sample(Vec<OwedFragment>),
 }
 
 impl PlacementSet {
-    /// The set whose only member is `placed`.
+    /// Creates a set whose only member is `placed`.
     #[must_use]
     pub fn of_one(placed: OwedBlob) -> Self {
         let OwedBlob { blob, owed } = placed;
@@ -67,8 +71,8 @@ impl PlacementSet {
         drives.filter_map(|(at, drive)| drive.filter(|_| self.damaged & bit(at) == 0))
     }
 
-    /// How many more fragments each member can lose if only the drives that `is_readable` accepts can be read.
-    /// Negative: the members can't be read.
+    /// Returns how many more fragments each member can lose, counting only the drives that
+    /// `is_readable` accepts. A negative number means that the members are unreadable.
     pub fn spares(&self, is_readable: impl Fn(DriveId) -> bool) -> i16 {
         let intact = self.intact_drives().filter(|it| is_readable(*it)).count();
         i16::try_from(intact).unwrap_or(i16::MAX) - i16::from(self.sample.placement.layout.k())
@@ -81,7 +85,8 @@ impl PlacementSet {
     }
 }
 
-/// The bit of a position in a placement. No layout is 63 fragments wide, so a debt beyond that gets none.
+/// Returns the bit for a position in a placement. No layout is 63 fragments wide, so higher
+/// positions map to 0.
 pub(crate) const fn bit(position: usize) -> u64 {
     if position < 63 { 1 << position } else { 0 }
 }
@@ -89,11 +94,11 @@ pub(crate) const fn bit(position: usize) -> u64 {
 /// Which sets a walk returns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SetFilter {
-    /// All of the region.
+    /// All sets of the region.
     All,
-    /// Those with a fragment on one of these drives.
+    /// Sets with a fragment on one of these drives.
     OnDrives(Vec<DriveId>),
-    /// Those with debts, the ones with the fewest fragments left first.
+    /// Sets with debts, in ascending order of remaining fragments.
     Damaged,
 }
 
@@ -111,14 +116,14 @@ impl SetFilter {
 #[derive(Debug)]
 pub struct SetWalk {
     pub(crate) filter: SetFilter,
-    /// `None`: the region of the handle.
+    /// The region to walk. `None` selects the handle's region.
     pub(crate) region: Option<Region>,
     pub(crate) stage: Stage,
     /// Sets that were read and not returned yet.
     pub(crate) ready: Vec<PlacementSet>,
-    /// The index's count of updates when the walk began.
+    /// The index's update counter when the walk began.
     pub(crate) updates: u64,
-    /// The queued blobs that were read, and their number and bytes in each set that they may have left.
+    /// The queued blobs read so far. `stale` has their number and bytes per former set.
     pub(crate) queued: HashSet<BlobId>,
     pub(crate) stale: HashMap<i64, (u64, u64)>,
     pub(crate) set_pages: u64,
@@ -129,18 +134,18 @@ pub struct SetWalk {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
     Start,
-    /// The queue, by change number.
+    /// Reading the queue, ordered by change number.
     Queue {
         after: i64,
         last: i64,
     },
-    /// The index, by urgency and id.
+    /// Reading the index, ordered by urgency and id.
     Sets {
         after: (i64, i64),
     },
-    /// Whether the index was updated meanwhile.
+    /// Checking whether the index was updated during the walk.
     Check,
-    /// The placements themselves, because the index is incomplete.
+    /// Scanning the placements, because the index is incomplete.
     Scan {
         after: Option<BlobId>,
     },
@@ -148,7 +153,7 @@ pub(crate) enum Stage {
 }
 
 impl SetWalk {
-    /// A walk that has not begun.
+    /// Creates a walk over the sets that match `filter`.
     #[must_use]
     pub fn new(filter: SetFilter) -> Self {
         Self {
@@ -165,7 +170,7 @@ impl SetWalk {
         }
     }
 
-    /// The same walk over the sets of `region`, which may be another than this process's.
+    /// Directs the walk at `region`, which may differ from the region of this process.
     #[must_use]
     pub fn in_region(mut self, region: Region) -> Self {
         self.region = Some(region);
@@ -178,26 +183,28 @@ impl SetWalk {
         self.stage == Stage::End && self.ready.is_empty()
     }
 
-    /// Whether the finished walk counted each blob once. Otherwise the index was updated meanwhile, and the blobs that
-    /// changed in those moments may be counted twice or, unless it [is complete](Self::is_complete), not at all.
+    /// Whether the finished walk counted each blob exactly once. If not, the index was updated
+    /// during the walk. Blobs that changed then may have been counted twice, or missed unless the
+    /// walk [is complete](Self::is_complete).
     #[must_use]
     pub const fn is_exact(&self) -> bool {
         self.is_exact
     }
 
-    /// Whether the finished walk missed no blob, so that an empty result proves an absence.
+    /// Whether the finished walk missed no blob, so that an empty result proves that no blob
+    /// matches.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.is_exact || self.set_pages <= 1
     }
 
-    /// The placements that were passed because they can't be read. Each may name any drive.
+    /// Returns the number of unreadable placements that were skipped. Each may refer to any drive.
     #[must_use]
     pub const fn unreadable(&self) -> u64 {
         self.unreadable
     }
 
-    /// Fails if the walk has passed a placement that can't be read.
+    /// Fails if the walk has skipped an unreadable placement.
     ///
     /// # Errors
     /// `Corrupt`.
@@ -227,7 +234,8 @@ pub(crate) struct Chosen {
 }
 
 impl MemberWalk {
-    /// Adds a set behind the others. Its members come after all those of earlier sets with another `rank`.
+    /// Appends a set. Its members are returned after those of all earlier sets with a different
+    /// `rank`.
     pub fn push(&mut self, set: PlacementSet, rank: i16) {
         let after = None;
         self.sets.push_back(Chosen { set, rank, after });

@@ -1,4 +1,4 @@
-//! The queries behind the walks over sets and members.
+//! The queries that walk placement sets and their members.
 
 use holdfast_types::{BlobId, Region};
 
@@ -8,16 +8,17 @@ use crate::sql::Column::{Bytes, Number};
 use crate::sql::{Dialect, ListSql, Row, Tx, list, values};
 use crate::tables::{BLOB, blob_list};
 
-/// How far the index is.
+/// The progress of the index and its queue.
 pub(crate) struct IndexState {
     pub(crate) updates: u64,
-    /// The placements after this blob are from before the triggers, and still to be indexed.
+    /// Placements after this blob predate the triggers and are not indexed yet.
     pub(crate) backfill_after: Option<BlobId>,
     /// The first and last change number in the queue.
     pub(crate) queue: Option<(i64, i64)>,
 }
 
-/// A walk must miss no queued blob, so this statement checks that the floor still holds.
+/// Reads the index state. A walk must not miss a queued blob, so the statement also checks that the
+/// queue's floor is still valid.
 pub(crate) async fn state(tx: &mut Tx<'_>, floors: Floors) -> Result<IndexState> {
     macro_rules! select {
         ($history:expr) => {
@@ -41,7 +42,7 @@ pub(crate) async fn state(tx: &mut Tx<'_>, floors: Floors) -> Result<IndexState>
     })
 }
 
-/// The queued blobs with a change number above `after` and up to `last`, each with that number.
+/// Returns the queued blobs with a change number in `(after, last]`, each with that number.
 pub(crate) async fn queued(
     tx: &mut Tx<'_>,
     after: i64,
@@ -60,7 +61,7 @@ static MEMBERSHIPS: ListSql = ListSql::new(
     "SELECT set_id, bytes FROM set_members WHERE blob_id {IN_LIST}",
 );
 
-/// The set and the bytes of each row that the index has for `blobs`.
+/// Returns the set id and byte count of each index row for `blobs`.
 pub(crate) async fn memberships(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<(i64, u64)>> {
     let (sql, blobs) = (MEMBERSHIPS.text(tx.dialect()), blob_list(blobs)?);
     let rows = tx.fetch(sql, values![&blobs]).await?;
@@ -70,7 +71,7 @@ pub(crate) async fn memberships(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec
 
 /// A row of `placement_sets`.
 pub(crate) struct SetRow {
-    /// Urgency and id: where the next page begins.
+    /// Urgency and set id, used as the cursor for the next page.
     pub(crate) position: (i64, i64),
     pub(crate) layout: String,
     pub(crate) drives: Vec<u8>,
@@ -104,7 +105,7 @@ fn read_set(row: &Row) -> Result<SetRow> {
     })
 }
 
-/// A region's sets by id.
+/// Returns a page of a region's sets, ordered by id.
 pub(crate) async fn all_sets(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -118,7 +119,7 @@ pub(crate) async fn all_sets(
     rows.iter().map(read_set).collect()
 }
 
-/// A region's sets with debts, by urgency and id.
+/// Returns a page of a region's sets with debts, ordered by urgency and id.
 pub(crate) async fn damaged_sets(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -148,15 +149,16 @@ macro_rules! sets_on_drives {
     };
 }
 static ON_DRIVES_SQLITE: ListSql = sets_on_drives!("instr(drives, number) > 0");
-/// The bytes of drive 256 also occur in every set of drive 1. Pages of such sets would keep the walk over an empty drive
-/// from being complete for as long as the index is updated.
+/// Matches drive numbers only at 4-byte boundaries. Otherwise the bytes of drive 256 would match
+/// every set of drive 1. Pages of such false matches would keep the walk over an empty drive from
+/// being complete while the index is being updated.
 static ON_DRIVES_POSTGRES: ListSql = sets_on_drives!(
     "position(number IN drives) > 0 AND (SELECT bool_or(substr(drives, byte, 4) = number) \
      FROM generate_series(1, length(drives), 4) AS byte)"
 );
 
-/// A region's sets that may name one of the drives with these numbers, by id. SQLite matches at any offset, so the
-/// caller checks each set again.
+/// Returns a page of a region's sets that may include one of `drives`, ordered by id. SQLite
+/// matches at any byte offset, so the caller must check each set again.
 pub(crate) async fn sets_on_drives(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -175,7 +177,8 @@ pub(crate) async fn sets_on_drives(
     rows.iter().map(read_set).collect()
 }
 
-/// The blobs with a placement in a region, or only those with a debt there, by id.
+/// Returns a page of the blobs placed in a region, optionally only those with a debt there, ordered
+/// by id.
 pub(crate) async fn scan(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -197,7 +200,7 @@ pub(crate) async fn scan(
     rows.iter().map(|row| row.blob(0)).collect()
 }
 
-/// The members of one set, by id.
+/// Returns a page of a set's members, ordered by id.
 pub(crate) async fn members(
     tx: &mut Tx<'_>,
     set: i64,
@@ -217,7 +220,7 @@ static MEMBERS_OF_SEVERAL: ListSql = ListSql::new(
     "SELECT set_id, blob_id FROM set_members WHERE set_id {IN_LIST} LIMIT $2",
 );
 
-/// Members of several sets, each with its set, in any order.
+/// Returns members of several sets with their set ids, in no particular order.
 pub(crate) async fn members_of_several(
     tx: &mut Tx<'_>,
     sets: &[i64],

@@ -1,6 +1,8 @@
-//! Brings the index up to date for a batch of blobs: those at the head of the queue, then those of the backfill.
+//! Updates the placement index for a batch of blobs, taken from the queue first and then from the
+//! backfill.
 //!
-//! The queue's rows are deleted before the blobs are read, so a change that the read misses leaves a row behind.
+//! Queue rows are deleted before the blobs are read. A change that the read misses therefore leaves
+//! a new row in the queue.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -17,20 +19,21 @@ use crate::sql::{ListSql, Row, Tx, list, values};
 use crate::tables::placements::numbers;
 use crate::tables::{BLOB, blob_list};
 
-/// The layout of the set of placements that can't be read.
+/// The `layout` value of the set that collects unreadable placements.
 const UNREADABLE: &str = "?";
 
-/// The urgency of sets with too few fragments left: only another region can help them, so they come last.
+/// Urgency of sets with too few fragments to rebuild. Only another region can repair them, so they
+/// sort last.
 const BEYOND_PARITY: i64 = 1000;
 
-/// Indexes up to `limit` blobs; whether more are waiting.
+/// Indexes up to `limit` blobs, and returns whether more are pending.
 pub(crate) struct UpdateIndex {
     pub(crate) limit: usize,
-    /// No queued row has a lower number.
+    /// Lower bound on the change numbers in the queue.
     pub(crate) floor: u64,
 }
 
-/// What the members of a set have in common.
+/// The properties that all members of a set share.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct SetKey {
     drives: Vec<u8>,
@@ -39,7 +42,7 @@ struct SetKey {
     region: String,
 }
 
-/// The change of a set's counters. The other fields count only if the set is new.
+/// A change to a set's counters. `urgency` and `oldest_ms` apply only if the set is new.
 #[derive(Debug, Default)]
 struct Delta {
     blobs: i64,
@@ -62,7 +65,7 @@ impl Apply for UpdateIndex {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        // This row's lock lets one update run at a time.
+        // Locking this row serializes the updates.
         let sql =
             "UPDATE placement_index SET updates = updates + 1 RETURNING updates, backfill_after";
         let state = tx.fetch_one(sql, values![]).await?;
@@ -85,7 +88,8 @@ impl Apply for UpdateIndex {
     }
 }
 
-/// `None` stands for a damaged id, which must not stop the index.
+/// Dequeues up to `limit` blobs. A corrupt id is returned as `None`, so that it can't block the
+/// index.
 async fn take_queued(tx: &mut Tx<'_>, floor: u64, limit: usize) -> Result<Vec<Option<BlobId>>> {
     let sql = tx.dialect().pick(
         "DELETE FROM changed_blobs WHERE change_number IN \
@@ -136,7 +140,7 @@ static KEYS: ListSql = ListSql::new(
     "SELECT set_id, drives, damaged, layout, region FROM placement_sets WHERE set_id {IN_LIST}",
 );
 
-/// Takes the blobs out of their sets; what that does to the counters.
+/// Removes the blobs from their sets and returns the resulting counter changes.
 async fn remove_members(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<BTreeMap<SetKey, Delta>> {
     let (dialect, blobs) = (tx.dialect(), blob_list(blobs)?);
     let mut by_id: HashMap<i64, Delta> = HashMap::new();
@@ -157,7 +161,7 @@ async fn remove_members(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<BTreeMap<Se
     Ok(deltas)
 }
 
-/// A set's key from the columns 1 to 4.
+/// Reads a set's key from columns 1 to 4.
 fn read_key(row: &Row) -> Result<SetKey> {
     Ok(SetKey {
         drives: row.bytes(1)?,
@@ -167,7 +171,8 @@ fn read_key(row: &Row) -> Result<SetKey> {
     })
 }
 
-/// A placement with a number that no drive has is damaged, and may have named any drive.
+/// Treats a placement with an unknown drive number as unreadable. It is corrupt and may have
+/// referred to any drive.
 async fn distrust_unknown_drives(tx: &mut Tx<'_>, current: &mut [Current]) -> Result<()> {
     let placed = current.iter().filter_map(|it| it.placed.as_ref());
     let named = placed.flat_map(|it| numbers(&it.placement.drives));
@@ -223,7 +228,7 @@ fn join(current: Current, deltas: &mut BTreeMap<SetKey, Delta>) -> Member {
     member
 }
 
-/// The packed drives in order, and the bits of those with a debt.
+/// Returns the sorted, packed drive numbers and a bit mask of the drives with a debt.
 fn sorted_drives(placed: &Placed) -> (Vec<u8>, u64) {
     let has_debt = |index| placed.debts.iter().any(|(debt, _)| debt.index == index);
     let drives = numbers(&placed.placement.drives);

@@ -1,19 +1,20 @@
-//! The parameters of a URL. sqlx ignores those that it does not know, which turns a typing error or an
-//! unsupported protection into a weaker connection than libpq would make. They are refused here.
+//! Validates the parameters of a URL. sqlx ignores unknown parameters, so a typo or an unsupported
+//! security setting would give a weaker connection than libpq's. This module rejects them.
 
 use percent_encoding::percent_decode_str;
 
-/// Parameters that sqlx applies, and its other names for them.
+/// Parameters that sqlx applies, including their aliases.
 const APPLIED: &str = "host hostaddr port dbname user password application_name options sslmode sslrootcert \
      sslcert sslkey ssl-mode ssl-root-cert ssl-ca ssl-cert ssl-key statement-cache-capacity";
 
-/// Parameters of libpq that have no effect here, and protect nothing.
+/// libpq parameters that are ignored here and do not affect security.
 const IGNORED: &str = "target_session_attrs load_balance_hosts connect_timeout client_encoding \
      fallback_application_name keepalives keepalives_idle keepalives_interval keepalives_count \
      tcp_user_timeout passfile sslcompression sslsni sslpassword ssl_max_protocol_version krbsrvname gsslib \
      gssdelegation";
 
-/// Protections of libpq that are not implemented: the parameter, its variable, and the values that need nothing.
+/// Unsupported libpq security settings: the parameter, its environment variable, and the values
+/// that are safe to ignore.
 const UNSUPPORTED: [(&str, &str, &[&str]); 11] = [
     (
         "channel_binding",
@@ -36,14 +37,14 @@ const UNSUPPORTED: [(&str, &str, &[&str]); 11] = [
     ),
 ];
 
-/// Reads a variable of the environment.
+/// Reads an environment variable.
 pub(super) type Environment<'e> = &'e dyn Fn(&str) -> Option<String>;
 
 /// Names and values, decoded as sqlx does.
 pub(super) struct Parameters(Vec<(String, String)>);
 
 impl Parameters {
-    /// Refuses a parameter that libpq does not have.
+    /// Parses the parameters of `url`, and rejects unknown names.
     pub(super) fn of(url: &str) -> Result<Self, String> {
         let query = url.trim().split_once('?').map_or("", |(_, query)| query);
         let decode = |text: &str| {
@@ -55,11 +56,11 @@ impl Parameters {
         }
         let mut parameters = Vec::new();
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
-            // Not repeated in the message: it may be the rest of a password.
+            // The message does not quote the parameter, which may be the tail of a password.
             let (name, value) = parameter.split_once('=').ok_or(
                 "a parameter of the URL has no `=`: write NAME=VALUE, and `&` in a value as %26",
             )?;
-            // libpq accepts this spelling of JDBC.
+            // libpq accepts this JDBC spelling.
             let (name, value) = match (name, value) {
                 ("ssl", "true") => ("sslmode", "require"),
                 other => other,
@@ -76,7 +77,8 @@ impl Parameters {
         Ok(Self(parameters))
     }
 
-    /// The last value under any of `names`, or else that of `variable`. An empty one counts as not set.
+    /// Returns the last value for any of `names`, or else the value of `variable`. An empty value
+    /// counts as unset.
     pub(super) fn get(
         &self,
         names: &[&str],
@@ -91,7 +93,7 @@ impl Parameters {
             .filter(|value| !value.is_empty())
     }
 
-    /// Refuses a protection that libpq would apply and sqlx does not.
+    /// Rejects security settings that libpq would apply but sqlx ignores.
     pub(super) fn refuse_unsupported(&self, environment: Environment<'_>) -> Result<(), String> {
         for (name, variable, harmless) in UNSUPPORTED {
             let value = self.get(&[name], variable, environment);

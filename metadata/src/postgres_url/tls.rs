@@ -8,7 +8,7 @@ use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 use super::parameters::{Environment, Parameters};
 
-/// The mode, and whose certificates it accepts.
+/// The TLS mode and the trusted root certificates.
 #[derive(Debug)]
 pub(super) struct Tls {
     mode: PgSslMode,
@@ -26,7 +26,7 @@ enum Roots {
 }
 
 impl Tls {
-    /// What the URL and libpq's variables and default files ask for.
+    /// Derives the settings from the URL and from libpq's environment variables and default files.
     pub(super) fn of(
         parameters: &Parameters,
         environment: Environment<'_>,
@@ -80,7 +80,8 @@ impl Tls {
         Ok(Self { mode, roots })
     }
 
-    /// Applies it. A file is read again for each connection, so it can be replaced without a restart.
+    /// Applies the settings to `options`. A certificate file is reread for each connection, so it
+    /// can be replaced without a restart.
     pub(super) fn apply(&self, options: PgConnectOptions) -> Result<PgConnectOptions, String> {
         let options = options.ssl_mode(self.mode);
         Ok(match &self.roots {
@@ -97,7 +98,7 @@ impl Tls {
     }
 }
 
-/// The system's authorities as PEM, without those that sqlx would fail on.
+/// Returns the system's root certificates as PEM, except those that sqlx would reject.
 fn system_roots() -> Vec<u8> {
     let mut pem = String::new();
     for certificate in rustls_native_certs::load_native_certs().certs {
@@ -113,7 +114,7 @@ fn system_roots() -> Vec<u8> {
     pem.into_bytes()
 }
 
-/// A file of libpq in the home folder, if it exists.
+/// Returns the path of a file in `~/.postgresql`, if it exists.
 fn default_file(name: &str, environment: Environment<'_>) -> Option<PathBuf> {
     let file = Path::new(&environment("HOME")?)
         .join(".postgresql")
@@ -121,7 +122,7 @@ fn default_file(name: &str, environment: Environment<'_>) -> Option<PathBuf> {
     file.exists().then_some(file)
 }
 
-/// The cause and the next step, if a connection failed because of the server's certificate.
+/// Returns the cause and a remedy if a connection failed because of the server's certificate.
 pub(crate) fn explain_certificate(error: &sqlx::Error) -> Option<String> {
     // sqlx passes the errors of rustls on as I/O errors.
     let text = error.to_string();

@@ -1,4 +1,4 @@
-//! Settings, policies, drives.
+//! Queries for settings, storage policies and drives.
 
 use holdfast_types::{Drive, DriveId};
 
@@ -6,7 +6,7 @@ use crate::error::{MetadataError, Result};
 use crate::model::Policy;
 use crate::sql::{Tx, values};
 
-/// A setting's value.
+/// Returns the value of a setting.
 pub(crate) async fn setting(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
     let row = tx
         .fetch_one("SELECT value FROM settings WHERE name = $1", values![name])
@@ -14,7 +14,6 @@ pub(crate) async fn setting(tx: &mut Tx<'_>, name: &str) -> Result<Option<String
     row.map(|row| row.text(0)).transpose()
 }
 
-/// A policy.
 pub(crate) async fn policy(tx: &mut Tx<'_>, name: &str) -> Result<Option<Policy>> {
     let row = tx
         .fetch_one("SELECT detail FROM policies WHERE name = $1", values![name])
@@ -22,7 +21,7 @@ pub(crate) async fn policy(tx: &mut Tx<'_>, name: &str) -> Result<Option<Policy>
     row.map(|row| row.json(0)).transpose()
 }
 
-/// All policies, by name. There are few: an operator makes each by hand.
+/// Returns all policies, ordered by name. Operators create them manually, so there are few.
 pub(crate) async fn policies(tx: &mut Tx<'_>) -> Result<Vec<Policy>> {
     let rows = tx
         .fetch("SELECT detail FROM policies ORDER BY name", values![])
@@ -30,7 +29,7 @@ pub(crate) async fn policies(tx: &mut Tx<'_>) -> Result<Vec<Policy>> {
     rows.iter().map(|row| row.json(0)).collect()
 }
 
-/// All drives that were described and not removed, in the order of their ids.
+/// Returns all drives that have a description and are not removed, ordered by id.
 pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<Drive>> {
     let rows = tx
         .fetch(
@@ -43,7 +42,7 @@ pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<Drive>> {
     drives.filter_map(Result::transpose).collect()
 }
 
-/// The numbers of all drives.
+/// Returns the number and id of every drive.
 pub(crate) async fn drive_numbers(tx: &mut Tx<'_>) -> Result<Vec<(u32, DriveId)>> {
     let rows = tx
         .fetch("SELECT drive_number, drive_id FROM drives", values![])

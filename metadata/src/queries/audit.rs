@@ -1,7 +1,7 @@
-//! What an audit reads: see [`crate::audit`].
+//! Queries for the audit. See [`crate::audit`].
 //!
-//! Every statement is bounded by its page or its limit, so that none holds up a live store. `OFFSET 0` in an
-//! `EXISTS` keeps PostgreSQL from reading that whole table into a hash for every page.
+//! Every statement is bounded by a page size or limit, so it does not slow down a live store.
+//! `OFFSET 0` in an `EXISTS` keeps PostgreSQL from hashing the whole table for every page.
 
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 
@@ -21,7 +21,7 @@ use crate::sql::{Row, Tx, values};
 use crate::tables::debts::{self, kind};
 use crate::tables::{blobs, placements, strays};
 
-/// `end` of all ids.
+/// An upper bound that sorts after every id.
 const BEHIND_ALL: [u8; 17] = [0xFF; 17];
 
 pub(super) fn span(row: &Row, column: usize) -> Result<Span> {
@@ -32,7 +32,8 @@ pub(super) fn span(row: &Row, column: usize) -> Result<Span> {
     })
 }
 
-/// How much there is. Of more than `most` versions or blobs, it is estimated from the counters.
+/// Counts versions, blobs and bytes. Above `most` versions or blobs, the result is estimated from
+/// the usage counters.
 pub(crate) async fn size(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize> {
     let row = tx
         .fetch_one(
@@ -59,7 +60,7 @@ pub(crate) async fn size(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize> {
     })
 }
 
-/// What the database says of its own file: nothing where it is well or can't say.
+/// Returns the problems that SQLite's integrity check finds. Always empty on PostgreSQL.
 pub(crate) async fn database(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<String>> {
     let sql = tx
         .dialect()
@@ -74,9 +75,9 @@ pub(crate) async fn database(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<String
     Ok(said)
 }
 
-/// The bucket number after `after`, with which versions go on.
+/// Returns the next bucket id after `after` that occurs in `versions`.
 pub(crate) async fn next_bucket(tx: &mut Tx<'_>, after: BucketId) -> Result<Option<BucketId>> {
-    // Not from `buckets`: versions of a bucket that is not there are to be found too.
+    // Does not read `buckets`, because the audit must also find versions whose bucket is missing.
     let row = tx
         .fetch_one(
             "SELECT bucket_id FROM versions WHERE bucket_id > $1 ORDER BY bucket_id LIMIT 1",
@@ -86,7 +87,7 @@ pub(crate) async fn next_bucket(tx: &mut Tx<'_>, after: BucketId) -> Result<Opti
     row.map(|row| Ok(BucketId(row.signed(0)?))).transpose()
 }
 
-/// Versions of a bucket after a place in it, keys in order, each key's newest first.
+/// Returns a bucket's versions after a cursor, ordered by key and then newest first.
 pub(crate) async fn versions(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -161,9 +162,9 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
         Some(number) => Some((number, row.number(29)?)),
         None => None,
     };
-    // Where the oldest rows of the log were removed, versions that are older than what is left are
-    // taken for logged; where none is left, all of them. What is dated later than now was written while the
-    // clock was ahead, and may be as old.
+    // If the change log was trimmed, versions older than its first row are assumed to have been
+    // logged. If the log is empty, all versions are. A version dated in the future was written
+    // while the clock was ahead, and may be just as old.
     let may_be_trimmed = match oldest {
         None => true,
         Some((number, at_ms)) => {
@@ -193,7 +194,8 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
         is_altered: false,
         head,
         has_newer: row.number(15)? > sequence,
-        // Imported versions lie beneath newer ones, and replicas above markers of lifecycle, whatever their dates.
+        // Imported versions sort below newer versions, and replicas above lifecycle's delete
+        // markers, regardless of their dates.
         older_modified_ms: row.optional_small(16)?.filter(|_| !has_foreign_date),
         slices: span(row, 17)?,
         bad_slices: row.number(20)?,
@@ -211,7 +213,7 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
         size: audit.size,
         etag: &audit.etag,
         last_modified_ms,
-        // A number that no upload can have is as wrong as another.
+        // An out-of-range part count is clamped. It fails the checksum like any other wrong value.
         parts: audit
             .parts
             .map(|parts| u32::try_from(parts).unwrap_or(u32::MAX)),
@@ -224,7 +226,7 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
 }
 
 impl BlobAudit {
-    /// Rows of an id that has no blob.
+    /// Creates an entry for an id that other tables refer to but that has no row in `blobs`.
     fn orphan(blob: BlobId) -> Self {
         Self {
             blob,
@@ -241,16 +243,16 @@ impl BlobAudit {
     }
 }
 
-/// Which ids a page of blobs is about.
+/// The blob ids that a page covers.
 pub(crate) enum Ids {
-    /// Those after one, or all.
+    /// The ids after this one, or all ids.
     After(Option<BlobId>),
-    /// One.
+    /// A single id.
     Only(BlobId),
 }
 
-/// Blobs with their placements and debts in a region; and the last id that the page covers, if ids
-/// may follow. To be called on a snapshot.
+/// Returns blobs with their placements and debts in a region. If more may follow, also returns the
+/// last id of the page. Must run in a database snapshot.
 pub(crate) async fn blobs(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -259,7 +261,7 @@ pub(crate) async fn blobs(
 ) -> Result<(Vec<BlobAudit>, Option<BlobId>)> {
     let (from, to): (Vec<u8>, Vec<u8>) = match ids {
         Ids::After(None) => (Vec::new(), BEHIND_ALL.to_vec()),
-        // The least string behind the id.
+        // The smallest byte string that sorts after the id.
         Ids::After(Some(after)) => ([after.as_bytes(), &[0][..]].concat(), BEHIND_ALL.to_vec()),
         Ids::Only(blob) => (blob.as_bytes().to_vec(), blob.as_bytes().to_vec()),
     };
@@ -340,7 +342,7 @@ pub(crate) async fn blobs(
     Ok((page, end))
 }
 
-/// The number in a chunk of a packed placement. A chunk that was cut short names no known drive.
+/// Decodes one drive number of a packed placement. A truncated chunk maps to an unknown drive.
 fn number_of(chunk: &[u8]) -> u32 {
     <[u8; NUMBER_LEN]>::try_from(chunk).map_or(u32::MAX, u32::from_be_bytes)
 }
@@ -353,7 +355,7 @@ pub(crate) fn named(numbers: &DriveNumbers, number: u32) -> NamedDrive {
     }
 }
 
-/// The page's entry for an id; one without a blob is put in where it belongs.
+/// Returns the page's entry for `blob`. Inserts an orphan entry in id order if there is none.
 fn of(page: &mut Vec<BlobAudit>, blob: BlobId) -> &mut BlobAudit {
     let at = match page.binary_search_by(|found| found.blob.cmp(&blob)) {
         Ok(at) => at,
@@ -365,7 +367,7 @@ fn of(page: &mut Vec<BlobAudit>, blob: BlobId) -> &mut BlobAudit {
     &mut page[at]
 }
 
-/// What the rows say of a fragment that lies on drive `number`. To be called on a snapshot.
+/// Looks up the metadata of a fragment found on drive `number`. Must run in a database snapshot.
 pub(crate) async fn found(
     tx: &mut Tx<'_>,
     number: u32,
@@ -386,7 +388,7 @@ pub(crate) async fn found(
     })
 }
 
-/// Who refers to a blob: versions, then parts of uploads.
+/// Returns the versions that refer to a blob or, if there are none, the uploads that do.
 pub(crate) async fn owners(tx: &mut Tx<'_>, blob: &BlobId, limit: usize) -> Result<Vec<OwnerName>> {
     let rows = tx
         .fetch(
@@ -427,8 +429,8 @@ pub(crate) async fn owners(tx: &mut Tx<'_>, blob: &BlobId, limit: usize) -> Resu
     Ok(owners)
 }
 
-/// Versions that refer to a blob and are locked at `now_ms`. Governance locks too, whoever may
-/// bypass it.
+/// Returns the versions that refer to a blob and are locked at `now_ms`. Governance locks count
+/// although they can be bypassed.
 pub(crate) async fn locked_owners(
     tx: &mut Tx<'_>,
     blob: &BlobId,

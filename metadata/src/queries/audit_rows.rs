@@ -1,9 +1,10 @@
-//! What an audit reads of rows that stand for themselves: what nothing belongs to, totals, the
-//! change log, queues. See [`crate::audit`].
+//! Audit queries for orphaned rows, usage totals, the change log and queue lengths. See
+//! [`crate::audit`].
 //!
-//! All but the totals come in pages, each one statement and so one state of the database; and what a
-//! page is compared with is found through an index. The totals of a bucket are one statement, because
-//! only of one state are they exact: readers hold up nobody's writes. Only a very large bucket is counted in pages.
+//! Everything except the totals is read in pages. Each page is one statement, so it sees a
+//! consistent state, and it looks up related rows through an index. A bucket's totals are computed
+//! in one statement, because they are exact only in a single state and readers don't block writers.
+//! Only very large buckets are counted in pages.
 
 use holdfast_types::BlobId;
 use uuid::Uuid;
@@ -16,10 +17,10 @@ use crate::model::{BucketId, RemovedLock};
 use crate::notification::{LogBounds, MAX_DEAD_LETTERS};
 use crate::sql::{Row, Tx, values};
 
-/// Where a walk goes on: after the row of an id and a number.
+/// A page cursor: the id and number of the last row read.
 pub(crate) type After = Option<(Uuid, u64)>;
 
-/// The columns of [`After`] before everything.
+/// Converts [`After`] to query parameters. `None` sorts before all rows.
 fn place(after: &After) -> (&[u8], i64) {
     match after {
         Some((id, number)) => (id.as_bytes(), number.cast_signed()),
@@ -27,7 +28,7 @@ fn place(after: &After) -> (&[u8], i64) {
     }
 }
 
-/// The place behind a page, if there may be more.
+/// Returns the cursor for the next page, if there may be one.
 fn next(rows: &[Row], limit: usize) -> Result<After> {
     match rows.last().filter(|_| rows.len() == limit) {
         Some(row) => Ok(Some((row.uuid(0)?, row.number(1)?))),
@@ -35,7 +36,8 @@ fn next(rows: &[Row], limit: usize) -> Result<After> {
     }
 }
 
-/// Slices of a page that are of no version, no fallback and no part: the owners.
+/// Scans a page of slices. Returns the owner and blob of those that belong to no version, fallback
+/// or part.
 pub(crate) async fn ownerless_slices(
     tx: &mut Tx<'_>,
     after: After,
@@ -63,8 +65,8 @@ pub(crate) async fn ownerless_slices(
     Ok((found, next(&rows, limit)?))
 }
 
-/// Parts of objects of a page that are of no version, no fallback, nor of one whose rest is in the release
-/// queue: the owners.
+/// Scans a page of object parts. Returns the owners that are not a version or a fallback and are
+/// not pending in the release queue.
 pub(crate) async fn ownerless_parts(
     tx: &mut Tx<'_>,
     after: After,
@@ -93,8 +95,8 @@ pub(crate) async fn ownerless_parts(
     Ok((found, next(&rows, limit)?))
 }
 
-/// Parts of uploads of a page that are neither open nor in the release queue, or whose slices are not
-/// their bytes.
+/// Scans a page of upload parts. Returns the parts whose upload is neither open nor in the release
+/// queue, or whose slices do not cover them exactly.
 pub(crate) async fn bad_parts(
     tx: &mut Tx<'_>,
     after: After,
@@ -137,7 +139,8 @@ pub(crate) async fn bad_parts(
 /// The most versions that one statement adds up.
 const LARGE_BUCKET: i64 = 5_000_000;
 
-/// Totals of buckets after one, told and counted, in one state.
+/// Returns the recorded and the recounted totals of the buckets after `after`, from one consistent
+/// state.
 pub(crate) async fn usage(
     tx: &mut Tx<'_>,
     after: BucketId,
@@ -184,7 +187,7 @@ pub(crate) async fn usage(
         .collect()
 }
 
-/// Adds up the keys after `after`: about `limit` versions, and all of the last key.
+/// Sums about `limit` versions of the keys after `after`. Includes all versions of the last key.
 pub(crate) async fn usage_page(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -215,8 +218,8 @@ fn totals(row: &Row, first: usize) -> Result<Totals> {
     })
 }
 
-/// Rows of the change log after one, that the versions or heads contradict, or that tell of what
-/// might not be.
+/// Scans a page of the change log. Returns the rows that contradict the versions or heads, or that
+/// record a removal that Object Lock forbids.
 pub(crate) async fn contradicted(tx: &mut Tx<'_>, after: u64, limit: usize) -> Result<ChangePage> {
     let rows = tx
         .fetch(
@@ -267,7 +270,8 @@ pub(crate) async fn contradicted(tx: &mut Tx<'_>, after: u64, limit: usize) -> R
     })
 }
 
-/// Why a version with this lock might not go. What can't be read is locked.
+/// Returns why this lock forbade removing the version, if it did. An unreadable lock counts as
+/// locked.
 fn forbidden(removed: &str, at_ms: u64) -> Option<&'static str> {
     let unreadable = RemovedLock {
         lock: None,
@@ -278,7 +282,7 @@ fn forbidden(removed: &str, at_ms: u64) -> Option<&'static str> {
 }
 
 impl ChangeAudit {
-    /// Whether what is there now can't have come from this change and later ones.
+    /// Whether the key's current state can't have resulted from this change and later ones.
     #[must_use]
     pub fn is_contradicted(&self) -> bool {
         let ahead_of_key = self.head_sequence.is_some_and(|last| self.sequence > last);
@@ -289,7 +293,7 @@ impl ChangeAudit {
     }
 }
 
-/// Queues in the metadata that are longer than they may be.
+/// Returns the metadata queues that exceed their length limits.
 pub(crate) async fn limits(
     tx: &mut Tx<'_>,
     log: LogBounds,
@@ -318,7 +322,7 @@ pub(crate) async fn limits(
             values![],
         )
         .await?;
-    // It is cut in steps, so it may be a little longer for a while.
+    // The log is trimmed in steps, so it may briefly exceed its limit.
     let most = log.rows.saturating_add(log.rows / 10);
     if span > most {
         found.push(LimitAudit {

@@ -1,4 +1,4 @@
-//! Buckets by name.
+//! Queries for buckets and their settings.
 
 use holdfast_identity::AccountId;
 
@@ -7,13 +7,13 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Tx, values};
 
-/// The bucket of this name.
+/// Returns the bucket with this name.
 pub(crate) async fn bucket(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     let row = tx.fetch_statement(&by_name(name)).await?.pop();
     read(&row.ok_or(MetadataError::NoSuchBucket)?)
 }
 
-/// Buckets whose names begin with `prefix`, after `after`, in the order of bytes.
+/// Returns the buckets after `after` whose names start with `prefix`, in byte order.
 pub(crate) async fn buckets(
     tx: &mut Tx<'_>,
     owner: Option<AccountId>,
@@ -22,8 +22,7 @@ pub(crate) async fn buckets(
     limit: usize,
 ) -> Result<Vec<Bucket>> {
     let (owner, first) = (owner.map(|id| id.to_string()), AccountId::FIRST.to_string());
-    // `after` with anything behind it is the first name after it; names have no U+0000, so `>`
-    // on `after` and `>=` on `prefix` are all that is needed.
+    // Names can't contain U+0000, so `> after` and `>= prefix` are enough to find the first name.
     let rows = tx
         .fetch(
             concat!(
@@ -52,7 +51,7 @@ pub(crate) async fn buckets(
     Ok(buckets)
 }
 
-/// The value of a bucket's setting.
+/// Returns the value of a bucket's setting.
 pub(crate) async fn setting(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -67,7 +66,7 @@ pub(crate) async fn setting(
     row.map(|row| row.text(0)).transpose()
 }
 
-/// The same for the bucket of this name.
+/// Returns the value of a bucket's setting, looking the bucket up by name.
 pub(crate) async fn setting_by_name(
     tx: &mut Tx<'_>,
     bucket: &str,
@@ -83,13 +82,13 @@ pub(crate) async fn setting_by_name(
     row.ok_or(MetadataError::NoSuchBucket)?.optional_text(0)
 }
 
-/// The bucket of this number, unless it was deleted.
+/// Returns the bucket with this id, unless it was deleted.
 pub(crate) async fn of_id(tx: &mut Tx<'_>, id: BucketId) -> Result<Option<Bucket>> {
     let row = tx.fetch_statement(&by_id(id)).await?.pop();
     row.as_ref().map(read).transpose()
 }
 
-/// The buckets that have replication rules or go on without a region, by name.
+/// Returns the buckets with replication settings, such as rules or waived regions, ordered by name.
 pub(crate) async fn with_replication(tx: &mut Tx<'_>) -> Result<Vec<Bucket>> {
     let sql = concat!(
         "SELECT ",

@@ -1,10 +1,10 @@
-//! Which storage nodes and processes there are.
+//! Queries for the cluster's storage nodes and processes.
 
 use crate::cluster::{ClusterProcess, GatewayReads, ProcessRole, SeenProcess, StorageNode};
 use crate::error::Result;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
-/// All nodes, by name.
+/// Returns all nodes, ordered by name.
 pub(crate) async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>> {
     let rows = tx
         .fetch("SELECT detail FROM nodes ORDER BY name", values![])
@@ -12,7 +12,7 @@ pub(crate) async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>> {
     rows.iter().map(|row| row.json(0)).collect()
 }
 
-/// All processes that were seen within a day.
+/// Returns all processes seen in the last day.
 pub(crate) async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>> {
     let mut reads = Reads::new();
     let rows = reads.add(Statement::new(PROCESSES, &[]));
@@ -20,7 +20,7 @@ pub(crate) async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>> {
     read_processes(&fetched.take(rows), now_ms)
 }
 
-/// Looks up a version that does not exist.
+/// Probes the database by looking up a version that does not exist.
 pub(crate) async fn probe_read(tx: &mut Tx<'_>) -> Result<()> {
     let uid = uuid::Uuid::nil();
     tx.fetch("SELECT size FROM versions WHERE uid = $1", values![&uid])
@@ -42,7 +42,7 @@ pub(crate) fn read_processes(rows: &[Row], now_ms: u64) -> Result<Vec<SeenProces
         .collect()
 }
 
-/// The reports of all gateways that were seen within a day.
+/// Returns the read reports of all gateways seen in the last day.
 pub(crate) async fn gateway_reads(tx: &mut Tx<'_>) -> Result<Vec<GatewayReads>> {
     let rows = tx
         .fetch(

@@ -1,11 +1,11 @@
-//! Events that their targets refused.
+//! Queries for dead letters: events that a webhook kept rejecting.
 
 use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, ChangeCursor};
 use crate::notification::{AskedLetter, DeadLetter, LetterCount};
 use crate::sql::{Row, Tx, values};
 
-/// A webhook's letters, newest first.
+/// Returns a webhook's dead letters, newest first.
 pub(crate) async fn newest(
     tx: &mut Tx<'_>,
     webhook: &str,
@@ -22,7 +22,7 @@ pub(crate) async fn newest(
     rows.iter().map(|row| read(webhook, row)).collect()
 }
 
-/// A webhook's letters behind a place, oldest first: in the order in which they are posted.
+/// Returns a webhook's dead letters after a cursor, in delivery order (oldest first).
 pub(crate) async fn after(
     tx: &mut Tx<'_>,
     webhook: &str,
@@ -41,8 +41,8 @@ pub(crate) async fn after(
     rows.iter().map(|row| read(webhook, row)).collect()
 }
 
-/// The first letter behind a place that an operator asked for and that no other of its key is to be
-/// posted before.
+/// Returns the first dead letter after a cursor that an operator has requested to resend, and that
+/// has no earlier requested letter for the same key.
 pub(crate) async fn asked(
     tx: &mut Tx<'_>,
     webhook: &str,
@@ -71,7 +71,7 @@ pub(crate) async fn asked(
     }))
 }
 
-/// How many there are.
+/// Counts a webhook's dead letters, and those requested for resending.
 pub(crate) async fn count(tx: &mut Tx<'_>, webhook: &str) -> Result<LetterCount> {
     let row = tx
         .fetch_one(

@@ -1,4 +1,5 @@
-//! What is wanted of drives and workers, and how much is on a drive.
+//! Queries for drive duties (in use, draining or removed), running transactions and worker
+//! settings.
 
 use holdfast_types::{Drive, DriveClass, DriveId};
 
@@ -7,7 +8,7 @@ use crate::drives::{DriveDuty, DriveRecord, Running, WorkerOrders};
 use crate::error::{MetadataError, Result};
 use crate::sql::{Row, Tx, oldest_running, values};
 
-/// All drives that ever were, in the order of their ids.
+/// Returns all drives, including removed drives, ordered by id.
 pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Vec<DriveRecord>> {
     let rows = tx
         .fetch(
@@ -35,7 +36,8 @@ pub(crate) fn record(row: &Row) -> Result<DriveRecord> {
     })
 }
 
-/// A drive from its `detail` in column `at` and its class in the next one; `None` if only its number is known.
+/// Reads a drive from its `detail` in column `at` and its class in the next column. Returns `None`
+/// if only its number is known.
 pub(crate) fn described(row: &Row, at: usize) -> Result<Option<Drive>> {
     let class = row.text(at + 1)?.parse::<DriveClass>();
     let class = class.map_err(|error| MetadataError::Corrupt(error.to_string()))?;
@@ -43,7 +45,8 @@ pub(crate) fn described(row: &Row, at: usize) -> Result<Option<Drive>> {
     Ok(drive.map(|drive| Drive { class, ..drive }))
 }
 
-/// Which transactions are under way. SQLite's one writer has ended what its readers can see.
+/// Returns the range of running transactions. On SQLite it is empty, because readers see only
+/// transactions that the single writer has finished.
 pub(crate) async fn running(tx: &mut Tx<'_>) -> Result<Running> {
     let sql = tx.dialect().pick(
         "SELECT 0, 0",
@@ -57,7 +60,7 @@ pub(crate) async fn running(tx: &mut Tx<'_>) -> Result<Running> {
     })
 }
 
-/// What operators told workers.
+/// Returns the pace and pause settings that operators have set for workers.
 pub(crate) async fn orders(tx: &mut Tx<'_>) -> Result<Vec<WorkerOrders>> {
     let rows = tx
         .fetch(

@@ -1,8 +1,8 @@
-//! A page with a delimiter in one statement, on PostgreSQL.
+//! Reads a listing page with a delimiter in a single PostgreSQL statement.
 //!
-//! There each statement is a round trip, and the scan of `scan.rs` may send one for each common prefix.
-//! These look up one row after the other in the index: the next after a key, or the next behind all
-//! that a common prefix begins.
+//! On PostgreSQL each statement is a round trip, and `scan.rs` may send one per common prefix. The
+//! recursive queries here step through the index row by row. Each step finds the next key after the
+//! previous key, or after all keys with the previous common prefix.
 
 use crate::error::Result;
 use crate::model::{BucketId, ListQuery, Version, VersionId};
@@ -11,15 +11,16 @@ use crate::queries::scan::{Entry, Page, Scan, successor};
 use crate::queries::versions::{read_listed, version_columns};
 use crate::sql::{Row, Tx, values};
 
-/// Where the delimiter $4 is in a key behind the prefix, which ends before byte $3 (from 1).
+/// The position of the delimiter $4 in the part of the key after the prefix. That part starts at
+/// byte $3 (1-based).
 macro_rules! at {
     () => {
         "position($4 IN substr(key, CAST($3 AS INTEGER))) AS at"
     };
 }
 
-/// The first key that can come after an entry. $5 is the first string behind all that begin with the
-/// delimiter.
+/// The smallest key that can follow an entry. $5 is the smallest string after all strings that
+/// start with the delimiter.
 macro_rules! behind {
     ($key:literal) => {
         concat!(
@@ -32,7 +33,7 @@ macro_rules! behind {
     };
 }
 
-/// A row for each entry from key $2 on, $6 at most.
+/// Lists objects: one row per entry, starting at key $2, with at most $6 rows.
 macro_rules! objects {
     ($first_end:literal, $end:literal) => {
         concat!(
@@ -51,8 +52,8 @@ macro_rules! objects {
     };
 }
 
-/// The same for versions, from the one of key $2 on that comes behind version $7. Only keys go from row to
-/// row; what is listed is read at the end.
+/// Lists versions like `objects!`, starting after version $7 of key $2. The recursion carries only
+/// keys and ids, and the listed columns are read at the end.
 macro_rules! versions {
     ($end:literal) => {
         concat!(
@@ -79,15 +80,17 @@ macro_rules! versions {
     };
 }
 
-/// Where a row has its key, also that of a common prefix.
+/// The column with the row's key, which is also set for a common prefix.
 const KEY: usize = 15;
 
-/// What comes behind all that begin with the delimiter of a query; `None` if it has none, or nothing can.
+/// Returns the smallest string after all strings that start with the query's delimiter. `None` if
+/// there is no delimiter or no such string.
 pub(crate) fn behind_delimiter(query: &ListQuery) -> Option<Vec<u8>> {
     successor(query.delimiter.as_deref()?)
 }
 
-/// The page of objects from the key `from` on, by a scan whose delimiter has `behind` behind it.
+/// Returns the page of objects that starts at key `from`. `behind` is the result of
+/// `behind_delimiter`.
 pub(crate) async fn objects(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -111,7 +114,7 @@ pub(crate) async fn objects(
     page(tx, scan, &rows)
 }
 
-/// The same of versions, from the key `from` on or from behind one of its versions.
+/// Returns the page of versions that starts at key `from`, or after its version `older_than`.
 pub(crate) async fn versions(
     tx: &mut Tx<'_>,
     bucket: BucketId,

@@ -1,4 +1,5 @@
-//! What a read begins with, in one statement: the bucket, the version, and where its first bytes are.
+//! The lookup that starts a read. One statement fetches the bucket, the version and the location of
+//! the first bytes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,7 +14,7 @@ use crate::regions::Replication;
 use crate::regions::queries::replication_status::{self, status_columns};
 use crate::sql::{Row, Tx, values};
 
-/// Columns of a table by their full names, so that they can stand beside another's.
+/// Qualifies column names with their table, for use in a join.
 macro_rules! of_table {
     ($table:literal, $first:literal $(, $column:literal)*) => {
         concat!($table, ".", $first $(, ", ", $table, ".", $column)*)
@@ -22,7 +23,8 @@ macro_rules! of_table {
 
 pub(crate) mod many;
 
-/// The bucket named $1, the version of key $2 that `$version` chooses, and the columns `$more` of the tables `$joined`.
+/// Selects the bucket named $1, the version of key $2 that `$version` chooses, and the columns
+/// `$more` of the tables `$joined`.
 macro_rules! version_and {
     ($version:literal, $joined:expr $(, $more:expr)*) => {
         concat!(
@@ -49,7 +51,8 @@ macro_rules! version_and {
     };
 }
 
-/// The same with the slice that has byte $3 (from the end if it is negative), which is `$placed` (see [`slices`]), and `$more`.
+/// Extends `version_and!` with the slice that contains byte $3, counted from the end if negative.
+/// `$placed` joins the placement (see [`slices`]).
 macro_rules! found {
     ($version:literal, $placed:expr $(, $more:expr)*) => {
         version_and!(
@@ -68,21 +71,23 @@ macro_rules! found {
     };
 }
 
-/// A column that is not NULL if any policy may name a region: a policy without regions has no such member.
+/// A column that is non-NULL if any policy may name a region. The JSON of a policy without regions
+/// has no `regions` member.
 macro_rules! names_regions {
     () => {
         "(SELECT name FROM policies WHERE detail LIKE '%\"regions\"%' LIMIT 1)"
     };
 }
 
-/// How many columns a bucket has.
+/// Number of bucket columns.
 const BUCKET: usize = 15;
-/// How many columns a version has.
+/// Number of version columns.
 const VERSION: usize = 15;
-/// How many columns a slice has.
+/// Number of slice columns.
 const SLICE: usize = 15;
 
-/// The same where there may be several regions; `$with_status`: with the columns that say which of them have it.
+/// `found!` for a store with several regions. `$with_status` adds the columns that show which
+/// regions have the version.
 macro_rules! found_anywhere {
     ($tx:ident, $with_status:ident, $version:literal) => {
         match $with_status {
@@ -95,11 +100,11 @@ macro_rules! found_anywhere {
     };
 }
 
-/// A version that is meant, object or marker, in its bucket.
+/// The requested version (an object or a delete marker) and its bucket.
 pub(crate) struct PackedFound {
     pub(crate) bucket: Bucket,
     pub(crate) version: Version,
-    /// The slice that has its byte `at`, if one was asked for and the version goes so far.
+    /// The slice that contains byte `at`, if a slice was requested and the version is long enough.
     pub(crate) slice: Option<PackedSlice>,
     /// See [`crate::model::Found::replication`].
     pub(crate) replication: Option<Replication>,
@@ -120,7 +125,7 @@ enum Extra {
     Status,
 }
 
-/// The version and the slice that has its byte `at`.
+/// Looks up a version and the slice that contains its byte `at`.
 pub(crate) async fn with_slice(
     tx: &mut Tx<'_>,
     bucket: &str,
@@ -164,7 +169,8 @@ pub(crate) async fn with_slice(
     Ok(found)
 }
 
-/// The version alone, as HEAD needs it. It takes a second statement when it sets the hint.
+/// Looks up a version without a slice, for HEAD. The call that first sets `hint` needs a second
+/// statement.
 pub(crate) async fn without_slice(
     tx: &mut Tx<'_>,
     bucket: &str,

@@ -1,9 +1,11 @@
-//! What may be destroyed now: never what a backup may still need, and nothing at all while a
-//! restored metadata has not been compared with the drives.
+//! The deletion horizon: the latest due time for which garbage and strays may be deleted now.
 //!
-//! A backup has what was committed before it was begun. What was let go since carries a time of its
-//! own (garbage and strays: not before when they may go, which is later than when they were let go),
-//! so one time divides what it may need from what it can't. The same holds for the last segment of PostgreSQL's journal.
+//! Data that a backup may still need is never deleted. Nothing is deleted while restored metadata
+//! awaits reconciliation with the drives.
+//!
+//! A backup contains everything committed before it began. Data freed since then has a due time
+//! later than the moment it was freed. A single timestamp therefore separates the data that the
+//! backup may need from the rest. The same holds for the last segment of PostgreSQL's journal.
 
 use holdfast_types::mutant::{self, Mutant};
 
@@ -13,13 +15,14 @@ use crate::restore_points::rows::PIN;
 use crate::row_journal::state::{pending_ms, source};
 use crate::sql::{Row, Tx, values};
 
-/// Nothing may be destroyed: the time before all times.
+/// A horizon before every due time, so that nothing may be deleted.
 pub(crate) const NOTHING: u64 = 0;
 
 /// Deletion waits for the region's journal this long at most, since the journal may be stuck for lack of space.
 const JOURNAL_HOLD_MS: u64 = 24 * 3_600_000;
 
-/// The start of a statement: whether a restore waits, and the time of the oldest backup.
+/// The start of a statement that selects whether reconciliation is pending, and the time of the
+/// oldest unexpired backup.
 macro_rules! holds {
     () => {
         "SELECT (SELECT COUNT(*) FROM meta WHERE name = 'reconcile_pending'), \
@@ -27,13 +30,13 @@ macro_rules! holds {
     };
 }
 
-/// Garbage and strays whose time is not later than this may go.
+/// Returns the horizon. Garbage and strays due at or before this time may be deleted.
 pub(crate) async fn due_ms(tx: &mut Tx<'_>) -> Result<u64> {
     due_sooner_ms(tx, 0).await
 }
 
-/// The same for bytes that may go so long before their grace is over, or only so long after it. What a
-/// backup may need waits as it always does.
+/// Returns the horizon with the grace period shortened by `sooner_ms`, or extended if that is
+/// negative. Data that a backup may need is still kept.
 pub(crate) async fn due_sooner_ms(tx: &mut Tx<'_>, sooner_ms: i64) -> Result<u64> {
     let now_ms = tx.trusted_ms();
     let sql = tx.dialect().pick(
@@ -68,15 +71,16 @@ pub(crate) async fn due_sooner_ms(tx: &mut Tx<'_>, sooner_ms: i64) -> Result<u64
     Ok(due_ms.min(row.number(1)?.saturating_sub(1)))
 }
 
-/// The last due time of bytes that were freed more than `age_ms` ago. The margin is for transactions that began
-/// earlier than the first one in the journal's queue, and waited for a lock.
+/// Returns the latest due time of data freed more than `age_ms` ago. The margin covers transactions
+/// that began before the first one in the journal's queue and then waited for a lock.
 fn freed_before_ms(tx: &Tx<'_>, age_ms: u64) -> u64 {
     let not_before_ms = tx.garbage_not_before_ms();
     let margin_ms = ((not_before_ms - tx.now_ms()) / 10).clamp(500, 15_000);
     not_before_ms.saturating_sub(age_ms + margin_ms)
 }
 
-/// Since when a restored metadata waits to be compared with the drives; `None`: it does not.
+/// Returns the time since which restored metadata has awaited reconciliation, or `None` if none is
+/// pending.
 pub(crate) async fn reconcile_pending(tx: &mut Tx<'_>) -> Result<Option<u64>> {
     let row = tx
         .fetch_one(
@@ -92,7 +96,7 @@ pub(crate) async fn reconcile_pending(tx: &mut Tx<'_>) -> Result<Option<u64>> {
     .transpose()
 }
 
-/// All backups, newest first.
+/// Returns all backups, newest first.
 pub(crate) async fn backups(tx: &mut Tx<'_>) -> Result<Vec<Backup>> {
     let rows = tx
         .fetch(
@@ -104,8 +108,8 @@ pub(crate) async fn backups(tx: &mut Tx<'_>) -> Result<Vec<Backup>> {
     rows.iter().map(read_backup).collect()
 }
 
-/// Bytes of blobs that nothing refers to and that could have gone from `from_ms` on and before
-/// `until_ms`, which is past: only a backup holds them.
+/// Sums the bytes of unreferenced blobs that fell due in `from_ms..until_ms` and no later than now.
+/// Only a backup keeps them from being deleted.
 pub(crate) async fn held_bytes(tx: &mut Tx<'_>, from_ms: u64, until_ms: u64) -> Result<u64> {
     let until_ms = until_ms.min(tx.trusted_ms().saturating_add(1));
     let row = tx

@@ -1,4 +1,4 @@
-//! Garbage, the usage of buckets, and the change log.
+//! Queries for garbage, strays, bucket usage and the change log.
 
 use holdfast_types::mark::Mark;
 use holdfast_types::mutant::{self, Mutant};
@@ -15,8 +15,8 @@ use crate::sql::{Row, Tx, oldest_running, values};
 use crate::tables::placements::concerns_region;
 use crate::tables::strays;
 
-/// Garbage that may be looked at now, oldest first, and whether it is this region's: what is in others alone is
-/// theirs to sweep.
+/// Returns the garbage that is due, oldest first, and whether each blob concerns this region. A
+/// blob stored only in other regions is swept by those regions.
 pub(crate) async fn due_garbage(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -55,7 +55,8 @@ pub(crate) async fn due_garbage(
         .collect()
 }
 
-/// Each blob of the garbage from `first` to `last`, with each version or part that it belonged to.
+/// Returns each garbage blob from `first` to `last`, paired with each version or part that it
+/// belonged to.
 pub(crate) async fn garbage_owners(
     tx: &mut Tx<'_>,
     first: &Garbage,
@@ -78,7 +79,7 @@ pub(crate) async fn garbage_owners(
         .collect()
 }
 
-/// Strays on one drive that may be looked at now, in order, after one of them.
+/// Returns the strays on a drive that are due, in order, starting after `after`.
 pub(crate) async fn due_strays(
     tx: &mut Tx<'_>,
     drive: DriveId,
@@ -93,7 +94,8 @@ pub(crate) async fn due_strays(
     }
 }
 
-/// Those of a drive's strays that are doomed; none if this database has not issued the drive's mark.
+/// Returns the strays among `fragments` that are doomed (marked for deletion). Returns none if this
+/// database did not issue the drive's mark.
 pub(crate) async fn doomed_strays(
     tx: &mut Tx<'_>,
     drive: DriveId,
@@ -107,7 +109,7 @@ pub(crate) async fn doomed_strays(
     }
 }
 
-/// What a bucket has.
+/// Returns a bucket's version count and bytes.
 pub(crate) async fn bucket_usage(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
     let row = tx
         .fetch_one(
@@ -125,7 +127,7 @@ pub(crate) async fn bucket_usage(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Us
     })
 }
 
-/// What the first `limit` buckets have, in the order of their names.
+/// Returns the usage of the first `limit` buckets, ordered by name.
 pub(crate) async fn usage_by_bucket(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<(String, Usage)>> {
     let rows = tx
         .fetch(
@@ -149,8 +151,9 @@ pub(crate) async fn usage_by_bucket(tx: &mut Tx<'_>, limit: usize) -> Result<Vec
         .collect()
 }
 
-/// The change log after a cursor. On PostgreSQL a row is shown only when every transaction that
-/// could come before it has ended, so that a reader that remembers its cursor misses nothing.
+/// Returns the change log after a cursor. On PostgreSQL, a row is returned only after every
+/// transaction that could precede it has ended. A reader that keeps its cursor therefore misses no
+/// row.
 pub(crate) async fn changes(
     tx: &mut Tx<'_>,
     after: ChangeCursor,

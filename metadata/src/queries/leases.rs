@@ -1,4 +1,4 @@
-//! Who works at what.
+//! Queries for the leases on background tasks.
 
 use uuid::Uuid;
 
@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::lease::{LeaseAnswer, WorkerLease};
 use crate::sql::{Row, Tx, values};
 
-/// A lease's row but for its name.
+/// A lease's row, without the lease's name.
 pub(crate) struct LeaseRow {
     pub(crate) generation: u64,
     pub(crate) holder: Uuid,
@@ -16,7 +16,7 @@ pub(crate) struct LeaseRow {
 }
 
 impl LeaseRow {
-    /// What one is answered who may not have it.
+    /// Builds the response for a process that is refused the lease.
     pub(crate) fn theirs(self, now_ms: u64) -> LeaseAnswer {
         LeaseAnswer::Theirs {
             holder_name: self.holder_name,
@@ -26,7 +26,7 @@ impl LeaseRow {
     }
 }
 
-/// Reads generation, holder, its name, since and until, from column `first`.
+/// Reads the fields of a `LeaseRow`, starting at column `first`.
 pub(crate) fn read_lease(row: &Row, first: usize) -> Result<LeaseRow> {
     Ok(LeaseRow {
         generation: row.number(first)?,
@@ -37,7 +37,7 @@ pub(crate) fn read_lease(row: &Row, first: usize) -> Result<LeaseRow> {
     })
 }
 
-/// All leases that ever were, by name.
+/// Returns all leases, including expired leases, ordered by name.
 pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<WorkerLease>> {
     let rows = tx
         .fetch(

@@ -1,4 +1,4 @@
-//! What lifecycle is to look at now, and how much of it waits.
+//! Queries for the versions and uploads that are due for lifecycle processing, and for the backlog.
 
 use crate::error::{MetadataError, Result};
 use crate::lifecycle::{DueLifecycle, LifecycleBacklog, LifecycleRules, LifecycleSubject};
@@ -7,12 +7,12 @@ use crate::sql::{Row, Tx, values};
 use crate::versions::dating::rules_of;
 use std::sync::Arc;
 
-/// The rules of a bucket.
+/// Returns a bucket's lifecycle rules.
 pub(crate) async fn rules(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Option<Arc<LifecycleRules>>> {
     rules_of(tx, bucket).await
 }
 
-/// Versions that are due, the longest due first, after one of them.
+/// Returns the due versions after `after`, ordered by due time.
 pub(crate) async fn due_versions(
     tx: &mut Tx<'_>,
     after: Option<&DueLifecycle>,
@@ -42,7 +42,7 @@ pub(crate) async fn due_versions(
     rows.iter().map(read).collect()
 }
 
-/// Open uploads that are due, the longest due first, after one of them.
+/// Returns the due open uploads after `after`, ordered by due time.
 pub(crate) async fn due_uploads(
     tx: &mut Tx<'_>,
     after: Option<&DueLifecycle>,
@@ -84,7 +84,8 @@ fn read(row: &Row, subject: LifecycleSubject) -> Result<DueLifecycle> {
     })
 }
 
-/// What is due and what is still to be dated. Counts stop at `most`.
+/// Counts the versions and uploads that are due, up to `most` each, and the buckets whose due times
+/// are still being computed.
 pub(crate) async fn backlog(tx: &mut Tx<'_>, most: usize) -> Result<LifecycleBacklog> {
     let now_ms = tx.trusted_ms();
     let row = tx

@@ -1,4 +1,4 @@
-//! Objects and versions as they are listed.
+//! Queries for object and version listings.
 
 use crate::error::Result;
 use crate::model::{BucketId, ListEntry, ListPage, ListQuery, Version, VersionId};
@@ -7,12 +7,15 @@ use crate::queries::scan::{Entry, Page, Position, Scan, Source};
 use crate::queries::versions::{is_visible, read_listed, version_columns};
 use crate::sql::{Dialect, Row, Tx, values};
 
-/// Current objects from a key on, on PostgreSQL. It looks nothing up by conditions that its index has for
-/// all its rows: with `key >=` alone it would read the index from the bucket's beginning. For the same reason
-/// the end of a range stands outside: it would read on to the bucket's end.
+/// Selects current objects from a key onwards, on PostgreSQL.
 ///
-/// With `=` instead of `= ANY`, the planner would drop the two columns from the order. Another index could then provide
-/// it, with the start key as a mere filter, and a page of folders would read the bucket once for each folder.
+/// PostgreSQL does not seek on conditions that the partial index implies. With `key >=` alone, it
+/// would read the index from the start of the bucket. For the same reason, the end of the range is
+/// applied in an outer query. Otherwise the scan would run to the end of the bucket.
+///
+/// With `=` instead of `= ANY`, the planner would drop the two columns from the order. Another
+/// index could then provide the order, with the start key as a mere filter, and a page of folders
+/// would read the bucket once per folder.
 macro_rules! visible_from {
     ($from:expr $(, $more:expr)?) => {
         concat!(
@@ -28,7 +31,8 @@ macro_rules! visible_from {
 }
 pub(crate) use visible_from;
 
-/// Current objects: markers and old versions are not in the index that this reads.
+/// The source for listing current objects. Its index excludes delete markers and noncurrent
+/// versions.
 struct Objects(BucketId);
 
 impl Source for Objects {
@@ -87,7 +91,7 @@ impl Source for Objects {
     }
 }
 
-/// Versions and markers in the order of a listing.
+/// Selects versions and delete markers in listing order.
 macro_rules! versions_where {
     ($condition:expr) => {
         concat!(
@@ -100,8 +104,9 @@ macro_rules! versions_where {
     };
 }
 
-/// The versions of a key that are older than the one of an id, or than a sequence if that is not there. Given `=`
-/// for the id, PostgreSQL may search all versions of the key in the other index.
+/// Matches the versions of a key that are older than version `$id`, or than `$sequence` if that
+/// version does not exist. With `=` instead of `BETWEEN`, PostgreSQL may search all versions of the
+/// key in the other index.
 macro_rules! older_than {
     ($key:literal, $id:literal, $sequence:literal) => {
         concat!(
@@ -120,8 +125,8 @@ macro_rules! older_than {
     };
 }
 
-/// The older versions of a key, and then what comes behind it: as one condition with OR no planner reads it
-/// as two ranges.
+/// Selects the older versions of a key, followed by the later keys. This is a union because neither
+/// planner turns an OR into two range scans.
 macro_rules! rest_and_behind {
     ($end:literal) => {
         concat!(
@@ -134,10 +139,10 @@ macro_rules! rest_and_behind {
     };
 }
 
-/// All versions and markers; within a key the newest first.
+/// The source for listing all versions and delete markers, newest first within a key.
 struct Versions(BucketId);
 
-/// Older versions of a key than one: by its id, if that is there, or by its sequence.
+/// A position among a key's versions: after version `id` if it exists, otherwise after `sequence`.
 #[derive(Clone)]
 struct OlderThan {
     id: Option<VersionId>,
@@ -145,8 +150,8 @@ struct OlderThan {
 }
 
 impl OlderThan {
-    /// One that may have been deleted meanwhile: then the key's versions are listed from its newest. A
-    /// client that deletes page by page so misses none.
+    /// Continues after version `id`. If that version has been deleted, the listing restarts at the
+    /// key's newest version, so a client that deletes page by page misses none.
     const fn id(id: VersionId) -> Self {
         Self {
             id: Some(id),
@@ -211,7 +216,7 @@ pub(crate) fn is_one_statement(query: &ListQuery, dialect: Dialect) -> bool {
     !has_folders || (dialect == Dialect::Postgres && folders::behind_delimiter(query).is_some())
 }
 
-/// A page of current objects.
+/// Returns a page of current objects.
 pub(crate) async fn objects(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListPage> {
     let scan = Scan::new(&query.prefix, query.delimiter.as_deref(), query.limit);
     let from = scan.start(query.after.as_deref());
@@ -226,7 +231,7 @@ pub(crate) async fn objects(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListPa
     Ok(list_page(page))
 }
 
-/// A page of versions.
+/// Returns a page of versions.
 pub(crate) async fn versions(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListPage> {
     let scan = Scan::new(&query.prefix, query.delimiter.as_deref(), query.limit);
     let from = match (&query.after, &query.after_version) {
@@ -246,7 +251,7 @@ pub(crate) async fn versions(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListP
     Ok(list_page(page))
 }
 
-/// Above all sequences.
+/// A value above every sequence number.
 pub(crate) const NEWEST: u64 = i64::MAX as u64;
 
 fn list_page(page: Page<Version>) -> ListPage {

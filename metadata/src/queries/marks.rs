@@ -1,4 +1,5 @@
-//! The epoch and the records of the drives' marks.
+//! Queries for the epoch and the drives' marks. Both the database and the drives record these
+//! numbers, to detect a rollback of either.
 
 use holdfast_types::mark::{Epoch, Mark};
 use holdfast_types::mutant::{self, Mutant};
@@ -25,7 +26,8 @@ macro_rules! epoch_columns {
     };
 }
 
-/// The epoch and the claim, without the drives; `None` before the first process has given the epoch an id.
+/// Returns the epoch and the claim, without the drives. `None` until the first process has given
+/// the epoch an id.
 pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>> {
     let sql = concat!("SELECT ", epoch_columns!(), " FROM meta WHERE name = $1");
     let row = tx.fetch_one(sql, values![EPOCH_ROW]).await?;
@@ -61,7 +63,8 @@ fn read_epoch(row: &Row) -> Result<MarkRecords> {
     })
 }
 
-/// The same with the drives. One statement, so both are of one moment.
+/// Returns the epoch, the claim and the drives' mark records. One statement reads them, so they are
+/// consistent.
 pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>> {
     let sql = concat!(
         "SELECT drive_id, issued, acknowledged, issued_ms, CASE WHEN behind_ms = 0 THEN 0 \
@@ -89,7 +92,7 @@ pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>> {
     Ok(epoch.map(|epoch| MarkRecords { drives, ..epoch }))
 }
 
-/// The highest counter that was issued to a drive.
+/// Returns the highest counter that was issued to a drive.
 pub(crate) async fn issued(tx: &mut Tx<'_>, drive: DriveId) -> Result<u64> {
     tx.number_or_zero(
         "SELECT issued FROM drive_marks WHERE drive_id = $1",
@@ -98,8 +101,8 @@ pub(crate) async fn issued(tx: &mut Tx<'_>, drive: DriveId) -> Result<u64> {
     .await
 }
 
-/// Whether this database may decide what is deleted from a drive that has `mark`: it holds the drives, and
-/// has not gone back to before that mark.
+/// Whether this database may authorize deletions on a drive that has `mark`. The database must hold
+/// the claim on the drives, and must not have been rolled back to before that mark.
 pub(crate) async fn is_current(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> Result<bool> {
     if mutant::active(Mutant::DeleteBeforeMarkCheck) {
         return Ok(true);
@@ -112,7 +115,8 @@ pub(crate) async fn is_current(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> R
         && (own.epoch.id != mark.epoch.id || mark.counter <= issued(tx, drive).await?))
 }
 
-/// The first of the `count` blobs that a region has before `end`; `None` if it has none.
+/// Returns the first of the last `count` blobs before `end` in a region, or `None` if there are
+/// none.
 pub(crate) async fn first_blob_before(
     tx: &mut Tx<'_>,
     region: &Region,

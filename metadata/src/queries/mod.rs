@@ -1,5 +1,5 @@
-//! What can be asked. Each query is bounded by its LIMIT or by one key's or blob's rows, and reads
-//! through an index that ends where the page ends.
+//! Read-only queries. Each is bounded by its LIMIT or by the rows of one key or blob, and its index
+//! scan stops at the end of the page.
 
 pub(crate) mod access;
 pub(crate) mod audit;

@@ -1,4 +1,4 @@
-//! Webhooks, rules, and how far readers of the change log have come.
+//! Queries for webhooks, notification rules and the cursors of change log consumers.
 
 use crate::commands::change_log::read_consumer;
 use crate::error::{MetadataError, Result};
@@ -8,7 +8,7 @@ use crate::notification::{
 };
 use crate::sql::{Tx, values};
 
-/// All webhooks, by name. There are few: an operator makes each by hand.
+/// Returns all webhooks, ordered by name. Operators create them manually, so there are few.
 pub(crate) async fn webhooks(tx: &mut Tx<'_>) -> Result<Vec<Webhook>> {
     let rows = tx
         .fetch(
@@ -28,7 +28,7 @@ pub(crate) async fn webhooks(tx: &mut Tx<'_>) -> Result<Vec<Webhook>> {
         .collect()
 }
 
-/// What a bucket wants to be told of now.
+/// Returns a bucket's current notification rules.
 pub(crate) async fn of_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<NotificationRule>> {
     let row = tx
         .fetch_one(
@@ -54,7 +54,8 @@ pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<Vec<Notifications>> {
         .collect()
 }
 
-/// The rules of a number, until the last change under them was trimmed.
+/// Returns the rule set with this number. A set exists until the last change that refers to it is
+/// trimmed from the log.
 pub(crate) async fn numbered(tx: &mut Tx<'_>, number: u64) -> Result<Option<Notifications>> {
     let row = tx
         .fetch_one(
@@ -71,7 +72,7 @@ pub(crate) async fn numbered(tx: &mut Tx<'_>, number: u64) -> Result<Option<Noti
     .transpose()
 }
 
-/// A consumer of the change log.
+/// Returns the named consumer of the change log.
 pub(crate) async fn consumer(tx: &mut Tx<'_>, name: &str) -> Result<Option<ChangeConsumer>> {
     let row = tx
         .fetch_one(
@@ -83,7 +84,7 @@ pub(crate) async fn consumer(tx: &mut Tx<'_>, name: &str) -> Result<Option<Chang
     row.as_ref().map(read_consumer).transpose()
 }
 
-/// What comes after a cursor, looking at `limit` rows at most.
+/// Measures the backlog after a cursor, reading at most `limit` rows.
 pub(crate) async fn backlog(tx: &mut Tx<'_>, after: ChangeCursor, limit: usize) -> Result<Backlog> {
     let row = tx
         .fetch_one(
@@ -103,7 +104,7 @@ pub(crate) async fn backlog(tx: &mut Tx<'_>, after: ChangeCursor, limit: usize) 
     })
 }
 
-/// Messages that a webhook is yet to be sent, oldest first.
+/// Returns a webhook's pending test messages, oldest first.
 pub(crate) async fn messages(
     tx: &mut Tx<'_>,
     webhook: &str,

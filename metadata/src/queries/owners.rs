@@ -1,4 +1,5 @@
-//! The versions (also those in history), parts and staged writes that refer to a blob, with what decides the layout of each.
+//! Finds a blob's owners: the versions (including those in history), parts and staged writes that
+//! refer to it. Also reads the attributes that determine each owner's layout.
 
 use holdfast_types::BlobId;
 
@@ -9,7 +10,7 @@ use crate::reencode::{BlobOwner, BlobOwners};
 use crate::snapshots::histories::has_users_history;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
-/// The owners of each blob, in one round trip.
+/// Returns the owners of each blob, in one round trip.
 pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<BlobOwners>> {
     let mut reads = Reads::new();
     let owners: Vec<_> = blobs.iter().map(|blob| reads.add(of_blob(blob))).collect();
@@ -17,7 +18,8 @@ pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Bl
     owners.into_iter().map(|of| read(&rows.take(of))).collect()
 }
 
-/// Fallbacks and references that wait for their release give a row without a bucket.
+/// Selects a blob's owners. Fallbacks and references that await release yield a row without a
+/// bucket.
 fn of_blob(blob: &BlobId) -> Statement<'_> {
     Statement::new(
         concat!(

@@ -1,10 +1,11 @@
-//! Rate limits: one, or all in pages.
+//! Queries for rate limits.
 
 use crate::error::{MetadataError, Result};
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
 use crate::sql::{Tx, values};
 
-/// Selects `kind, name` and the two rates of the limits of buckets and keys, then of accounts, each by its condition.
+/// Selects `kind`, `name` and both rates. `$of_others` filters the limits of buckets and keys, and
+/// `$of_accounts` those of accounts.
 macro_rules! select_limits {
     ($of_others:literal, $of_accounts:literal, $rest:literal) => {
         concat!(
@@ -21,7 +22,7 @@ macro_rules! select_limits {
     };
 }
 
-/// The limit of an account, a bucket or a key; none if it has no row.
+/// Returns the limit of an account, bucket or key. Without a row, it is unlimited.
 pub(crate) async fn one(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<RateLimit> {
     let row = tx
         .fetch_one(
@@ -42,13 +43,14 @@ pub(crate) async fn one(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<
     }
 }
 
-/// The limits after `after`, accounts, then buckets, then keys, each by name in the order of bytes.
+/// Returns the limits after `after`: accounts, then buckets, then keys, each in byte order of their
+/// names.
 pub(crate) async fn page(
     tx: &mut Tx<'_>,
     after: Option<(RateLimited, &str)>,
     limit: usize,
 ) -> Result<Vec<NamedRateLimit>> {
-    // No kind is empty, so that `''` comes before all.
+    // No kind is empty, so `''` sorts before all rows.
     let (kind, name) = after.map_or(("", ""), |(of, name)| (of.as_str(), name));
     let rows = tx
         .fetch(

@@ -1,4 +1,5 @@
-//! The blobs of a bucket, each through an object or part that refers to it; and the jobs.
+//! Queries for re-encoding: the jobs, and a walk over the blobs that a bucket's versions and parts
+//! refer to.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,17 +15,17 @@ use crate::sql::{Row, Tx, values};
 use crate::tables::placements::{self, PackedBlob};
 use crate::tables::reencode_regions;
 
-/// A blob that was met, still packed: all of [`crate::reencode::MetBlob`].
+/// A blob found by the walk: the packed form of [`crate::reencode::MetBlob`].
 pub(crate) struct PackedMet {
     pub(crate) cursor: Cursor,
     pub(crate) key: Vec<u8>,
     pub(crate) storage_class: Option<String>,
-    /// `None` if the region does not have it.
+    /// `None` if the blob has no placement in the region.
     pub(crate) blob: Option<PackedBlob>,
     pub(crate) made_by: u64,
 }
 
-/// What follows a slice: its blob, where that is, and the attributes of what it belongs to.
+/// The columns of a slice, its blob, the blob's placement and the owner's attributes.
 macro_rules! met_columns {
     ($owner:literal) => {
         concat!(
@@ -36,8 +37,9 @@ macro_rules! met_columns {
     };
 }
 
-/// The joins from a slice to its blob's newest placement in region `$1`. A blob that is not there gives a row too, so that
-/// the limit bounds the statement in a region that has little of a bucket.
+/// Joins a slice to its blob's newest placement in region `$1`. A blob without such a placement
+/// also yields a row, so that the limit bounds the statement even if the region has few of the
+/// bucket's blobs.
 macro_rules! placed {
     () => {
         "JOIN blobs ON blobs.blob_id = slices.blob_id \
@@ -47,7 +49,7 @@ macro_rules! placed {
     };
 }
 
-/// The next blobs of a bucket after a cursor, at most `limit`; the walk is over when there is none.
+/// Returns up to `limit` blobs of a bucket after a cursor. An empty page ends the walk.
 pub(crate) async fn page(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -67,8 +69,9 @@ pub(crate) async fn page(
     Ok(found)
 }
 
-/// Not those of atomic groups, whose upload has neither their keys nor their storage classes. The parts are chosen
-/// first, or PostgreSQL would join and sort all that are left.
+/// Returns a page of the blobs of upload parts. Skips atomic groups, because their upload row has
+/// neither their keys nor their storage classes. The parts are selected first, or PostgreSQL would
+/// join and sort all remaining rows.
 async fn parts(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -128,8 +131,8 @@ async fn parts(
     Ok(found)
 }
 
-/// What comes behind every key with this prefix. Where nothing ends the prefix, it is longer than
-/// any key.
+/// Returns an upper bound for all keys with this prefix. If the prefix has no successor, the bound
+/// is longer than any key.
 pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
     successor(prefix).unwrap_or_else(|| vec![0xFF; 1100])
 }
@@ -185,7 +188,8 @@ macro_rules! walk {
     };
 }
 
-/// A version that history takes over between the two walks is found by both.
+/// Returns a page of the blobs of versions. A version that moves into history between the two walks
+/// is found by both.
 async fn versions(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -248,7 +252,7 @@ impl Walk {
     }
 }
 
-/// A met blob from a row whose column `at` is the slice's start.
+/// Reads a `PackedMet` from a row whose column `at` is the slice's start.
 fn met(row: &Row, at: usize, region: &Region, key: Vec<u8>, cursor: Cursor) -> Result<PackedMet> {
     let attributes: Attributes = row.json(at + 7)?;
     let made_by = row.optional_number(at + 6)?;
@@ -276,7 +280,7 @@ macro_rules! job_columns {
 }
 pub(crate) use job_columns;
 
-/// A job from its row.
+/// Reads a job from its row.
 pub(crate) fn read_job(row: &Row) -> Result<ReencodeJob> {
     Ok(ReencodeJob {
         number: row.number(0)?,
@@ -292,7 +296,7 @@ pub(crate) fn read_job(row: &Row) -> Result<ReencodeJob> {
     })
 }
 
-/// The last job of each bucket that ever had one, newest first.
+/// Returns the last job of each bucket that has had one, newest first.
 pub(crate) async fn jobs(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<ReencodeJob>> {
     let rows = tx
         .fetch(
@@ -309,7 +313,7 @@ pub(crate) async fn jobs(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<ReencodeJo
     Ok(jobs)
 }
 
-/// The newest job of a bucket.
+/// Returns the newest job of a bucket.
 pub(crate) async fn job_of(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<ReencodeJob>> {
     let row = tx
         .fetch_one(

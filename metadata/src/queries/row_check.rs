@@ -1,11 +1,13 @@
-//! A checksum of a version's row, so that a bit that flips in the database is an error and not an
-//! answer: SQLite has none of its own, and `integrity_check` compares no contents.
+//! A checksum over a version's row, so that a bit flip in the database causes an error instead of a
+//! wrong response. SQLite has no checksums, and `integrity_check` does not verify contents.
 //!
-//! It is over the columns that decide what a client is served, and it is the last member of the JSON
-//! in `attributes`: `{...,"row_check":"<16 hex digits>"}`. So it needed no new column, binaries from
-//! before it read past it, and rows from before it, which have none, are believed. Columns that
-//! change without the version (what locks it, whether it is current, when lifecycle looks at it)
-//! are left out. Whoever writes `attributes` does it with [`sealed`], and only of a row that agreed.
+//! The checksum covers the columns that determine what a client receives. It is stored as the last
+//! member of the JSON in `attributes`: `{...,"row_check":"<16 hex digits>"}`. It therefore needs no
+//! column, and older binaries ignore it. Rows without a checksum are trusted. Mutable columns
+//! (Object Lock, `is_current` and the lifecycle due time) are not covered.
+//!
+//! Code that writes `attributes` must use [`sealed`], and must verify an existing row's checksum
+//! first.
 
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
@@ -13,14 +15,14 @@ use uuid::Uuid;
 use crate::error::{MetadataError, Result};
 use crate::model::{Attributes, BucketId, Version, VersionId};
 
-/// The member's name and all that is before its digits.
+/// The text of the JSON member up to its digits.
 const MEMBER: &str = "\"row_check\":\"";
-/// All of the member, with the brace that ends the JSON.
+/// Length of the member plus the closing brace of the JSON.
 const TAIL_LEN: usize = MEMBER.len() + 16 + "\"}".len();
-/// The bytes of the columns that have a fixed length, and of the three lengths.
+/// Size in bytes of the fixed-length columns and the three length prefixes.
 const FIXED_LEN: usize = 16 + 5 * 8 + 1 + 3 * 8;
 
-/// The columns that it is over, beside the attributes.
+/// The columns that the checksum covers in addition to the attributes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Columns<'r> {
     pub(crate) uid: &'r Uuid,
@@ -53,14 +55,15 @@ impl<'r> From<&'r Version> for Columns<'r> {
 }
 
 impl Columns<'_> {
-    /// Over a row whose attributes are `head` and `tail` joined.
+    /// Computes the checksum of a row whose attributes are `head` followed by `tail`.
     fn checksum(&self, head: &str, tail: &str) -> u64 {
         let number = |number: u64| number.to_le_bytes();
-        // What has no fixed length comes with its length.
+        // Variable-length fields are hashed with their lengths.
         let texts = [self.key, self.version_id.0.as_bytes(), self.etag.as_bytes()];
         let [key, version_id, etag] = texts;
         let lens = texts.map(|text| number(text.len() as u64));
-        // Joined first: each call of the CRC has a fixed cost, that of some hundred bytes.
+        // Concatenate first, because each CRC call has a fixed cost equal to hashing a few hundred
+        // bytes.
         let len = key.len() + version_id.len() + etag.len() + head.len() + tail.len();
         let mut row = Vec::with_capacity(FIXED_LEN + len);
         row.extend_from_slice(self.uid.as_bytes());
@@ -76,7 +79,7 @@ impl Columns<'_> {
         crc_fast::crc64_nvme(&row)
     }
 
-    /// Whether a row with these columns is as it was written, as far as that can be told.
+    /// Whether the row matches the checksum in `attributes`. A row without a checksum passes.
     pub(crate) fn agree_with(&self, attributes: &str) -> bool {
         if mutant::active(Mutant::SkipRowCheck) {
             return true;
@@ -90,15 +93,15 @@ impl Columns<'_> {
     }
 }
 
-/// The JSON before the member, without its last brace, and the member's digits; `None` where there
-/// is no such member.
+/// Splits `attributes` into the JSON before the checksum member (without a closing brace) and the
+/// checksum's digits. Returns `None` if there is no such member.
 fn split(attributes: &str) -> Option<(&str, &str)> {
     let (head, tail) = attributes.split_at_checked(attributes.len().checked_sub(TAIL_LEN)?)?;
     let digits = tail.strip_prefix(MEMBER)?.strip_suffix("\"}")?;
     Some((head.strip_suffix(',').unwrap_or(head), digits))
 }
 
-/// The attributes as they are stored, with the checksum of the row that they are written to.
+/// Serializes the attributes for storage, with the checksum of `row` appended.
 pub(crate) fn sealed(row: &Columns<'_>, attributes: &Attributes) -> Result<String> {
     let mut text = crate::commands::json(attributes)?;
     let sum = row.checksum(&text, "");
@@ -111,7 +114,7 @@ pub(crate) fn sealed(row: &Columns<'_>, attributes: &Attributes) -> Result<Strin
     Ok(format!("{text}{comma}{MEMBER}{sum:016x}\"}}"))
 }
 
-/// What is said of a row that does not agree.
+/// Builds the error for a row that fails its checksum.
 pub(crate) fn altered(row: &Columns<'_>) -> MetadataError {
     MetadataError::Corrupt(format!(
         "version {} of key `{}` in bucket number {} does not agree with its row's checksum, so \
@@ -164,7 +167,7 @@ mod tests {
         ] {
             let text = sealed(&row, &attributes).unwrap();
             assert!(row.agree_with(&text), "{text}");
-            // As a binary does that knows nothing of the member.
+            // Parse it like an older binary that does not know the member.
             assert_eq!(
                 serde_json::from_str::<Attributes>(&text).unwrap(),
                 attributes
@@ -191,7 +194,7 @@ mod tests {
             for bit in 0..8 {
                 let mut bytes = text.clone().into_bytes();
                 bytes[at] ^= 1 << bit;
-                // What is no text is refused by the database's client.
+                // The database client rejects invalid UTF-8.
                 let Ok(flipped) = String::from_utf8(bytes) else {
                     continue;
                 };
@@ -223,7 +226,7 @@ mod tests {
             change(&mut wrong);
             assert!(!Columns::from(&wrong).agree_with(&text), "change {number}");
         }
-        // And what changes without the version does not.
+        // Mutable columns do not affect the checksum.
         let mut other = right.clone();
         other.is_current = false;
         assert!(Columns::from(&other).agree_with(&text));

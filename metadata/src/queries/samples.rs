@@ -1,4 +1,4 @@
-//! Blobs that are to be read again.
+//! Queries for samples: written blobs that are read back later as a check.
 
 use holdfast_types::Region;
 
@@ -8,7 +8,8 @@ use crate::samples::Sample;
 use crate::sql::{Tx, values};
 use crate::tables::placements::concerns_region;
 
-/// Those that are due, the longest due first. What is in other regions alone is theirs to read.
+/// Returns the due samples, ordered by due time. Blobs stored only in other regions are left to
+/// those regions.
 pub(crate) async fn due(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -39,7 +40,7 @@ pub(crate) async fn due(
         .collect()
 }
 
-/// All that wait, due or not, up to [`MOST_COUNTED`].
+/// Counts all pending samples, due or not, up to [`MOST_COUNTED`].
 pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<u64> {
     let row = tx
         .fetch_one(

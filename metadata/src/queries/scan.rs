@@ -1,33 +1,33 @@
-//! A page of a listing: an index range scan that jumps over common prefixes.
+//! Reads a listing page with an index range scan that skips over common prefixes.
 //!
-//! The scan asks for rows from a position on, as many as can still be needed. Where a row's key
-//! rolls up into a common prefix, the scan goes on at the first key after all that begin with it,
-//! so a prefix costs one row, however many keys are below it. With a delimiter it asks for one row
-//! first and doubles while rows are of use, so that the rows it reads in vain are never more than a
-//! small multiple of the page.
+//! The scan fetches as many rows as the page may still need. When a key rolls up into a common
+//! prefix, the scan continues after the last key with that prefix. A prefix therefore costs one
+//! row, however many keys it contains. With a delimiter, the first fetch is one row, and the batch
+//! doubles while the rows are useful. This keeps the wasted rows within a small multiple of the
+//! page size.
 
 use std::future::Future;
 
 use crate::error::Result;
 use crate::sql::Tx;
 
-/// Entries on a page at most, as in S3.
+/// Maximum number of entries in a page, as in S3.
 pub(crate) const MAX_PAGE: usize = 1000;
 
-/// Rows asked for where the next keys may roll up.
+/// Batch size when the next keys may roll up into a common prefix.
 const FIRST_BATCH: usize = 1;
 
-/// Where a scan goes on.
+/// The position at which a scan continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Position<T> {
     /// At this key.
     From(Vec<u8>),
-    /// Within this key, behind the row with this mark.
+    /// Within this key, after the row with this mark.
     Within(Vec<u8>, T),
 }
 
 impl<T> Position<T> {
-    /// At the first key after `key`.
+    /// Returns the position of the first key after `key`.
     pub(crate) fn after_key(mut key: Vec<u8>) -> Self {
         key.push(0);
         Self::From(key)
@@ -40,14 +40,15 @@ impl<T> Position<T> {
     }
 }
 
-/// Rows in the order of their keys.
+/// A source of rows in key order.
 pub(crate) trait Source {
-    /// What a row becomes.
+    /// The decoded row.
     type Item: Send;
-    /// What tells the rows of one key apart, and orders them.
+    /// Identifies and orders the rows of one key.
     type Mark: Clone + Send + Sync;
 
-    /// Up to `limit` rows from `from` on, with keys below `end`. Fewer means that there are no more.
+    /// Fetches up to `limit` rows starting at `from`, with keys below `end`. A shorter result means
+    /// that no rows remain.
     fn fetch(
         &self,
         tx: &mut Tx<'_>,
@@ -56,27 +57,25 @@ pub(crate) trait Source {
         limit: usize,
     ) -> impl Future<Output = Result<Vec<Self::Item>>> + Send;
 
-    /// A row's key.
+    /// Returns a row's key.
     fn key(item: &Self::Item) -> &[u8];
 
-    /// The position behind a row.
+    /// Returns the position after a row.
     fn behind(item: &Self::Item) -> Position<Self::Mark>;
 }
 
-/// What is scanned.
+/// The parameters of a listing.
 pub(crate) struct Scan<'q> {
     pub(crate) prefix: &'q [u8],
     pub(crate) delimiter: Option<&'q [u8]>,
     pub(crate) limit: usize,
 }
 
-/// An entry of a page.
 pub(crate) enum Entry<I> {
     Item(I),
     CommonPrefix(Vec<u8>),
 }
 
-/// A page.
 pub(crate) struct Page<I> {
     pub(crate) entries: Vec<Entry<I>>,
     pub(crate) truncated: bool,
@@ -84,7 +83,7 @@ pub(crate) struct Page<I> {
 }
 
 impl<'q> Scan<'q> {
-    /// A scan of at most [`MAX_PAGE`] entries. An empty delimiter is none.
+    /// Creates a scan of at most [`MAX_PAGE`] entries. An empty delimiter counts as no delimiter.
     pub(crate) fn new(prefix: &'q [u8], delimiter: Option<&'q [u8]>, limit: usize) -> Self {
         Self {
             prefix,
@@ -93,8 +92,8 @@ impl<'q> Scan<'q> {
         }
     }
 
-    /// Where the page after the marker `after` begins; `None` if nothing can come after it. A common
-    /// prefix that contains the marker does not sort after it, so it is left out, as at AWS.
+    /// Returns the start of the page after the marker `after`, or `None` if nothing can follow it.
+    /// A common prefix that contains the marker does not sort after it and is omitted, as on AWS.
     pub(crate) fn start<T>(&self, after: Option<&[u8]>) -> Option<Position<T>> {
         let Some(after) = after else {
             return Some(Position::From(self.prefix.to_vec()));
@@ -106,7 +105,7 @@ impl<'q> Scan<'q> {
         Some(self.not_before_prefix(position))
     }
 
-    /// The same for a marker that names one row of `key`.
+    /// Like `start`, for a marker that identifies one row of `key`.
     pub(crate) fn start_within<T>(&self, key: &[u8], mark: T) -> Option<Position<T>> {
         match self.common_prefix(key) {
             Some(_) => self.start(Some(key)),
@@ -114,7 +113,7 @@ impl<'q> Scan<'q> {
         }
     }
 
-    /// `position`, or the beginning of the prefix if that is later.
+    /// Returns `position`, or the start of the prefix if that is later.
     fn not_before_prefix<T>(&self, position: Position<T>) -> Position<T> {
         if position.key() < self.prefix {
             Position::From(self.prefix.to_vec())
@@ -123,7 +122,7 @@ impl<'q> Scan<'q> {
         }
     }
 
-    /// The common prefix that `key` rolls up into, if any.
+    /// Returns the common prefix that `key` rolls up into, if any.
     pub(crate) fn common_prefix<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
         let delimiter = self.delimiter?;
         let rest = key.strip_prefix(self.prefix)?;
@@ -152,7 +151,7 @@ impl<'q> Scan<'q> {
         })
     }
 
-    /// Fills the page; whether there is more.
+    /// Fills the page and returns whether more entries follow.
     async fn fill<S: Source + Sync>(
         &self,
         tx: &mut Tx<'_>,
@@ -209,8 +208,8 @@ impl<'q> Scan<'q> {
     }
 }
 
-/// The first string of bytes after all that begin with `prefix`; `None` if there is none, which is
-/// so for an empty prefix and for one of 0xFF only.
+/// Returns the smallest byte string after all strings that start with `prefix`. Returns `None` if
+/// the prefix is empty or consists only of 0xFF bytes.
 pub(crate) fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|&byte| byte != 0xFF)?;
     let mut next = prefix[..=last].to_vec();

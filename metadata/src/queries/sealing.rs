@@ -1,10 +1,10 @@
-//! Which data keys which master keys wrap.
+//! Queries for the use of master keys.
 
 use crate::error::Result;
 use crate::model::MasterKeyUse;
 use crate::sql::{Tx, values};
 
-/// Every master key that was ever admitted, and how much it wraps.
+/// Returns every master key ever admitted, with the number of data keys and secrets that it wraps.
 pub(crate) async fn master_keys(tx: &mut Tx<'_>) -> Result<Vec<MasterKeyUse>> {
     let rows = tx
         .fetch(

@@ -1,9 +1,9 @@
-//! Which bytes a version consists of, for a range: only rows that overlap it are read, whatever the
-//! number of parts.
+//! Reads the slices (byte ranges of blobs) that make up a range of a version. Only the rows that
+//! overlap the range are read, regardless of the number of parts.
 //!
-//! A version's slices lie end to end, from its first byte to its last. Each that is read is compared
-//! with its neighbours, so that a length or a place that has changed in the database is an error and
-//! not other bytes.
+//! A version's slices are contiguous from its first byte to its last. Each slice is checked against
+//! its neighbours, so that a corrupt length or offset causes an error instead of returning wrong
+//! bytes.
 
 use std::ops::Range;
 
@@ -27,8 +27,8 @@ pub(crate) struct PackedSlice {
     pub(crate) seal: Option<Seal>,
 }
 
-/// What [`read`] reads of a slice, its blob and its placement: before the last, which is the placement's
-/// region, is where the neighbours end and begin.
+/// The columns of a slice, its blob and its placement, as [`read`] expects them. The last three are
+/// the end of the previous slice, the start of the next slice and the placement's region.
 macro_rules! slice_columns {
     () => {
         "slices.start, slices.len, slices.blob_offset, slices.blob_id, blobs.len, \
@@ -46,7 +46,7 @@ macro_rules! slice_columns {
 }
 pub(super) use slice_columns;
 
-/// The join from a slice to its blob's newest placement in region $4.
+/// Joins a slice to its blob's newest placement in region $4.
 macro_rules! placed_here {
     () => {
         "LEFT JOIN placements ON placements.blob_id = slices.blob_id \
@@ -57,7 +57,8 @@ macro_rules! placed_here {
 }
 pub(super) use placed_here;
 
-/// The same, or to the newest one in another region where that one has none. The remains of a lost blob don't count.
+/// Like `placed_here!`, but falls back to another region if region $4 has no placement. Ignores the
+/// leftover placements of a lost blob.
 macro_rules! placed_anywhere {
     () => {
         "LEFT JOIN placements ON placements.blob_id = slices.blob_id \
@@ -71,7 +72,7 @@ macro_rules! placed_anywhere {
 }
 pub(super) use placed_anywhere;
 
-/// The slices of $1 that overlap the range from $2 to $3, by one of the joins above.
+/// Selects the slices of $1 that overlap the range from $2 to $3, using one of the joins above.
 macro_rules! overlapping {
     ($placed:expr) => {
         concat!(
@@ -87,7 +88,8 @@ macro_rules! overlapping {
     };
 }
 
-/// The slices of `uid` that overlap `range`, in order. One statement, so one snapshot.
+/// Returns the slices of `uid` that overlap `range`, in order. One statement reads them, so they
+/// are consistent.
 pub(crate) async fn slices(
     tx: &mut Tx<'_>,
     uid: &Uuid,
@@ -97,8 +99,7 @@ pub(crate) async fn slices(
     if range.is_empty() {
         return Ok(Vec::new());
     }
-    // Slices lie end to end: the one that holds the first byte is the last that begins at or
-    // before it.
+    // Slices are contiguous, so the first byte is in the last slice that starts at or before it.
     let sql = if tx.has_regions() {
         overlapping!(placed_anywhere!())
     } else {
@@ -109,7 +110,7 @@ pub(crate) async fn slices(
     let mut slices = Vec::with_capacity(rows.len());
     for row in &rows {
         let slice = placed(tx, row, uid, region).await?;
-        // A range that begins behind the last byte finds the last slice, which it does not overlap.
+        // A range that starts after the last byte selects the last slice without overlapping it.
         if slice.start + slice.len > range.start {
             slices.push(slice);
         }
@@ -153,10 +154,10 @@ pub(crate) async fn blobs_in_all_regions(
     rows.iter().map(read_in_region).collect()
 }
 
-/// A slice of a version from the columns that [`slices`] selects, as `region` sees it.
+/// Reads a slice from the columns that [`slices`] selects, as seen from `region`.
 ///
 /// # Errors
-/// `Lost` if its bytes were in a region that was given up.
+/// `Lost` if its bytes were only in a forgotten region.
 pub(super) async fn placed(
     tx: &mut Tx<'_>,
     row: &Row,
@@ -198,7 +199,7 @@ fn read(row: &Row, uid: &Uuid, region: &Region) -> Result<PackedSlice> {
     Ok(slice)
 }
 
-/// Whether a slice lies between its neighbours, whose ends are in columns 12 and 13.
+/// Checks that a slice adjoins its neighbours, whose bounds are in columns 12 and 13.
 fn check_place(row: &Row, slice: &PackedSlice) -> Result<(), String> {
     let column = |column: usize| {
         row.optional_number(column)
@@ -208,14 +209,15 @@ fn check_place(row: &Row, slice: &PackedSlice) -> Result<(), String> {
     if column(12)? != Some(slice.start) || column(13)?.is_some_and(|next| end != Some(next)) {
         return Err("does not lie between its neighbours".to_owned());
     }
-    // Only a part can begin in the middle of a blob: one that was copied by range.
+    // Only a part that was copied by range can start in the middle of a blob.
     if column(11)?.is_none() && slice.blob_offset != 0 {
         return Err("begins in the middle of a blob".to_owned());
     }
     Ok(())
 }
 
-/// How a blob is sealed: its content's length, its wrapped key and its master key from `column` on.
+/// Reads a blob's encryption data, starting at `column`: content length, wrapped key and master
+/// key.
 fn seal(row: &Row, column: usize) -> Result<Option<Seal>> {
     let Some(content_len) = row.optional_small(column)? else {
         return Ok(None);

@@ -1,10 +1,10 @@
-//! The sizes that only the report on space needs.
+//! Size queries that only the space report uses.
 
 use crate::error::Result;
 use crate::model::{BucketId, BucketSpace, CountedBytes};
 use crate::sql::{Tx, values};
 
-/// The buckets that have counters, the largest first.
+/// Returns the buckets that have usage counters, largest first.
 pub(crate) async fn buckets(tx: &mut Tx<'_>) -> Result<Vec<BucketSpace>> {
     let sql = "SELECT bucket_id, name, versioning, version_bytes, upload_bytes FROM buckets JOIN \
                (SELECT bucket_id AS used_by, CAST(SUM(bytes) AS BIGINT) AS version_bytes, \

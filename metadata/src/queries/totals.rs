@@ -4,9 +4,11 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Accuracy, Totals, Usage};
 use crate::sql::{Tx, values};
 
-/// Reads at most `most + 1` entries of each queue, in one statement and so in one state.
+/// Reads the totals in one statement, so they are consistent. Reads at most `most + 1` entries of
+/// each queue.
 ///
-/// A blob that a copy still uses is in the queue of garbage, but adds no bytes: the sweep will keep it.
+/// A blob that a copy still uses can be in the garbage queue. It adds no bytes, because the sweep
+/// will keep it.
 pub(crate) async fn totals(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
     let row = tx
         .fetch_one(
@@ -53,7 +55,7 @@ pub(crate) async fn totals(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
     Ok(totals)
 }
 
-/// Takes the number of debts from the placement index, if that knows of more. The index lags a little.
+/// Uses the placement index's number of debts if that is at least as high. The index lags slightly.
 async fn add_indexed_debts(tx: &mut Tx<'_>, most: u64, totals: &mut Totals) -> Result<()> {
     let sql = "SELECT CAST(COALESCE(SUM(blobs), 0) AS BIGINT), CAST(COALESCE(SUM(blobs * debts), 0) AS BIGINT), \
                COUNT(*), (SELECT COUNT(*) FROM placement_index WHERE backfill_after IS NULL) \

@@ -1,4 +1,4 @@
-//! What a database says of its own past.
+//! Queries for the database's epoch and for whether it is a copy.
 
 use crate::error::{MetadataError, Result};
 use crate::journal::FIRST_EPOCH;
@@ -12,7 +12,7 @@ async fn meta(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
     row.map(|row| row.text(0)).transpose()
 }
 
-/// The epoch of the metadata.
+/// Returns the epoch of the metadata.
 pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<u64> {
     let Some(epoch) = meta(tx, "cluster_epoch").await? else {
         return Ok(FIRST_EPOCH);
@@ -22,7 +22,7 @@ pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<u64> {
         .map_err(|_| MetadataError::Corrupt("cluster_epoch is not a number".to_owned()))
 }
 
-/// Whether it is a copy that no store was served from yet.
+/// Whether the database is a copy from which no store has been served yet.
 pub(crate) async fn is_copy(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(meta(tx, COPY).await?.is_some())
 }

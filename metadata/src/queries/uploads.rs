@@ -1,4 +1,4 @@
-//! Uploads and their parts.
+//! Queries for multipart uploads and their parts.
 
 use uuid::Uuid;
 
@@ -36,7 +36,7 @@ fn read(row: &Row) -> Result<Upload> {
     })
 }
 
-/// The upload of this bucket, key and id, in any state.
+/// Returns the upload with this bucket, key and id, in any state.
 pub(crate) async fn upload(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -47,7 +47,7 @@ pub(crate) async fn upload(
     read(&row.ok_or(MetadataError::NoSuchUpload)?)
 }
 
-/// The same with up to `limit` of its parts, in one round trip.
+/// Returns an upload and up to `limit` of its parts, in one round trip.
 pub(crate) async fn upload_with_parts(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -56,7 +56,8 @@ pub(crate) async fn upload_with_parts(
     limit: usize,
 ) -> Result<(Upload, Vec<Part>)> {
     let mut reads = Reads::new();
-    // The parts come first: an upload that is still open afterwards has lost none to a Complete or an Abort.
+    // Read the parts first. If the upload is still open afterwards, no Complete or Abort has
+    // removed any of them.
     let parts = reads.add(parts_after(id, 0, limit));
     let upload = reads.add(by_id(bucket, key, id));
     let mut rows = tx.fetch_batch(&reads).await?;
@@ -75,7 +76,7 @@ fn by_id<'v>(bucket: BucketId, key: &'v [u8], id: &'v Uuid) -> Statement<'v> {
     )
 }
 
-/// Parts of an open upload, after a part number.
+/// Returns the parts of an open upload that follow `after_part`.
 pub(crate) async fn parts(
     tx: &mut Tx<'_>,
     upload: &Uuid,
@@ -113,7 +114,8 @@ fn read_parts(rows: &[Row]) -> Result<Vec<Part>> {
         .collect()
 }
 
-/// A page of open uploads, after a key (and all its uploads) or after an upload of a key.
+/// Returns a page of open uploads. It starts after all uploads of a key, or after one upload of a
+/// key.
 pub(crate) async fn page(
     tx: &mut Tx<'_>,
     scan: &Scan<'_>,
@@ -128,10 +130,11 @@ pub(crate) async fn page(
     scan.page(tx, &OpenUploads(bucket), from).await
 }
 
-/// The first `$4` open uploads of bucket `$1` after the key `$2` and the id `$3`.
+/// Selects the first `$4` open uploads of bucket `$1` after the key `$2` and the id `$3`.
 ///
-/// PostgreSQL drops `state = 'open'`, which the index implies, and would then scan the bucket's entries from the first.
-/// The second comparison gives it a place to start; the first is SQLite's.
+/// PostgreSQL drops `state = 'open'`, which the index implies, and would then scan the bucket's
+/// entries from the start. The second row comparison gives PostgreSQL a starting point. The first
+/// is for SQLite.
 macro_rules! open_uploads_after {
     ($columns:expr) => {
         concat!(
@@ -159,14 +162,14 @@ impl Source for OpenUploads {
         limit: usize,
     ) -> Result<Vec<Upload>> {
         let (key, id): (&[u8], &[u8]) = match from {
-            // Atomic groups stand before all keys, and are not listed.
+            // Atomic groups sort before all keys and are not listed.
             Position::From(key) | Position::Within(key, _) if key == GROUP_KEY => (&[0], &[]),
             Position::From(key) => (key, &[]),
             Position::Within(key, id) => (key, id.as_bytes()),
         };
         let values = values![self.0.0, key, id, limit, end.unwrap_or_default()];
         let rows = match end {
-            // Inside, the end would not stop PostgreSQL's scan.
+            // In the inner query, the end key would not stop PostgreSQL's scan.
             Some(_) => {
                 let sql = concat!(
                     "SELECT ",

@@ -1,4 +1,4 @@
-//! One version of one key, and the parts it was made of.
+//! Queries for the versions of a key and for the parts of a multipart object.
 
 use uuid::Uuid;
 
@@ -17,8 +17,9 @@ macro_rules! is_visible {
 }
 pub(crate) use is_visible;
 
-/// A subquery: the next `$limit` rows of `$table` in a bucket after a key and sequence, each key's newest first.
-/// With one condition for both parts, a page would read all earlier versions of its first key.
+/// A subquery for the next `$limit` rows of `$table` in a bucket after a key and sequence, newest
+/// first within a key. It is a union because, with a single condition, a page would read all
+/// earlier versions of its first key.
 macro_rules! versions_after {
     ($bucket:literal, $key:literal, $sequence:literal, $limit:literal) => {
         $crate::queries::versions::versions_after!("versions", $bucket, $key, $sequence, $limit)
@@ -51,7 +52,7 @@ macro_rules! versions_after {
 }
 pub(crate) use versions_after;
 
-/// The same of `versions` and of those that only history holds.
+/// Like `versions_after!`, but also includes the versions that only history keeps.
 macro_rules! stored_after {
     ($bucket:literal, $key:literal, $sequence:literal, $limit:literal) => {
         concat!(
@@ -78,10 +79,10 @@ macro_rules! version_columns {
 }
 pub(crate) use version_columns;
 
-/// Where the attributes are among them.
+/// Index of `attributes` in `version_columns!`.
 const ATTRIBUTES: usize = 11;
 
-/// A version from its row, which must agree with its checksum.
+/// Reads a version from its row and verifies the row's checksum.
 pub(crate) fn read(row: &Row) -> Result<Version> {
     let version = read_columns(row, Row::number, Row::text)?;
     if !Columns::from(&version).agree_with(row.str(ATTRIBUTES)?) {
@@ -93,9 +94,9 @@ pub(crate) fn read(row: &Row) -> Result<Version> {
     })
 }
 
-/// A version as a listing shows it. A row that does not agree with its checksum is told to the
-/// operator and listed as its columns are, without attributes: without it the others could not be
-/// listed, and a client that mirrors the bucket would take it for deleted.
+/// Reads a version for a listing. A row that fails its checksum is logged, and listed unverified
+/// and without attributes. Failing would block the rest of the listing. Omitting the row would make
+/// a client that mirrors the bucket treat the object as deleted.
 pub(crate) fn read_listed(row: &Row) -> Result<Version> {
     match read(row) {
         Err(MetadataError::Corrupt(what)) => {
@@ -106,7 +107,7 @@ pub(crate) fn read_listed(row: &Row) -> Result<Version> {
     }
 }
 
-/// All but the attributes.
+/// Reads all columns except the attributes.
 fn read_columns(
     row: &Row,
     number: fn(&Row, usize) -> Result<u64>,
@@ -130,7 +131,7 @@ fn read_columns(
     })
 }
 
-/// The version that is meant, object or marker.
+/// Returns the selected version, which may be a delete marker.
 pub(crate) async fn version(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -168,13 +169,13 @@ pub(crate) async fn version(
     }
 }
 
-/// The version that `uid` names, if it is there.
+/// Returns the version with this `uid`, if it exists.
 pub(crate) async fn of_uid(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Version>> {
     let row = tx.fetch_statement(&by_uid(uid)).await?.pop();
     row.as_ref().map(read).transpose()
 }
 
-/// Reads the version that `uid` names.
+/// Builds the statement that selects the version with this `uid`.
 pub(crate) fn by_uid(uid: &Uuid) -> Statement<'_> {
     Statement::new(
         concat!(
@@ -186,7 +187,7 @@ pub(crate) fn by_uid(uid: &Uuid) -> Statement<'_> {
     )
 }
 
-/// Parts of a completed object, after a part number.
+/// Returns the parts of a completed object that follow `after_part`.
 pub(crate) async fn object_parts(
     tx: &mut Tx<'_>,
     uid: &Uuid,
@@ -203,7 +204,8 @@ pub(crate) async fn object_parts(
     rows.iter().map(read_part).collect()
 }
 
-/// The ETag and the checksums of the part of a completed object that has exactly these bytes, if it has recorded them.
+/// Returns the ETag and checksums of the object part that covers exactly `range`, if they were
+/// recorded.
 pub(crate) async fn part_digests(
     tx: &mut Tx<'_>,
     uid: &Uuid,
@@ -226,7 +228,7 @@ pub(crate) async fn part_digests(
     row.map(read).transpose()
 }
 
-/// One part of a completed object.
+/// Returns one part of a completed object.
 pub(crate) async fn object_part(
     tx: &mut Tx<'_>,
     uid: &Uuid,
@@ -273,7 +275,7 @@ macro_rules! of_key {
     };
 }
 
-/// The key's newest version below `sequence` that is not dated after `until_ms`.
+/// Returns the key's newest version below `sequence` that is not dated after `until_ms`.
 pub(crate) async fn next_older(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -289,7 +291,7 @@ pub(crate) async fn next_older(
         .transpose()
 }
 
-/// The key's oldest version above `sequence`.
+/// Returns the key's oldest version above `sequence`.
 pub(crate) async fn next_newer(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -304,7 +306,7 @@ pub(crate) async fn next_newer(
         .transpose()
 }
 
-/// The key's versions above `sequence`, the oldest first.
+/// Returns the key's versions above `sequence`, oldest first.
 pub(crate) async fn all_newer(
     tx: &mut Tx<'_>,
     bucket: BucketId,

@@ -1,8 +1,9 @@
-//! Where the live rows begin in the queues that every write adds to.
+//! Tracks where the live rows begin in the queues that every write appends to.
 //!
-//! While an old snapshot is open, as during `pg_dump`, PostgreSQL keeps deleted rows, and a scan from the start of a queue
-//! reads them all. So scans start at a *floor*: no row is below it, and no running transaction can add one there.
-//! Each process raises its own floors with its poll. On SQLite they stay 0.
+//! While an old snapshot is open, as during `pg_dump`, PostgreSQL keeps deleted rows, and a scan
+//! from the start of a queue reads them all. Scans therefore start at a *floor*: no row is below
+//! it, and no running transaction can add a row there. Each process raises its own floors when it
+//! polls. On SQLite they stay 0.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,8 @@ use super::time_floors::{Sighting, TimeFloorTracker};
 use crate::error::Result;
 use crate::sql::Row;
 
-/// Changes whenever deleted rows may have returned: with a failover, a crash, or another database under the same name.
+/// A hash that changes whenever deleted rows may have reappeared: after a failover, a crash, or the
+/// replacement of the database.
 macro_rules! history {
     () => {
         concat!(
@@ -40,18 +42,20 @@ pub(super) const COLUMNS: &str = concat!(
     history!()
 );
 
-/// By table. The first two are transaction ids, and the others are numbers from the table's sequence.
+/// The floor of each queue table. The first two are transaction ids, and the next two are numbers
+/// from the table's sequence.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Floors {
     pub(crate) changes: u64,
     pub(crate) journal_queue: u64,
     pub(crate) changed_blobs: u64,
     pub(crate) usage_deltas: u64,
-    /// They hold while `history!` has this value.
+    /// The floors are valid while `history!` has this value.
     pub(crate) history: i64,
 }
 
-/// The last numbers of the sequences. Only transactions below `next_transaction` have drawn them.
+/// The last values of the sequences. Only transactions below `next_transaction` have drawn values
+/// up to these.
 #[derive(Debug, Clone, Copy, Default)]
 struct Drawn {
     changed_blobs: u64,
@@ -61,7 +65,7 @@ struct Drawn {
 
 /// The result of one poll.
 pub(crate) struct Observation {
-    /// `u64::MAX` for an empty queue.
+    /// The first row of each queue, or `u64::MAX` for an empty queue.
     first: Floors,
     oldest_running: u64,
     drawn: Drawn,
@@ -73,7 +77,7 @@ pub(crate) struct Observation {
 pub(crate) struct FloorTracker {
     pub(crate) floors: Floors,
     pub(crate) times: TimeFloorTracker,
-    /// Its transactions have ended.
+    /// Sequence values whose transactions have all ended.
     settled: Drawn,
     unsettled: Drawn,
     since: Option<Instant>,

@@ -6,20 +6,21 @@ use crate::sql::{Row, Tx, values};
 /// The session with the oldest snapshot or transaction id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OldestTransaction {
-    /// Its process on the leader.
+    /// The id of its backend process on the leader.
     pub pid: u64,
-    /// Its role.
+    /// The session's role.
     pub user: String,
     /// Its `application_name`, which may be empty.
     pub application: String,
-    /// PostgreSQL hides this for the sessions of other roles.
+    /// Age of the transaction. PostgreSQL hides it for the sessions of other roles.
     pub age_ms: Option<u64>,
-    /// Write transactions that have begun since.
+    /// Number of write transactions that have begun since.
     pub later_transactions: u64,
 }
 
-/// A transaction id counts in any database, and a snapshot only in this one or on a standby. VACUUM keeps no rows.
-/// Every newer snapshot is as old as the oldest transaction id, so the owner of that id comes first.
+/// Returns the oldest session. A transaction id retains rows from any database, but a snapshot only
+/// from this database or from a standby. VACUUM retains none. Later snapshots appear as old as the
+/// oldest running transaction id, so that transaction wins a tie.
 pub(crate) async fn oldest(tx: &mut Tx<'_>) -> Result<Option<OldestTransaction>> {
     let sql = "SELECT CAST(pid AS BIGINT), CAST(usename AS TEXT), COALESCE(application_name, ''), \
         CAST(abs(date_part('epoch', clock_timestamp() - xact_start)) * 1000 AS BIGINT), \

@@ -1,7 +1,9 @@
-//! Where scans start in the queues that are ordered by time, while an old snapshot keeps their deleted rows.
+//! Tracks where scans start in the time-ordered queues while an old snapshot retains their deleted
+//! rows.
 //!
-//! Unlike with the [`floors`](super::floors), a row can be added below these. So they are 0 unless such a snapshot is open,
-//! and return to 0 each minute. That is the longest delay for such a row.
+//! Unlike with the [`floors`](super::floors), a row can be inserted below a time floor. Time floors
+//! are therefore 0 unless an old snapshot is open, and are reset to 0 every minute. Such a row is
+//! delayed by at most that minute.
 
 use crate::error::Result;
 use crate::sql::Row;
@@ -9,7 +11,7 @@ use crate::sql::Row;
 const LIFETIME_MS: u64 = 60_000;
 /// A snapshot is old if it lasts from one poll to the next, and this many transactions have begun after it.
 const OLD_TRANSACTIONS: u64 = 100;
-/// A write dates its copy before it commits.
+/// Safety margin, because a write timestamps its pending copy before it commits.
 const COMMIT_MS: u64 = 5000;
 
 /// The columns of a [`Sighting`].
@@ -21,13 +23,13 @@ pub(super) const COLUMNS: &str = "\
     WHERE COALESCE(datid, 0) IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))), \
     trusted_ms";
 
-/// By table, in milliseconds.
+/// The floor of each queue table, in milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct TimeFloors {
     pub(crate) garbage: u64,
     pub(crate) samples: u64,
     pub(crate) fallbacks: u64,
-    /// It does not apply to copies that a request awaits.
+    /// Does not apply to copies that a request is waiting for.
     pub(crate) owed_copies: u64,
 }
 
@@ -35,7 +37,7 @@ pub(crate) struct TimeFloors {
 pub(super) struct Sighting {
     /// The times of the first rows, or the present if that is earlier.
     first: TimeFloors,
-    /// The transactions that have begun after the oldest snapshot.
+    /// Number of transactions that have begun after the oldest snapshot.
     snapshot_age: u64,
     now_ms: u64,
 }
@@ -85,7 +87,7 @@ impl TimeFloorTracker {
         }
     }
 
-    /// After a scan of the copies from `floor` that found none before `first_ms`.
+    /// Raises the floor of `owed_copies` after a scan from `floor` found no copy before `first_ms`.
     pub(crate) const fn advance_copies(&mut self, floor: u64, first_ms: u64) {
         // The floors may have returned to 0 during the scan.
         if self.since_ms.is_some() && self.floors.owed_copies == floor {

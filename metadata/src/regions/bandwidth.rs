@@ -6,19 +6,19 @@ use holdfast_types::Region;
 /// A limit for one direction between two regions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BandwidthLimit {
-    /// The region that is read.
+    /// The source region.
     pub from: Region,
-    /// The region that copies.
+    /// The destination region.
     pub to: Region,
-    /// When it applies.
+    /// The time of day when the limit applies.
     pub during: DailyWindow,
-    /// The most that is copied, on average.
+    /// Maximum average copy rate.
     pub bytes_per_second: u64,
 }
 
 impl BandwidthLimit {
-    /// Which of the limits of one direction applies at a time: a window overrides the limit for the whole day, and of
-    /// overlapping windows the lowest limit wins.
+    /// Returns which of one direction's limits applies at `at_ms`. A time window overrides an
+    /// all-day limit. Among overlapping windows, the lowest limit wins.
     pub fn in_force<'l>(
         limits: impl IntoIterator<Item = &'l Self>,
         at_ms: u64,

@@ -1,7 +1,8 @@
-//! The copies that a region is owed, as its copy worker reads them.
+//! A region's pending copies, as its copy worker reads them.
 //!
-//! The database may be in another region, so one round trip brings pages of several lists and, if blobs are shared, a second
-//! one their owners. Each row then has all that a copy needs.
+//! The database may be in another region, so one round trip fetches pages of several queues. A
+//! second fetches the owners of shared blobs, if there are any. Each entry then has everything
+//! needed to make the copy.
 
 use holdfast_types::{BlobId, BlobLocation};
 
@@ -9,53 +10,57 @@ use crate::model::{BucketId, StoredChecksum};
 use crate::reencode::BlobOwners;
 use crate::regions::Turn;
 
-/// The id under which the parts of a bucket's open uploads are queued. No bucket has it.
+/// Returns the id under which the parts of a bucket's open uploads are queued. No bucket has this
+/// id.
 #[must_use]
 pub const fn early_queue(bucket: BucketId) -> BucketId {
     BucketId(-bucket.0)
 }
 
-/// See [`early_queue`].
+/// Whether `queue` is an id from [`early_queue`].
 #[must_use]
 pub const fn is_early_queue(queue: BucketId) -> bool {
     queue.0 < 0
 }
 
-/// What a region is owed of one bucket at one priority, oldest first.
+/// Identifies a region's queue of pending copies for one bucket and priority. It is ordered oldest
+/// first.
 pub type OwedList = (BucketId, Turn);
 
-/// A position in an [`OwedList`]: since when a blob is owed, and its id.
+/// A position in an [`OwedList`]: the time since which a blob is pending, and its id.
 pub type OwedCursor = (u64, BlobId);
 
-/// Asks for a page of a list.
+/// A request for a page of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OwedPage {
-    /// The list.
+    /// The queue.
     pub list: OwedList,
-    /// `None`: from its beginning.
+    /// The cursor, or `None` to start at the beginning.
     pub after: Option<OwedCursor>,
 }
 
-/// A blob that a region is to get. Workers send it to each other as JSON.
+/// A pending copy of a blob to a region. Workers send it to each other as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct OwedCopy {
     /// The blob.
     pub blob: BlobId,
     /// Its length in bytes.
     pub len: u64,
-    /// The bucket whose versions need it there.
+    /// The bucket whose versions need the blob in the region.
     pub bucket: BucketId,
-    /// The policy by which it is owed.
+    /// The policy under which the copy was queued.
     pub policy: String,
-    /// Its owners in all buckets, which decide its layout. Empty if its only owner is in `bucket`, or it is not needed.
+    /// The blob's owners in all buckets, which determine its layout. Empty if its only owner is in
+    /// `bucket` or the copy is not needed.
     pub owners: BlobOwners,
-    /// Since when.
+    /// The time since which the copy is pending.
     pub since_ms: u64,
-    /// Whether a version has it, or the replaced version of its key that is to be copied next.
+    /// Whether the blob belongs to a version, or to the fallback that is next to be copied for its
+    /// key.
     pub is_needed: bool,
     /// Whether its bucket's policy, one of its replication rules or a pending snapshot names the region.
     pub is_named_by_bucket: bool,
-    /// The key of one of the objects or uploads that have it.
+    /// The key of one of the objects or uploads that use the blob.
     pub key: Vec<u8>,
     /// The checksum from its upload, if it is a whole object or part and not encrypted.
     pub checksum: Option<StoredChecksum>,
@@ -64,7 +69,7 @@ pub struct OwedCopy {
 }
 
 impl OwedCopy {
-    /// Its position in its list.
+    /// Returns the copy's position in its queue.
     #[must_use]
     pub const fn cursor(&self) -> OwedCursor {
         (self.since_ms, self.blob)

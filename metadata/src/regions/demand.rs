@@ -13,7 +13,8 @@ use crate::model::BucketId;
 /// How often a gateway reports its reads.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Pending copies on demand are queued under this id, which no bucket has. So no bucket's backlog includes them.
+/// The id under which pending copies on demand are queued. No bucket has it, so they count towards
+/// no bucket's backlog.
 pub const DEMAND_QUEUE: BucketId = BucketId(0);
 
 /// A number of reads in millionths: a range counts as its share of the blob.
@@ -24,20 +25,21 @@ const ONE_READ: u32 = 1_000_000;
 const _: () = assert!(DemandRule::MAX_READS < u32::MAX / ONE_READ);
 
 impl ReadCount {
-    /// So many complete reads.
+    /// Creates a count of `reads` complete reads.
     #[must_use]
     pub const fn whole(reads: u32) -> Self {
         Self(reads.saturating_mul(ONE_READ))
     }
 
-    /// A read of `bytes` out of `len`. Rounded up, so that the ranges of a download add up to one read at least.
+    /// Counts a read of `bytes` out of `len`. Rounds up, so that the ranges of a download add up to
+    /// at least one read.
     #[must_use]
     pub fn of_range(bytes: u64, len: u64) -> Self {
         let share = (u128::from(bytes) * u128::from(ONE_READ)).div_ceil(len.max(1).into());
         Self(share.min(ONE_READ.into()) as u32)
     }
 
-    /// The sum, which saturates above [`DemandRule::MAX_READS`].
+    /// Returns the sum, which saturates above [`DemandRule::MAX_READS`].
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         Self(self.0.saturating_add(other.0))
@@ -51,7 +53,8 @@ pub struct ReadReport {
     pub policy: String,
     /// When the interval ended.
     pub made_ms: u64,
-    /// Each blob with its reads from other regions: zero if the gateway's own region has it.
+    /// Each blob with its count of reads from other regions. The count is zero if the gateway's own
+    /// region has the blob.
     pub reads: Vec<(BlobId, ReadCount)>,
 }
 
@@ -64,13 +67,13 @@ pub struct DemandUsage {
     pub policy: String,
     /// `None` if the policy has no rule for the region any more: the remaining copies are to be dropped.
     pub rule: Option<DemandRule>,
-    /// Copies, including the pending ones.
+    /// Number of copies, including pending copies.
     pub blobs: u64,
-    /// Their bytes.
+    /// Total size of those copies.
     pub bytes: u64,
-    /// Copies that are queued or being transferred.
+    /// Number of copies that are queued or being transferred.
     pub pending: u64,
-    /// Copies that were dropped so far.
+    /// Number of copies dropped so far.
     pub dropped: u64,
     /// Whether the policy also names the region for full copies, and the backfill may still promote some of these.
     pub awaits_backfill: bool,
@@ -79,7 +82,7 @@ pub struct DemandUsage {
 }
 
 impl DemandUsage {
-    /// The budget; 0 without a rule.
+    /// Returns the budget, or 0 if there is no rule.
     #[must_use]
     pub fn budget_bytes(&self) -> u64 {
         self.rule.as_ref().map_or(0, |rule| rule.budget_bytes)

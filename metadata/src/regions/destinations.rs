@@ -1,9 +1,11 @@
-//! Which regions get an object's bytes, and by when.
+//! Decides which regions get an object's bytes, and by when.
 //!
-//! An object goes to the regions of its bucket's policy and of its storage class's, as far as it passes each one's
-//! filters: a class never takes a region away. It also goes to the region of each
-//! replication rule of its bucket that it matches; never outside the regions that the bucket is confined to.
-//! [`destinations`] is the one place that decides this, for gateways, transactions and backfills alike.
+//! An object goes to the regions of its bucket's policy and of its storage class's policy, provided
+//! that it passes that policy's filters. A storage class never removes a region. The object also
+//! goes to the region of each replication rule that it matches. It never leaves the regions that
+//! the bucket is confined to.
+//!
+//! Gateways, transactions and backfills all call [`destinations`] for this decision.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -16,13 +18,14 @@ use serde::{Deserialize, Serialize};
 use crate::model::{Attributes, Bucket};
 use crate::storage_class;
 
-/// What a bucket adds to its policies.
+/// A bucket's own replication settings, which add to those of its policies.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BucketReplication {
     /// Its enabled replication rules, the highest priority first.
     pub rules: Vec<ReplicationRule>,
-    /// Regions that are down and that its writes do not wait for. They are still owed the bytes.
+    /// Regions that are down and that the bucket's writes do not wait for. Copies to them are still
+    /// queued.
     pub waived: Vec<Region>,
     /// Whether the bucket has opted out of safe points.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -32,26 +35,28 @@ pub struct BucketReplication {
 /// Sends some objects of a bucket to a region.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationRule {
-    /// Where they go.
+    /// The destination region.
     pub region: Region,
-    /// Which objects.
+    /// Selects the objects to copy.
     pub filter: ObjectFilter,
-    /// How soon after their write they should be there.
+    /// Target time from a write until the object is in the region.
     pub objective_seconds: Option<u64>,
-    /// Only versions written from this time on; `None`: existing ones too.
+    /// The rule covers only versions written at or after this time. `None` includes existing
+    /// versions.
     pub from_ms: Option<u64>,
 }
 
-/// An object, as filters see it.
+/// The properties of an object that filters test.
 #[derive(Debug, Clone)]
 pub struct Candidate<'o> {
     /// Its key.
     pub key: &'o [u8],
     /// Its tags and storage class.
     pub attributes: &'o Attributes,
-    /// The sizes that it may have: a part or a form does not tell the object's. It matches if any of them does.
+    /// The possible sizes, since a part or a POST form does not reveal the object's size. A filter
+    /// matches if any of them passes.
     pub sizes: RangeInclusive<u64>,
-    /// When it was written; `None`: it is being written.
+    /// When the object was written, or `None` for a write in progress.
     pub written_ms: Option<u64>,
 }
 
@@ -60,12 +65,12 @@ pub struct Candidate<'o> {
 pub struct Destination {
     /// The region.
     pub region: Region,
-    /// How soon after its write the object should be there.
+    /// Target time from the write until the object is in the region.
     pub objective_seconds: Option<u64>,
 }
 
-/// The regions that get an object, by name. Of a bucket's rules for one region the first that matches counts;
-/// where policies have an objective too, the shortest holds.
+/// Returns the regions that get an object, ordered by name. Among a bucket's rules for one region,
+/// the first match applies. If policies also set an objective, the shortest applies.
 #[must_use]
 pub fn destinations<'p>(
     policies: impl IntoIterator<Item = &'p Policy>,
@@ -102,8 +107,8 @@ pub fn destinations<'p>(
         .collect()
 }
 
-/// Whether [`destinations`] can give a region for some object of a bucket. `policies` are the bucket's own, and those of
-/// the storage classes in question.
+/// Whether [`destinations`] can return `region` for some object of a bucket. `policies` are those
+/// of the bucket and of the relevant storage classes.
 #[must_use]
 pub fn may_copy_to<'p>(
     policies: impl IntoIterator<Item = &'p Policy>,
@@ -115,7 +120,7 @@ pub fn may_copy_to<'p>(
 }
 
 impl<'o> Candidate<'o> {
-    /// An object of a known size that is being written.
+    /// Describes a write in progress whose size is known.
     #[must_use]
     pub const fn new(key: &'o [u8], attributes: &'o Attributes, size: u64) -> Self {
         Self {
@@ -126,7 +131,8 @@ impl<'o> Candidate<'o> {
         }
     }
 
-    /// An unfinished object of at least `size` bytes. It matches only a filter that all its possible sizes pass.
+    /// Describes an unfinished object of at least `size` bytes. A filter matches only if all
+    /// possible sizes pass.
     #[must_use]
     pub const fn at_every_size_from(key: &'o [u8], attributes: &'o Attributes, size: u64) -> Self {
         // Filters compare their lower bound with the range's end, and their upper bound with its start.
@@ -139,7 +145,7 @@ impl<'o> Candidate<'o> {
         }
     }
 
-    /// The same object, written earlier.
+    /// Sets the time at which the object was written.
     #[must_use]
     pub const fn written_at(mut self, written_ms: u64) -> Self {
         self.written_ms = Some(written_ms);

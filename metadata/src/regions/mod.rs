@@ -1,10 +1,14 @@
-//! Regions: places with drives, gateways and workers of their own that share one metadata.
+//! Regions: sites that have their own drives, gateways and workers but share one metadata database.
 //!
-//! A version's bytes are written in the region whose gateway took them. Which others are to get them its
-//! policy says, and what they do not have yet is owed to them: rows that the transaction writes that makes the
-//! version, so that neither a crash nor a failover can lose one. The region that is owed a blob copies it: it
-//! *begins* (a generation that no attempt had before, and a stray for each drive that is written to),
-//! writes, and *settles* (one transaction that makes the placement and ends the debt).
+//! A version's bytes are written in the region of the gateway that received them. Its policy names
+//! the other regions that need them. The transaction that creates the version also records a
+//! pending (*owed*) copy for each of those regions, so neither a crash nor a failover can lose one.
+//!
+//! The destination region makes the copy in three steps:
+//!
+//! 1. *Begin* allocates an unused generation and records a stray for each target drive.
+//! 2. The copy worker writes the fragments.
+//! 3. *Settle* creates the placement and removes the pending copy in one transaction.
 
 pub mod bandwidth;
 pub mod copying;
@@ -47,7 +51,7 @@ use uuid::Uuid;
 
 use crate::regions::destinations::Destination;
 
-/// A region beside the first.
+/// A region other than the first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownRegion {
     /// Its name.
@@ -69,21 +73,22 @@ pub struct ExposedVersion {
     pub size: u64,
 }
 
-/// What a region gets first.
+/// The priority of a pending copy, highest first.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
 pub enum Turn {
-    /// What a request waits for.
+    /// A request is waiting for the copy.
     Awaited,
-    /// What was written.
+    /// An acknowledged write.
     Written,
-    /// Objects from before their policy named the region; also copies on demand, and the parts of open uploads.
+    /// Backfill of objects that predate the region in their policy. Also copies on demand and the
+    /// parts of open uploads.
     Older,
 }
 
 impl Turn {
-    /// All, in their order.
+    /// All priorities, highest first.
     pub const ALL: [Self; 3] = [Self::Awaited, Self::Written, Self::Older];
 
     pub(crate) const fn number(self) -> u64 {
@@ -91,58 +96,58 @@ impl Turn {
     }
 }
 
-/// Asks for drives to write a copy of a blob to.
+/// A request to reserve drives for a copy of a blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BeginCopy {
     /// The blob.
     pub blob: BlobId,
     /// Its length.
     pub len: u64,
-    /// The region that is owed it.
+    /// The destination region.
     pub region: Region,
-    /// Which drive each fragment shall go to.
+    /// The target drive of each fragment.
     pub targets: Vec<(FragmentIndex, DriveId)>,
 }
 
-/// Makes a copy that is durable on its write quorum the blob's placement in its region.
+/// Records a copy that has reached its write quorum as the blob's placement in its region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettleCopy {
     /// The blob.
     pub blob: BlobId,
-    /// Where it is. Each of its drives was asked for with [`BeginCopy`].
+    /// The new placement. Each of its drives was reserved with [`BeginCopy`].
     pub to: Placement,
-    /// Fragments that are owed, each with the drive it was meant for.
+    /// Fragments that were not written and need repair, each with its intended drive.
     pub debts: Vec<(FragmentIndex, Option<DriveId>)>,
 }
 
-/// Bytes that are there, and are about to become a version's.
+/// Stored bytes that are about to become part of a new version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BytesOf {
-    /// A version, which is to be copied.
+    /// The bytes of a version that is being copied.
     Version(Uuid),
-    /// The parts of an upload, which is to be completed.
+    /// The parts of an upload that is being completed.
     Upload(Uuid),
 }
 
-/// Stored bytes that must be in several regions before a request is answered.
+/// A requirement that stored bytes be in several regions before a request is acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Promise {
     /// The bytes.
     pub bytes: BytesOf,
     /// The numbers of an upload's parts that the object will not contain, sorted. They are not waited for.
     pub unlisted_parts: Vec<u32>,
-    /// The regions that count.
+    /// The regions that count towards `least`.
     pub regions: Vec<Region>,
-    /// How many of them must have each blob.
+    /// Minimum number of those regions that must have each blob.
     pub least: usize,
-    /// The policy that says how they are kept.
+    /// The policy that determines how the bytes are stored.
     pub policy: String,
-    /// Where they are copied to.
+    /// The regions that the bytes are copied to.
     pub destinations: Vec<Destination>,
 }
 
 impl Promise {
-    /// Whether it is enough that these regions have all the bytes.
+    /// Whether the requirement is met if `holders` have all the bytes.
     #[must_use]
     pub fn is_kept_by(&self, holders: &[Region]) -> bool {
         self.regions
@@ -153,65 +158,66 @@ impl Promise {
     }
 }
 
-/// Whether the regions that are to get a version have all its bytes.
+/// A version's replication status: whether its destination regions have all its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replication {
-    /// One lacks some.
+    /// A destination region lacks some bytes.
     Pending,
-    /// All have them.
+    /// All destination regions have all bytes.
     Completed,
-    /// Some were lost with a region, and will never arrive.
+    /// Some bytes were lost with a region and will never arrive.
     Failed,
 }
 
-/// What a region is owed of a bucket.
+/// A region's replication backlog for one bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lag {
     /// The region.
     pub region: Region,
     /// The bucket's name.
     pub bucket: String,
-    /// Blobs that it does not have: an object is one, or one for each of its parts.
+    /// Number of blobs that the region lacks. An object has one blob, or one per part.
     pub blobs: u64,
-    /// Their bytes.
+    /// Total size of those blobs.
     pub bytes: u64,
-    /// How many of them were there before the policy named the region.
+    /// How many of those blobs predate the region in the policy.
     pub older: u64,
-    /// Since when the oldest of the others is owed.
+    /// The time since which the oldest of the other blobs is pending.
     pub oldest_ms: Option<u64>,
-    /// Since when the recovery point objective is missed, if it is now.
+    /// The time since which the recovery point objective is missed, if it currently is.
     pub overdue_since_ms: Option<u64>,
-    /// How far the copying of the `older` ones is.
+    /// Progress of the backfill of the `older` blobs.
     pub backfill: Option<Backfill>,
     /// Whether the numbers of blobs and bytes are estimates. `oldest_ms` never is.
     pub is_estimate: bool,
 }
 
-/// What an operator has declared of a region.
+/// A region's state as declared by an operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RegionState {
     Up,
     Down,
 }
 
-/// What all regions are owed, at one moment.
+/// The replication backlog of all regions at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lags {
-    /// The moment. Whatever was acknowledged before, and is in neither list, is where it is to be.
+    /// The time of the report. Every write acknowledged before it is in all its regions, unless
+    /// `owed` or `unsearched` covers it.
     pub as_of_ms: u64,
-    /// By region and bucket; who is owed nothing is not in it.
+    /// The backlog per region and bucket. Empty backlogs are omitted.
     pub owed: Vec<Lag>,
-    /// Where it is not known yet which older objects are missing.
+    /// The buckets and regions for which the missing older objects are not known yet.
     pub unsearched: Vec<Unsearched>,
     /// The regions and buckets of `owed` that have a copy which is damaged beyond its parity.
     pub damaged: std::collections::BTreeSet<(Region, String)>,
-    /// Where an objective was ever missed.
+    /// The regions and buckets that have ever missed an objective.
     pub missed: Vec<MissedObjective>,
-    /// How many versions were lost with regions that were given up, up to [`MOST_LOST_COUNTED`].
+    /// Number of versions lost with forgotten regions, up to [`MOST_LOST_COUNTED`].
     pub lost_versions: u64,
 }
 
-/// Where a list of what a region lacks goes on: behind a blob of a version.
+/// A cursor in a list of pending versions: the blob and version of the last entry.
 pub type PendingPlace = (BlobId, Uuid);
 
 /// An object version of which a region does not have all bytes.
@@ -225,35 +231,35 @@ pub struct PendingVersion {
     pub version_id: String,
     /// The version's length.
     pub size: u64,
-    /// Since when a blob of it is owed, or lost.
+    /// The time since which one of its blobs is pending or lost.
     pub since_ms: u64,
     /// Whether the version is the newest of its key.
     pub is_current: bool,
-    /// Of a lost one: when the object was written that a recovery would put in its place.
+    /// For a lost version, the write time of the object that a recovery would restore in its place.
     pub fallback_ms: Option<u64>,
-    /// Its place in the list.
+    /// The cursor of this entry.
     pub place: PendingPlace,
 }
 
-/// What came of some blobs of a region that was given up.
+/// The result of forgetting one page of a region's blobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Forgotten {
-    /// How many there were.
+    /// Number of blobs in the page.
     pub blobs: u64,
-    /// Those that no other region has.
+    /// Number of those blobs that no other region has.
     pub lost: u64,
-    /// Behind which it goes on, if it does.
+    /// The cursor for the next page, if there is one.
     pub next: Option<BlobId>,
 }
 
-/// What a few versions of a bucket say of a region that may be lost.
+/// One page of a scan for the versions that would be lost with a region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OnlyThere {
-    /// How many were looked at.
+    /// Number of versions examined.
     pub looked_at: u64,
-    /// Those with bytes that no other region has.
+    /// The versions with bytes that no other region has.
     pub versions: Vec<StoredVersion>,
-    /// Behind which key and sequence the bucket goes on, if it does.
+    /// The key and sequence after which the next page starts, if there is one.
     pub next: Option<(Vec<u8>, u64)>,
 }
 
@@ -270,14 +276,14 @@ pub struct StoredVersion {
     pub is_lost: bool,
 }
 
-/// A bucket that was not yet searched to its end for what a region is to get, from before its policy said so.
+/// A bucket whose backfill scan for a region has not finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unsearched {
     /// The region.
     pub region: Region,
     /// The bucket's name.
     pub bucket: String,
-    /// Versions that were looked at.
+    /// Number of versions scanned so far.
     pub versions: u64,
     /// Whether the cause is not a backfill, but that the region has too much damage to find every unreadable copy.
     pub is_damaged: bool,

@@ -1,12 +1,15 @@
-//! Pins: a prefix's objects are brought to a region, and kept there until the pin is released or expires.
+//! Pins: the objects under a prefix are copied to a region and kept there until the pin is released
+//! or expires.
 //!
-//! A pin promises locality, not durability. Its blobs become [copies on demand](super::demand) that are never dropped,
-//! except those that a policy sends to the region anyway: those are only awaited.
+//! A pin guarantees locality, not durability. Its blobs become [copies on demand](super::demand)
+//! that are never dropped. If a policy sends a blob to the region anyway, the pin only waits for
+//! that copy.
 //!
-//! Requests only write the table `pins`. The region's copy worker does the rest in bounded [`steps`]. It also drops copies,
-//! so a blob can't be dropped while it is being pinned.
+//! Requests only write the table `pins`. The region's copy worker does the rest in bounded
+//! [`steps`]. The same worker drops copies, so a blob can't be dropped while it is being pinned.
 //!
-//! The stored progress says what has arrived. A copy can be damaged at any time after that, so [`list`] checks for damage.
+//! The stored progress records which blobs have arrived. A copy can be damaged later, so [`list`]
+//! checks for damage.
 
 pub(crate) mod steps;
 
@@ -26,13 +29,14 @@ use crate::regions::queries::regions::region;
 use crate::snapshots::view::View;
 use crate::sql::{Row, Tx, values};
 
-/// The most pins of a bucket.
+/// Maximum number of pins per bucket.
 const MAX_PINS: u64 = 100;
 
-/// The time of a pinned copy's last read, which keeps it out of the search for cold copies.
+/// The `read_ms` value of a pinned copy. It keeps the copy out of the search for cold copies.
 pub(crate) const PINNED_MS: u64 = i64::MAX as u64;
 
-/// The time of the last read of a copy whose last pin was released. Such a copy is dropped whatever the budget.
+/// The `read_ms` value of a copy whose last pin was released. Such a copy is dropped regardless of
+/// the budget.
 pub const RELEASED_MS: u64 = 0;
 
 /// Whether a pin has the blob `$blob` in the region `$region`.
@@ -49,7 +53,7 @@ macro_rules! is_pinned {
 }
 pub(crate) use is_pinned;
 
-/// Names a pin.
+/// Identifies a pin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PinKey {
     /// The bucket.
@@ -62,30 +66,31 @@ pub struct PinKey {
     pub name: String,
 }
 
-/// The column `progress`.
+/// The JSON in the column `progress`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Progress {
-    /// Differs for each renewal, so that a step of the walk before it does not count.
+    /// Changes with each renewal, so that a step of the previous walk is discarded.
     walk: Uuid,
     state: PinState,
     /// The next key to list; `None` at the beginning and after the end.
     next_key: Option<Vec<u8>>,
-    /// The region has this blob of the pin, and all before it.
+    /// The region has this blob of the pin and all earlier blobs.
     after: Option<BlobId>,
     objects: u64,
     bytes: u64,
     needed_bytes: u64,
-    /// The bytes of the blobs behind `after`, and those of them that are not known to be there.
+    /// Total bytes of the blobs after `after`. `missing_bytes` is the part not known to be in the
+    /// region.
     unchecked_bytes: u64,
     missing_bytes: u64,
     has_lost: bool,
     /// Whether a listed object was deleted or replaced before it was checked.
     has_changed: bool,
-    /// How often that has made it list the prefix again.
+    /// Number of times the prefix was listed again because of such changes.
     repeats: u32,
 }
 
-/// Creates a pin, or renews it and has the prefix listed again.
+/// Creates a pin, or renews it and restarts the listing of its prefix.
 pub(crate) struct CreatePin {
     pub(crate) key: PinKey,
     pub(crate) seconds: u64,
@@ -119,7 +124,8 @@ impl Apply for CreatePin {
                     .to_owned(),
             );
         }
-        // The processes of a job may all ask at once. They agree on the id, and so on one row.
+        // All processes of a job may request the pin at once. They derive the same id, so they
+        // share one row.
         let id = self.key.id(bucket.id);
         let now_ms = tx.now_ms();
         let sql =
@@ -177,7 +183,7 @@ impl Progress {
     }
 }
 
-/// Releases a pin; whether there was one. The worker drops its copies.
+/// Releases a pin and returns whether it existed. The worker drops its copies.
 pub(crate) async fn release_pin(tx: &mut Tx<'_>, key: PinKey) -> Result<bool> {
     let id = key.id(buckets::lock_for_publish(tx, &key.bucket).await?.id);
     let sql = "UPDATE pins SET expires_ms = 0 WHERE pin_id = $1 AND expires_ms > $2";
@@ -185,7 +191,7 @@ pub(crate) async fn release_pin(tx: &mut Tx<'_>, key: PinKey) -> Result<bool> {
     Ok(tx.execute(sql, values![&id, now_ms]).await? > 0)
 }
 
-/// The pins of one bucket, or of all. To be called on a snapshot.
+/// Returns the pins of one bucket, or of all buckets. Must run in a database snapshot.
 pub(crate) async fn list(tx: &mut Tx<'_>, bucket: Option<BucketId>) -> Result<Vec<PinStatus>> {
     let sql = "SELECT buckets.name, region, prefix, pins.name, expires_ms, progress, pins.bucket_id FROM pins \
                JOIN buckets ON buckets.bucket_id = pins.bucket_id \
@@ -220,7 +226,8 @@ const fn is_settled(state: PinState) -> bool {
     matches!(state, PinState::Ready | PinState::Lost | PinState::Changing)
 }
 
-/// A pin with a damaged object is copying again while repair can rebuild that from another region.
+/// Adjusts a pin's status for damaged copies. The pin is `Copying` again if repair can rebuild them
+/// from another region, and otherwise `Lost`.
 async fn subtract_damage(
     tx: &mut Tx<'_>,
     bucket: BucketId,

@@ -1,4 +1,4 @@
-//! The current versions of many keys and the places of their bytes, in one statement.
+//! Reads the current versions of many keys and the locations of their bytes in one statement.
 
 use holdfast_types::Region;
 
@@ -8,7 +8,8 @@ use crate::queries::slices::{self, PackedSlice, placed_here};
 use crate::queries::versions;
 use crate::sql::{Tx, values};
 
-/// A version and its slice. The slice is the whole version, so its neighbours' bounds are its own.
+/// Selects a version and its slice. The slice covers the whole version, so its own bounds stand in
+/// for those of its neighbours.
 macro_rules! select_from {
     () => {
         concat!(
@@ -39,8 +40,8 @@ macro_rules! select_from {
     };
 }
 
-/// The newest version in bucket $1 of each key of $2, a JSON array of hexadecimal texts. Its slice is joined if that is
-/// the whole version and has at most $3 bytes, with its placement in region $4.
+/// Selects the newest version in bucket $1 of each key in $2, a JSON array of hex strings. If the
+/// version is a single slice of at most $3 bytes, joins that slice and its placement in region $4.
 const ON_SQLITE: &str = concat!(
     select_from!(),
     "json_each($2) AS wanted LEFT JOIN versions ON versions.uid = (SELECT found.uid FROM versions AS found \
@@ -51,8 +52,8 @@ const ON_SQLITE: &str = concat!(
     placed_here!()
 );
 
-/// The same. Each `LIMIT 1` forces an index lookup per key: with plain joins the planner reads all slices of a table
-/// that has not been analyzed yet.
+/// The PostgreSQL form of `ON_SQLITE`. Each `LIMIT 1` forces an index lookup per key. With plain
+/// joins, the planner reads all slices if the table has not been analyzed yet.
 const ON_POSTGRES: &str = concat!(
     select_from!(),
     "json_array_elements_text(CAST($2 AS JSON)) AS wanted (value) \
@@ -65,13 +66,13 @@ const ON_POSTGRES: &str = concat!(
      AND found.region = $4 ORDER BY found.generation DESC LIMIT 1) AS placements ON true"
 );
 
-/// How many columns a version has.
+/// Number of version columns.
 const VERSION: usize = 15;
 /// The column of a slice that holds its placement's region.
 const REGION: usize = 14;
 
-/// The current objects of `keys`, in no order. Each has its slice if that is its only one, is at most `max_len` bytes
-/// long and has a placement in `region`.
+/// Returns the current objects for `keys`, in no particular order. An object's slice is included if
+/// it is the only slice, is at most `max_len` bytes long and has a placement in `region`.
 pub(crate) async fn found_many(
     tx: &mut Tx<'_>,
     bucket: BucketId,

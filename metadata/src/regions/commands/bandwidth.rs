@@ -25,7 +25,7 @@ pub(crate) async fn set_limit(tx: &mut Tx<'_>, limit: BandwidthLimit) -> Result<
     Ok(())
 }
 
-/// Removes a limit; whether there was one.
+/// Removes a limit and returns whether it existed.
 pub(crate) async fn remove_limit(
     tx: &mut Tx<'_>,
     from: Region,

@@ -1,6 +1,8 @@
-//! A bucket's replication rules, and the regions that it goes on without while they are down.
+//! Changes a bucket's replication rules and its waived regions: the regions that are down and that
+//! its writes do not wait for.
 //!
-//! Both are in the bucket's row, so they change under its exclusive lock and each write sees one state.
+//! Both are in the bucket's row. They change under its exclusive lock, so each write sees a
+//! consistent state.
 
 use async_trait::async_trait;
 use holdfast_types::Region;
@@ -38,11 +40,11 @@ impl Apply for SetReplicationRules {
         routes::replace(tx, &bucket, &self.routes, |it| !it.is_mirror()).await?;
         let before = std::mem::replace(&mut bucket.replication.rules, self.rules.clone());
         for rule in &mut bucket.replication.rules {
-            // The next write may be dated by a process whose clock is a little behind.
+            // The next write may be timestamped by a process whose clock is slightly behind.
             rule.from_ms = rule
                 .from_ms
                 .map(|ms| ms.saturating_sub(tx.dates_apart_ms()));
-            // A rule that is put again keeps its start.
+            // A rule that is submitted again keeps its start time.
             for old in &before {
                 if old.region == rule.region && old.filter == rule.filter && old.from_ms.is_some() {
                     rule.from_ms = rule.from_ms.min(old.from_ms);
@@ -57,7 +59,7 @@ impl Apply for SetReplicationRules {
     }
 }
 
-/// Says what a bucket's writes do while a region is down.
+/// Sets whether a bucket's writes wait for a region that is down.
 pub(crate) async fn set_outage(
     tx: &mut Tx<'_>,
     bucket: String,
@@ -74,7 +76,7 @@ pub(crate) async fn set_outage(
     store(tx, &bucket).await
 }
 
-/// Opts a bucket out of safe points, which drops them, or in again.
+/// Turns a bucket's safe points on or off. Turning them off drops the existing ones.
 pub(crate) async fn set_safe_points(tx: &mut Tx<'_>, bucket: String, are_on: bool) -> Result<()> {
     let mut bucket = buckets::lock_alone(tx, &bucket).await?;
     bucket.replication.has_no_safe_points = !are_on;
@@ -84,7 +86,8 @@ pub(crate) async fn set_safe_points(tx: &mut Tx<'_>, bucket: String, are_on: boo
     store(tx, &bucket).await
 }
 
-/// Declares a region down, or up. It is up only when no bucket goes on without it: `SourceChanged`.
+/// Declares a region down or up. Declaring it up fails with `SourceChanged` while a bucket still
+/// waives it.
 pub(crate) struct SetRegionState(pub(crate) Region, pub(crate) RegionState);
 
 #[async_trait]
@@ -118,7 +121,8 @@ impl Apply for SetRegionState {
     }
 }
 
-/// Since when a region is down. It stays down until the transaction ends.
+/// Returns since when a region is down, and locks the row so that it stays down until the
+/// transaction ends.
 async fn lock_down(tx: &mut Tx<'_>, region: &Region) -> Result<Option<u64>> {
     let sql = "SELECT since_ms FROM regions_down WHERE name = $1 FOR UPDATE";
     let row = tx.fetch_one(sql, values![region.as_str()]).await?;

@@ -1,9 +1,9 @@
-//! Begins and settles copies to a region, many in one transaction: one round trip locks and reads, a second writes.
-//! Each statement covers the whole batch.
+//! Begins and settles (commits) batches of copies to a region. A batch is one transaction: one
+//! round trip locks and reads, and a second writes. Each statement covers the whole batch.
 //!
-//! Both halves of a copy lock the blob's row, as repair, sweep and re-encode do. Two attempts never share a
-//! generation, and only one can make the region's placement: what the other has written stays the strays
-//! that it was recorded as. A copy that is refused changes nothing for the others of its batch.
+//! Both steps lock the blob's row, as repair, sweep and re-encode do. Two attempts never share a
+//! generation, and only one can create the region's placement. The other attempt's fragments remain
+//! recorded as strays. A rejected copy does not affect the rest of its batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +22,8 @@ use crate::tables::placements::numbers;
 use crate::tables::strays::Reservation;
 use crate::tables::{blob_list, blobs, debts, strays};
 
-/// How long an attempt's fragments are left alone, unless it is renewed or says that it is over: this, and as long as
-/// the blob takes at 100 kB/s.
+/// Base duration of an attempt's reservation. The time to transfer the blob at 100 kB/s is added.
+/// An attempt can renew its reservation or end it early.
 const ATTEMPT_MS: u64 = GARBAGE_GRACE.as_millis() as u64;
 const SLOWEST_BYTES_PER_MS: u64 = 100;
 
@@ -127,7 +127,7 @@ impl Apply for RenewCopy {
     }
 }
 
-/// Makes each copy its blob's placement in its region, and ends the debt.
+/// Records each copy as its blob's placement in the region, and removes the pending copy.
 pub(crate) struct SettleCopies(pub(crate) Vec<SettleCopy>);
 
 #[async_trait]
@@ -159,7 +159,7 @@ impl SettleCopies {
             let (generation, packed) = (to.generation, tx.drives().pack(&to.drives)?);
             let written = || numbers(&packed).filter(|(_, drive)| *drive != 0);
             let is_reserved = |(index, drive)| {
-                // One that is doomed is about to be deleted.
+                // A doomed stray is about to be deleted, so it is no reservation.
                 let stray = NotedStray {
                     generation,
                     index,
@@ -219,7 +219,8 @@ fn by_region<'c>(
     regions
 }
 
-/// Not [`Tx::execute_all`]: it would prepare another statement for each size of batch, which costs a round trip.
+/// Runs the writes. Avoids [`Tx::execute_all`], which would prepare a new statement for each batch
+/// size at the cost of a round trip.
 async fn write(tx: &mut Tx<'_>, writes: &[Statement<'_>]) -> Result<()> {
     tx.fetch_in_turn(writes).await.map(drop)
 }

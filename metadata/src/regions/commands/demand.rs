@@ -1,6 +1,8 @@
-//! Reports reads, and queues and drops copies on demand. `regions/tables/demand.rs` has the invariants.
+//! Commands that report reads, and that queue and drop copies on demand. The invariants are in
+//! `regions/tables/demand.rs`.
 //!
-//! Each command takes a batch, and needs the same number of round trips for any size: the leader may be far.
+//! The leader may be in a distant region, so each command handles a batch of any size in a fixed
+//! number of round trips.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,7 +81,7 @@ impl Apply for TakeReports {
     }
 }
 
-/// Subtracts up to `limit` ended copies from a region's totals; how many.
+/// Subtracts up to `limit` ended copies from a region's totals, and returns their number.
 pub(crate) struct ReleaseEnded {
     pub(crate) region: Region,
     pub(crate) limit: usize,
@@ -167,7 +169,8 @@ impl Apply for QueueCopies {
     }
 }
 
-/// Drops copies on demand; how many. Their fragments become strays, so that reads in progress can finish.
+/// Drops copies on demand and returns their number. Their fragments become strays, so that reads in
+/// progress can finish.
 pub(crate) struct DropCopies {
     pub(crate) region: Region,
     pub(crate) policy: String,

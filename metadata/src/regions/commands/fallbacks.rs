@@ -1,4 +1,5 @@
-//! What becomes of replaced versions that were kept for a region: see [`crate::regions::tables::fallbacks`].
+//! Reviews and drops fallbacks: overwritten versions that are kept for a region. See
+//! [`crate::regions::tables::fallbacks`].
 
 use uuid::Uuid;
 
@@ -10,7 +11,7 @@ use crate::snapshots::kept;
 use crate::sql::{Tx, values};
 use crate::versions::drop_bytes;
 
-/// A fallback that is to be looked at.
+/// A fallback that is due for review.
 #[derive(Debug, Clone)]
 pub(crate) struct DueFallback {
     pub(crate) uid: Uuid,
@@ -19,7 +20,7 @@ pub(crate) struct DueFallback {
     pub(crate) replaced_ms: u64,
 }
 
-/// Those that are due, the most overdue first.
+/// Returns the fallbacks that are due, ordered by due time.
 pub(crate) async fn due(tx: &mut Tx<'_>, floor: u64, limit: usize) -> Result<Vec<DueFallback>> {
     let now_ms = tx.now_ms();
     let rows = tx
@@ -41,7 +42,7 @@ pub(crate) async fn due(tx: &mut Tx<'_>, floor: u64, limit: usize) -> Result<Vec
         .collect()
 }
 
-/// Lets a fallback go that no region needs.
+/// Drops a fallback if no region needs it. Otherwise schedules its next review.
 pub(crate) async fn review_fallback(tx: &mut Tx<'_>, due: DueFallback) -> Result<()> {
     let DueFallback {
         uid,
@@ -49,7 +50,8 @@ pub(crate) async fn review_fallback(tx: &mut Tx<'_>, due: DueFallback) -> Result
         key,
         replaced_ms,
     } = &due;
-    // Whoever replaces the successor decides whether that is kept by where its bytes are now.
+    // Lock the key. A write that replaces the successor decides from the current placements whether
+    // to keep it as a fallback.
     tx.fetch_one(
         "SELECT last_sequence FROM heads WHERE bucket_id = $1 AND key = $2 FOR UPDATE",
         values![bucket.0, key],

@@ -1,8 +1,11 @@
-//! A region that is gone for good: what was there is forgotten, and what was there alone is lost.
+//! Forgets a region that is permanently gone. Its placements are deleted, and blobs stored only
+//! there are lost.
 //!
-//! A blob is *lost* when its last intact placement goes. It stays a live blob, and a row says so: versions
-//! that have it are listed and answer with an error of their own until they are deleted, and no other version can
-//! take it over. A damaged placement in another region is kept, because repair may still find its fragments.
+//! A blob is *lost* when its last intact placement is deleted. It stays live and gets a row in
+//! `lost_blobs`. Versions that use it are still listed, and reading them returns a dedicated error
+//! until they are deleted. No other version can share the blob.
+//!
+//! A damaged placement in another region is kept, because repair may still find its fragments.
 //! Copies on demand of a blob that would be lost become full copies.
 
 use holdfast_types::{BlobId, Region};
@@ -14,11 +17,12 @@ use crate::regions::tables::intact::is_held;
 use crate::snapshots::safe_points;
 use crate::sql::{Dialect, Tx, values};
 
-/// Waits for the transactions that are recording placements. Those that come later see the drives that were removed
-/// before this, so no placement can appear behind [`forget_region`].
+/// Waits for the transactions that are recording placements. Later transactions see that the
+/// region's drives were removed, so no placement can appear in a range that [`forget_region`] has
+/// passed.
 pub(crate) async fn await_publishers(tx: &mut Tx<'_>) -> Result<()> {
     if tx.dialect() == Dialect::Postgres {
-        // New writes queue behind the lock, so it is not waited for long.
+        // New writes queue behind this lock request, so keep the wait short.
         tx.execute("SET LOCAL lock_timeout = '3s'", values![])
             .await?;
         tx.execute("LOCK TABLE placements IN SHARE MODE", values![])
@@ -27,7 +31,8 @@ pub(crate) async fn await_publishers(tx: &mut Tx<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Forgets some blobs' placements in a region, after one of them. That nobody is left there is the caller's care.
+/// Deletes a region's placements for one page of blobs after `after`. The caller must ensure that
+/// the region has no processes left.
 pub(crate) async fn forget_region(
     tx: &mut Tx<'_>,
     region: Region,
@@ -44,12 +49,12 @@ pub(crate) async fn forget_region(
         .await?;
     let last = page.last().map(|row| row.blob(0)).transpose()?;
     let is_cut = page.len() == AT_ONCE;
-    // What is behind the last one goes with it.
+    // The last page also covers all ids after its last blob.
     let end = match (&last, is_cut) {
         (Some(last), true) => last.as_bytes().to_vec(),
         _ => vec![0xff; 17],
     };
-    // A copy to another region that is about to be settled has this lock.
+    // A transaction that settles a copy to another region holds this lock.
     tx.fetch(
         "SELECT blob_id FROM blobs WHERE blob_id IN (SELECT blob_id FROM placements \
          WHERE region = $1 AND blob_id > $2 AND blob_id <= $3) ORDER BY blob_id FOR UPDATE",
@@ -117,5 +122,5 @@ pub(crate) async fn forget_region(
     })
 }
 
-/// Blobs of one transaction.
+/// Number of blobs per transaction.
 const AT_ONCE: usize = 500;

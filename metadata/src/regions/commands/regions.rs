@@ -1,4 +1,5 @@
-//! Regions come and go, and get the bytes that they are owed: see [`crate::regions`].
+//! Commands that add and remove regions, and that queue and cancel their pending copies. See
+//! [`crate::regions`].
 
 use async_trait::async_trait;
 use holdfast_types::{BlobId, Region};
@@ -28,7 +29,7 @@ pub(crate) async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
     Ok(())
 }
 
-/// Forgets a region; whether there was one. That it has nothing is the caller's care.
+/// Removes a region and returns whether it existed. The caller must ensure that it stores no data.
 pub(crate) async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<bool> {
     let name = region.as_str();
     for sql in [
@@ -49,7 +50,7 @@ pub(crate) async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<boo
     Ok(removed > 0)
 }
 
-/// Owes bytes to regions before they become a version's: a request waits for them.
+/// Queues copies that a request is waiting for, before the bytes are committed as a version.
 pub(crate) struct OweEarly(pub(crate) Vec<(Owed, BytesOf)>);
 
 #[async_trait]
@@ -61,8 +62,8 @@ impl Apply for OweEarly {
     }
 }
 
-/// Forgets that a region is owed a blob, if it is not to get it after all. A stored copy on demand is promoted if a
-/// bucket needs it, and a pending one is cancelled.
+/// Cancels a pending copy of a blob if the region no longer needs it. A stored copy on demand is
+/// promoted if a bucket needs it, and a pending one is cancelled.
 pub(crate) async fn forget_owed(tx: &mut Tx<'_>, blob: BlobId, region: Region) -> Result<()> {
     let (blob, region) = (&blob, &region);
     let listed = blob_list(&[*blob])?;
@@ -73,7 +74,8 @@ pub(crate) async fn forget_owed(tx: &mut Tx<'_>, blob: BlobId, region: Region) -
     copies::forget_needless(tx, blob, region).await
 }
 
-/// Forgets some of what a policy owed a region that it names no more; where to go on.
+/// Cancels one page of pending copies to a region that the policy no longer names. Returns the
+/// cursor for the next page.
 pub(crate) struct ForgetUnwanted {
     pub(crate) policy: String,
     pub(crate) region: Region,
@@ -91,10 +93,10 @@ impl Apply for ForgetUnwanted {
     }
 }
 
-/// Rows that one transaction looks at.
+/// Number of rows that one transaction examines.
 const AT_ONCE: usize = 500;
 
-/// Notes which buckets are to be searched for what a region is to get.
+/// Records which buckets need a backfill scan for a region.
 pub(crate) async fn note_searches(tx: &mut Tx<'_>, region: Region) -> Result<()> {
     search_again_after_upgrade(tx).await?;
     searches::note(tx, &region).await
@@ -112,7 +114,7 @@ async fn search_again_after_upgrade(tx: &mut Tx<'_>) -> Result<()> {
     Ok(())
 }
 
-/// True in one transaction only.
+/// Returns true in exactly one transaction, which records `setting`.
 async fn is_due_once(tx: &mut Tx<'_>, setting: &str) -> Result<bool> {
     if access::setting(tx, setting).await?.is_some() {
         return Ok(false);
@@ -121,7 +123,8 @@ async fn is_due_once(tx: &mut Tx<'_>, setting: &str) -> Result<bool> {
     Ok(tx.execute(sql, values![setting]).await? > 0)
 }
 
-/// Searches some more versions for what a region is to get; in which bucket, if there was one to search.
+/// Advances a region's backfill scan by up to `limit` versions. Returns the scanned bucket, if a
+/// scan was pending.
 pub(crate) async fn search_on(
     tx: &mut Tx<'_>,
     region: Region,

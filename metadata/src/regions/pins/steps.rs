@@ -1,8 +1,11 @@
-//! The copy worker's steps on a pin.
+//! The steps in which the copy worker processes a pin.
 //!
-//! 1. It lists the prefix, and records the blobs that have no intact full copy in the region.
-//! 2. A window moves over those blobs. Missing ones in it are queued, and it advances over those that have arrived.
-//! 3. After the pin's end, its rows are removed, and copies without another pin are marked to be dropped.
+//! 1. The worker lists the prefix and records the blobs that have no intact full copy in the
+//!    region.
+//! 2. It moves a window over those blobs. It queues the missing blobs in the window and advances
+//!    past those that have arrived.
+//! 3. When the pin ends, it deletes the pin's rows and marks copies without another pin to be
+//!    dropped.
 
 use std::collections::BTreeMap;
 
@@ -25,14 +28,17 @@ use crate::snapshots::view::View;
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
 use crate::tables::{BLOB, blob_list};
 
-/// Objects that one step lists, unless they have more parts than this together.
+/// Number of objects that one step lists. The step ends earlier once they have `PARTS_AT_ONCE`
+/// parts in total.
 const OBJECTS_AT_ONCE: usize = 1000;
 const PARTS_AT_ONCE: u32 = 10_000;
 
-/// Blobs that may be on their way at once. A queued blob waits two seconds, so this bounds the rate of small files.
+/// Maximum number of blobs in flight. A queued blob waits two seconds, so this bounds the rate for
+/// small files.
 const WINDOW: usize = 4000;
 
-/// How often a prefix is listed again because its objects changed before they had arrived.
+/// Maximum number of times a prefix is listed again because its objects changed before they
+/// arrived.
 const MAX_REPEATS: u32 = 3;
 
 const RELEASED_AT_ONCE: usize = 1000;
@@ -50,13 +56,13 @@ pub struct PinJob {
 }
 
 impl PinJob {
-    /// The policy whose budget it spends; `None` if it has ended.
+    /// Returns the policy whose budget the pin uses, or `None` if the pin has ended.
     #[must_use]
     pub fn policy(&self) -> Option<&str> {
         self.bucket.as_ref().map(|it| it.policy.as_str())
     }
 
-    /// Its state.
+    /// Returns the pin's state.
     #[must_use]
     pub const fn state(&self) -> PinState {
         self.progress.state
@@ -81,7 +87,8 @@ impl PinJob {
     }
 }
 
-/// The pins of a region that have ended or are not settled. One statement if there are none.
+/// Returns the pins of a region that have ended or are not settled. Takes one statement if there
+/// are none.
 pub(crate) async fn jobs(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<PinJob>> {
     let sql = "SELECT pin_id, prefix, progress, CASE WHEN expires_ms > $2 THEN bucket_id END FROM pins WHERE region = $1 \
                AND (is_settled = 0 OR expires_ms <= $2 OR (SELECT 1 FROM buckets WHERE buckets.bucket_id = pins.bucket_id) IS NULL) \
@@ -105,18 +112,18 @@ pub(crate) async fn jobs(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<PinJob>
     Ok(jobs)
 }
 
-/// Records a pin's progress. Returns the pin as it is then, or `None` if it was renewed meanwhile.
+/// Records a pin's progress. Returns the updated pin, or `None` if it was renewed in the meantime.
 #[derive(Debug)]
 pub(crate) struct PinStep {
     job: PinJob,
     added: Vec<BlobId>,
     /// Blobs whose copies are marked as pinned.
     marked: Vec<BlobId>,
-    /// Blobs that no current object has any more.
+    /// Blobs that no current object uses any more.
     gone: Vec<BlobId>,
 }
 
-/// Lists the next objects. To be called on a snapshot.
+/// Lists the next objects. Must run in a database snapshot.
 pub(crate) async fn list_next(tx: &mut Tx<'_>, job: &PinJob) -> Result<Option<PinStep>> {
     static BLOBS: ListSql = ListSql::new(
         &[Column::Bytes("uid")],
@@ -131,7 +138,7 @@ pub(crate) async fn list_next(tx: &mut Tx<'_>, job: &PinJob) -> Result<Option<Pi
     let Some(bucket) = &job.bucket else {
         return Ok(None);
     };
-    // It may have been confined and filled since the job was read.
+    // The bucket may have been confined and then written to since the job was read.
     let bucket = buckets::of_id(tx, bucket.id).await?;
     let Some(bucket) = bucket.as_ref().filter(|it| it.admits(&job.region)) else {
         return Ok(None);
@@ -170,7 +177,7 @@ pub(crate) async fn list_next(tx: &mut Tx<'_>, job: &PinJob) -> Result<Option<Pi
         )
         .await?
     {
-        // A damaged full copy is only awaited too.
+        // A damaged full copy needs no copy on demand either. The pin waits for its repair.
         let is_sent = is_sent[&row.uuid(0)?] || row.truth(3)?;
         blobs.insert(row.blob(1)?, (row.number(2)?, is_sent));
     }
@@ -190,7 +197,7 @@ pub(crate) async fn list_next(tx: &mut Tx<'_>, job: &PinJob) -> Result<Option<Pi
 /// The next blobs of a pin that are not known to be in its region.
 #[derive(Debug)]
 pub struct PinWindow {
-    /// Those that need a copy on demand, with their lengths.
+    /// The blobs that need a copy on demand, with their lengths.
     pub absent: Vec<(BlobId, u64)>,
     /// Whether the region has all of the window, and more blobs follow.
     pub has_more: bool,
@@ -198,7 +205,7 @@ pub struct PinWindow {
 }
 
 impl PinWindow {
-    /// `None` if the row would stay as it is.
+    /// Returns the step that records this window, or `None` if nothing would change.
     pub(crate) fn into_step(mut self, job: &PinJob, is_over_budget: bool) -> Option<PinStep> {
         if is_over_budget {
             self.step.job.progress.state = PinState::OverBudget;
@@ -211,7 +218,7 @@ impl PinWindow {
     }
 }
 
-/// To be called on a snapshot, after the listing has ended.
+/// Reads the next window of a pin whose listing has finished. Must run in a database snapshot.
 pub(crate) async fn window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
     const GONE: u64 = 0;
     const PRESENT: u64 = 1;
@@ -303,7 +310,7 @@ pub(crate) async fn window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
     })
 }
 
-/// Whether a backfill may still queue the pin's blobs as full copies, which spend no budget.
+/// Whether a backfill may still queue the pin's blobs as full copies, which use no budget.
 async fn awaits_backfill(tx: &mut Tx<'_>, job: &PinJob) -> Result<bool> {
     let Some(bucket) = &job.bucket else {
         return Ok(false);
@@ -323,7 +330,7 @@ static UNPIN: ListSql = ListSql::new(
     "DELETE FROM pinned_blobs WHERE pin_id = $2 AND blob_id {IN_LIST}",
 );
 
-/// Marks the listed copies in the region `$2` that have no pin with the time `$3`.
+/// Sets `read_ms` to `$3` for the listed copies in region `$2` that have no pin.
 static MARK_RELEASED: ListSql = ListSql::new(
     BLOB,
     concat!(
@@ -378,7 +385,7 @@ impl Apply for PinStep {
     }
 }
 
-/// Removes some rows of a pin that has ended, and at last the pin. Returns whether there are more.
+/// Deletes a batch of an ended pin's rows, and finally the pin itself. Returns whether rows remain.
 pub(crate) struct EndPin(pub(crate) PinJob);
 
 #[async_trait]
@@ -387,7 +394,7 @@ impl Apply for EndPin {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        /// The listed blobs that wait for a copy on demand which no pin wants any more.
+        /// Selects the listed blobs with a pending copy on demand that no pin needs any more.
         static UNWANTED: ListSql = ListSql::new(
             BLOB,
             concat!(
@@ -397,7 +404,7 @@ impl Apply for EndPin {
             ),
         );
         let (job, region) = (&self.0, self.0.region.as_str());
-        // A renewal has replaced the progress.
+        // If the progress has changed, the pin was renewed.
         let sql = "SELECT 1 FROM pins WHERE pin_id = $1 AND progress = $2 FOR UPDATE";
         if !tx.exists(sql, values![&job.id, &job.stored]).await? {
             return Ok(false);

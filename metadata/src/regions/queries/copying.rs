@@ -1,4 +1,4 @@
-//! What a region's copy worker reads: see [`crate::regions::copying`].
+//! Queries for a region's copy worker. See [`crate::regions::copying`].
 
 use std::collections::BTreeSet;
 
@@ -19,10 +19,11 @@ use crate::snapshots::safe_points::awaited;
 use crate::sql::{Column, Dialect, ListSql, Reads, Row, Statement, Tx, list, values};
 use crate::tables::placements::{self, PackedBlob};
 
-/// An owed copy, and its `places` still packed.
+/// A pending copy, with its `places` still packed.
 pub(crate) type PackedOwed = (OwedCopy, Vec<PackedBlob>);
 
-/// Joins the slices that are the whole blob, unencrypted, and all of a row with the column `size`.
+/// Matches a slice that covers a whole unencrypted blob and the whole of its owner `whole`, which
+/// has a `size` column.
 macro_rules! is_whole_blob {
     () => {
         " WHERE slices.blob_id = owed.blob_id AND slices.len = owed.len \
@@ -30,7 +31,7 @@ macro_rules! is_whole_blob {
     };
 }
 
-/// Gives a row for each placement of each blob that `$owed` selects for the bucket `$2`.
+/// Selects a row for each placement of each blob that `$owed` selects for the bucket `$2`.
 macro_rules! owed_rows {
     ($region:literal, $owed:literal) => {
         concat!(
@@ -74,7 +75,8 @@ macro_rules! owed_rows {
     };
 }
 
-/// The lists that are not empty from `floor` on, and the time of the first row to which a floor applies, or the present.
+/// Returns the queues that have rows from `floor` on. Also returns the time of the first row to
+/// which a floor applies, or the current time if there is none.
 pub(crate) async fn lists(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -98,7 +100,8 @@ pub(crate) async fn lists(
              FROM owing WHERE owing.bucket_id IS NOT NULL) ",
             first_rows!()
         ),
-        // That would read the deleted rows. Copies on demand have bucket 0, and early parts their bucket's negated id.
+        // The skip scan would read the deleted rows. Copies on demand use bucket 0, and parts of
+        // open uploads their bucket's negated id.
         _ => concat!(
             "WITH owing (bucket_id) AS (SELECT bucket_id FROM buckets UNION ALL SELECT -bucket_id FROM buckets \
              UNION ALL SELECT 0), lists AS MATERIALIZED (",
@@ -120,7 +123,8 @@ pub(crate) async fn lists(
     Ok((lists, first_ms))
 }
 
-/// Up to `limit` blobs of each page in one round trip, and the owners of those that are shared in another.
+/// Reads up to `limit` blobs of each page in one round trip, and the owners of shared blobs in a
+/// second.
 pub(crate) async fn pages(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -133,7 +137,8 @@ pub(crate) async fn pages(
     read_pages(tx, region, pages).await
 }
 
-/// Up to `limit` pending blobs of the objects that a bucket's next safe point waits for, oldest first.
+/// Returns up to `limit` pending blobs of the objects that a bucket's next safe point waits for,
+/// oldest first.
 pub(crate) async fn for_next_point(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -210,7 +215,8 @@ async fn read_pages(
     Ok(pages)
 }
 
-/// Whether a bucket's rules, its policy or a pending snapshot name a region. What can't be read names none.
+/// Whether a bucket's rules, its policy or a pending snapshot name a region. Unreadable settings
+/// name no region.
 fn names(bucket: &Row, region: &Region) -> bool {
     let rules: Option<BucketReplication> = bucket.optional_json(0).ok().flatten();
     let policy: Option<Policy> = bucket.optional_json(1).ok().flatten();
@@ -219,7 +225,8 @@ fn names(bucket: &Row, region: &Region) -> bool {
         || policy.is_some_and(|it| it.names(region))
 }
 
-/// The newest blobs are left for the next time: a transaction that dated its rows before theirs may still be about to commit.
+/// Builds the query for one page. It omits the newest rows, because a transaction with earlier
+/// timestamps may not have committed yet.
 fn page<'v>(
     tx: &Tx<'_>,
     region: &'v Region,
@@ -234,7 +241,7 @@ fn page<'v>(
         None => (floor, &[]),
     };
     let until_ms = match (tx.dialect(), turn) {
-        // It has one writer.
+        // SQLite has a single writer.
         (Dialect::Sqlite, _) => i64::MAX as u64,
         (Dialect::Postgres, Turn::Awaited) => tx.now_ms().saturating_sub(200),
         (Dialect::Postgres, _) => tx.now_ms().saturating_sub(2000),
@@ -259,8 +266,9 @@ fn page<'v>(
     )
 }
 
-/// A damaged placement or checksum is left out, so that it does not hold up the other blobs of its list.
-/// `shared` gets the blobs that have several owners, or one in another bucket.
+/// Decodes a page. A corrupt placement or checksum is omitted, so that it does not block the rest
+/// of the queue. Adds to `shared` the blobs that have several owners, or an owner in another
+/// bucket.
 fn read_page(
     bucket: BucketId,
     is_named_by_bucket: bool,
@@ -308,7 +316,7 @@ fn checksum(row: &Row) -> Option<StoredChecksum> {
     of_version.or_else(|| row.optional_json(7).ok()?)
 }
 
-/// All bandwidth limits, by regions and time of day.
+/// Returns all bandwidth limits, ordered by regions and time of day.
 pub(crate) async fn limits(tx: &mut Tx<'_>) -> Result<Vec<BandwidthLimit>> {
     let rows = tx
         .fetch(

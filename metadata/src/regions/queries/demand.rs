@@ -1,4 +1,5 @@
-//! What the copy worker and the operator read of copies on demand: see [`crate::regions::demand`].
+//! Queries on copies on demand, for the copy worker and the operator. See
+//! [`crate::regions::demand`].
 
 use std::collections::BTreeMap;
 
@@ -40,7 +41,8 @@ macro_rules! is_queued {
     };
 }
 
-/// Each pair of region and policy that has a rule or copies. The copy worker bounds the pending copies that this counts.
+/// Returns the usage of each region and policy that has a rule or copies. Counting the pending
+/// copies is cheap, because the copy worker limits their number.
 pub(crate) async fn usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
     let mut reads = Reads::new();
     let policies = reads.add(Policies::all_in_any_case());
@@ -96,8 +98,8 @@ pub(crate) async fn usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
     Ok(all.into_values().collect())
 }
 
-/// Gives the length of a blob if a copy on demand can be queued: a version uses it, and the region neither has it nor
-/// waits for it.
+/// Selects a blob's length if a copy on demand can be queued: a version uses the blob, and the
+/// region has neither a placement nor a pending copy.
 pub(crate) fn len_if_absent<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
     Statement::new(
         concat!(
@@ -113,7 +115,7 @@ pub(crate) fn len_if_absent<'v>(blob: &'v BlobId, region: &'v Region) -> Stateme
     )
 }
 
-/// [`len_if_absent`] for each blob, in one round trip.
+/// Runs [`len_if_absent`] for each blob, in one round trip.
 pub(crate) async fn absent(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -131,7 +133,8 @@ pub(crate) async fn absent(
         .collect()
 }
 
-/// The unpinned copies of a policy with the oldest recorded reads, each with its `full_copies` still packed.
+/// Returns a policy's least recently read unpinned copies, each with its `full_copies` still
+/// packed.
 pub(crate) async fn coldest(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -177,8 +180,9 @@ pub(crate) async fn coldest(
     Ok(page)
 }
 
-/// Gives the placements of a copy on demand of `policy`, if the full copy in the region `holder` allows dropping it:
-/// generation, layout, drives, last generation, the blob's length, and whether there are debts.
+/// Selects the placements of a copy on demand of `policy`, if the full copy in region `holder`
+/// allows dropping it. The columns are generation, layout, drives, last generation, blob length and
+/// whether there are debts.
 pub(crate) fn droppable<'v>(
     blob: &'v BlobId,
     region: &'v Region,

@@ -1,4 +1,4 @@
-//! How far regions are behind, computed from their pending copies and their damaged ones.
+//! Computes the replication lag of regions from their pending and damaged copies.
 
 pub(crate) mod damaged;
 mod pending;
@@ -20,13 +20,15 @@ use crate::sql::{Dialect, Row, Tx, values};
 /// Examining a damaged blob costs about as much as counting this many pending copies.
 const DAMAGE_COST: u64 = 10;
 
-/// A time that has passed for every process. Two processes may date the same moment a little apart.
+/// Returns a time that has passed for every process, allowing for the skew between their
+/// timestamps.
 pub(crate) async fn as_of_ms(tx: &mut Tx<'_>) -> Result<u64> {
     let now_ms = tx.database_now_ms().await?;
     Ok(now_ms.saturating_sub(tx.dates_apart_ms()))
 }
 
-/// What all regions lack, from about `most` rows. To be called on a snapshot that began after `as_of_ms`.
+/// Computes the backlog of all regions from about `most` rows. Must run in a database snapshot that
+/// began after `as_of_ms`.
 pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, most: u64) -> Result<Lags> {
     let mut unsearched = unsearched(tx).await?;
     let damage = damaged::all(tx, most / DAMAGE_COST).await?;
@@ -69,7 +71,8 @@ pub(crate) async fn lost_versions(tx: &mut Tx<'_>) -> Result<u64> {
     tx.number_or_zero(sql, values![MOST_LOST_COUNTED]).await
 }
 
-/// The backlog also has the copies that are damaged beyond their parity, as missing since they were written.
+/// Builds the backlog. Copies that are damaged beyond their parity count as missing since they were
+/// written.
 fn backlog(pending: Vec<Pending>, damage: &Damage, now_ms: u64) -> Result<Vec<Lag>> {
     let mut lags = BTreeMap::new();
     for pending in pending {
@@ -112,7 +115,8 @@ fn backlog(pending: Vec<Pending>, damage: &Damage, now_ms: u64) -> Result<Vec<La
     Ok(lags.into_values().collect())
 }
 
-/// Any bucket may lack copies in a region whose damage was not examined to its end.
+/// Reports every bucket as unsearched in `regions`, whose damage was not fully examined. Any bucket
+/// may lack copies there.
 async fn every_bucket(tx: &mut Tx<'_>, regions: &BTreeSet<Region>) -> Result<Vec<Unsearched>> {
     let sql = "SELECT name FROM buckets ORDER BY name";
     let (rows, mut all) = (tx.fetch(sql, values![]).await?, Vec::new());
@@ -129,7 +133,7 @@ async fn every_bucket(tx: &mut Tx<'_>, regions: &BTreeSet<Region>) -> Result<Vec
     Ok(all)
 }
 
-/// `search` is [`Pending::search`].
+/// Estimates the progress of a backfill. `search` is [`Pending::search`].
 fn backfill(owed_bytes: u64, search: &Row, now_ms: u64) -> Result<Option<Backfill>> {
     let (1.., Some(began_ms)) = (owed_bytes, search.optional_number(1)?) else {
         return Ok(None);
@@ -138,7 +142,7 @@ fn backfill(owed_bytes: u64, search: &Row, now_ms: u64) -> Result<Option<Backfil
     let (searched, versions) = (search.number(3)?, search.optional_number(4)?.unwrap_or(0));
     let total_bytes = match search.truth(2)? {
         true => found_bytes,
-        // The rest of the bucket is taken to be like what was searched.
+        // Extrapolate from the scanned part to the rest of the bucket.
         false => scaled(found_bytes, versions.max(searched), searched).unwrap_or(found_bytes),
     };
     let copied_bytes = found_bytes - owed_bytes;
@@ -160,7 +164,8 @@ fn scaled(value: u64, numerator: u64, denominator: u64) -> Option<u64> {
     product.checked_div(denominator.into())?.try_into().ok()
 }
 
-/// The recorded totals, with the minutes of the copies that are overdue now.
+/// Returns the recorded minutes of missed objectives, plus those of the copies that are overdue
+/// now.
 async fn missed(tx: &mut Tx<'_>, owed: &[Lag], now_ms: u64) -> Result<Vec<MissedObjective>> {
     let rows = tx
         .fetch(
@@ -191,7 +196,8 @@ async fn missed(tx: &mut Tx<'_>, owed: &[Lag], now_ms: u64) -> Result<Vec<Missed
     Ok(totals.into_iter().map(missed).collect())
 }
 
-/// Buckets that were not yet searched to their end for the regions that policies or their own rules name.
+/// Returns the buckets with an unfinished backfill scan for a region that a policy or their own
+/// rules name.
 async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<Unsearched>> {
     let (policies, with_rules) = (
         Policies::fetch(tx).await?,

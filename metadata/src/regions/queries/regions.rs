@@ -1,4 +1,4 @@
-//! Which regions there are, and what they do not have yet.
+//! Queries for regions and for the data that they lack.
 
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
@@ -23,7 +23,7 @@ pub(crate) fn region(row: &Row, column: usize) -> Result<Region> {
     Region::parse(&row.text(column)?).map_err(|error| MetadataError::Corrupt(error.to_string()))
 }
 
-/// All regions but the first, by name.
+/// Returns all regions except the first, ordered by name.
 pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<KnownRegion>> {
     let rows = tx
         .fetch(
@@ -41,7 +41,7 @@ pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<KnownRegion>> {
         .collect()
 }
 
-/// A live blob's newest placement in each region that has one, by the regions' names.
+/// Returns a live blob's newest placement in each region that has one, ordered by region name.
 pub(crate) async fn everywhere(tx: &mut Tx<'_>, blob: BlobId) -> Result<Vec<PackedBlob>> {
     let rows = tx
         .fetch(
@@ -62,7 +62,7 @@ pub(crate) async fn everywhere(tx: &mut Tx<'_>, blob: BlobId) -> Result<Vec<Pack
         .collect()
 }
 
-/// Those of some promises that are not kept yet, in one message.
+/// Returns the `promises` that are not met yet, in one round trip.
 pub(crate) async fn unkept(tx: &mut Tx<'_>, promises: &[Promise]) -> Result<Vec<Promise>> {
     let names: Vec<String> = promises
         .iter()
@@ -94,8 +94,9 @@ pub(crate) async fn unkept(tx: &mut Tx<'_>, promises: &[Promise]) -> Result<Vec<
     Ok(unkept)
 }
 
-/// The parts with a blob in too few of the promise's regions, whose `names` stand between blanks: each part's number
-/// (0 for a version) and its count of lost blobs. The limit leaves room for one part that is listed.
+/// Selects the parts with a blob in too few of the promise's regions. `names` lists those regions
+/// between spaces. Each row has the part number (0 for a version) and its count of lost blobs. The
+/// limit is one more than the number of unlisted parts.
 fn lacking<'v>(promise: &'v Promise, names: &'v str) -> Statement<'v> {
     macro_rules! lacking {
         ($number:literal, $owner:literal, $from:literal) => {
@@ -131,7 +132,7 @@ fn lacking<'v>(promise: &'v Promise, names: &'v str) -> Statement<'v> {
     Statement::new(sql, values![id, names, promise.least, limit])
 }
 
-/// The regions that are declared down, and since when.
+/// Returns the regions that are declared down, each with the time of the declaration.
 pub(crate) async fn down(tx: &mut Tx<'_>) -> Result<Vec<(Region, u64)>> {
     let sql = "SELECT name, since_ms FROM regions_down ORDER BY name";
     let rows = tx.fetch(sql, values![]).await?;
@@ -140,8 +141,9 @@ pub(crate) async fn down(tx: &mut Tx<'_>) -> Result<Vec<(Region, u64)>> {
         .collect()
 }
 
-/// Whether `slices` is the row by which a list names its version: of the slices `other` that meet a condition, the
-/// first. The search stops at the nearest such slice, which keeps it linear in the number of parts.
+/// Whether the row `slices` is its version's first slice that meets a condition on `other`. Lists
+/// use this to show each version once. The search stops at the nearest matching slice, which keeps
+/// it linear in the number of parts.
 macro_rules! is_first_slice {
     ($($condition:expr),+) => {
         concat!(
@@ -153,7 +155,8 @@ macro_rules! is_first_slice {
     };
 }
 
-/// Versions of which a region does not have all bytes, each once, by the first blob that it lacks, behind one of these.
+/// Returns a page of the versions for which a region lacks bytes. Each appears once, ordered by its
+/// first missing blob.
 pub(crate) async fn pending(
     tx: &mut Tx<'_>,
     of: &Region,
@@ -202,7 +205,7 @@ pub(crate) async fn pending(
         .fetch(owed, values![of.as_str(), blob, uid, limit])
         .await?;
     let mut found = rows.iter().map(listed).collect::<Result<Vec<_>, _>>()?;
-    // Debts beyond a full page can't be on it.
+    // If the page is full, debts after its last blob can't belong on it.
     let end = found.last().filter(|_| found.len() == limit);
     let end = end.map_or(BlobId::from_bytes([0xFF; 16]), |last| last.place.0);
     for row in tx
@@ -235,8 +238,8 @@ pub(crate) async fn count_lost_blobs(tx: &mut Tx<'_>, region: &Region) -> Result
     tx.number_or_zero(sql, values![region.as_str()]).await
 }
 
-/// Versions that have lost bytes with a region, each once, by their first lost blob, behind one of these. To be called
-/// on a snapshot.
+/// Returns a page of the versions that lost bytes with a region. Each appears once, ordered by its
+/// first lost blob. Must run in a database snapshot.
 pub(crate) async fn lost(
     tx: &mut Tx<'_>,
     after: Option<&PendingPlace>,
@@ -273,8 +276,8 @@ pub(crate) async fn lost(
     Ok(lost)
 }
 
-/// Looks at some versions of a bucket behind a key and sequence, for those with bytes that no other region has.
-/// A region that is declared down does not count: it may never return.
+/// Scans a page of a bucket's versions for those with bytes that only `region` has. Regions that
+/// are declared down do not count, because they may never return.
 pub(crate) async fn only_in(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -341,7 +344,8 @@ static EXPOSED: ListSql = ListSql::new(
     ),
 );
 
-/// Versions with bytes in one of `blobs` that no region but `region` has, by the rule of [`only_in`].
+/// Returns the versions that use one of `blobs` which only `region` has, by the rule of
+/// [`only_in`].
 pub(crate) async fn exposed(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -363,7 +367,7 @@ pub(crate) async fn exposed(
     rows.iter().map(version).collect()
 }
 
-/// Up to `limit` blobs that wait to be copied to `region`.
+/// Returns up to `limit` blobs with a pending copy to `region`.
 pub(crate) async fn pending_blobs(
     tx: &mut Tx<'_>,
     region: &Region,

@@ -1,4 +1,4 @@
-//! What AWS calls a version's replication status, read in the statement that finds the version.
+//! A version's S3 replication status, read by the same statement that finds the version.
 
 use holdfast_types::Region;
 
@@ -10,7 +10,7 @@ use crate::regions::tables::copies;
 use crate::sql::{Row, Tx};
 use crate::tables::group_writes;
 
-/// The columns that [`read`] takes, beside the tables `versions` and `buckets`.
+/// The columns that [`read`] expects. The statement must join `versions` and `buckets`.
 macro_rules! status_columns {
     (sqlite) => {
         status_columns!("json_extract(versions.attributes, '$.storage_class')")
@@ -24,8 +24,9 @@ macro_rules! status_columns {
             "(SELECT detail FROM policies WHERE policies.name = NULLIF(LOWER(REPLACE(",
             $class,
             ", '_', '-')), 'standard')), ",
-            // The regions that have all its bytes. This looks at every slice, so it is NULL for a read from the middle
-            // ($3) of an object of many parts: a download by ranges would cost the square of their number.
+            // The regions that have all its bytes. This reads every slice, so it is NULL for a read
+            // from the middle ($3) of an object with many parts. Otherwise a ranged download would
+            // be quadratic in the number of parts.
             "CASE WHEN COALESCE($3, 0) <= 0 OR COALESCE(versions.parts, 0) <= 100 THEN \
              (SELECT string_agg(held.region, ' ') FROM slices AS opening \
              JOIN placements AS held ON held.blob_id = opening.blob_id \
@@ -41,7 +42,7 @@ macro_rules! status_columns {
 }
 pub(crate) use status_columns;
 
-/// The regions that have all bytes of the version, by name.
+/// Returns the regions that have all bytes of the version, ordered by name.
 pub(crate) fn durable_in(row: &Row) -> Result<Vec<Region>> {
     let mut regions = copies::parse_names(&row.optional_text(1)?.unwrap_or_default())?;
     regions.sort();
@@ -49,7 +50,7 @@ pub(crate) fn durable_in(row: &Row) -> Result<Vec<Region>> {
     Ok(regions)
 }
 
-/// `None` if no region is to get the version.
+/// Returns the replication status, or `None` if the version has no destination region.
 pub(crate) async fn read(
     tx: &mut Tx<'_>,
     row: &Row,

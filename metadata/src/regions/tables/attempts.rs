@@ -21,14 +21,14 @@ pub(crate) struct Batch<'r> {
 pub(crate) struct LockedBlob {
     /// Its index in the command.
     pub(crate) at: usize,
-    /// Whether it is live and has no placement in the region.
+    /// Whether the blob is live and has no placement in the region.
     pub(crate) is_missing: bool,
     pub(crate) is_pending: bool,
-    /// Of all its attempts, and of any copy on demand that the region has dropped. An earlier attempt may settle after
-    /// a later one has begun.
+    /// The highest generation of any attempt for the blob, or of any copy on demand that the region
+    /// has dropped. An earlier attempt may settle after a later one has begun.
     pub(crate) highest_generation: u32,
     pub(crate) strays: Vec<NotedStray>,
-    /// The buckets whose objective it has missed, each with the deadline.
+    /// The buckets whose objective this copy has missed, each with the deadline.
     overdue: Vec<(i64, u64)>,
 }
 
@@ -119,8 +119,9 @@ impl<'r> Batch<'r> {
             .ok_or(MetadataError::NotFound("blob"))
     }
 
-    /// Ends the pending copies of `blobs` for all buckets; `listed` is their [`blob_list`]. The statements must run in
-    /// turn. A bucket's row that is committed between the last two stays, so that a copy on demand is promoted later.
+    /// Builds the statements that end the pending copies of `blobs` for all buckets. `listed` is
+    /// their [`blob_list`]. The statements must run in order. A bucket's pending copy that commits
+    /// between the last two is kept, so that the copy on demand is promoted later.
     pub(crate) fn end_pending<'v>(
         &'v self,
         tx: &Tx<'_>,
@@ -130,7 +131,8 @@ impl<'r> Batch<'r> {
         if blobs.is_empty() {
             return Vec::new();
         }
-        // The minutes that a bucket's earliest deadline has missed include those of its later ones.
+        // The minutes missed by a bucket's earliest deadline include those missed by its later
+        // deadlines.
         let mut earliest = BTreeMap::new();
         for blob in blobs {
             for &(bucket, due_ms) in &self.blobs[blob].overdue {
@@ -148,7 +150,8 @@ impl<'r> Batch<'r> {
     }
 }
 
-/// Makes stored copies on demand full copies, where a bucket needs one. The caller has locked the listed blobs.
+/// Promotes stored copies on demand to full copies if a bucket needs them. The caller must have
+/// locked the listed blobs.
 pub(crate) fn promote<'v>(tx: &Tx<'_>, blobs: &'v str, region: &'v Region) -> Statement<'v> {
     static PROMOTE: ListSql = ListSql::new(
         BLOB,
@@ -204,7 +207,7 @@ pub(crate) static SET_GENERATION: ListSql = ListSql::new(
     "UPDATE owed_copies SET last_generation = $3 WHERE blob_id {IN_LIST} AND region || '' = $2",
 );
 
-/// Reserves drives for fragments of generations that were never given before.
+/// Reserves drives for the fragments of newly allocated generations.
 pub(crate) static RESERVE: ListSql = ListSql::new(
     &[
         Number("drive_number"),
@@ -217,7 +220,8 @@ pub(crate) static RESERVE: ListSql = ListSql::new(
      SELECT listed.*, $2, 0 FROM listed",
 );
 
-/// Ends reservations. The caller has seen under the blobs' locks that each exists and is not doomed.
+/// Deletes reservations. The caller has checked under the blobs' locks that each exists and is not
+/// doomed.
 pub(crate) static TAKE_RESERVED: ListSql =
     ListSql::new(strays::KEY, "DELETE FROM strays WHERE {ROW_IN_LIST strays}");
 
@@ -234,6 +238,6 @@ pub(crate) static PLACE: ListSql = ListSql::new(
      SELECT listed.*, $2, 0 FROM listed",
 );
 
-/// The source region may have been given up during the copy.
+/// Clears the blobs' lost state. The source region may have been forgotten during the copy.
 pub(crate) static END_LOSS: ListSql =
     ListSql::new(BLOB, "DELETE FROM lost_blobs WHERE blob_id {IN_LIST}");

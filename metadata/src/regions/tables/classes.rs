@@ -1,8 +1,12 @@
-//! The storage classes by which a bucket has sent objects to regions: its rows `copied_class:POLICY` in `bucket_settings`.
+//! Records the storage classes through which a bucket has sent objects to regions, as
+//! `copied_class:POLICY` rows in `bucket_settings`.
 //!
-//! - The transaction that gives an object such a class adds the row. A backfill adds it for older objects.
-//! - Only the first of them changes the table. That replaces `context_generation`, so the bucket's safe points follow.
-//! - The row stays as long as the bucket: a job that deletes its last checkpoint needs the point most.
+//! - The transaction that gives an object such a class adds the row. A backfill adds it for older
+//!   objects.
+//! - Only the first insert changes the table. It replaces `context_generation`, so the bucket's
+//!   safe points pick up the class.
+//! - The row lasts as long as the bucket, because a job that deletes its last checkpoint is the one
+//!   that most needs the safe point.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +23,14 @@ pub(crate) fn record(bucket: BucketId, class: &str) -> Statement<'_> {
     )
 }
 
-/// The classes of one bucket.
+/// Returns the recorded classes of one bucket.
 pub(crate) async fn of(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<String>> {
     let sql = "SELECT value FROM bucket_settings WHERE bucket_id = $1 AND substr(name, 1, 13) = 'copied_class:'";
     let rows = tx.fetch(sql, values![bucket.0]).await?;
     rows.iter().map(|row| row.text(0)).collect()
 }
 
-/// The classes of all buckets.
+/// Returns the recorded classes of all buckets.
 pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<BTreeMap<BucketId, Vec<String>>> {
     let sql =
         "SELECT bucket_id, value FROM bucket_settings WHERE substr(name, 1, 13) = 'copied_class:'";

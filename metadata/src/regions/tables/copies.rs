@@ -1,15 +1,18 @@
-//! Bytes that regions are to get and do not have yet.
+//! The table `owed_copies`: pending copies of blobs to regions.
 //!
-//! - **Owed by the transaction that makes the version**, as the policy says at that moment: what a gateway
-//!   has read of the policy before does not count. What was there before a policy named a region is owed by
-//!   a search of the bucket (`searches.rs`).
-//! - **Settled by the transaction that makes the placement** in the region, for all buckets at once.
-//! - A copy on demand is queued under a bucket id of its own, and does not settle what a bucket is owed until it is
-//!   promoted (`demand.rs`).
-//! - A part of an open upload is queued under its bucket's negated id, so no backlog, watermark or objective includes
-//!   it. Complete adds the bucket's own rows for the blobs that have not arrived.
-//! - A blob that dies or is lost is owed to nobody. One that was overwritten stays owed as long as its fallback is
-//!   pending (`fallbacks.rs`), so neither the copier nor the sweeper can move the watermark by forgetting it.
+//! - **The transaction that creates a version queues its copies**, using the policy at that moment
+//!   and not the one that the gateway read earlier. A backfill scan (`searches.rs`) queues the
+//!   objects that predate the region in their policy.
+//! - **The transaction that creates the placement in the region removes the pending copy**, for all
+//!   buckets at once.
+//! - A copy on demand is queued under its own bucket id. It does not satisfy a bucket's pending
+//!   copy until it is promoted (`demand.rs`).
+//! - A part of an open upload is queued under its bucket's negated id, so no backlog, watermark or
+//!   objective includes it. Complete adds the bucket's own rows for the blobs that have not
+//!   arrived.
+//! - A dead or lost blob has no pending copies. An overwritten blob stays queued while its fallback
+//!   is pending (`fallbacks.rs`), so neither the copy worker nor the sweep can advance the
+//!   watermark by dropping it.
 
 use std::collections::BTreeSet;
 
@@ -33,22 +36,22 @@ use crate::sql::{ListSql, Row, Statement, Tx, Value, Writes, values};
 use crate::storage_class;
 use crate::tables::BLOB;
 
-/// Policies as a transaction has read them, after it took its bucket's lock.
+/// The policies that a transaction read after taking its bucket's lock.
 #[derive(Default)]
 pub(crate) struct Policies(Vec<Policy>);
 
 impl Policies {
-    /// Reads all. `None` where there are no regions, and so nothing to owe.
+    /// Selects all policies. Returns `None` if the store has no regions to copy to.
     pub(crate) fn all(tx: &Tx<'_>) -> Option<Statement<'static>> {
         tx.has_regions().then(Self::all_in_any_case)
     }
 
-    /// Reads all, with or without regions.
+    /// Selects all policies, even if the store has no regions.
     pub(crate) fn all_in_any_case() -> Statement<'static> {
         Statement::new("SELECT detail FROM policies", values![])
     }
 
-    /// The same, but only a bucket's and that of a storage class ([`class_of`]).
+    /// Like `all`, but selects only the policies of a bucket and a storage class ([`class_of`]).
     pub(crate) fn of_write<'v>(
         tx: &Tx<'_>,
         bucket: &'v str,
@@ -65,13 +68,13 @@ impl Policies {
         Statement::new(sql, values![bucket, class])
     }
 
-    /// From the rows of either.
+    /// Parses the rows from one of the statements above.
     pub(crate) fn read(rows: Option<Vec<Row>>) -> Result<Self> {
         let policies = rows.iter().flatten().map(|row| row.json(0));
         policies.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Reads all, in a round trip of its own.
+    /// Fetches all policies in a separate round trip.
     pub(crate) async fn fetch(tx: &mut Tx<'_>) -> Result<Self> {
         match Self::all(tx) {
             Some(all) => Self::read(Some(tx.fetch_statement(&all).await?)),
@@ -83,19 +86,20 @@ impl Policies {
         self.0.iter().find(|policy| policy.name == name)
     }
 
-    /// The policy that says how an object is stored: its storage class's, or else its bucket's.
+    /// Returns the policy that determines how an object is stored: its storage class's, or else its
+    /// bucket's.
     pub(crate) fn storing(&self, bucket: &Bucket, attributes: &Attributes) -> Option<&Policy> {
         self.named(&class_of(attributes))
             .or_else(|| self.named(&bucket.policy))
     }
 
-    /// The regions that any of them names.
+    /// Returns the regions that any policy names.
     pub(crate) fn regions(&self) -> BTreeSet<&Region> {
         let named = self.0.iter().flat_map(|policy| &policy.regions);
         named.map(|it| &it.region).collect()
     }
 
-    /// Those that name a region.
+    /// Returns the policies that name `region`.
     pub(crate) fn naming(&self, region: &Region) -> impl Iterator<Item = &Policy> {
         self.0.iter().filter(move |policy| policy.names(region))
     }
@@ -106,14 +110,15 @@ impl Policies {
         may_copy_to(names.filter_map(|name| self.named(name)), bucket, region)
     }
 
-    /// Whether a region is to get a stored object.
+    /// Whether `region` is a destination of a stored object.
     pub(crate) fn selects(&self, bucket: &Bucket, object: &Version, region: &Region) -> bool {
         let candidate = Candidate::new(&object.key, &object.attributes, object.size);
         let owed = self.owed(bucket, &candidate.written_at(object.last_modified_ms));
         owed.to.iter().any(|it| it.region == *region)
     }
 
-    /// The regions that get unpublished bytes. The copies wait in a list of their own, without a deadline.
+    /// Returns the destinations of uncommitted bytes. These copies have their own queue and no
+    /// deadline.
     pub(crate) fn owed_early(&self, bucket: &Bucket, object: &Candidate<'_>) -> Owed {
         Owed {
             bucket: early_queue(bucket.id),
@@ -122,7 +127,8 @@ impl Policies {
         }
     }
 
-    /// Who is owed an object, by the policies of its storage class and of its bucket. The first says how it is stored.
+    /// Returns an object's destinations under the policies of its storage class and its bucket. The
+    /// class's policy, if any, determines how it is stored.
     pub(crate) fn owed(&self, bucket: &Bucket, object: &Candidate<'_>) -> Owed {
         let of_class = self.named(&class_of(object.attributes));
         let of_bucket = self.named(&bucket.policy);
@@ -138,18 +144,19 @@ impl Policies {
     }
 }
 
-/// The policy that the storage class names, if it does.
+/// Returns the name of the storage class's policy, or an empty string for `STANDARD`.
 pub(crate) fn class_of(attributes: &Attributes) -> String {
     let class = attributes.storage_class.as_deref();
     let class = class.map(storage_class::policy_name);
     class.filter(|class| class != STANDARD).unwrap_or_default()
 }
 
-/// The storage class that is no policy.
+/// The storage class that has no policy of its own.
 const STANDARD: &str = "standard";
 
-/// Owes the blobs and lengths that `$select` gives, by the values of [`Owed::statements`]. A blob that was owed
-/// before keeps the earlier turn and deadline.
+/// Queues copies of the blobs and lengths that `$select` yields, with the parameters of
+/// [`Owed::statements`]. A blob that is already queued keeps the higher priority and the earlier
+/// deadline.
 macro_rules! owe {
     ($select:expr) => {
         concat!(
@@ -168,7 +175,8 @@ macro_rules! owe {
     };
 }
 
-/// The same for the blobs of some owners that the region lacks: in one order, so that no two wait for each other.
+/// Like `owe!`, for the blobs of `$owners` that the region lacks. Inserts in blob order to avoid
+/// deadlocks.
 macro_rules! owe_slices {
     ($owners:literal) => {
         owe!(concat!(
@@ -183,7 +191,8 @@ macro_rules! owe_slices {
     };
 }
 
-/// The regions that are to get some bytes, for which bucket and by which policy.
+/// The destination regions of some bytes, with the bucket and policy under which the copies are
+/// queued.
 pub(crate) struct Owed {
     pub(crate) bucket: BucketId,
     pub(crate) policy: String,
@@ -193,7 +202,8 @@ pub(crate) struct Owed {
 }
 
 impl Owed {
-    /// Owes a blob that this transaction publishes, except to the regions that it was written to.
+    /// Queues copies of a blob that this transaction commits, except to the regions that it was
+    /// written to.
     pub(crate) fn new_blob<'v>(&'v self, blob: &'v NewBlob, now_ms: u64) -> Vec<Statement<'v>> {
         let turn = if is_early_queue(self.bucket) {
             Turn::Older
@@ -205,7 +215,7 @@ impl Owed {
         self.statements(self.to.iter().filter(lacks), sql, bytes, turn, now_ms)
     }
 
-    /// Owes bytes that are stored already, except to the regions that have them.
+    /// Queues copies of bytes that are already stored, except to the regions that have them.
     pub(crate) fn stored<'v>(
         &'v self,
         bytes: &'v BytesOf,
@@ -231,7 +241,8 @@ impl Owed {
         now_ms: u64,
     ) -> Vec<Statement<'v>> {
         let debts = to.map(|to| {
-            // An objective is about acknowledged writes: neither a backfill nor a waiting request can miss it.
+            // An objective applies only to acknowledged writes, so neither a backfill nor a waiting
+            // request can miss it.
             let objective = to.objective_seconds.filter(|_| turn == Turn::Written);
             let due_ms =
                 objective.map(|seconds| now_ms.saturating_add(seconds.saturating_mul(1000)));
@@ -250,7 +261,7 @@ impl Owed {
     }
 }
 
-/// Owes the stored bytes of many objects, in one message.
+/// Queues copies of the stored bytes of many objects, in one round trip.
 pub(crate) async fn owe_all(tx: &mut Tx<'_>, debts: &[(Owed, BytesOf)], turn: Turn) -> Result<()> {
     let mut writes = Vec::new();
     for (owed, bytes) in debts {
@@ -262,7 +273,7 @@ pub(crate) async fn owe_all(tx: &mut Tx<'_>, debts: &[(Owed, BytesOf)], turn: Tu
     Ok(())
 }
 
-/// Regions as statements find them in a text: each name between blanks.
+/// Formats regions for matching in SQL, with a space before and after each name.
 pub(crate) fn names<'r>(regions: impl IntoIterator<Item = &'r Region>) -> String {
     let mut names = " ".to_owned();
     for region in regions {
@@ -272,7 +283,7 @@ pub(crate) fn names<'r>(regions: impl IntoIterator<Item = &'r Region>) -> String
     names
 }
 
-/// The regions of such a text.
+/// Parses a space-separated list of regions.
 pub(crate) fn parse_names(names: &str) -> Result<Vec<Region>> {
     let regions = names.split_whitespace().map(Region::parse);
     let regions: Result<_, _> = regions.collect();
@@ -285,8 +296,8 @@ fn placed_in(blob: &NewBlob) -> impl Iterator<Item = &Region> {
     all.map(|placement| &placement.region)
 }
 
-/// Makes sure that a bucket may have a new blob where it is. Its gateway has looked, but the bucket may have been
-/// confined since.
+/// Checks that the bucket admits the regions of a new blob. The gateway has already checked, but
+/// the bucket may have been confined since.
 pub(crate) fn check_admitted(bucket: &Bucket, blob: Option<&NewBlob>) -> Result<()> {
     let mut placed_in = blob.into_iter().flat_map(placed_in);
     match placed_in.all(|region| bucket.admits(region)) {
@@ -295,7 +306,8 @@ pub(crate) fn check_admitted(bucket: &Bucket, blob: Option<&NewBlob>) -> Result<
     }
 }
 
-/// Gives a row if a version can't share its bytes with the bucket `to`: see [`Bucket::shares_with`].
+/// Selects a row if a version can't share its bytes with the bucket `to`. See
+/// [`Bucket::shares_with`].
 pub(crate) fn can_not_share<'v>(version: &'v Uuid, to: &'v str) -> Statement<'v> {
     Statement::new(
         "SELECT 1 FROM buckets AS source JOIN buckets AS target ON target.name = $2 \
@@ -307,7 +319,8 @@ pub(crate) fn can_not_share<'v>(version: &'v Uuid, to: &'v str) -> Statement<'v>
     )
 }
 
-/// Forgets the pending copies of a list of dead blobs. The caller has recorded the objectives that they missed.
+/// Deletes the pending copies of a list of dead blobs. The caller must have recorded the objectives
+/// that they missed.
 pub(crate) fn forget_dead<'v>(tx: &Tx<'_>, blobs: &'v str) -> [Statement<'v>; 3] {
     static OWED: ListSql = ListSql::new(BLOB, "DELETE FROM owed_copies WHERE blob_id {IN_LIST}");
     static LOST: ListSql = ListSql::new(BLOB, "DELETE FROM lost_blobs WHERE blob_id {IN_LIST}");
@@ -336,8 +349,9 @@ pub(crate) fn pass_age_to_next_version<'v>(
          AND sequence > (SELECT sequence FROM versions WHERE uid = $3) ORDER BY sequence LIMIT 1))",
         values![bucket.0, key, old],
     )
-    // Grouped again, because the versions of two keys may share a blob. The plan is usually made while the table is empty:
-    // the ordered ranges and the conflict force its primary key. Nothing is inserted, because the rows are locked.
+    // Grouped again, because the versions of two keys may share a blob. The plan is usually made
+    // while the table is empty, so the ordered ranges and the conflict clause force the use of its
+    // primary key. Nothing is inserted, because the rows are locked.
     .in_sets(
         "INSERT INTO owed_copies (blob_id, region, bucket_id, policy, turn, len, since_ms, due_ms) \
          SELECT heir.*, MIN(age.since_ms), MIN(age.due_ms) FROM unnest($1, $2, $3) AS member (bucket, name, removed), \
@@ -356,7 +370,8 @@ pub(crate) fn pass_age_to_next_version<'v>(
     )
 }
 
-/// Ends the loss of a blob if repair has found enough of its fragments after all. The caller has locked its row.
+/// Clears a blob's lost state if repair has found enough of its fragments. The caller must have
+/// locked its row.
 pub(crate) async fn revive(tx: &mut Tx<'_>, blob: &BlobId) -> Result<()> {
     let sql = concat!(
         "DELETE FROM lost_blobs WHERE blob_id = $1 AND EXISTS (SELECT 1 FROM placements \
@@ -365,19 +380,19 @@ pub(crate) async fn revive(tx: &mut Tx<'_>, blob: &BlobId) -> Result<()> {
         ")"
     );
     if tx.execute(sql, values![blob]).await? > 0 {
-        // Other regions were owed nothing of it while it was lost.
+        // No copies of the blob were queued while it was lost.
         searches::begin_anew(tx).await?;
     }
     Ok(())
 }
 
-/// Whether a blob's last bytes were in a region that was given up.
+/// Whether a blob's last copy was in a forgotten region.
 pub(crate) async fn is_lost(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
     tx.exists("SELECT 1 FROM lost_blobs WHERE blob_id = $1", values![blob])
         .await
 }
 
-/// The same of any of those that a version or part has.
+/// Whether any blob of a version or part is lost.
 pub(crate) async fn has_lost(tx: &mut Tx<'_>, owner: &Uuid) -> Result<bool> {
     tx.exists(
         "SELECT 1 FROM slices JOIN lost_blobs ON lost_blobs.blob_id = slices.blob_id \
@@ -387,9 +402,12 @@ pub(crate) async fn has_lost(tx: &mut Tx<'_>, owner: &Uuid) -> Result<bool> {
     .await
 }
 
-/// Forgets that a region is owed a blob, as far as it is not to get it, has it, or no version needs it any more.
-/// What the policies say now counts, not what the caller has read of them: a search may have found it anew. The
-/// caller has locked the blob's row, which who takes the blob into a version shares.
+/// Cancels a pending copy if the region is no longer a destination, already has the blob, or no
+/// version needs the blob.
+///
+/// Uses the current policies and not those that the caller read, because a backfill may have queued
+/// the blob again. The caller must have locked the blob's row. A write that reuses the blob takes
+/// the same lock in shared mode.
 pub(crate) async fn forget_needless(tx: &mut Tx<'_>, blob: &BlobId, region: &Region) -> Result<()> {
     let needless = Statement::new(
         concat!(
@@ -412,7 +430,8 @@ pub(crate) async fn forget_needless(tx: &mut Tx<'_>, blob: &BlobId, region: &Reg
     Ok(())
 }
 
-/// Forgets what a region is owed although nothing names it any more, of `limit` blobs after one; the last of them.
+/// Cancels the pending copies to a region that no policy, rule or snapshot requires any more.
+/// Examines `limit` blobs after `after` and returns the last.
 pub(crate) async fn forget_unwanted(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -435,8 +454,9 @@ pub(crate) async fn forget_unwanted(
     Ok(Some(last))
 }
 
-/// The caller holds a lock, and so has a transaction id. If the region is named again after this has read that it is
-/// not, the search that follows waits for this transaction and owes the bytes anew.
+/// Cancels the unwanted copies from `first` to `last`. The caller holds a lock and therefore has a
+/// transaction id. If the region is named again after this has read the policies, the resulting
+/// backfill waits for this transaction and queues the copies again.
 async fn forget_unwanted_between(
     tx: &mut Tx<'_>,
     region: &Region,

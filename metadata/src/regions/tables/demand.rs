@@ -1,14 +1,17 @@
-//! Which placements are copies on demand, their totals, and the reports of reads.
+//! The tables for copies on demand, their totals, and read reports.
 //!
-//! - **A copy on demand is an ordinary placement with a row in `demand_copies`**, so reads, repair, drain and the
-//!   sweeper need not know of it. `intact.rs` leaves it out wherever a copy counts as protection.
-//! - **The row is inserted before the placement exists**, under the blob's lock, together with a pending copy in
-//!   [`DEMAND_QUEUE`]. So a full copy never becomes a copy on demand.
-//! - **A copy on demand does not satisfy a bucket.** A version that needs the blob in the region records a pending
-//!   copy as if there were none. The copy worker then *promotes* the placement by ending the row.
-//! - **Only the region's copy worker writes `demand_totals`.** Other transactions set `is_ended`, and share no row.
-//! - **No generation is given twice.** A dropped placement takes its `last_generation` with it, so the totals keep the
-//!   highest one, and every later copy to the region begins above it.
+//! - **A copy on demand is an ordinary placement with a row in `demand_copies`**, so reads, repair,
+//!   drain and the sweep need no special case. `intact.rs` excludes it wherever a copy counts as
+//!   protection.
+//! - **The row is inserted before the placement exists**, under the blob's lock, together with a
+//!   pending copy in [`DEMAND_QUEUE`]. A full copy therefore never becomes a copy on demand.
+//! - **A copy on demand does not satisfy a bucket.** A version that needs the blob in the region
+//!   queues a copy as if there were none. The copy worker then *promotes* the placement by setting
+//!   `is_ended`.
+//! - **Only the region's copy worker writes `demand_totals`.** Other transactions set `is_ended`,
+//!   so they do not contend for a row.
+//! - **Generations are never reused.** Dropping a placement deletes its `last_generation`, so the
+//!   totals keep the highest value. Every later copy to the region starts above it.
 
 use holdfast_types::{BlobId, Region};
 
@@ -16,10 +19,10 @@ use crate::regions::demand::{DEMAND_QUEUE, ReadCount};
 use crate::sql::{ListSql, Statement, values};
 use crate::tables::BLOB;
 
-// Statements name the queue by its number.
+// SQL statements hard-code the queue's id.
 const _: () = assert!(DEMAND_QUEUE.0 == 0);
 
-/// Whether the copy of the blob `$blob` in the region `$region` is one on demand.
+/// Whether the copy of blob `$blob` in region `$region` is a copy on demand.
 macro_rules! is_on_demand {
     ($blob:expr, $region:expr) => {
         concat!(
@@ -51,7 +54,8 @@ macro_rules! has_full_copy {
 }
 pub(crate) use {has_full_copy, is_on_demand};
 
-/// Marks a blob as a copy on demand and queues it. The caller has locked its row, and seen that the region lacks it.
+/// Marks a blob as a copy on demand and queues it. The caller must have locked its row and checked
+/// that the region lacks it.
 pub(crate) fn queue<'v>(
     blob: &'v BlobId,
     region: &'v Region,
@@ -78,7 +82,7 @@ pub(crate) fn cancel<'v>(blob: &'v BlobId, region: &'v Region) -> [Statement<'v>
     .map(|sql| Statement::new(sql, values![blob, region.as_str()]))
 }
 
-/// Frees the budget of dead blobs in all regions. Their sweepers delete the fragments.
+/// Frees the budget used by dead blobs in all regions. Each region's sweep deletes the fragments.
 pub(crate) static END_DEAD: ListSql = ListSql::new(
     BLOB,
     "UPDATE demand_copies SET is_ended = 1 WHERE blob_id {IN_LIST} AND is_ended = 0",
@@ -100,7 +104,7 @@ pub(crate) fn record_read<'v>(blob: &'v BlobId, region: &'v Region, read_ms: u64
     )
 }
 
-/// Deletes up to `limit` ended rows, and gives the policy and length of each.
+/// Deletes up to `limit` ended rows and returns the policy and length of each.
 pub(crate) fn delete_ended(region: &Region, limit: usize) -> Statement<'_> {
     Statement::new(
         "DELETE FROM demand_copies WHERE (blob_id, region) IN (SELECT blob_id, region FROM demand_copies \
@@ -160,7 +164,7 @@ pub(crate) const FORGET_REGION: [&str; 5] = [
 
 const PACKED_READ_LEN: usize = 20;
 
-/// The column `read_reports.reads`.
+/// Encodes the column `read_reports.reads`.
 pub(crate) fn pack_reads(reads: &[(BlobId, ReadCount)]) -> Vec<u8> {
     let mut packed = Vec::with_capacity(reads.len() * PACKED_READ_LEN);
     for (blob, count) in reads {

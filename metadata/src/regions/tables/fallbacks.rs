@@ -1,15 +1,17 @@
-//! Versions that were replaced while a region still lacked the new one.
+//! Fallbacks: overwritten versions that are kept while a region still lacks the new version.
 //!
-//! In a bucket that keeps no versions an overwrite could otherwise cost both: the old version at once, and the new one
-//! with the region that took it. So the old one stays as a *fallback* until each region that is owed the new one either has
-//! it, or has a later fallback whole. Its key's lock is held by whoever makes, ends or drops one.
+//! In an unversioned bucket, an overwrite could otherwise lose both versions: the old one
+//! immediately, and the new one if its region fails. The old version therefore stays until each
+//! destination region has the new version or a complete later fallback. Creating, ending or
+//! dropping a fallback requires its key's lock.
 //!
-//! To give up a region an operator first takes it out of the policies, and then nothing may be owed any more. So a
-//! fallback also stays, for some days, while one region alone has the new version.
+//! To forget a region, an operator first removes it from the policies, which may cancel all pending
+//! copies. A fallback therefore also stays for some days while only one region has the new version.
 //!
-//! **The backlog belongs to the key.** A key may be overwritten faster than it is copied. So the oldest fallback that
-//! a region is still owed stays and is copied like a version. Those between it and the current version are skipped:
-//! each passes its age and deadline to the next pending one ([`pass_on_age`]), and only then may its debts go.
+//! **The backlog belongs to the key.** A key may be overwritten faster than it is copied. The
+//! oldest fallback that is pending for a region is therefore kept and copied like a version.
+//! Fallbacks between it and the current version are skipped. Each passes its age and deadline to
+//! the next pending version ([`pass_on_age`]) before its own pending copies may be deleted.
 
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
@@ -19,7 +21,7 @@ use crate::model::BucketId;
 use crate::regions::tables::intact::{is_complete, is_held};
 use crate::sql::{Statement, Tx, values};
 
-/// Whether a blob belongs to anything but fallbacks that no cut needs.
+/// Whether a blob has an owner other than fallbacks that no cut needs.
 macro_rules! is_in_use {
     ($blob:literal) => {
         concat!(
@@ -56,7 +58,8 @@ macro_rules! lacks_current {
     };
 }
 
-/// Whether the fallback `kept` counts for a region's backlog: its key exists, and the region has nothing newer of it.
+/// Whether the fallback `kept` counts towards a region's backlog: its key exists, and the region
+/// has no newer version of the key.
 macro_rules! is_pending {
     ($region:literal) => {
         concat!(
@@ -67,10 +70,12 @@ macro_rules! is_pending {
     };
 }
 
-/// Whether the fallback `kept` is pending, and the oldest of its key that the region is owed. Fallbacks that no region
-/// can supply are skipped: they would hold up their key for as long as it is hot.
+/// Whether the fallback `kept` is the oldest of its key that is pending for the region. Fallbacks
+/// that no region can supply are skipped, because they would block their key for as long as it
+/// keeps being overwritten.
 ///
-/// `CASE` fixes the order: `has_later!` reads all later fallbacks of the key, so it must run for few of them.
+/// `CASE` fixes the evaluation order. `has_later!` reads all later fallbacks of the key, so it must
+/// run for only a few.
 macro_rules! is_next_to_copy {
     ($region:literal) => {
         concat!(
@@ -128,7 +133,7 @@ pub(crate) fn by_uid(uid: &Uuid) -> Statement<'_> {
     Statement::new(sql, values![uid])
 }
 
-/// Keeps a version that the same transaction removes.
+/// Saves a version as a fallback. The same transaction removes the version.
 pub(crate) fn keep(uid: &Uuid, now_ms: u64) -> Statement<'_> {
     Statement::new(
         "INSERT INTO fallbacks (uid, bucket_id, key, sequence, size, etag, last_modified_ms, parts, \
@@ -138,7 +143,7 @@ pub(crate) fn keep(uid: &Uuid, now_ms: u64) -> Statement<'_> {
     )
 }
 
-/// Nobody needs a key's fallbacks any more: it was deleted.
+/// Marks the fallbacks of a deleted key as no longer needed.
 pub(crate) fn end(bucket: BucketId, key: &[u8]) -> Statement<'_> {
     Statement::new(
         "UPDATE fallbacks SET ended = 1, due_ms = 0 WHERE bucket_id = $1 AND key = $2 AND ended = 0",
@@ -150,12 +155,12 @@ pub(crate) fn end(bucket: BucketId, key: &[u8]) -> Statement<'_> {
     )
 }
 
-/// Why a fallback stays.
+/// The reason why a fallback is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// A region is still owed its key, or its successor is lost.
+    /// A copy of its key is still pending for a region, or its successor is lost.
     Backlog,
-    /// Nothing is owed, but its successor is in one region only. This lasts [`KEPT_MS`].
+    /// No copy is pending, but its successor is in only one region. This lasts for [`KEPT_MS`].
     SingleCopy,
 }
 
@@ -172,7 +177,7 @@ macro_rules! is_latest_in {
     };
 }
 
-/// Why some region still needs a fallback, if one does. The caller has the key's lock.
+/// Returns why a region still needs a fallback, if any does. The caller must hold the key's lock.
 pub(crate) async fn need(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Need>> {
     let lately_ms = tx.now_ms().saturating_sub(KEPT_MS);
     let row = tx
@@ -186,12 +191,13 @@ pub(crate) async fn need(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Need>> {
                  WHERE slices.owner = kept.uid AND owed_copies.bucket_id = kept.bucket_id) AS lacking \
                  WHERE ",
                 is_next_to_copy!("lacking.region"),
-                // A region that is owed the successor, other than on demand.
+                // A region with a pending full copy of the successor.
                 ") OR EXISTS (SELECT 1 FROM (SELECT DISTINCT owed_copies.region FROM slices \
                  JOIN owed_copies ON owed_copies.blob_id = slices.blob_id \
                  WHERE slices.owner = successor.uid AND owed_copies.bucket_id <> 0) AS lacking WHERE ",
                 is_latest_in!("lacking.region"),
-                // A region that would be left if the only one with some bytes of the successor were lost.
+                // A region that would survive the loss of the only region with some of the
+                // successor's bytes.
                 ") THEN 1 WHEN (kept.unowed_ms IS NULL OR kept.unowed_ms > $2) \
                  AND EXISTS (SELECT 1 FROM slices AS opening \
                  JOIN placements AS spare ON spare.blob_id = opening.blob_id \
@@ -239,16 +245,17 @@ pub(crate) async fn postpone(
     Ok(())
 }
 
-/// Gives the age and deadline of a fallback's pending copies to the next version of its key that each region is owed.
-/// The caller has the key's lock, and removes the fallback afterwards.
+/// Passes the age and deadline of a fallback's pending copies to the next version of its key that
+/// is pending for each region. The caller holds the key's lock and removes the fallback afterwards.
 ///
-/// The next version, not the newest: on a hot key the age would otherwise move ahead of the copier for ever. A
-/// fallback that the region has ends the search, and nothing is passed on.
+/// The age goes to the next version and not the newest. On a frequently overwritten key, it would
+/// otherwise stay ahead of the copy worker forever. If the search reaches a fallback that the
+/// region has, nothing is passed on.
 pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
     if mutant::active(Mutant::ForgetBacklogAge) {
         return Ok(());
     }
-    /// Whether the region of `debt` is owed bytes of the row `heir`.
+    /// Whether the row `heir` has a pending copy to the region of `debt`.
     macro_rules! is_owed_too {
         () => {
             "EXISTS (SELECT 1 FROM slices \
@@ -294,7 +301,7 @@ pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
             continue;
         };
         let (region, bucket) = (debt.text(1)?, debt.signed(2)?);
-        // In the order in which a batch of copies settles them, so that neither waits for the other.
+        // Lock in the same order as a batch of copies that settles, to avoid deadlocks.
         let lock = concat!(
             "SELECT 1 FROM owed_copies",
             of_heir!(),
@@ -315,7 +322,7 @@ pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
     Ok(())
 }
 
-/// When a fallback that is still needed is looked at again: the longer it was needed, the later.
+/// Returns the time of a needed fallback's next review. The interval grows with the fallback's age.
 fn next_look_ms(now_ms: u64, replaced_ms: u64) -> u64 {
     let kept_ms = now_ms.saturating_sub(replaced_ms);
     now_ms + (kept_ms / 4).clamp(SOONEST_MS, LATEST_MS)
@@ -323,5 +330,6 @@ fn next_look_ms(now_ms: u64, replaced_ms: u64) -> u64 {
 
 const SOONEST_MS: u64 = 5_000;
 const LATEST_MS: u64 = 24 * 3_600_000;
-/// How long one stays that nothing but the number of regions speaks for: a week to find out what is lost.
+/// How long a fallback is kept only because its successor is in a single region. A week gives the
+/// operator time to find out what is lost.
 const KEPT_MS: u64 = 7 * 24 * 3_600_000;

@@ -1,9 +1,11 @@
-//! The one definition of "a region has a blob": its placement there has at least K fragments without a debt.
+//! Defines "a region has a blob": its placement there has at least K fragments without a debt.
 //!
-//! Every report, promise and decision about copies in regions builds its SQL from these conditions. A placement
-//! alone only says that the region needs no *new* copy: repair rebuilds a damaged one from another region.
+//! Every report, commit check and decision about copies in regions builds its SQL from these
+//! conditions. The existence of a placement only means that the region needs no *new* copy, since
+//! repair rebuilds a damaged one from another region.
 //!
-//! A copy on demand (`demand.rs`) may be dropped at any time. It can be read and copied, but protects nothing.
+//! A copy on demand (`demand.rs`) may be dropped at any time. It can be read and copied, but does
+//! not count as protection.
 
 use crate::drive_numbers::NUMBER_LEN;
 
@@ -56,7 +58,8 @@ macro_rules! protects {
     };
 }
 
-/// Whether the blob `$blob` can be read from some region, if only from a copy on demand. `$which` is as in [`is_held!`].
+/// Whether the blob `$blob` can be read in some region, including from a copy on demand. `$which`
+/// is as in [`is_held!`].
 macro_rules! is_readable {
     ($blob:literal $(, $which:literal)?) => {
         concat!(

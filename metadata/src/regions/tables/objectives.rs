@@ -1,8 +1,9 @@
-//! The minutes in which a bucket missed its recovery point objective in a region.
+//! Counts the minutes in which a bucket missed its recovery point objective in a region.
 //!
-//! A minute is missed if a copy was overdue at any moment of it. Nothing samples this: while an overdue copy is
-//! owed its row shows since when, and the transaction that removes the row first adds the minutes up to now. So
-//! minutes in which no process ran count too, and a total is written once a minute at most.
+//! A minute is missed if a copy was overdue at any moment in it. No sampling is involved. A pending
+//! copy's row holds its deadline, and the transaction that removes the row first adds the minutes
+//! up to now. Minutes in which no process ran therefore count too. A total is written at most once
+//! a minute.
 
 use holdfast_types::BlobId;
 
@@ -10,9 +11,11 @@ use crate::sql::{Statement, values};
 
 const MINUTE_MS: u64 = 60_000;
 
-/// Brings the totals up to now wherever this blob is overdue. It goes before the removal of the blob's debts.
+/// Updates the totals for each region and bucket in which this blob is overdue. Must run before the
+/// blob's pending copies are deleted.
 ///
-/// Other copies may be overdue for longer. It looks at the oldest thousand, so that a backlog does not slow it.
+/// Other copies may have been overdue for longer. Only the oldest 1,000 are examined, so that a
+/// backlog does not slow the statement down.
 pub(crate) fn record_missed(blob: &BlobId, now_ms: u64) -> Statement<'_> {
     Statement::new(
         "INSERT INTO missed_objectives AS total (region, bucket_id, minutes, last_minute) \
@@ -32,7 +35,8 @@ pub(crate) fn record_missed(blob: &BlobId, now_ms: u64) -> Statement<'_> {
     )
 }
 
-/// The minutes that a copy which is overdue since `due_ms` adds to a total that ends with `last_minute`.
+/// Returns the minutes that a copy overdue since `due_ms` adds to a total that ends with
+/// `last_minute`.
 pub(crate) fn unrecorded(due_ms: u64, last_minute: u64, now_ms: u64) -> u64 {
     let first = (due_ms / MINUTE_MS).max(last_minute + 1);
     (now_ms / MINUTE_MS + 1).saturating_sub(first)

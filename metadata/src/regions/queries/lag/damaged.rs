@@ -1,10 +1,12 @@
-//! The copies that are damaged beyond their parity, at a bounded cost.
+//! Finds the copies that are damaged beyond their parity, at a bounded cost.
 //!
-//! A few debts are all examined. After a lost node there are millions, and nearly all of their blobs are readable. Then
-//! the placement index names the candidates: the members of unreadable sets, and the blobs that it has not caught up
-//! with. If there are too many of those as well, the result says in which regions it is incomplete.
+//! If there are few debts, all are examined. After the loss of a node there are millions, and
+//! nearly all of their blobs are readable. The placement index then supplies the candidates: the
+//! members of unreadable sets, and the blobs that are not indexed yet. If there are too many
+//! candidates as well, the result lists the regions for which it is incomplete.
 //!
-//! Pins, snapshots and safe points record that a region has received their objects. Their reports subtract this damage.
+//! Pins, snapshots and safe points record that a region has received their objects. Their reports
+//! subtract this damage.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,13 +24,14 @@ use crate::sql::{Reads, Row, Statement, Tx, values};
 
 #[derive(Default)]
 pub(crate) struct Damage {
-    /// Length and time of writing, by region, bucket name and blob.
+    /// The length and write time of each damaged copy, by region, bucket name and blob.
     pub(super) copies: BTreeMap<(Region, String, BlobId), (u64, u64)>,
-    /// The regions and buckets of those, and of damaged copies that only history has, or that are the only ones.
+    /// The regions and buckets of `copies`. Also covers damaged copies that only history uses, or
+    /// that are a blob's only copy.
     pub(super) buckets: BTreeSet<(Region, String)>,
-    /// Regions that may have more of them.
+    /// Regions that may have further damaged copies.
     pub(super) incomplete: BTreeSet<Region>,
-    /// The versions that a region can't serve from its copy, which may be one on demand.
+    /// The versions that a region can't serve from its full copy or copy on demand.
     versions: BTreeMap<(Region, BucketId), BTreeMap<Uuid, DamagedVersion>>,
 }
 
@@ -40,15 +43,16 @@ struct DamagedVersion {
 
 /// The damage to some objects in one region.
 pub(crate) struct DamagedObjects {
-    /// Whether none of them is damaged. False if there is too much damage in the region to know.
+    /// Whether none of the objects is damaged. False if the region has too much damage to tell.
     pub(crate) is_intact: bool,
     pub(crate) bytes: u64,
-    /// Whether one of them can't be read in any region.
+    /// Whether one of the objects is unreadable in every region.
     pub(crate) lacks_source: bool,
 }
 
-/// The damaged copies among the `blob_id` and `region` that `$candidates` selects, for each version that has them.
-/// `kind` is 0 for a copy on demand, 1 for the only copy, and 2 for one of several.
+/// Selects the damaged copies among the `blob_id` and `region` pairs of `$candidates`, once for
+/// each version that uses them. `kind` is 0 for a copy on demand, 1 for the only copy, and 2 for
+/// one of several.
 macro_rules! damaged_among {
     ($candidates:expr) => {
         concat!(
@@ -73,7 +77,8 @@ macro_rules! damaged_among {
     };
 }
 
-/// To be called on a snapshot. Examines up to `most` candidates from each source.
+/// Finds damaged copies, examining up to `most` candidates from each source. Must run in a database
+/// snapshot.
 pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Damage> {
     let mut damage = Damage::default();
     let sql = "SELECT region, COUNT(*) FROM (SELECT region FROM debts ORDER BY blob_id LIMIT $1) AS front \
@@ -107,7 +112,8 @@ pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Damage> {
 }
 
 impl Damage {
-    /// As much as the backlog's report examines. One statement if there are no debts.
+    /// Finds damaged copies with the same limit as the backlog report. Takes one statement if there
+    /// are no debts.
     pub(crate) async fn read(tx: &mut Tx<'_>) -> Result<Self> {
         all(tx, MOST_COUNTED / DAMAGE_COST).await
     }
@@ -116,7 +122,7 @@ impl Damage {
         self.incomplete.contains(region) || self.versions.keys().any(|it| it.0 == *region)
     }
 
-    /// The damage in a region to the objects of a view whose keys begin with `prefix`.
+    /// Returns the damage in `region` to a view's objects under `prefix`.
     pub(crate) async fn in_view(
         &self,
         tx: &mut Tx<'_>,
@@ -148,7 +154,8 @@ impl Damage {
         Ok(found)
     }
 
-    /// Returns `false` if the index is incomplete or far behind.
+    /// Adds the damage found through the placement index. Returns `false` if the index is
+    /// incomplete or far behind.
     async fn add_from_index(&mut self, tx: &mut Tx<'_>, most: u64) -> Result<bool> {
         let sql = "SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM changed_blobs ORDER BY change_number LIMIT $1) \
                    AS front) FROM placement_index WHERE backfill_after IS NULL";
@@ -214,7 +221,7 @@ impl Damage {
     }
 }
 
-/// Each set costs a statement.
+/// Maximum number of placement sets to examine. Each costs a statement.
 const MOST_SETS: usize = 200;
 
 const KEYS_AT_ONCE: usize = 1000;

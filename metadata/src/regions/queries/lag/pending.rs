@@ -1,7 +1,8 @@
-//! The pending copies of each region and bucket, at a bounded cost.
+//! Counts the pending copies of each region and bucket, at a bounded cost.
 //!
-//! Each queue is read from its front, so its oldest entry is always found and no queue is missed. A short queue is
-//! counted exactly. The length of a long one is estimated from a sample of the table's pages.
+//! Each queue is read from its front, so its oldest entry is always found and no queue is missed. A
+//! short queue is counted exactly. The length of a long queue is estimated from a sample of the
+//! table's pages.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::sql::{Dialect, Reads, Row, Statement, Tx, values};
 /// The values of `owed_copies.turn`. The last is the backfill's.
 const TURNS: [u64; 3] = [0, 1, 2];
 
-/// The least number of entries that are read of a queue, however many queues there are.
+/// Minimum number of entries read from each queue, regardless of the number of queues.
 const LEAST_READ: u64 = 100;
 
 /// About how many rows of `owed_copies` fit on a page.
@@ -30,18 +31,19 @@ pub(super) struct Amount {
     pub(super) is_estimate: bool,
 }
 
-/// What a region lacks of a bucket.
+/// A region's pending copies for one bucket.
 pub(super) struct Pending {
     pub(super) region: Region,
     pub(super) bucket: String,
     bucket_id: i64,
-    /// By turn.
+    /// One amount per priority (`turn`).
     pub(super) queues: [Amount; 3],
-    /// Found bytes, start, end and versions of the backfill's search, then the bucket's versions.
+    /// The backfill scan's `found_bytes`, `began_ms`, `is_done` and `versions`, followed by the
+    /// bucket's version count.
     pub(super) search: Row,
 }
 
-/// To be called on a snapshot. The queues share a budget of `most` rows.
+/// Counts all queues, which share a budget of `most` rows. Must run in a database snapshot.
 pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Vec<Pending>> {
     let mut all = buckets(tx).await?;
     if all.is_empty() {
@@ -69,7 +71,7 @@ pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Vec<Pending>> {
     Ok(all)
 }
 
-/// Skips through the index from region to region and from bucket to bucket.
+/// Finds the regions and buckets with pending copies by skipping through the index.
 async fn buckets(tx: &mut Tx<'_>) -> Result<Vec<Pending>> {
     let sql = "WITH RECURSIVE behind (region) AS (SELECT MIN(region) FROM owed_copies UNION ALL \
         SELECT (SELECT MIN(later.region) FROM owed_copies AS later WHERE later.region > behind.region) \
@@ -110,7 +112,7 @@ async fn estimate(tx: &mut Tx<'_>, most: u64, all: &mut [Pending]) -> Result<()>
         "SELECT pg_relation_size('owed_copies') / CAST(current_setting('block_size') AS BIGINT)";
     let pages = tx.number_or_zero(sql, values![]).await?;
     let one_in = (pages * ROWS_PER_PAGE).div_ceil(most.max(1)).max(1);
-    // The fixed seed keeps the figures still while the table is.
+    // The fixed seed keeps the figures stable while the table is unchanged.
     let sql = "SELECT region, bucket_id, turn, COUNT(*) * $1, CAST(SUM(len) * $1 AS BIGINT), MIN(since_ms), MIN(due_ms) \
                FROM owed_copies TABLESAMPLE SYSTEM (100.0 / $1) REPEATABLE (0) GROUP BY region, bucket_id, turn";
     let mut sampled = BTreeMap::new();
