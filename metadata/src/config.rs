@@ -1,4 +1,4 @@
-//! Where the metadata is, and what its operator decides about it.
+//! Configuration of the metadata database.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,17 +20,18 @@ pub enum Failover {
 }
 
 impl Failover {
-    /// The one of [`crate::Metadata::database_warnings`] that is critical. A new store is refused with it.
+    /// The only critical warning among [`crate::Metadata::database_warnings`]. It also prevents the
+    /// creation of a new store.
     pub const ASYNCHRONOUS: &str = "PostgreSQL has standbys, but none is synchronous: promoting one loses acknowledged \
          writes. Set synchronous_standby_names, and [metadata] failover = \"standbys\". If no standby is ever promoted, \
          set failover to \"none\" or \"shared-storage\"";
 }
 
-/// Where the metadata is.
+/// The location and options of the metadata database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MetadataConfig {
-    /// `sqlite:PATH` (made if absent) or `postgres://...`.
+    /// `sqlite:PATH` (created if absent) or `postgres://...`.
     pub url: String,
     /// Connections to PostgreSQL; ignored by SQLite.
     #[serde(default = "MetadataConfig::default_postgres_connections")]
@@ -38,24 +39,26 @@ pub struct MetadataConfig {
     /// By default [`Failover::Standbys`] if the URL names several hosts, and otherwise unknown.
     #[serde(default)]
     pub failover: Option<Failover>,
-    /// How long removed bytes stay on their drives at least. Shorter than [`GARBAGE_GRACE`] is for
-    /// tests: a slow reader may lose what it reads.
+    /// Minimum time for which deleted bytes stay on their drives. Values below [`GARBAGE_GRACE`]
+    /// are for tests, because a slow reader may lose the data it is reading.
     #[serde(default = "MetadataConfig::default_garbage_grace_seconds")]
     pub garbage_grace_seconds: u64,
-    /// How long a day is to lifecycle rules, where it is not a day. For tests, and for those who
-    /// try rules out: objects go early.
+    /// Overrides the length of a day in lifecycle rules, so that objects expire early. Intended for
+    /// tests and for trying out rules.
     #[serde(default)]
     pub lifecycle_day_seconds: Option<u64>,
-    /// Which writes are read again.
+    /// Which writes are read back as a check.
     #[serde(default)]
     pub samples: SampleRule,
-    /// Room that is kept beside the embedded database, so that deletes go on when its disk is full.
+    /// Disk space reserved next to the embedded database, so that deletes still work when its disk
+    /// is full.
     #[serde(default)]
     pub reserve_bytes: u64,
-    /// Whether several regions may share it. A store whose drives are one process's is spared the work.
+    /// Whether several regions may share the database. A store whose drives all belong to one
+    /// process skips the extra work.
     #[serde(default)]
     pub in_regions: bool,
-    /// In which region each PostgreSQL server is. Without it all reads are strong.
+    /// The region of each PostgreSQL server. If empty, all reads are strong.
     #[serde(default)]
     pub servers: Vec<DatabaseServer>,
     /// Whether this process connects to its region's server for reads that need not be strong.
@@ -64,7 +67,7 @@ pub struct MetadataConfig {
 }
 
 impl MetadataConfig {
-    /// The metadata at `url`, all else as by default.
+    /// Returns the default configuration for the database at `url`.
     #[must_use]
     pub fn new(url: impl Into<String>) -> Self {
         Self {
@@ -90,7 +93,7 @@ impl MetadataConfig {
         GARBAGE_GRACE.as_secs()
     }
 
-    /// 32: as many commits under way as group well in PostgreSQL's log.
+    /// Returns 32, a number of concurrent commits that suits PostgreSQL's group commit.
     #[must_use]
     pub const fn default_postgres_connections() -> u32 {
         32

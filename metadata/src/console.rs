@@ -44,6 +44,6 @@ pub struct ConsoleRecord {
     pub owner: String,
     /// When it expires, in milliseconds since 1970.
     pub expires_ms: u64,
-    /// The console's own data. That of a share link is JSON with `created_ms`.
+    /// The console's own data. For a share link, this is JSON with `created_ms`.
     pub detail: String,
 }

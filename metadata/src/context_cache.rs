@@ -18,10 +18,12 @@ use crate::identity::{BucketContext, Caller, Context, Generation};
 /// How long after a confirmation [`CacheUse::Recent`] takes cached contexts.
 pub(crate) const RECENT: Duration = Duration::from_millis(250);
 
-/// Callers, and buckets, that are kept at most. Each may hold tens of kilobytes of policies.
+/// Maximum number of cached callers, and of cached buckets. Each may hold tens of kilobytes of
+/// policies.
 const MAX_ENTRIES: usize = 1024;
 
-/// After this a request joins the queue for a connection, where an overload is noticed.
+/// Maximum wait for a turn to load. The request then joins the queue for a connection, where an
+/// overload is detected.
 const MAX_LOAD_WAIT: Duration = Duration::from_secs(1);
 
 /// Which cached contexts a request may start with.
@@ -56,7 +58,8 @@ impl ContextCache {
         }
     }
 
-    /// Waits while half the pool is loading contexts. Those loads may make the caller's unnecessary.
+    /// Waits while half the pool is loading contexts. One of those loads may fetch the context that
+    /// the caller needs.
     pub(crate) async fn turn_to_load(&self) -> Option<SemaphorePermit<'_>> {
         timeout(MAX_LOAD_WAIT, self.loads.acquire())
             .await
@@ -64,7 +67,7 @@ impl ContextCache {
             .ok()
     }
 
-    /// Keeps a context that a statement sent at `sent` has returned.
+    /// Caches a context that was returned by a statement sent at `sent`.
     pub(crate) fn insert(&self, access_key: Option<&str>, context: &Context, sent: Instant) {
         self.observe(context.generation, sent, |entries| {
             if let (Some(name), Some(caller)) = (access_key, &context.caller) {
@@ -76,7 +79,7 @@ impl ContextCache {
         });
     }
 
-    /// Notes the generation that a statement sent at `sent` has found, and passes its entries to `add`.
+    /// Records the generation found by a statement sent at `sent`, and passes its entries to `add`.
     fn observe(&self, generation: Generation, sent: Instant, add: impl FnOnce(&mut Entries)) {
         let mut entries = self.entries.write();
         match &mut *entries {
@@ -134,7 +137,7 @@ fn insert_bounded<T>(entries: &mut HashMap<String, Arc<T>>, name: &str, entry: &
     entries.insert(name.to_owned(), Arc::clone(entry));
 }
 
-/// What one request has taken from the cache.
+/// The cached contexts on which one request relies.
 pub(crate) struct Assumption {
     cache: Arc<ContextCache>,
     usage: CacheUse,
@@ -147,8 +150,8 @@ enum State {
     Unused,
     /// It has taken contexts of this generation.
     Assumed(Generation),
-    /// Its contexts were current after it began. It takes no more from the cache: it may have had effects by
-    /// now, and could not be run again.
+    /// The request's contexts were current after it began. It takes no more from the cache, because
+    /// it may already have had effects and could not be retried.
     Confirmed,
     /// Its contexts were outdated. Every further statement fails.
     Stale,
@@ -187,7 +190,8 @@ impl Assumption {
         }
     }
 
-    /// Decides by the generation that a statement sent at `sent` has found. The first decision is final.
+    /// Confirms or rejects the assumption, given the generation found by a statement sent at
+    /// `sent`. The first decision is final.
     pub(crate) fn check(&self, found: Generation, sent: Instant) -> Result<()> {
         self.cache.observe(found, sent, |_| ());
         let mut state = self.state.lock();
@@ -211,10 +215,10 @@ impl Assumption {
     }
 }
 
-/// What is known of the contexts that a handle has returned.
+/// The validity of the contexts that a handle has returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ContextStatus {
-    /// They were current at some time after the handle was made.
+    /// They were current at some time after the handle was created.
     Current,
     /// They came from the cache, and no statement has checked them yet.
     Unconfirmed,

@@ -29,11 +29,11 @@ use crate::row_journal::staging::{Change, blocking};
 use crate::{Metadata, MetadataError, journal, row_journal};
 
 const PAGE_ROWS: usize = 2000;
-/// The temporary file of about 25 million rows.
+/// The temporary file size for about 25 million rows.
 const MAX_RANGE_BYTES: u64 = 2 << 30;
 /// A range of this size is kept in memory.
 const MEMORY_RANGE_BYTES: u64 = 16 << 20;
-/// A range takes at most this part of the free space.
+/// A range takes at most the free space divided by this number.
 const FREE_SPACE_DIVISOR: u64 = 16;
 
 /// The journal that a drill replays.
@@ -47,11 +47,11 @@ pub enum DrillJournal {
 /// The temporary space of a drill.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DrillSpace {
-    /// `None` for memory.
+    /// The temporary file, or `None` to use memory.
     pub file: Option<PathBuf>,
-    /// The range ends when its rows take this much.
+    /// The range ends when its rows take this many bytes.
     pub range_bytes: u64,
-    /// The limit with the rows that only the journal has.
+    /// The size limit including the rows that only the journal has.
     pub limit_bytes: u64,
 }
 
@@ -82,10 +82,10 @@ impl DrillSpace {
 /// Why a drill did not pass.
 #[derive(Debug, thiserror::Error)]
 pub enum DrillError {
-    /// A recovery would fail, or give other rows than the database has.
+    /// A recovery would fail, or produce rows that differ from the database's.
     #[error("{0}")]
     Failed(String),
-    /// Likewise, and the journal has rows or values that the database lacks.
+    /// Like `Failed`, and the journal has rows or values that the database lacks.
     #[error("{0}")]
     LostRows(String),
     /// The journal can't be checked yet: begin again later.
@@ -161,7 +161,7 @@ pub(crate) trait Source: Send {
 
 pub(crate) struct Replayed {
     pub(crate) change: Change,
-    /// It may have been committed after the drill began.
+    /// Whether the change may have been committed after the drill began.
     pub(crate) is_recent: bool,
     /// Whether the row must exist before, if a recovery checks that.
     pub(crate) must_exist: Option<bool>,
@@ -263,7 +263,7 @@ impl Drill {
         Ok(DrillStep::Busy)
     }
 
-    /// Its progress, for an operator.
+    /// Describes the drill's progress for an operator.
     #[must_use]
     pub fn doing(&self) -> String {
         let done = self.done;

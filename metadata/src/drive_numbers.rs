@@ -1,8 +1,9 @@
-//! Drives as small numbers, so that a placement is 4 bytes a fragment.
+//! Maps drive ids to small numbers, so that a placement takes 4 bytes per fragment.
 //!
-//! A number is given once and never changes, so committed numbers may be remembered for ever. They
-//! are given in a transaction of their own before the command that uses them; a number seen inside
-//! an open transaction is never remembered, because a rollback could give it to another drive.
+//! A number is assigned once and never changes, so committed numbers can be cached indefinitely.
+//! Numbers are assigned in a separate transaction, before the command that uses them. A number seen
+//! inside an open transaction is never cached, because after a rollback it could be assigned to
+//! another drive.
 
 use std::collections::HashMap;
 
@@ -14,7 +15,7 @@ use crate::error::{MetadataError, Result};
 /// Bytes of a number in a packed placement; 0 stands for "no drive".
 pub(crate) const NUMBER_LEN: usize = 4;
 
-/// All numbers seen so far, both ways.
+/// A two-way cache of all drive numbers seen so far.
 #[derive(Debug, Default)]
 pub(crate) struct DriveNumbers {
     known: RwLock<Known>,
@@ -26,7 +27,7 @@ struct Known {
     by_number: HashMap<u32, DriveId>,
 }
 
-/// A placement as its row has it.
+/// A placement in the form in which its row stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PackedPlacement {
     pub(crate) region: Region,
@@ -36,7 +37,7 @@ pub(crate) struct PackedPlacement {
 }
 
 impl PackedPlacement {
-    /// Whether it says of each fragment where it is.
+    /// Returns whether there is one drive number for each fragment of the layout.
     pub(crate) fn is_whole(&self) -> bool {
         self.drives.len() == usize::from(self.layout.width()) * NUMBER_LEN
     }
@@ -47,7 +48,7 @@ impl PackedPlacement {
 pub(crate) struct UnknownNumber(pub(crate) u32);
 
 impl DriveNumbers {
-    /// Remembers committed numbers.
+    /// Caches committed numbers.
     pub(crate) fn remember(&self, numbers: impl IntoIterator<Item = (u32, DriveId)>) {
         let mut known = self.known.write();
         for (number, id) in numbers {
@@ -56,8 +57,8 @@ impl DriveNumbers {
         }
     }
 
-    /// Forgets numbers that are not among all those that are committed now: a database that lost a
-    /// commit gives them to other drives.
+    /// Evicts every number that is not in `committed`. A database that has lost a commit assigns
+    /// those numbers to other drives.
     pub(crate) fn keep_only(&self, committed: &HashMap<u32, DriveId>) {
         let mut known = self.known.write();
         let before = known.by_number.len();
@@ -72,13 +73,13 @@ impl DriveNumbers {
         }
     }
 
-    /// The number of a drive, if it is known here.
+    /// Returns a drive's number if it is cached.
     pub(crate) fn number(&self, id: DriveId) -> Option<u32> {
         let known = self.known.read();
         known.by_id.get(&id).copied()
     }
 
-    /// The number that a row has for `drive`: 0 for none.
+    /// Returns the number that rows store for `drive`, or 0 for no drive.
     pub(crate) fn stored_number(&self, drive: Option<DriveId>) -> Result<u32> {
         drive.map_or(Ok(0), |id| {
             self.number(id).ok_or(MetadataError::NotFound("drive"))

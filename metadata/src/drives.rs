@@ -1,26 +1,27 @@
-//! What an operator wants of the drives, and of the workers.
+//! Operator settings for drives and background workers.
 //!
-//! Whether a drive is well is seen by looking at it; whether it shall be used is said by a person,
-//! and stands here. The order that makes a removal safe: *drain* (placement passes the drive by,
-//! what it has is moved away), count what placements still name it, then *remove*.
+//! A drive's health is observed, but its duty (whether it should be used) is set by an operator and
+//! stored here. A safe removal has three steps. First *drain* the drive, so that placement skips it
+//! and its fragments are moved away. Then count the placements that still name it. Finally *remove*
+//! it.
 
 use holdfast_types::{Drive, DriveId};
 use serde::{Deserialize, Serialize};
 
-/// What an operator wants of a drive.
+/// The role that the operator gave a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DriveDuty {
-    /// It takes and keeps fragments.
+    /// The drive stores fragments and accepts new ones.
     InUse,
-    /// It takes none, and those it has are moved to others.
+    /// The drive accepts no new fragments, and its fragments are moved to other drives.
     Draining,
-    /// It is no drive of this store any more. For good: its id is never used again.
+    /// The drive has permanently left the store. Its id is never reused.
     Removed,
 }
 
 impl DriveDuty {
-    /// Its name, as people and programs see it.
+    /// Returns the name that is shown to users and programs.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -31,55 +32,56 @@ impl DriveDuty {
     }
 }
 
-/// A drive that was ever recorded.
+/// The record of a current or former drive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DriveRecord {
-    /// Who it is.
+    /// The drive's id.
     pub id: DriveId,
-    /// How it was when it was last looked at; `None`: only its number is known.
+    /// The drive's last observed state, or `None` if only its number is known.
     pub drive: Option<Drive>,
-    /// What is wanted of it.
+    /// The role that the operator gave the drive.
     pub duty: DriveDuty,
-    /// Since when.
+    /// When the drive got this duty.
     pub since_ms: u64,
 }
 
-/// The transactions that were under way at a moment, by their order. What was committed before the
-/// moment is seen by every transaction that has begun since; so once none of the moment's is left,
-/// nobody acts on what was before.
+/// The range of transaction ids that were running at one moment.
+///
+/// Every later transaction sees all commits from before that moment. Once the transactions of that
+/// moment have ended, no transaction acts on older data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Running {
     /// All transactions below this one had ended.
     pub(crate) oldest: u64,
-    /// The query's own transaction: all that had begun are below it.
+    /// The id of the query's own transaction. All transactions that had begun are below it.
     pub(crate) next: u64,
 }
 
 impl Running {
-    /// Whether all that were under way at an earlier moment have ended.
+    /// Returns whether all transactions that were running at `earlier` have ended.
     #[must_use]
     pub const fn are_later_than(self, earlier: Self) -> bool {
         self.oldest >= earlier.next
     }
 }
 
-/// What placements name a drive.
+/// Totals of the fragments that placements assign to a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PlacedOn {
     /// Fragments of live blobs, of any generation.
     pub fragments: u64,
-    /// Bytes of these.
+    /// Total size of those fragments.
     pub bytes: u64,
 }
 
-/// What an operator told all workers of one name.
+/// The operator's settings for all background workers with one name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkerOrders {
-    /// The name.
+    /// The workers' name.
     pub name: String,
-    /// The share of the time, in percent; `None`: as by default.
+    /// The share of the time that they may work, in percent. `None` means the default.
     pub pace_percent: Option<u8>,
-    /// Whether they rest until told otherwise.
+    /// Whether the workers are paused.
     pub paused: bool,
 }
 

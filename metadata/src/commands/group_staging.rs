@@ -1,7 +1,7 @@
-//! An atomic group is opened, and writes are staged in it: see [`crate::groups`].
+//! Opens an atomic group and stages writes in it. See [`crate::groups`].
 //!
-//! Staging takes no key's lock and decides no condition. Each kind of write is staged beside the command that would
-//! publish it, as [`Staged`] of that command.
+//! Staging locks no key and evaluates no condition. Each kind of write is staged by a [`Staged`]
+//! wrapper, which is implemented next to the command that would otherwise publish the write.
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -57,7 +57,7 @@ pub(crate) struct Staged<C> {
     pub(crate) write: C,
 }
 
-/// An open group that has room for a key. It stays open until the transaction ends.
+/// An open group that can accept another key. The group stays open until the transaction ends.
 pub(crate) struct Staging<'s> {
     pub(crate) bucket: Bucket,
     /// The owner of the write's slices.
@@ -67,7 +67,7 @@ pub(crate) struct Staging<'s> {
     key: &'s [u8],
 }
 
-/// The reads that a [`Staging`] begins with.
+/// The reads from which a [`Staging`] is built.
 pub(crate) struct StagingRead<'s> {
     group: &'s Uuid,
     key: &'s [u8],
@@ -102,7 +102,8 @@ impl<'s> StagingRead<'s> {
         if group_writes::read_state(&rows.take(self.state))? != GroupState::Open {
             return Err(MetadataError::NoSuchGroup);
         }
-        // Writes under way do not see each other, and may pass the limit by their number. The commit takes them all.
+        // Concurrent writes do not see each other, so each of them may exceed the limit by one. The
+        // group's commit still publishes all of them.
         let others = rows.row(self.other_writes);
         if others.map_or(Ok(0), |row| row.number(0))? >= MAX_GROUP_WRITES {
             return Err(MetadataError::GroupFull);
@@ -118,7 +119,7 @@ impl<'s> StagingRead<'s> {
 }
 
 impl<'s> Staging<'s> {
-    /// Runs a [`StagingRead`] alone.
+    /// Runs a [`StagingRead`] in a batch of its own.
     pub(crate) async fn begin(
         tx: &mut Tx<'_>,
         place: (&'s str, &'s Uuid, &'s [u8]),
@@ -129,7 +130,7 @@ impl<'s> Staging<'s> {
         staging.read(&mut tx.fetch_batch(&reads).await?)
     }
 
-    /// The write, so far without bytes, attributes and conditions.
+    /// Returns a new write that has no bytes, attributes or conditions yet.
     pub(crate) fn write(&self, event: ChangeEvent) -> GroupWrite {
         GroupWrite {
             key: self.key.to_vec(),
@@ -145,8 +146,9 @@ impl<'s> Staging<'s> {
         }
     }
 
-    /// Stages the write, in place of an earlier one to its key. `with` gives it its slices; returns how many rows each
-    /// of those has changed, and the answer for the client.
+    /// Stages the write, replacing any earlier write to the same key. `with` holds the statements
+    /// that insert its slices. Returns the row counts of those statements and the response for the
+    /// client.
     pub(crate) async fn finish(
         &self,
         tx: &mut Tx<'_>,
@@ -181,7 +183,7 @@ impl<'s> Staging<'s> {
     }
 }
 
-/// The id that clients are told of a new version.
+/// Returns the version id that clients see for a new version.
 pub(crate) fn shown_version_id(bucket: &Bucket, uid: &Uuid) -> Option<VersionId> {
     (bucket.versioning != Versioning::Unversioned)
         .then(|| write::new_version_id(bucket.versioning, uid))

@@ -1,4 +1,5 @@
-//! Publishes a version with a given id, ETag and date, on top of its key's versions or between them.
+//! Publishes a version with a given id, ETag and date, either as the newest version of its key or
+//! between existing versions.
 
 use async_trait::async_trait;
 
@@ -26,16 +27,16 @@ pub(crate) struct InsertForeign {
     pub(crate) write: ForeignWrite,
 }
 
-/// Where the version goes.
+/// The position of the new version among the versions of its key.
 pub(crate) enum Slot {
-    /// On top, like a client's write: with a row in the change log.
+    /// Becomes the current version and gets a row in the change log, like a client's write.
     Logged,
-    /// On top, at this sequence and without a row in the change log.
+    /// Becomes the current version at this sequence, without a row in the change log.
     Current {
         sequence: u64,
         replaced: Option<Existing>,
     },
-    /// Beneath a version of this date, also without a row.
+    /// Is inserted below a version dated `since_ms`, without a row in the change log.
     Noncurrent { sequence: u64, since_ms: u64 },
 }
 
@@ -103,7 +104,7 @@ impl Apply for InsertForeign {
             ForeignWrite::Complete(complete) => (None, Some(complete)),
             ForeignWrite::Marker(_) => (None, None),
         };
-        // The other store has ordered its versions.
+        // The other store has already ordered its versions, so the arrival order does not apply.
         tx.pin.place = None;
         let mut reads = Reads::new();
         let lock = complete

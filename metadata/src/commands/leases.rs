@@ -1,4 +1,4 @@
-//! Leases are taken, renewed and given up; and every command of a worker is under one.
+//! Acquires, renews and releases leases, and checks the lease under which a worker's command runs.
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
@@ -12,7 +12,7 @@ use crate::queries::leases::{LeaseRow, read_lease};
 use crate::sql::{Reads, Statement, Tx, values};
 use crate::tables::move_tasks;
 
-/// The lease of this name, as [`read_lease`] takes it.
+/// The query for the lease with a given name, with the columns that [`read_lease`] expects.
 macro_rules! lease_row {
     () => {
         "SELECT generation, holder, holder_name, since_ms, until_ms FROM worker_leases \
@@ -25,7 +25,8 @@ impl Apply for TakeLease {
     type Outcome = LeaseAnswer;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<LeaseAnswer> {
-        // Without a lock: whoever waits its turn must not be in the way of the holder's changes.
+        // Read without a lock, so that a process waiting for the lease does not block the holder's
+        // commands.
         if let Some(seen) = look(tx, &self.name).await? {
             let now_ms = tx.database_now_ms().await?;
             if self.kept == Some(seen.generation) && self.keep(tx, now_ms).await? {
@@ -45,11 +46,12 @@ impl Apply for TakeLease {
             values![&self.name, &self.holder, &self.holder_name],
         )
         .await?;
-        // Renewing, ending and raising it need the row alone, and must not come between this and the change.
+        // Renewing, ending and raising a lease lock only the row. Lock the row too, so that none of
+        // them runs between this read and the update.
         let locked = Statement::new(concat!(lease_row!(), " FOR UPDATE"), values![&self.name]);
         let row = locks::fetch_under(tx, Lock::lease(&self.name).alone(), locked).await?;
         let locked = read_lease(&row.ok_or(MetadataError::NotFound("lease"))?, 0)?;
-        // Only now: the lock may have been waited for.
+        // Read the time after locking, because the lock may have taken a while.
         let now_ms = tx.database_now_ms().await?;
         if !self.may_have(&locked, now_ms) {
             return Ok(locked.theirs(now_ms));
@@ -76,9 +78,11 @@ impl Apply for TakeLease {
 }
 
 impl TakeLease {
-    /// It is over, or was this very process's. No lease lasts longer than a term: one that does was renewed
-    /// before the database's clock went back, and its holder may be dead. A new leader's clock may be a bit
-    /// behind.
+    /// Returns whether the lease has expired or already belongs to this process.
+    ///
+    /// No lease lasts longer than one term. A longer lease was renewed before the database's clock
+    /// went back, and its holder may be dead, so it counts as expired. The bound is two terms
+    /// because a new leader's clock may be slightly behind.
     fn may_have(&self, lease: &LeaseRow, now_ms: u64) -> bool {
         let longest_ms = now_ms.saturating_add(self.term_ms.saturating_mul(2));
         !(now_ms + 1..=longest_ms).contains(&lease.until_ms) || lease.holder == self.holder
@@ -106,8 +110,7 @@ async fn look(tx: &mut Tx<'_>, name: &str) -> Result<Option<LeaseRow>> {
     row.map(|row| read_lease(&row, 0)).transpose()
 }
 
-/// Renews all leases of a process: those that nobody has taken from it, also when their term had
-/// ended.
+/// Renews all leases of a process, including expired leases that no other process has taken.
 pub(crate) struct RenewLeases {
     pub(crate) holder: Uuid,
     pub(crate) term_ms: u64,
@@ -115,7 +118,7 @@ pub(crate) struct RenewLeases {
 
 #[async_trait]
 impl Apply for RenewLeases {
-    /// Names and generations.
+    /// The names and generations of the renewed leases.
     type Outcome = Vec<(String, u64)>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome> {
@@ -135,7 +138,7 @@ impl Apply for RenewLeases {
     }
 }
 
-/// Ends the leases of a process, or of all.
+/// Ends the leases of one process, or of all processes.
 pub(crate) struct EndLeases {
     pub(crate) holder: Option<Uuid>,
 }
@@ -179,7 +182,8 @@ pub(crate) async fn raise_lease(tx: &mut Tx<'_>, name: String, seen: u64) -> Res
     Ok(())
 }
 
-/// The term of a lease that a command is sent under: the command happens only while it lasts.
+/// The lease generation under which a command is sent. The command runs only while that generation
+/// is current.
 pub(crate) struct LeaseTerm {
     name: String,
     generation: u64,
@@ -187,7 +191,7 @@ pub(crate) struct LeaseTerm {
 }
 
 impl LeaseTerm {
-    /// The one that is held now.
+    /// Returns the term that `fence` currently holds.
     pub(crate) fn of(fence: &Fence) -> Result<Self> {
         let name = fence.name().to_owned();
         match fence.generation() {
@@ -200,7 +204,8 @@ impl LeaseTerm {
         }
     }
 
-    /// Keeps the lease from being taken until the transaction ends, unless it was taken already.
+    /// Prevents a takeover of the lease until the transaction ends. Fails if the lease was already
+    /// taken over.
     pub(crate) fn hold<'t>(&'t self, tx: &'t mut Tx<'_>) -> BoxFuture<'t, Result<()>> {
         Box::pin(async move {
             let generation = Statement::new(

@@ -1,24 +1,27 @@
-//! Locks on what requests for different keys share: their bucket, an upload, a master key.
+//! Locks on resources that requests for different keys share: a bucket, an upload, a master key.
 //!
-//! None of them is on a row. A row that two transactions lock at once gets a list of them, a multixact,
-//! and PostgreSQL has room for so many: at 2,000 writes a second it is used up within two days, and
-//! the database refuses writes. These locks are numbers in the server's memory.
+//! These are advisory locks, which are numbers in the server's memory, and not row locks. When two
+//! transactions lock one row, PostgreSQL records them in a multixact, and multixact space is
+//! limited. At 2,000 writes a second it would run out within two days, and the database would
+//! refuse writes.
 //!
-//! - **Whoever relies on a thing shares its lock, whoever changes it takes the lock alone**, until the
-//!   transaction ends. One who waits to have it alone is not overtaken, so a change comes however many
-//!   write. Who comes after it waits too: so it gives up after three seconds, lets those go on, and asks
-//!   again. Otherwise a process that stands still in a transaction would stop all others for 30 s. One
-//!   that stands still while it has a lock alone loses it after five.
-//! - **A lock is a statement of its own, before those that read what it protects.** A statement sees
-//!   what was committed when it began, not what it has waited for. [`Tx::fetch_in_turn`] sends both in
-//!   one message.
-//! - **They come before all locks of rows**, in the order lease, bucket, policy, upload, which master key
-//!   wraps, master key, blobs.
-//! - **A transaction has few**: all locks of a server have their place in one table, which is made for
-//!   64 a transaction.
+//! - **A transaction that depends on a resource takes a shared lock, and one that changes it takes
+//!   an exclusive lock.** Both last until the transaction ends. A waiting exclusive request is not
+//!   overtaken, so it succeeds under any write load. Later requests queue behind it, so it times
+//!   out after three seconds, lets them proceed, and retries. Otherwise a process that stalls in a
+//!   transaction would block all others for 30 s. A process that stalls while it holds an exclusive
+//!   lock loses the lock after five seconds.
+//! - **A lock is a separate statement that precedes the reads it protects.** A statement sees the
+//!   data that was committed when it began, not the commits that it waited for.
+//!   [`Tx::fetch_in_turn`] sends the lock and the reads in one message.
+//! - **These locks come before all row locks**, in this order: lease, bucket, policy, upload,
+//!   choice of the wrapping master key, master key, blobs.
+//! - **A transaction takes few of them.** The server keeps all locks in one table, which is sized
+//!   for 64 per transaction.
 //!
-//! A transaction has its id from when it has the first of these locks: whoever waits until all of a
-//! moment have ended (`Metadata::running`) waits for it, whatever it has read by then.
+//! A transaction gets its id when it takes the first of these locks. A caller that waits for all
+//! transactions running at some moment (`Metadata::running`) therefore also waits for this one,
+//! whatever it has read so far.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,8 +40,8 @@ macro_rules! transaction_id {
 }
 pub(crate) use transaction_id;
 
-/// The number of the lock of this name: that of a digest, so that nobody can choose a name whose lock is
-/// somebody else's.
+/// The advisory lock number for a name. It comes from a digest, so that a client cannot choose a
+/// name that collides with another lock.
 macro_rules! number {
     ($name:literal) => {
         concat!(
@@ -49,7 +52,7 @@ macro_rules! number {
     };
 }
 
-/// Shares the lock of this name.
+/// Takes the shared lock with this name.
 macro_rules! share {
     ($name:literal) => {
         concat!(
@@ -61,8 +64,9 @@ macro_rules! share {
     };
 }
 
-/// Takes the lock of this name alone, or gives up after three seconds: see the module. Whoever has it waits
-/// no longer for any other lock, and loses it when nothing is heard of it for five seconds.
+/// Takes the exclusive lock with this name, or times out after three seconds (see the module
+/// comment). The same timeout applies to the transaction's later locks. The holder loses the lock
+/// if it is idle for five seconds.
 macro_rules! alone {
     ($name:literal) => {
         concat!(
@@ -75,14 +79,14 @@ macro_rules! alone {
     };
 }
 
-/// The last digit of an id.
+/// The last hexadecimal digit of an id.
 macro_rules! last_digit {
     ($id:literal) => {
         concat!("substr(encode(", $id, ", 'hex'), 32)")
     };
 }
 
-/// A lock by its name.
+/// An advisory lock, identified by its kind and name.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Lock<'n> {
     kind: &'static str,
@@ -90,7 +94,7 @@ pub(crate) struct Lock<'n> {
 }
 
 impl<'n> Lock<'n> {
-    /// Of a worker's lease: whose it is.
+    /// The lock that protects the ownership of a worker's lease.
     pub(crate) const fn lease(name: &'n str) -> Self {
         Self {
             kind: "lease ",
@@ -98,7 +102,7 @@ impl<'n> Lock<'n> {
         }
     }
 
-    /// Of a bucket: that it is there, and all columns of its row.
+    /// The lock that protects a bucket's existence and all columns of its row.
     pub(crate) const fn bucket(name: &'n str) -> Self {
         Self {
             kind: "bucket ",
@@ -106,7 +110,7 @@ impl<'n> Lock<'n> {
         }
     }
 
-    /// Of a policy: that it is there.
+    /// The lock that protects a policy's existence.
     pub(crate) const fn policy(name: &'n str) -> Self {
         Self {
             kind: "policy ",
@@ -114,7 +118,7 @@ impl<'n> Lock<'n> {
         }
     }
 
-    /// Of the decision which master key wraps in a cluster.
+    /// The lock that protects the choice of the cluster's wrapping master key.
     pub(crate) const fn wrapping_key() -> Self {
         Self {
             kind: "wrapping key",
@@ -122,7 +126,7 @@ impl<'n> Lock<'n> {
         }
     }
 
-    /// Of a master key: that it is not retired.
+    /// The lock that keeps a master key from being retired.
     pub(crate) const fn master_key(name: &'n str) -> Self {
         Self {
             kind: "master key ",
@@ -130,18 +134,18 @@ impl<'n> Lock<'n> {
         }
     }
 
-    /// Shares it.
+    /// Returns the statement that takes the lock in shared mode.
     pub(crate) fn share(self) -> Statement<'n> {
         Statement::lock(share!("$1 || $2"), values![self.kind, self.name])
     }
 
-    /// Takes it alone.
+    /// Returns the statement that takes the lock exclusively.
     pub(crate) fn alone(self) -> Statement<'n> {
         Statement::lock(alone!("$1 || $2"), values![self.kind, self.name])
     }
 }
 
-/// Shares the lock of a bucket that is known by its number. (Its name never changes.)
+/// Takes a bucket's shared lock, given the bucket's id. A bucket's name never changes.
 pub(crate) fn share_bucket_of(id: BucketId) -> Statement<'static> {
     Statement::lock(
         concat!(
@@ -177,22 +181,23 @@ pub(crate) fn holders_of_buckets(ids: &str) -> Statement<'_> {
     )
 }
 
-/// Shares the lock of an upload: that it is open.
+/// Takes an upload's shared lock, which keeps the upload open.
 pub(crate) fn share_upload(id: &Uuid) -> Statement<'_> {
     Statement::lock(share!("'upload ' || encode($1, 'hex')"), values![id])
 }
 
-/// Takes the lock of an upload alone.
+/// Takes an upload's lock exclusively.
 pub(crate) fn upload_alone(id: &Uuid) -> Statement<'_> {
     Statement::lock(alone!("'upload ' || encode($1, 'hex')"), values![id])
 }
 
-/// Shares the locks of all blobs that `owner` refers to: that they are live. An object may have ten
-/// thousand blobs, so all whose ids have the same last digit have one lock.
+/// Takes the shared locks of all blobs that `owner` refers to, which keeps them live. An object may
+/// have ten thousand blobs, so all blobs whose ids end in the same hexadecimal digit share one
+/// lock.
 ///
-/// Nobody waits here for a sweeper that has or wants such a lock for another blob, however long it stands
-/// still: in its place the rows of the blobs are locked, which the sweeper of each locks too. That is the
-/// exception, or else these rows would get lists of who locks them.
+/// The statement never waits for a sweeper that holds or requests such a lock for another blob,
+/// however long that sweeper stalls. It locks the affected blobs' rows instead, which the sweeper
+/// of those blobs also locks. Row locks are only the fallback, because they create multixacts.
 pub(crate) fn share_blobs_of(owner: &Uuid) -> Statement<'_> {
     Statement::lock(
         concat!(
@@ -212,7 +217,7 @@ pub(crate) fn share_blobs_of(owner: &Uuid) -> Statement<'_> {
     )
 }
 
-/// Takes the lock of a blob, and of those that share it, alone.
+/// Takes a blob's lock exclusively. This also covers the other blobs that map to the same lock.
 pub(crate) fn blob_alone(blob: &BlobId) -> Statement<'_> {
     Statement::lock(
         alone!("'blobs ' || substr(encode($1, 'hex'), 32)"),
@@ -220,13 +225,13 @@ pub(crate) fn blob_alone(blob: &BlobId) -> Statement<'_> {
     )
 }
 
-/// The same for many blobs: sixteen locks at most, always in the same order.
+/// Takes the locks of many blobs exclusively: at most sixteen locks, always in the same order.
 pub(crate) fn blobs_alone(blobs: &BTreeSet<BlobId>) -> Vec<Statement<'_>> {
     let by_digit = BTreeMap::from_iter(blobs.iter().map(|blob| (blob.as_bytes()[15] & 15, blob)));
     by_digit.into_values().map(blob_alone).collect()
 }
 
-/// The row that `read` gives when the lock is held.
+/// Takes `lock`, then runs `read` and returns its row.
 pub(crate) async fn fetch_under(
     tx: &mut Tx<'_>,
     lock: Statement<'_>,

@@ -1,8 +1,9 @@
-//! Changes of the epoch and of the drives' mark records.
+//! Changes to the epoch and to the drives' mark records. The database and the drives both record
+//! these numbers, to detect that either was rolled back.
 //!
-//! The caller decided from earlier reads, and the database may have changed or gone back since. So each command
-//! checks the caller's premises in its own transaction and does nothing if they no longer hold. All are safe to
-//! repeat.
+//! The caller decides from earlier reads, and the database may have changed or been rolled back
+//! since. Each command therefore checks the caller's assumptions in its own transaction, and does
+//! nothing if they no longer hold. All commands are idempotent.
 
 use std::collections::HashSet;
 
@@ -15,7 +16,7 @@ use crate::marks::{Claim, EPOCH_ROW, MarkRequest};
 use crate::queries::{horizon, marks};
 use crate::sql::{Column, ListSql, Reads, Statement, Tx, list, values};
 
-/// Gives the epoch an id if it has none: in a new database, or one of an older release.
+/// Gives the epoch an id if it has none, as in a new database or one from an older release.
 pub(crate) async fn name_epoch(tx: &mut Tx<'_>) -> Result<()> {
     let row = Claim::Held.row(Uuid::new_v4());
     tx.execute(
@@ -26,7 +27,8 @@ pub(crate) async fn name_epoch(tx: &mut Tx<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Issues the next counters, and notes the drives that are behind. Whether each request was granted.
+/// Issues the next counters and records which drives are behind. Returns whether each request was
+/// granted.
 pub(crate) async fn issue_marks(
     tx: &mut Tx<'_>,
     epoch: Epoch,
@@ -72,7 +74,8 @@ fn listed_request(request: &MarkRequest, now_ms: u64) -> (String, u64, u64, u64,
         request.record.issued,
         request.record.acknowledged,
         request.next_counter().min(MAX_COUNTER),
-        // It falls with the drive, or one that can't be written would be behind again in every round.
+        // Lower the acknowledged counter to the drive's value. Otherwise an unwritable drive would
+        // be found behind again in every round.
         request.record.acknowledged.min(request.counter),
         now_ms,
         request.is_behind().into(),
@@ -124,7 +127,8 @@ pub(crate) async fn acknowledge_marks(
     Ok(())
 }
 
-/// Enters the reconcile state if a drive has a mark that this database has not issued. Whether it did.
+/// Enters the reconcile state if a drive has a mark that this database has not issued. Returns
+/// whether the state was entered.
 pub(crate) async fn note_rollback(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> Result<bool> {
     let Mark { epoch, counter } = mark;
     if !lock_if(tx, epoch, Claim::Held).await? || counter <= marks::issued(tx, drive).await? {
@@ -149,7 +153,8 @@ pub(crate) async fn note_lost_commits(tx: &mut Tx<'_>) -> Result<()> {
     await_reconcile(tx).await
 }
 
-/// Ends a claim: with a new epoch of this number, or (`None`) by a refusal. Whether it did.
+/// Ends a claim: starts a new epoch with the `granted` number, or refuses the claim if that is
+/// `None`. Returns whether the claim was still current.
 pub(crate) async fn decide_claim(
     tx: &mut Tx<'_>,
     epoch: Epoch,
@@ -169,7 +174,7 @@ pub(crate) async fn decide_claim(
     Ok(true)
 }
 
-/// Gives the drives to this database by an operator's order, in the reconcile state.
+/// Assigns the drives to this database at an operator's request, and enters the reconcile state.
 pub(crate) async fn force_claim(tx: &mut Tx<'_>) -> Result<()> {
     set(tx, EPOCH_ROW, &Claim::Forced.row(Uuid::new_v4())).await?;
     await_reconcile(tx).await
@@ -189,7 +194,7 @@ pub(crate) async fn note_compared(
     Ok(())
 }
 
-/// Locks the epoch's row if it still says this; whether it does.
+/// Locks the epoch's row if it still has this epoch and claim. Returns whether it does.
 pub(crate) async fn lock_if(tx: &mut Tx<'_>, epoch: Epoch, claim: Claim) -> Result<bool> {
     let row = claim.row(epoch.id);
     tx.exists(LOCK_EPOCH, values![EPOCH_ROW, &row]).await
@@ -210,7 +215,8 @@ pub(crate) async fn set(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<()> 
     Ok(())
 }
 
-/// Locks the epoch's row and runs `change` on a list of drives, in one round trip. The drives that it returned.
+/// Locks the epoch's row and runs `change` on a list of drives, in one round trip. Returns the
+/// drives that `change` returned.
 async fn change_if_held(
     tx: &mut Tx<'_>,
     epoch: Epoch,
@@ -229,5 +235,5 @@ async fn change_if_held(
 }
 
 const LOCK_EPOCH: &str = "SELECT name FROM meta WHERE name = $1 AND value = $2 FOR UPDATE";
-/// The largest BIGINT. A damaged mark on one drive must not fail the statement of all.
+/// The largest BIGINT. A damaged mark on one drive must not fail the statement for all drives.
 const MAX_COUNTER: u64 = u64::MAX >> 1;

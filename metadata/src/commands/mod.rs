@@ -1,7 +1,7 @@
-//! The commands, each the statements of one transaction.
+//! The commands. Each command consists of the statements of one transaction.
 //!
-//! Locks are taken in one order: first those that requests for different keys share (`locks.rs`), then
-//! those of rows: upload, key, blobs by id.
+//! Locks are always taken in the same order: first the locks that requests for different keys share
+//! (`locks.rs`), then the row locks of the upload, the key, and the blobs in id order.
 
 pub(crate) mod access;
 pub(crate) mod account_quota;
@@ -64,48 +64,54 @@ use crate::sql::Tx;
 
 /// A command: statements that are committed together or not at all.
 ///
-/// Its future is boxed where the command is, not where it is run: a future is compiled by whoever
-/// polls it, and the crates above would each compile all commands anew.
+/// The future is boxed where the command is defined, not where it is run. A future is compiled in
+/// the crate that polls it, so every dependent crate would otherwise compile all commands again.
 #[async_trait]
 pub(crate) trait Apply: Send + Sync + 'static {
-    /// What it answers when it is committed.
+    /// The result that the command returns after it commits.
     type Outcome: Send + 'static;
 
     /// Whether it may change an access key, a bucket's row or a policy, which SQLite's engine caches.
     const MAY_CHANGE_SETTINGS: bool = true;
 
-    /// Whether it changes how or where a PUT writes its bytes. A PUT may write them by a cached context, so on
-    /// PostgreSQL such a command returns only when no gateway uses the earlier contexts any more.
+    /// Whether the command changes how or where a PUT writes its bytes. A PUT may use a cached
+    /// context, so on PostgreSQL such a command returns only when no gateway uses an earlier
+    /// context any more.
     const SHAPES_NEW_BYTES: bool = false;
 
-    /// Whether a far gateway may send its writes with the COMMIT: see [`crate::sql::buffer`]. The client's presence is
-    /// then checked before the writes, so a write that takes a lock must fail its count if another has overtaken it.
+    /// Whether a gateway far from the database may send the writes together with the COMMIT. See
+    /// [`crate::sql::buffer`]. The check that the client is still connected then precedes the
+    /// writes. A write that takes a lock must therefore fail its row count if another request has
+    /// overtaken it.
     const BUFFERS_WRITES: bool = false;
 
-    /// The attempt whose row decides what happened when a COMMIT's reply is lost. Without one the
-    /// command then fails with `OutcomeUnknown`. Every commit must write the row: a new leader without it has lost the commit.
+    /// Returns the id of the attempt, whose row shows the outcome when the reply to COMMIT is lost.
+    /// A command without an id fails with `OutcomeUnknown` in that case. Every commit must write
+    /// the row, because a missing row on a new leader means that the commit was lost.
     fn op(&self) -> Option<OpId> {
         None
     }
 
-    /// Whether it stores something for a client. Where room runs short that is refused, so that there
-    /// is some left for what removes.
+    /// Returns whether the command stores data for a client. Such commands are refused when free
+    /// space is low, to leave space for commands that delete.
     fn stores(&self) -> bool {
         false
     }
 
-    /// The object keys that it locks. Clients' commands for one key wait in the process, not each on a connection.
+    /// Returns the object keys that the command locks. Client commands for the same key queue in
+    /// the process, instead of each occupying a connection.
     fn locked_keys(&self) -> Vec<&[u8]> {
         Vec::new()
     }
 
-    /// With a key, it may share its transaction and its statements with concurrent commands: see [`crate::sql::set`].
+    /// Returns a key if the command may share its transaction and statements with concurrent
+    /// commands. See [`crate::sql::set`].
     fn set_key(&self) -> Option<SetKey> {
         None
     }
 
-    /// Sends the statements. May be called again after a rollback. An error must be returned, never
-    /// swallowed: the transaction may be gone.
+    /// Sends the statements. May be called again after a rollback. Errors must be returned and
+    /// never ignored, because the transaction may have been aborted.
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome>;
 }
 
@@ -116,7 +122,8 @@ pub(crate) enum SetKind {
     Lifecycle,
 }
 
-/// The object key that a command locks. A set has each at most once, so a collision only separates two commands.
+/// A hash of the object key that a command locks. A set contains each hash at most once, so a
+/// collision only puts two commands into separate sets.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SetKey {
     pub(crate) kind: SetKind,
@@ -132,7 +139,7 @@ impl SetKey {
     }
 }
 
-/// A value as the JSON that its column holds.
+/// Serializes a value for a JSON column.
 pub(crate) fn json<T: Serialize>(value: &T) -> Result<String> {
     serde_json::to_string(value).map_err(|error| MetadataError::Corrupt(error.to_string()))
 }

@@ -1,6 +1,9 @@
-//! Uploads begin, take parts, and are aborted. Parts share an upload's lock, Complete and Abort take it
-//! alone, so that exactly one of those two wins and no part comes after. Who ends an upload locks its row
-//! too: a deleted bucket's are ended without their locks, because no part can come there.
+//! Begins multipart uploads, adds parts to them, and aborts them.
+//!
+//! Parts take the upload's shared lock. Complete and Abort take it exclusively, so exactly one of
+//! the two wins and no part is added afterwards. A command that ends an upload also locks the
+//! upload's row. This is needed because the uploads of a deleted bucket, which can get no more
+//! parts, are ended without their advisory locks.
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -24,7 +27,8 @@ use crate::storage_class::{self, is_aws_class};
 use crate::versions::dating::Dating;
 use crate::versions::drop_bytes::Dropped;
 
-/// Begins an upload with an id that is given, so that a lost reply leaves at most one.
+/// Begins an upload. The caller supplies the id, so that a retry after a lost reply creates no
+/// second upload.
 pub(crate) struct BeginUpload {
     pub(crate) id: Uuid,
     pub(crate) create: CreateUpload,
@@ -84,7 +88,8 @@ impl Apply for BeginUpload {
     }
 }
 
-/// Takes the bucket, and the policy that the storage class names: parts follow it until the upload ends.
+/// Locks the bucket and the policy that the storage class names. Parts use that policy until the
+/// upload ends.
 async fn lock_for_upload(tx: &mut Tx<'_>, create: &CreateUpload) -> Result<Bucket> {
     let class = create.attributes.storage_class.as_deref();
     let Some(policy) = class.map(storage_class::policy_name) else {
@@ -167,15 +172,17 @@ pub(crate) struct LockedUpload {
 }
 
 impl LockedUpload {
-    /// The regions that get a part at once, because they will get the object whatever its final size.
+    /// Returns the regions that get a part immediately, because they will get the object whatever
+    /// its final size.
     pub(crate) fn early_copies(&self, key: &[u8], part_size: u64) -> Owed {
         let object = Candidate::at_every_size_from(key, &self.attributes, part_size);
         self.policies.owed_early(&self.bucket, &object)
     }
 }
 
-/// Locks an upload for a part, after its bucket, and requires that it is open. `place` is the bucket's
-/// name, the key and the upload. `lock` is taken too, and then `read` gives a row.
+/// Locks the bucket and then the upload for a new part, and fails unless the upload is open. The
+/// tuple holds the bucket's name, the key and the upload id. Also takes `lock`, then runs `read`
+/// and returns its row.
 pub(crate) async fn open_for_part<'p>(
     tx: &mut Tx<'_>,
     (bucket, key, upload): (&'p str, &'p [u8], &'p Uuid),
@@ -206,9 +213,9 @@ pub(crate) async fn open_for_part<'p>(
     Ok((upload, read.and_then(|read| rows.row(read))))
 }
 
-/// Inserts a part, or puts it in the place of the one that has its number. What else the command writes,
-/// `with`, is sent with it; how many rows each of those writes has changed. `counted_bytes` of the part are
-/// in the bucket's totals already.
+/// Inserts a part, or replaces the part with the same number. `with` holds the command's other
+/// writes, which are sent in the same batch. Returns their row counts. `counted_bytes` of the part
+/// are already included in the bucket's totals.
 pub(crate) async fn insert_part(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
@@ -226,7 +233,7 @@ pub(crate) async fn insert_part(
         ..Growth::default()
     };
     let mut writes = with;
-    // Waits for another transaction that is just inserting the same number.
+    // This waits for any other transaction that is inserting the same part number.
     let insertion = Statement::new(
         "INSERT INTO parts (upload_id, part_number, uid, size, etag, last_modified_ms, checksum, default_checksum, arrived_ms) \
          VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9) ON CONFLICT (upload_id, part_number) DO NOTHING",
@@ -243,7 +250,7 @@ pub(crate) async fn insert_part(
         ],
     );
     let inserted = writes.expect(insertion, 1..=1);
-    // A quota must know first whether it replaces another.
+    // With a quota, the part is counted only after we know whether it replaces another part.
     let is_counted = quota::is_unlimited(bucket);
     let counted = is_counted.then(|| quota::write(bucket, more(0)));
     writes.extend(counted.flatten());
@@ -300,7 +307,7 @@ pub(crate) async fn insert_part(
     Ok(changed)
 }
 
-/// Gives SSE-S3 to an open upload that has no encryption.
+/// Enables SSE-S3 for an open upload that has no encryption.
 pub(crate) struct EncryptUpload(pub(crate) Uuid);
 
 #[async_trait]
@@ -349,7 +356,7 @@ impl Apply for AbortUpload {
     }
 }
 
-/// `NoSuchUpload` unless the row says that the upload is open.
+/// Fails with `NoSuchUpload` unless the row shows an open upload.
 pub(crate) fn check_open(row: Option<&Row>) -> Result<()> {
     let state = row.ok_or(MetadataError::NoSuchUpload)?.text(0)?;
     if state == "open" {

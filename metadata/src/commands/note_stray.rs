@@ -1,9 +1,11 @@
-//! A fragment was found on a drive that no placement names with it: what it is, decided under the
-//! blob's lock, and a durable note of it that begins its quarantine.
+//! Classifies a fragment that was found on a drive where no placement expects it, and records it as
+//! a stray. The decision is made under the blob's lock, and the record starts the fragment's
+//! quarantine.
 //!
-//! An id that has no row is condemned in the very table whose primary key a publish inserts, so
-//! that exactly one of the two can win. What is noted is deleted by nobody before its quarantine is
-//! over, and then only after [`super::strays::JudgeStrays`] has asked all of this again.
+//! A blob id that has no row is condemned by inserting it into the same table that a publish
+//! inserts into. The primary key lets exactly one of the two succeed. A recorded fragment is not
+//! deleted before its quarantine ends, and even then only after [`super::strays::JudgeStrays`] has
+//! repeated these checks.
 
 use async_trait::async_trait;
 use holdfast_types::mutant::{self, Mutant};
@@ -23,7 +25,8 @@ impl Apply for NoteFound {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<FoundVerdict> {
         let found = &self.found;
         if horizon::reconcile_pending(tx).await?.is_some() {
-            // It may be of an object that is newer than the backup: an operator decides first.
+            // The fragment may belong to an object that is newer than the backup, so an operator
+            // must decide first.
             return Ok(FoundVerdict::Surplus { elsewhere: None });
         }
         let fragment = &found.fragment;
@@ -33,18 +36,18 @@ impl Apply for NoteFound {
             && !mutant::active(Mutant::SkipCondemn)
             && !blobs::condemn_unknown(tx, &fragment.blob).await?
         {
-            // It was published a moment ago.
+            // The blob was published a moment ago.
             state = blobs::lock(tx, &fragment.blob).await?;
         }
         let placed = placements::drive_of(tx, fragment).await?;
         let (verdict, is_new) = match (state.as_deref(), placed) {
             (_, Some(placed)) if placed == number => return Ok(FoundVerdict::Placed),
-            // A generation that a re-encode has left behind never comes back.
+            // A generation that a re-encode has replaced is never used again.
             (Some("live"), None) if placements::is_past(tx, fragment).await? => {
                 (FoundVerdict::Noted, self.note(tx, number).await?)
             }
-            // A re-encode has noted what it writes before it does: what is of a later generation and
-            // not noted was written after a backup that was restored since.
+            // A re-encode records its fragments before it writes them. An unrecorded fragment of a
+            // later generation was therefore written after a backup that has since been restored.
             (Some("live"), None) if placements::raise_last_generation(tx, fragment).await? => {
                 (FoundVerdict::Noted, self.note(tx, number).await?)
             }
@@ -55,7 +58,8 @@ impl Apply for NoteFound {
                         MetadataError::Corrupt(format!("there is no drive number {number}"))
                     })?,
                 };
-                // Of a live blob only what another drive has for certain is one too many.
+                // A live blob's fragment is treated as a stray only if it was seen on the drive
+                // that the placement names.
                 if elsewhere.is_none() || elsewhere != self.seen_on {
                     return Ok(FoundVerdict::Surplus { elsewhere });
                 }
@@ -68,7 +72,7 @@ impl Apply for NoteFound {
 }
 
 impl NoteFound {
-    /// Whether there was no note of it yet.
+    /// Records the fragment as a stray. Returns whether the record is new.
     async fn note(&self, tx: &mut Tx<'_>, number: u32) -> Result<bool> {
         let not_before_ms = tx.now_ms().saturating_add(self.quarantine_ms);
         strays::note_found(tx, number, &self.found.fragment, not_before_ms).await

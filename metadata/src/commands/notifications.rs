@@ -1,8 +1,7 @@
-//! Webhooks and what buckets want to be told of.
+//! Webhooks and the notification rules of buckets.
 //!
-//! A bucket is locked alone when it is given other rules, so that every change that was committed with
-//! the old ones has ended. Webhooks are locked after the bucket, in the order of
-//! their names.
+//! A bucket is locked exclusively when its rules are replaced, so every transaction that uses the
+//! old rules has ended. Webhooks are locked after the bucket, in name order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +14,7 @@ use crate::model::BucketId;
 use crate::notification::{NotificationRule, Webhook, webhook_consumer};
 use crate::sql::{Tx, oldest_running, values};
 
-/// Makes a webhook, which reads the change log from now on.
-/// Its number.
+/// Creates a webhook, which reads the change log from now on. Returns the webhook's number.
 pub(crate) async fn create_webhook(tx: &mut Tx<'_>, webhook: Webhook) -> Result<u64> {
     let detail = super::json(&webhook.detail)?;
     let made = tx
@@ -31,8 +29,8 @@ pub(crate) async fn create_webhook(tx: &mut Tx<'_>, webhook: Webhook) -> Result<
     Ok(number)
 }
 
-/// Lets a consumer begin with what is committed from now on: on PostgreSQL at the oldest
-/// transaction that has not ended, because rows of it are still to come.
+/// Registers a consumer that reads the changes committed from now on. On PostgreSQL it starts at
+/// the oldest running transaction, whose rows are not visible yet.
 pub(crate) async fn register(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     let sql = tx.dialect().pick(
         "INSERT INTO change_consumers (name, transaction_id, change_number, skipped) \
@@ -48,8 +46,8 @@ pub(crate) async fn register(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Removes a webhook with all that waits for it, unless a bucket sends events to it.
-/// A bucket that still sends events to it: then nothing was removed.
+/// Deletes a webhook and all its pending events. If a bucket still sends events to the webhook,
+/// deletes nothing and returns that bucket's name.
 pub(crate) async fn delete_webhook(tx: &mut Tx<'_>, name: String) -> Result<Option<String>> {
     let found = tx
         .fetch_one(
@@ -82,17 +80,17 @@ pub(crate) async fn delete_webhook(tx: &mut Tx<'_>, name: String) -> Result<Opti
     Ok(None)
 }
 
-/// Gives a bucket other rules, or none.
+/// Replaces or removes the notification rules of a bucket.
 pub(crate) struct SetNotifications {
     pub(crate) bucket: String,
     pub(crate) rules: Vec<NotificationRule>,
-    /// Sends each webhook a message about it, in the name of this request.
+    /// If set, each webhook gets a test message with this request id.
     pub(crate) test: Option<String>,
 }
 
 #[async_trait]
 impl Apply for SetNotifications {
-    /// The webhooks that are not there: then nothing was changed.
+    /// The webhooks that do not exist. If there are any, nothing was changed.
     type Outcome = Vec<String>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<String>> {
@@ -135,10 +133,10 @@ impl Apply for SetNotifications {
     }
 }
 
-/// Webhooks by name, with their numbers.
+/// Webhook numbers by name.
 type Numbers<'w> = BTreeMap<&'w str, u64>;
 
-/// Those of the webhooks that are there, which stay until this ends.
+/// Locks the named webhooks until the transaction ends, and returns those that exist.
 async fn lock_webhooks<'w>(tx: &mut Tx<'_>, webhooks: &BTreeSet<&'w str>) -> Result<Numbers<'w>> {
     let mut numbers = BTreeMap::new();
     for webhook in webhooks {
@@ -156,7 +154,7 @@ async fn lock_webhooks<'w>(tx: &mut Tx<'_>, webhooks: &BTreeSet<&'w str>) -> Res
 }
 
 impl SetNotifications {
-    /// The number of the new rules; 0 for none.
+    /// Stores the new rules and returns their number, or 0 if there are no rules.
     async fn begin(&self, tx: &mut Tx<'_>, bucket: i64, numbers: &Numbers<'_>) -> Result<i64> {
         if self.rules.is_empty() {
             return Ok(0);
@@ -186,8 +184,8 @@ impl SetNotifications {
     }
 }
 
-/// Says that no change will be committed under these rules any more. The bucket is locked
-/// alone: whatever was committed under them stands before the place that is remembered here.
+/// Records that no more changes will be committed under these rules. The caller holds the bucket's
+/// exclusive lock, so every change made under them precedes the log position that is stored here.
 pub(crate) async fn end(tx: &mut Tx<'_>, number: i64) -> Result<()> {
     if number == 0 {
         return Ok(());
@@ -209,7 +207,7 @@ pub(crate) async fn end(tx: &mut Tx<'_>, number: i64) -> Result<()> {
     Ok(())
 }
 
-/// Forgets messages that were delivered.
+/// Deletes a message that was delivered.
 pub(crate) async fn drop_message(tx: &mut Tx<'_>, webhook: String, number: u64) -> Result<()> {
     tx.execute(
         "DELETE FROM webhook_messages WHERE webhook = $1 AND message_number = $2",

@@ -1,8 +1,8 @@
-//! Object lock, decided under the key's lock: whether a version may go, what a new one gets, and
-//! how retention and legal hold change.
+//! Object lock decisions, made under the key's lock: whether a version may be removed, which lock a
+//! new version gets, and how retention and legal hold change.
 //!
-//! A version's row is removed by one function alone, and that takes an [`Unlocked`], which only
-//! [`release`] makes. So every path that removes a version asks here, those of later days too.
+//! Only one function removes a version's row. It requires an [`Unlocked`], which only [`release`]
+//! creates. Every code path that removes a version therefore passes this check.
 
 use async_trait::async_trait;
 use holdfast_types::mutant::{self, Mutant};
@@ -21,7 +21,7 @@ use crate::sql::{Row, Tx, values};
 use crate::versions::write::{Existing, Head};
 use crate::versions::{KeyChange, Kind, LockEdit};
 
-/// A version that may go: its lock was looked at, under its key's lock.
+/// Proof that a version may be removed: its object lock was checked under its key's lock.
 pub(crate) struct Unlocked(Uuid);
 
 impl Unlocked {
@@ -31,7 +31,8 @@ impl Unlocked {
     }
 }
 
-/// Lets a version go if nothing holds it now. The caller has its key's lock.
+/// Permits the removal of a version unless an object lock protects it. The caller holds the key's
+/// lock.
 pub(crate) fn release(
     tx: &Tx<'_>,
     bucket: &Bucket,
@@ -46,7 +47,7 @@ pub(crate) fn release(
     Ok(Unlocked(existing.uid))
 }
 
-/// The same for a null version in whose place another is put.
+/// Like `release`, for a null version that is being replaced.
 pub(crate) fn release_replaced(
     tx: &Tx<'_>,
     bucket: &Bucket,
@@ -58,13 +59,14 @@ pub(crate) fn release_replaced(
     release(tx, bucket, replaced, Bypass::No)
 }
 
-/// The lock of a version that is made now: what was asked for, and the bucket's default.
+/// Returns the object lock of a new version: the requested lock, with the bucket's default
+/// retention as the fallback.
 pub(crate) fn of_new(bucket: &Bucket, head: Head, asked: &LockState) -> Result<LockState> {
     match bucket.object_lock {
         BucketLock::Off if asked.is_empty() => Ok(LockState::default()),
         BucketLock::Off => Err(MetadataError::NoObjectLock),
         BucketLock::On(default) => Ok(LockState {
-            // From the key's own time, which never goes back.
+            // The default retention starts at the key's own time, which never goes back.
             retention: asked
                 .retention
                 .or_else(|| default.map(|default| default.from(head.last_modified_ms))),
@@ -78,7 +80,8 @@ fn unreadable(bucket: &Bucket) -> MetadataError {
     MetadataError::Corrupt(format!("the object lock of bucket `{}`", bucket.name))
 }
 
-/// The lock in three columns of a row, from `first` on. What can't be read is locked.
+/// Reads the object lock from three columns, starting at `first`. An unreadable value counts as
+/// locked.
 pub(crate) fn read(row: &Row, first: usize) -> VersionLock {
     try_read(row, first).unwrap_or(VersionLock::Unreadable)
 }
@@ -104,7 +107,7 @@ fn try_read(row: &Row, first: usize) -> Result<VersionLock> {
     }))
 }
 
-/// Lets a bucket's versions be locked, for ever, or changes what new ones get.
+/// Enables object lock on a bucket permanently, or changes its default retention.
 pub(crate) async fn set_object_lock(
     tx: &mut Tx<'_>,
     bucket: String,
@@ -170,7 +173,8 @@ impl Apply for PutLegalHold {
     }
 }
 
-/// A version that is meant, under its key's lock, in a bucket whose versions can be locked.
+/// The version that a request selects, read under its key's lock, in a bucket with object lock
+/// enabled.
 struct Found {
     opened: Opened,
     existing: Existing,
@@ -194,7 +198,7 @@ impl Found {
             BucketLock::Off => return Err(MetadataError::NoObjectLock),
             BucketLock::Unreadable => return Err(unreadable(&opened.bucket)),
         }
-        // A marker has no lock.
+        // A delete marker has no object lock.
         let existing = opened.existing.clone();
         let existing = existing
             .filter(|existing| !existing.is_marker)

@@ -1,7 +1,8 @@
-//! What a command on a key begins with: it locks the bucket and the key, and reads what is there.
+//! The first step of a command on a key: locks the bucket and the key, and reads their current
+//! state.
 //!
-//! PostgreSQL gets all of it as one message, in which each statement sees what the locks before it were
-//! waited for.
+//! PostgreSQL receives all statements in one message. Each statement sees the commits that the
+//! preceding locks waited for.
 
 use crate::commands::buckets;
 use crate::commands::locks::{Lock, transaction_id};
@@ -15,7 +16,8 @@ use crate::versions::write::{
     Existing, Head, Writing, existing_columns, locked_head, locked_heads, read_head,
 };
 
-/// The statements that PUT and DELETE begin with on PostgreSQL, for [`crate::sql::prepared`].
+/// Returns the statements that PUT and DELETE begin with on PostgreSQL, for
+/// [`crate::sql::prepared`].
 pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
     let open = |keys| Open::new("", b"", keys);
     vec![
@@ -28,18 +30,18 @@ pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
     ]
 }
 
-/// Which keys are locked; the others have no head and get none.
+/// Selects which keys are locked. Any other key has no head, and none is created for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Keys {
-    /// All.
+    /// Every key.
     All = 0,
-    /// Those that have a head, as every key with a version does.
+    /// Keys that have a head, as every key with a version does.
     Known = 1,
-    /// Those that have a head, and all of a bucket that has or had versions.
+    /// Keys that have a head, and every key in a bucket where versioning is enabled or suspended.
     KnownOrVersioned = 2,
 }
 
-/// See the module.
+/// A request to lock a bucket and a key, and to read one version.
 pub(crate) struct Open<'o> {
     bucket: &'o str,
     key: &'o [u8],
@@ -47,12 +49,12 @@ pub(crate) struct Open<'o> {
     version: Option<&'o VersionId>,
 }
 
-/// What is there.
+/// The state that was read under the locks.
 pub(crate) struct Opened {
     pub(crate) bucket: Bucket,
-    /// What the key's lock gives, if it was taken.
+    /// The key's head, if the key was locked.
     pub(crate) head: Option<Head>,
-    /// The version that was asked for.
+    /// The requested version.
     pub(crate) existing: Option<Existing>,
 }
 
@@ -91,7 +93,8 @@ impl KeyRead {
     /// Returns no head if the key was not locked.
     pub(crate) fn read(self, rows: &mut Fetched) -> Result<(Option<Head>, Option<Existing>)> {
         let head = rows.row(self.head);
-        // A key that was not known may have been written since: that write came later.
+        // A key that had no head may have been written since. That write is ordered after this
+        // command.
         let existing = rows.row(self.existing).filter(|_| head.is_some());
         Ok((
             head.map(|row| read_head(&row, self.pin)).transpose()?,
@@ -113,7 +116,7 @@ impl Opened {
         })
     }
 
-    /// The key, to be written to.
+    /// Returns the locked key for writing.
     pub(crate) fn writing<'w>(&'w self, key: &'w [u8]) -> Result<Writing<'w>> {
         let headless = || MetadataError::Corrupt("a key without a head".to_owned());
         Ok(Writing {
@@ -125,7 +128,7 @@ impl Opened {
 }
 
 impl<'o> Open<'o> {
-    /// Of a key with its current version.
+    /// Opens a key with its current version.
     pub(crate) const fn new(bucket: &'o str, key: &'o [u8], keys: Keys) -> Self {
         Self {
             bucket,
@@ -135,7 +138,7 @@ impl<'o> Open<'o> {
         }
     }
 
-    /// The same with another version.
+    /// Selects a specific version instead of the current one.
     pub(crate) const fn of_version(mut self, version: Option<&'o VersionId>) -> Self {
         self.version = version;
         self
@@ -195,7 +198,8 @@ impl<'o> Open<'o> {
         if dialect == Dialect::Sqlite {
             return Statement::new(sqlite, values![bucket, key, now_ms, arrived_ms]);
         }
-        // A set needs one statement for all three, so that it locks its keys in one order.
+        // A set needs one statement for all three `Keys` modes, so that it locks its keys in one
+        // order.
         Statement::new(postgres, values![bucket, key, now_ms, arrived_ms, self.keys as u32]).in_sets(locked_heads!(
             "SELECT bucket_id FROM buckets WHERE name = ($1)[member] AND (($5)[member] = 0 \
              OR (($5)[member] = 2 AND versioning <> 'unversioned') OR (SELECT 1 FROM heads AS known \
@@ -203,7 +207,7 @@ impl<'o> Open<'o> {
         ))
     }
 
-    /// Reads the version that was asked for.
+    /// Reads the requested version.
     pub(crate) fn existing(&self) -> Statement<'o> {
         match self.version {
             None => Statement::new(

@@ -1,8 +1,10 @@
-//! What became of an attempt: rows whose primary key only one of two can insert.
+//! Records and resolves the outcome of a write attempt, using rows whose primary key only one
+//! transaction can insert.
 //!
-//! A publish of bytes inserts its blob's row; any other attempt inserts an outcome row. Whoever
-//! wants to know for certain inserts the same id as `aborted` into both: where the attempt was
-//! first, it happened; else it never can.
+//! An attempt that publishes bytes inserts its blob's row. Any other attempt inserts an outcome
+//! row. To learn the outcome for certain, a caller inserts the same id as `aborted` into both
+//! tables. If the attempt's row was there first, the attempt committed. Otherwise it can never
+//! commit.
 
 use async_trait::async_trait;
 use holdfast_types::mutant::{self, Mutant};
@@ -39,7 +41,7 @@ async fn insert_outcome(tx: &mut Tx<'_>, op: OpId, state: &'static str) -> Resul
     tx.execute_statement(&outcome).await
 }
 
-/// The write of a batch that inserts the row which says that an attempt happened.
+/// The write in a batch that inserts the row which proves that an attempt committed.
 #[must_use = "an attempt that was fenced must not commit"]
 pub(crate) struct Recorded(CountHandle);
 
@@ -58,21 +60,21 @@ impl Recorded {
     }
 }
 
-/// Whose bytes a published blob is: a version's, or an uploaded part's.
+/// The version or uploaded part that owns a published blob.
 pub(crate) struct Owner<'o> {
     pub(crate) uid: &'o Uuid,
     pub(crate) part_number: Option<u32>,
     pub(crate) len: u64,
 }
 
-/// The lock that publishing a blob needs beside the bucket's.
+/// Returns the lock that publishing a blob needs in addition to the bucket's lock.
 pub(crate) fn lock_of(blob: Option<&NewBlob>) -> Option<Statement<'_>> {
     let master_key = blob?.seal.as_ref()?.master_key.as_deref()?;
     Some(Lock::master_key(master_key).share())
 }
 
-/// Publishes an attempt's blob with its placement, its debts and the owner's reference to it; or
-/// records the attempt if it has none.
+/// Publishes an attempt's blob with its placement, its debts and the owner's reference to it. If
+/// the attempt has no blob, only records the attempt.
 pub(crate) struct Publishing<'p> {
     op: &'p OpId,
     now_ms: u64,
@@ -84,9 +86,10 @@ struct PublishedBlob<'p> {
     owner: Owner<'p>,
     dialect: Dialect,
     sample_due_ms: Option<u64>,
-    /// Where it is: in the region that took it, and in others.
+    /// The blob's placements: in the region that received the write, then in other regions.
     placed: Vec<Placed<'p>>,
-    /// A drive may still be at its strays, hence the grace.
+    /// The earliest time to delete the strays. The grace period allows for writes that are still
+    /// running on a drive.
     strays_not_before_ms: u64,
 }
 
@@ -97,14 +100,15 @@ struct Placed<'p> {
     packed: Vec<u8>,
     /// The numbers of its drives, as the dialect takes a list.
     numbers: String,
-    /// Fragments that are owed, with the number of the drive that each was meant for.
+    /// Fragments that were not written, each with the number of its intended drive.
     debts: Vec<(FragmentId, u32)>,
-    /// What the write may have left on drives that it gave up: nobody else would know of it.
+    /// Fragments that the write may have left on drives that it abandoned. No other record of them
+    /// exists.
     strays: Vec<(FragmentId, u32)>,
 }
 
 impl<'p> Publishing<'p> {
-    /// Of an attempt that the caller has taken the locks for ([`lock_of`]).
+    /// Prepares the writes of an attempt. The caller must hold its locks ([`lock_of`]).
     pub(crate) fn new(
         tx: &Tx<'_>,
         op: &'p OpId,
@@ -119,7 +123,7 @@ impl<'p> Publishing<'p> {
         })
     }
 
-    /// Adds its writes, which come before the command's other writes.
+    /// Adds the writes to a batch. They must precede the command's other writes.
     pub(crate) fn add_to<'w>(&'w self, writes: &mut Writes<'w>) -> Publication<'w> {
         let (op, now_ms) = (self.op, self.now_ms);
         let Some(blob) = &self.blob else {
@@ -203,8 +207,8 @@ impl<'p> PublishedBlob<'p> {
         blobs::publish(id, *len, seal.as_ref(), now_ms)
     }
 
-    /// A drive that was removed after the write had chosen it has its fragment no more: it is owed from the
-    /// start, because nobody will look for it.
+    /// Records debts for fragments on drives that were removed after the write chose them. Those
+    /// fragments are lost, and no later scan would find that out.
     fn debts_of_removed<'w>(&'w self, placed: &'w Placed<'_>, now_ms: u64) -> Statement<'w> {
         let (blob, numbers) = (&self.new.id, &placed.numbers);
         debts::insert_of_removed(self.dialect, blob, placed.placement, numbers, now_ms)
@@ -246,7 +250,7 @@ impl<'p> PublishedBlob<'p> {
 }
 
 impl<'p> Placed<'p> {
-    /// Whether the layout's write quorum is left when so many of its drives are removed.
+    /// Returns whether the layout's write quorum is still met without `removed` of the drives.
     fn keeps_quorum(&self, removed: u64) -> bool {
         let written = self.placement.drives.iter().flatten().count() as u64;
         removed == 0
@@ -279,11 +283,11 @@ impl<'p> Placed<'p> {
     }
 }
 
-/// Commits something on PostgreSQL that changes nothing: the COMMIT is answered once a synchronous
-/// standby has all that came before.
+/// A PostgreSQL statement that writes to the WAL without changing any data. Its COMMIT returns only
+/// once a synchronous standby has all earlier commits.
 pub(crate) const BARRIER: &str = "SELECT pg_logical_emit_message(true, 'holdfast', '') IS NOT NULL";
 
-/// Finds out what became of an attempt, and makes sure that it stays so.
+/// Determines the outcome of an attempt and makes that outcome final.
 pub(crate) struct Resolve {
     pub(crate) op: OpId,
 }
@@ -294,8 +298,8 @@ impl Apply for Resolve {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Resolved> {
         let resolved = self.find(tx).await?;
-        // Its row can be seen, and a failover could still take it back. To find it wrote nothing, so that
-        // this transaction's own COMMIT would wait for no standby.
+        // The attempt's row is visible, but a failover could still lose it. Finding the row wrote
+        // nothing, so without the barrier this COMMIT would not wait for a standby.
         if resolved == Resolved::Happened && tx.dialect() == Dialect::Postgres {
             tx.fetch(BARRIER, values![]).await?;
         }
@@ -306,7 +310,7 @@ impl Apply for Resolve {
 impl Resolve {
     async fn find(&self, tx: &mut Tx<'_>) -> Result<Resolved> {
         let blob = BlobId::from_bytes(*self.op.0.as_bytes());
-        // Waits for the attempt's own transaction, if that is still under way.
+        // This waits for the attempt's own transaction if that is still running.
         if blobs::insert(tx, &blob, "aborted", 0).await? == 0
             && matches!(blob_state(tx, &blob).await?.as_str(), "live" | "dead")
         {
@@ -327,7 +331,7 @@ impl Resolve {
     }
 }
 
-/// Makes an id that has no row unpublishable for ever.
+/// Permanently prevents a blob id that has no row from being published.
 pub(crate) struct Condemn(pub(crate) BlobId);
 
 #[async_trait]
@@ -341,7 +345,8 @@ impl Apply for Condemn {
         match blob_state(tx, &self.0).await?.as_str() {
             "live" => Ok(CondemnOutcome::Known),
             "dead" => {
-                // While the sweeper is at it, its fragments are known; afterwards they are strays.
+                // The fragments count as known until the sweep has removed the placements. After
+                // that they are strays.
                 Ok(if placements::is_anywhere(tx, &self.0).await? {
                     CondemnOutcome::Known
                 } else {
@@ -354,7 +359,7 @@ impl Apply for Condemn {
 }
 
 async fn blob_state(tx: &mut Tx<'_>, blob: &BlobId) -> Result<String> {
-    // Its row was there a moment ago: if there is none, it has just expired.
+    // The row existed a moment ago, so a missing row has just expired.
     let state = blobs::state(tx, blob).await?;
     Ok(state.unwrap_or_else(|| "aborted".to_owned()))
 }

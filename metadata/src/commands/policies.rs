@@ -1,7 +1,8 @@
-//! Policies made, changed and deleted, and given to buckets.
+//! Creates, changes and deletes storage policies, and assigns them to buckets.
 //!
-//! Whoever gives a policy to a bucket or begins an upload by it shares the policy's lock; who deletes it takes the lock alone and
-//! then looks for both, so that neither is ever left without its policy.
+//! A command that assigns a policy to a bucket or begins an upload with it takes the policy's
+//! shared lock. Deletion takes the lock exclusively and then checks for both uses, so no bucket or
+//! upload is left without its policy.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use crate::model::{Policy, PolicyUse};
 use crate::regions::tables::searches;
 use crate::sql::{Statement, Tx, values};
 
-/// Makes a policy.
+/// Creates a policy.
 pub(crate) async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
     let detail = super::json(&policy)?;
     let made = tx
@@ -27,14 +28,14 @@ pub(crate) async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()>
     if made == 0 {
         return Err(MetadataError::Exists("policy"));
     }
-    // Objects may have its name as their storage class already.
+    // Existing objects may already have the policy's name as their storage class.
     if !policy.regions.is_empty() {
         searches::begin_anew(tx).await?;
     }
     Ok(())
 }
 
-/// Changes a policy, if it is still of the generation before.
+/// Updates a policy, provided that the stored policy has the preceding generation.
 pub(crate) struct UpdatePolicy(pub(crate) Policy);
 
 #[async_trait]
@@ -53,7 +54,8 @@ impl Apply for UpdatePolicy {
             values![&self.0.name, &detail],
         )
         .await?;
-        // One that it names no more may be owed, in its name, what another policy wants there.
+        // A removed region also needs a backfill: copies pending there under this policy may be
+        // required by another policy.
         let names = |policy: &Policy| -> BTreeSet<Region> {
             let regions = policy.regions.iter();
             regions.map(|named| named.region.clone()).collect()
@@ -65,7 +67,7 @@ impl Apply for UpdatePolicy {
     }
 }
 
-/// Deletes a policy that no bucket and no open upload follows.
+/// Deletes a policy that no bucket and no open upload uses.
 pub(crate) async fn delete_policy(tx: &mut Tx<'_>, name: String) -> Result<PolicyUse> {
     locked(tx, &name).await?;
     let bucket = tx
@@ -77,8 +79,8 @@ pub(crate) async fn delete_policy(tx: &mut Tx<'_>, name: String) -> Result<Polic
     if let Some(row) = bucket {
         return Ok(PolicyUse::Bucket(row.text(0)?));
     }
-    // `_` matches any one character: that which a class has where the name has `-`, too. That
-    // other text of an upload may match as well only keeps the policy.
+    // In LIKE, `_` matches any one character, so it covers whatever a class has in place of `-`. A
+    // false match on other text of an upload is safe: it only prevents the deletion.
     let class = format!("%\"storage_class\":\"{}\"%", name.replace('-', "_"));
     let upload = tx
         .fetch_one(
@@ -93,7 +95,7 @@ pub(crate) async fn delete_policy(tx: &mut Tx<'_>, name: String) -> Result<Polic
     }
     tx.execute("DELETE FROM policies WHERE name = $1", values![&name])
         .await?;
-    // Objects that have its name as their storage class follow their buckets' policies now.
+    // Objects with this name as their storage class now follow their bucket's policy.
     searches::begin_anew(tx).await?;
     Ok(PolicyUse::None)
 }
@@ -108,7 +110,7 @@ async fn locked(tx: &mut Tx<'_>, name: &str) -> Result<Policy> {
     row.ok_or(MetadataError::NotFound("policy"))?.json(0)
 }
 
-/// Gives a bucket another policy, which its new objects follow.
+/// Assigns a policy to a bucket. The policy applies to new objects.
 pub(crate) struct SetBucketPolicy {
     pub(crate) bucket: String,
     pub(crate) policy: String,

@@ -1,4 +1,4 @@
-//! PutObject and CopyObject: a version appears.
+//! PutObject and CopyObject, which publish a new version.
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -22,7 +22,7 @@ use crate::tables::layout_checks::{self, ClassChange};
 use crate::versions::slices;
 use crate::versions::write::{self, Head, NewVersion};
 
-/// What a publishing command answers.
+/// Builds the result of a command that publishes a version.
 pub(crate) fn published(
     bucket: &Bucket,
     head: Head,
@@ -170,7 +170,7 @@ impl PutObject {
         }
     }
 
-    /// The object's bytes: the blob's, or as many of them as are taken.
+    /// Returns the object's size: the blob's length, or `taken_len` if that is set.
     pub(super) fn size(&self) -> Result<u64> {
         let blob_len = self.blob.as_ref().map_or(0, NewBlob::content_len);
         match self.taken_len {
@@ -210,12 +210,13 @@ impl Apply for CopyObject {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HistoryLimit {
     Enforced,
-    /// For a restore, which is needed most after the flood that filled it.
+    /// For a restore, which is most needed after the burst of writes that filled the history.
     Ignored,
 }
 
 impl CopyObject {
-    /// `read` gives the source's row, unless only history has it.
+    /// Publishes the copy. `read` returns the source's row, unless the source exists only in the
+    /// history.
     pub(crate) async fn publish(
         &self,
         tx: &mut Tx<'_>,
@@ -332,7 +333,8 @@ impl Apply for Staged<CopyObject> {
     }
 }
 
-/// The source, which may be in history and must still be complete, and how many slices it has.
+/// Returns the source version and its number of slices. The source may be in the history, and must
+/// still have all its bytes.
 pub(super) async fn read_source(
     tx: &mut Tx<'_>,
     source: &Uuid,
@@ -393,11 +395,12 @@ impl Sharing {
     }
 }
 
-/// How many slices of a version refer to live blobs, and their bytes.
+/// Counts the slices of a version that refer to live blobs, and their bytes.
 ///
-/// The source's row is not locked, because a copy in the other direction would then be a deadlock: what
-/// must not go away meanwhile are its blobs, whose locks the caller shares. The source itself may be
-/// deleted between any two statements: then fewer slices are copied than were counted here.
+/// The source's row is not locked, because a concurrent copy in the other direction would deadlock.
+/// Only the source's blobs must stay, and the caller holds their shared locks. The source itself
+/// may be deleted between any two statements. In that case fewer slices are copied than were
+/// counted here.
 pub(super) fn live_slices(source: &Uuid) -> Statement<'_> {
     Statement::new(
         "SELECT COUNT(*), CAST(COALESCE(SUM(slices.len), 0) AS BIGINT) FROM slices \
@@ -408,7 +411,7 @@ pub(super) fn live_slices(source: &Uuid) -> Statement<'_> {
     )
 }
 
-/// How many slices there are, if they have all `size` bytes.
+/// Returns the number of slices, or fails unless they add up to `size` bytes.
 pub(crate) fn count_whole(counted: Option<&Row>, size: u64) -> Result<u64> {
     let counted = counted.ok_or(MetadataError::SourceChanged)?;
     if counted.number(1)? == size {

@@ -1,11 +1,13 @@
-//! A bucket's totals and its quota.
+//! A bucket's usage totals and its quota.
 //!
-//! Totals are appended deltas that a worker folds, so that no two requests update one row. A write
-//! that would take more looks at the folded total and at every delta that has committed (and its
-//! own), and is refused if the quota does not hold with it. What it can't see is what other
-//! transactions are just about to commit: on PostgreSQL N transactions at once may together
-//! overshoot by what N - 1 of them add; on SQLite, where one writer does one command after the
-//! other, by nothing. A write that adds nothing is never refused. [`check`] also counts the open transactions of its process.
+//! Writes append deltas that a worker later folds into the totals, so no two requests update the
+//! same row. A write that increases usage adds up the folded total, all committed deltas and its
+//! own growth. It is refused if the sum exceeds the quota. A write that adds nothing is never
+//! refused.
+//!
+//! A write cannot see uncommitted deltas. On PostgreSQL, N concurrent transactions may therefore
+//! exceed the quota by the growth of N - 1 of them. SQLite runs one command at a time and never
+//! exceeds it. [`check`] also counts the open transactions of its own process.
 
 mod reservations;
 
@@ -40,7 +42,7 @@ impl Growth {
     }
 }
 
-/// Adds to the totals, if the bucket's quota holds with it.
+/// Adds to the totals, unless that would exceed the quota.
 pub(crate) async fn count(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> Result<()> {
     check(tx, bucket, growth).await?;
     if let Some(write) = write(bucket, growth) {
@@ -49,7 +51,8 @@ pub(crate) async fn count(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
     Ok(())
 }
 
-/// The row that adds to the totals, if anything changes; [`check`] comes first.
+/// Returns the statement that inserts the delta, or `None` if nothing changes. Call [`check`]
+/// first.
 pub(crate) fn write(bucket: &Bucket, growth: Growth) -> Option<Statement<'static>> {
     let insertion = "INSERT INTO usage_deltas (bucket_id, versions, bytes, part_bytes) \
                      VALUES ($1, $2, $3, $4)";
@@ -65,7 +68,7 @@ pub(crate) fn write(bucket: &Bucket, growth: Growth) -> Option<Statement<'static
     (growth != Growth::default()).then(|| Statement::new(insertion, values).in_sets(summed))
 }
 
-/// Refuses what the quota of the bucket, or of its account, has no room for.
+/// Fails if the growth would exceed the quota of the bucket or of its account.
 pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> Result<()> {
     let more = Usage {
         versions: growth.versions.max(0).unsigned_abs(),
@@ -82,7 +85,8 @@ pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
     if tx.member().is_some() {
         return check_room(tx, bucket, reservations.needed(&reservation).0).await;
     }
-    // An earlier transaction may still fail, so a write that lacks only the reserved room waits for it.
+    // An earlier transaction may still roll back, so a write that is blocked only by reservations
+    // waits for their release.
     loop {
         let (needed, released) = reservations.needed(&reservation);
         match check_room(tx, bucket, needed).await {
@@ -120,7 +124,8 @@ async fn check_quotas(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Resul
             return Err(MetadataError::OverQuota(over));
         }
     }
-    // A set that has ended since the account's room was read is neither in that room nor reserved.
+    // A set that has ended since the account's remaining quota was read is neither reflected in
+    // that value nor reserved.
     let released = tx.reservations.as_ref().map(|it| it.released_meanwhile());
     if bucket
         .account_room
@@ -131,7 +136,7 @@ async fn check_quotas(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Resul
     account_quota::check(tx, bucket.owner, needed.in_account).await
 }
 
-/// What counts against a bucket's quota.
+/// Returns the usage that counts against a bucket's quota.
 pub(crate) async fn stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
     let row = tx
         .fetch_one(
@@ -143,7 +148,7 @@ pub(crate) async fn stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
         )
         .await?;
     let row = row.ok_or_else(|| MetadataError::Corrupt("no totals".to_owned()))?;
-    // Totals that have drifted below none are no reason to fail a write.
+    // Totals that have drifted below zero must not fail a write.
     let number = |column| Ok::<_, MetadataError>(row.signed(column)?.max(0).unsigned_abs());
     Ok(Usage {
         versions: number(0)?,
@@ -151,7 +156,7 @@ pub(crate) async fn stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
     })
 }
 
-/// Gives a bucket a quota, or takes it away. What is there already stays.
+/// Sets or removes a bucket's quota. Existing objects are kept.
 pub(crate) struct SetQuota {
     pub(crate) bucket: String,
     pub(crate) quota: Quota,

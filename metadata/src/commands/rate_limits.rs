@@ -1,12 +1,12 @@
-//! Rate limits of buckets and access keys. They go with what they are of, so that one that takes
-//! its name later does not have them.
+//! Rate limits of buckets and access keys. A limit is deleted with its bucket or key, so a later
+//! one with the same name does not inherit it.
 
 use super::buckets::lock_for_publish;
 use crate::error::{MetadataError, Result};
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
 use crate::sql::{Tx, values};
 
-/// Gives an account, a bucket or a key a limit in place of the one it has; one without limits takes it away.
+/// Replaces the rate limit of an account, a bucket or an access key. An empty limit removes it.
 pub(crate) async fn set_rate_limit(tx: &mut Tx<'_>, limit: NamedRateLimit) -> Result<()> {
     let NamedRateLimit { of, name, limit } = &limit;
     if *of == RateLimited::Account {
@@ -32,7 +32,7 @@ pub(crate) async fn set_rate_limit(tx: &mut Tx<'_>, limit: NamedRateLimit) -> Re
     Ok(())
 }
 
-/// An account's limit is in its own row: see schema 13.
+/// Sets an account's limit, which is stored in the account's own row (see schema 13).
 async fn set_for_account(tx: &mut Tx<'_>, id: &str, limit: RateLimit) -> Result<()> {
     let sql =
         "UPDATE accounts SET requests_per_second = $2, bytes_per_second = $3 WHERE account_id = $1";
@@ -43,7 +43,7 @@ async fn set_for_account(tx: &mut Tx<'_>, id: &str, limit: RateLimit) -> Result<
     }
 }
 
-/// Keeps it from being deleted meanwhile: the limit would outlive it.
+/// Locks the bucket or access key against deletion, which would leave the limit behind.
 async fn lock(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<()> {
     if of == RateLimited::Bucket {
         return lock_for_publish(tx, name).await.map(drop);
@@ -57,7 +57,7 @@ async fn lock(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<()> {
     key.map(drop).ok_or(MetadataError::NotFound("access key"))
 }
 
-/// Takes the limit away, if there is one.
+/// Removes the limit, if there is one.
 pub(crate) async fn remove(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<()> {
     tx.execute(
         "DELETE FROM rate_limits WHERE kind = $1 AND name = $2",

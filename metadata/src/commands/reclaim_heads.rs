@@ -1,8 +1,9 @@
-//! Reclaims the heads of deleted keys, in rounds: raise the floor, wait, then work off the keys that were queued before.
+//! Reclaims the heads of deleted keys. Each round raises the sequence floor, waits, and then
+//! processes the keys that were queued before the floor was raised.
 //!
-//! A writer reads the floor in the statement that creates the head, before it waits for the row. The wait between
-//! raising the floor and deleting outlasts every such statement, so no writer begins below a deleted head.
-//! See `tables/heads.rs` and ADR 22.
+//! A writer reads the floor in the statement that creates the head, before it waits for the row.
+//! The wait between raising the floor and deleting outlasts every such statement, so no writer
+//! starts at a sequence below a deleted head. See `tables/heads.rs` and ADR 22.
 
 use async_trait::async_trait;
 
@@ -19,7 +20,7 @@ const WAIT_MS: u64 = 3_600_000;
 /// 63 bits lasts for millions of years.
 const FLOOR_STEP: u64 = 1 << 24;
 
-/// One step, on up to `limit` keys of the queue and as many of the backfill.
+/// Runs one step, on up to `limit` keys from the queue and up to `limit` keys from the backfill.
 pub(crate) struct ReclaimHeads {
     pub(crate) limit: usize,
 }

@@ -1,8 +1,9 @@
-//! A blob's new generation: begun before it is written, and switched to when it is durable.
+//! Re-encoding: reserves a new generation of a blob before it is written, and switches to it once
+//! it is durable.
 //!
-//! Both lock the blob's row, as repair, sweep and stray do. Of two attempts that meet, each has a
-//! generation of its own, and only the one that finds the placement as it was when it began can
-//! switch: the other's fragments stay the strays that they were recorded as.
+//! Both commands lock the blob's row, as repair, the sweep and stray handling do. Concurrent
+//! attempts get different generations. An attempt can switch only if the placement is unchanged
+//! since the attempt began. The fragments of the losing attempt remain recorded as strays.
 
 use async_trait::async_trait;
 use holdfast_types::{BlobId, FragmentId, Generation, Region};
@@ -16,8 +17,8 @@ use crate::sql::Tx;
 use crate::tables::placements::{Newest, numbers};
 use crate::tables::{blobs, debts, layout_checks, placements, strays};
 
-/// How long an attempt's fragments are left alone, unless it says that it is over: longer than the
-/// largest blob takes.
+/// How long an attempt's fragments are protected from deletion, unless the attempt is abandoned
+/// earlier. This is longer than it takes to write the largest blob.
 const ATTEMPT_MS: u64 = crate::command::GARBAGE_GRACE.as_millis() as u64;
 
 #[async_trait]
@@ -39,7 +40,7 @@ impl Apply for BeginMove {
         if !duty::removed_of(tx, targets).await?.is_empty() {
             return Ok(Begun::Gone);
         }
-        // What earlier attempts have left need not wait for its time.
+        // Fragments left by earlier attempts can be deleted early.
         let hasten = strays::hasten_beyond(tx, &self.blob, &self.region, self.from);
         tx.execute_all(&[hasten]).await?;
         let generation = Generation(current.last_generation.max(self.from.0) + 1);
@@ -64,7 +65,7 @@ impl Apply for BeginMove {
 impl Apply for SwitchPlacement {
     type Outcome = Switched;
 
-    /// A refusal is the error `SourceChanged`, so that all that was done before it is undone.
+    /// Refuses with the error `SourceChanged`, so that all earlier statements are rolled back.
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Switched> {
         let region = &self.to.region;
         let current = locked_placement(tx, &self.blob, region).await?;
@@ -91,7 +92,8 @@ impl Apply for SwitchPlacement {
 }
 
 impl SwitchPlacement {
-    /// Every fragment must still be reserved: one that is doomed is about to be deleted.
+    /// Takes the reservations of the new fragments. Each must still be reserved, because a doomed
+    /// fragment is about to be deleted.
     async fn take_reservations(&self, tx: &mut Tx<'_>) -> Result<()> {
         let packed = tx.drives().pack(&self.to.drives)?;
         for (index, number) in numbers(&packed).filter(|(_, number)| *number != 0) {
@@ -103,7 +105,7 @@ impl SwitchPlacement {
         Ok(())
     }
 
-    /// The old fragments go when no reader can be on its way to them any more.
+    /// Records the old fragments as strays, to be deleted once no running read can need them.
     async fn leave_strays(&self, tx: &mut Tx<'_>, drives: &[u8]) -> Result<()> {
         let old = placements::one(tx, &self.to.region, self.blob, self.from).await?;
         let (_, blob_len, old) = old.ok_or(MetadataError::SourceChanged)?;
@@ -129,9 +131,9 @@ impl SwitchPlacement {
     }
 }
 
-/// Says that an attempt is over: what it has written need not wait for its time, only for the grace,
-/// in which a late writer has landed. (Where its switch has happened after all there is nothing
-/// left to say it of.)
+/// Abandons an attempt. Its fragments can be deleted after the grace period, which lets late writes
+/// finish, instead of at the end of their reservation. Does nothing if the attempt's switch did
+/// commit.
 pub(crate) async fn abandon_move(
     tx: &mut Tx<'_>,
     blob: BlobId,
@@ -160,7 +162,7 @@ impl Apply for SettleLayoutChecks {
     }
 }
 
-/// A live blob's placement, with the blob's row locked.
+/// Locks a live blob's row and returns its placement.
 async fn locked_placement(
     tx: &mut Tx<'_>,
     blob: &BlobId,

@@ -1,7 +1,8 @@
-//! Re-encode jobs: made, told to pause, go on or end, taken by one worker at a time, saved.
+//! Re-encode jobs: create, pause, resume or end a job, lease it to one worker at a time, and save
+//! its progress.
 //!
-//! A lease is a holder and a time. It only keeps two workers from doing the same work twice: what a
-//! job does to a blob is safe whoever else does it.
+//! A lease consists of a holder and an expiry time. It only prevents duplicate work. A job's
+//! changes to a blob are safe even if another worker makes them concurrently.
 
 use std::slice;
 
@@ -16,7 +17,7 @@ use crate::reencode::{JobKind, JobProgress, JobState, ReencodeJob, SaveJob};
 use crate::sql::{Tx, Value, values};
 use crate::tables::reencode_regions;
 
-/// Makes a job for a bucket that has no open one; forgets its ended ones.
+/// Creates a job for a bucket that has no open job, and deletes the bucket's ended jobs.
 pub(crate) async fn start_job(
     tx: &mut Tx<'_>,
     bucket: String,
@@ -58,7 +59,7 @@ pub(crate) async fn start_job(
     Ok(job)
 }
 
-/// Tells a bucket's open job to run, pause or end.
+/// Resumes, pauses or ends a bucket's open job.
 pub(crate) async fn tell_job(
     tx: &mut Tx<'_>,
     bucket: String,
@@ -87,7 +88,7 @@ pub(crate) async fn tell_job(
     Ok(job)
 }
 
-/// Takes the lease of the oldest running job that nobody else holds one of.
+/// Takes the lease of the oldest running job that no other worker holds.
 pub(crate) async fn take_job(
     tx: &mut Tx<'_>,
     region: Region,
@@ -108,7 +109,7 @@ pub(crate) async fn take_job(
              AND first_region_done = 0 \
              AND (lease_until_ms <= $1 OR lease_until_ms > $3 OR lease_holder = $2) \
              ORDER BY job_number LIMIT 1 FOR UPDATE",
-            // Only before the database's clock went back could it be given for so long.
+            // A lease that ends later than this was granted before the database's clock went back.
             values![now_ms, &holder, until_ms.saturating_add(lease_ms)],
         )
         .await?;
@@ -130,7 +131,7 @@ pub(crate) async fn take_job(
 
 #[async_trait]
 impl Apply for SaveJob {
-    /// How the job stands now for the holder's region; `None` if the lease is another's.
+    /// The job's current state in the holder's region, or `None` if another worker holds the lease.
     type Outcome = Option<JobState>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<JobState>> {
@@ -146,12 +147,12 @@ impl Apply for SaveJob {
             let state = state.as_deref().map(job_state).transpose()?;
             return Ok(state.map(|state| self.in_own_region(state)));
         };
-        // A job of several regions is ended by the next worker that looks for one.
+        // A job that spans several regions is ended by the next worker that polls for a job.
         let ends = self.done && !reencode_regions::exist_for(tx, self.number).await?;
         let now_ms = tx.now_ms();
         let until_ms = tx.database_now_ms().await?.saturating_add(self.lease_ms);
         let told = job_state(&row.text(0)?)?;
-        // What was cancelled meanwhile stays so, with its counts as they are at the end.
+        // A job that was cancelled in the meantime stays cancelled, and gets its final counts.
         let (state, ended_ms) = match told {
             JobState::Running | JobState::Paused if ends => (JobState::Done, Value::from(now_ms)),
             JobState::Running | JobState::Paused => (told, Value::Number(None)),
@@ -193,7 +194,7 @@ const fn kind_text(kind: JobKind) -> &'static str {
     }
 }
 
-/// A job's kind from its column.
+/// Parses a job's kind from its column.
 pub(crate) fn job_kind(text: &str) -> Result<JobKind> {
     match text {
         "reencode" => Ok(JobKind::Reencode),
@@ -202,7 +203,7 @@ pub(crate) fn job_kind(text: &str) -> Result<JobKind> {
     }
 }
 
-/// A job's state from its column.
+/// Parses a job's state from its column.
 pub(crate) fn job_state(text: &str) -> Result<JobState> {
     [
         JobState::Running,

@@ -1,17 +1,19 @@
 //! The release queue: uploads that have ended and still have parts.
 //!
-//! An upload ends for its clients in one small transaction, which also takes its parts out of the
-//! bucket's totals. The parts and their references go in steps of bounded length: the first in that
-//! same transaction (for most uploads it is the only one), the others by a worker. What is in the
-//! queue is `aborted` with `since_ms` 0, which stands first in an index that is there anyway; when
-//! nothing is left of it, `since_ms` says since when. A step that is cut is rolled back whole.
+//! For clients, an upload ends in one small transaction, which also subtracts its parts from the
+//! bucket's totals. The parts and their references are removed in bounded steps. The first step
+//! runs in that same transaction and is enough for most uploads. A worker runs the others. An
+//! interrupted step is rolled back completely.
 //!
-//! The rest of a removed version or of a replaced part is queued as the only part of an upload that
-//! nobody ever saw.
+//! A queued upload is `aborted` with `since_ms` 0, so it sorts first in an existing index. Once all
+//! its parts are removed, `since_ms` is set to the current time.
 //!
-//! **A deleted bucket** may have more open uploads than one transaction can end. The others stay open
-//! where nobody can reach them: a bucket's number is never used again. While there are any, the
-//! queue has an upload of that bucket, because whoever takes one out of it first puts the next in.
+//! The remaining rows of a removed version or a replaced part are queued as the only part of an
+//! internal upload that no client sees.
+//!
+//! **A deleted bucket** may have more open uploads than one transaction can end. The others stay
+//! open but unreachable, because a bucket's id is never reused. As long as any remain, the queue
+//! contains an upload of that bucket: a step queues the next ones before it removes one.
 
 use uuid::Uuid;
 
@@ -21,18 +23,18 @@ use crate::sql::{Statement, Tx, values};
 use crate::versions::drop_bytes::{self, ROWS_AT_ONCE};
 use crate::versions::slices;
 
-/// Uploads that a step looks at.
+/// Maximum number of uploads that one step processes.
 const LOOKED_AT: u64 = 16;
 
-/// What an upload costs a step beside its parts, in rows.
+/// The cost of an upload in a step, in rows, excluding its parts.
 const UPLOAD_ROWS: u64 = 8;
 
-/// Where the bytes were that are queued.
+/// The key to which the queued bytes belonged.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Place<'p> {
-    /// At this key.
+    /// The given bucket and key.
     AtKey(BucketId, &'p [u8]),
-    /// At the key of this upload.
+    /// The key of the given upload.
     OfUpload(&'p Uuid),
 }
 
@@ -43,7 +45,8 @@ pub(crate) async fn abort(tx: &mut Tx<'_>, upload: &Uuid) -> Result<()> {
     Ok(())
 }
 
-/// Puts an upload into the queue whose row the caller has locked. Its bytes count no more.
+/// Queues an upload and subtracts its bytes from the bucket's totals. The caller has locked the
+/// upload's row.
 pub(crate) async fn end(tx: &mut Tx<'_>, upload: &Uuid) -> Result<()> {
     tx.execute(
         "INSERT INTO usage_deltas (bucket_id, versions, bytes, part_bytes) \
@@ -61,8 +64,8 @@ pub(crate) async fn end(tx: &mut Tx<'_>, upload: &Uuid) -> Result<()> {
     Ok(())
 }
 
-/// Aborts the open uploads of a bucket that this transaction deletes, or as many as it can: the queue
-/// has the others, or leads to them. None of their bytes counts any more.
+/// Aborts as many open uploads as possible of a bucket that this transaction deletes. Later steps
+/// of the queue abort the rest. The bytes of all of them are subtracted from the totals now.
 pub(crate) async fn abort_all(tx: &mut Tx<'_>, bucket: i64) -> Result<()> {
     tx.execute(
         "INSERT INTO usage_deltas (bucket_id, versions, bytes, part_bytes) \
@@ -74,12 +77,12 @@ pub(crate) async fn abort_all(tx: &mut Tx<'_>, bucket: i64) -> Result<()> {
     )
     .await?;
     let ended = end_next(tx, bucket).await?;
-    // An upload costs several rows: of as many as can be ended at once some stay in the queue.
+    // Each upload costs several rows, so if a full batch was ended, some of it stays in the queue.
     release_each(tx, &ended, ROWS_AT_ONCE).await?;
     Ok(())
 }
 
-/// Removes parts of several uploads in the queue, `room` rows or a few more; how much room is left.
+/// Removes parts of several queued uploads, up to about `room` rows. Returns the unused row budget.
 pub(crate) async fn release_each(tx: &mut Tx<'_>, uploads: &[Uuid], mut room: u64) -> Result<u64> {
     for upload in uploads {
         if room == 0 {
@@ -90,7 +93,7 @@ pub(crate) async fn release_each(tx: &mut Tx<'_>, uploads: &[Uuid], mut room: u6
     Ok(room)
 }
 
-/// Puts the next open uploads of a deleted bucket into the queue.
+/// Queues the next open uploads of a deleted bucket.
 async fn end_next(tx: &mut Tx<'_>, bucket: i64) -> Result<Vec<Uuid>> {
     let rows = tx
         .fetch(
@@ -104,7 +107,7 @@ async fn end_next(tx: &mut Tx<'_>, bucket: i64) -> Result<Vec<Uuid>> {
     rows.iter().map(|row| row.uuid(0)).collect()
 }
 
-/// Does the next `room` rows of what is queued, or a few more; how many uploads that was about.
+/// Removes about `room` rows from the queue. Returns the number of uploads processed.
 pub(crate) async fn step(tx: &mut Tx<'_>, mut room: u64) -> Result<u64> {
     let queued = tx
         .fetch(
@@ -134,7 +137,7 @@ pub(crate) async fn step(tx: &mut Tx<'_>, mut room: u64) -> Result<u64> {
     Ok(done)
 }
 
-/// Queues what an owner still has, as the only part of an upload of its own.
+/// Queues an owner's remaining rows as the only part of a new upload.
 pub(crate) async fn queue_rest(tx: &mut Tx<'_>, owner: &Uuid, place: Place<'_>) -> Result<()> {
     let upload = queue_empty(tx, place).await?;
     let part = queued_part(&upload, 1, owner, tx.now_ms());
@@ -142,7 +145,7 @@ pub(crate) async fn queue_rest(tx: &mut Tx<'_>, owner: &Uuid, place: Place<'_>) 
     Ok(())
 }
 
-/// Makes what an owner has a part of an upload in the queue.
+/// Returns the statement that turns an owner's rows into a part of a queued upload.
 pub(crate) fn queued_part<'v>(
     upload: &'v Uuid,
     number: u32,
@@ -157,7 +160,7 @@ pub(crate) fn queued_part<'v>(
     )
 }
 
-/// Queues an upload without parts, for the caller to move some to it.
+/// Queues an upload without parts, to which the caller can move parts.
 pub(crate) async fn queue_empty(tx: &mut Tx<'_>, place: Place<'_>) -> Result<Uuid> {
     let upload = Uuid::now_v7();
     let (now_ms, attributes) = (tx.now_ms(), super::json(&Attributes::default())?);
@@ -179,7 +182,7 @@ pub(crate) async fn queue_empty(tx: &mut Tx<'_>, place: Place<'_>) -> Result<Uui
     Ok(upload)
 }
 
-/// A part in the queue, and how many rows it has, counted up to the most that a step removes.
+/// A queued part with its row counts, which are capped at the number of rows that one step removes.
 struct Weighed {
     number: u32,
     uid: Uuid,
@@ -197,9 +200,9 @@ impl Weighed {
     }
 }
 
-/// Removes the first parts of an upload in the queue: `room` rows, but at least one part or, where
-/// that has too many rows, its end. Takes the upload out of the queue when nothing is left of it.
-/// How many rows it cost.
+/// Removes the first parts of a queued upload, up to `room` rows but at least one part. If that
+/// part has too many rows, removes only its last rows. Dequeues the upload once it has no parts
+/// left. Returns the cost in rows.
 pub(crate) async fn release(tx: &mut Tx<'_>, upload: &Uuid, room: u64) -> Result<u64> {
     let room = room.max(1);
     let parts = weighed(tx, upload, room).await?;
@@ -253,7 +256,7 @@ async fn weighed(tx: &mut Tx<'_>, upload: &Uuid, limit: u64) -> Result<Vec<Weigh
         .collect()
 }
 
-/// Removes the last rows of a part; its size is what is left, so that the two always agree.
+/// Removes the last rows of a part, and reduces its size to match the remaining slices.
 async fn shorten(tx: &mut Tx<'_>, upload: &Uuid, part: &Weighed) -> Result<()> {
     drop_bytes::drop_all(tx, &part.uid).await?;
     tx.execute(
@@ -266,7 +269,7 @@ async fn shorten(tx: &mut Tx<'_>, upload: &Uuid, part: &Weighed) -> Result<()> {
     Ok(())
 }
 
-/// Removes parts that follow one another, with their references.
+/// Removes consecutive parts and their references.
 async fn drop_parts(tx: &mut Tx<'_>, upload: &Uuid, parts: &[Weighed]) -> Result<()> {
     let (Some(first), Some(last)) = (parts.first(), parts.last()) else {
         return Ok(());

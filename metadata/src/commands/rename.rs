@@ -96,7 +96,7 @@ impl Apply for RenameObject {
 }
 
 impl RenameObject {
-    /// Records the client token, unless an earlier request has.
+    /// Records the client token. Returns true if an earlier request has already recorded it.
     async fn is_repeated(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let Some(token) = &self.token else {
             return Ok(false);
@@ -174,7 +174,8 @@ pub(crate) async fn was_done(tx: &mut Tx<'_>, token: &ClientToken) -> Result<boo
     is_repeated([token.token, token.request].map(|id| found.contains(&id.0)))
 }
 
-/// By which of a token's two digests were recorded before.
+/// Decides whether a request is a repeat, from which of its token's two digests were already
+/// recorded.
 const fn is_repeated([token, request]: [bool; 2]) -> Result<bool> {
     if token && !request {
         return Err(MetadataError::TokenReused);

@@ -1,8 +1,9 @@
-//! A repair asks for drives before it writes there, and settles debts when it has. Each command takes a batch of
-//! blobs, and sends the same few statements whatever its size.
+//! Repair reserves its target drives before it writes, and settles the debts afterwards. Each
+//! command takes a batch of blobs and sends the same few statements for any batch size.
 //!
-//! Both lock the blobs' rows first, as the sweeper does: a blob that is declared dead in between
-//! takes its debts with it, and what was written for it is a recorded stray.
+//! Both commands lock the blobs' rows first, as the sweeper does. If a blob is declared dead
+//! between the two, its debts are deleted, and the fragments written for it are already recorded as
+//! strays.
 
 use std::collections::BTreeSet;
 
@@ -134,8 +135,9 @@ impl Apply for SettleAll {
     }
 }
 
-/// Marks the changes that are made: the placement still names `from`, and `to` was not removed. A new drive must have no
-/// other fragment of the placement, and a reservation that is not doomed, which ends here.
+/// Decides which changes take effect. The placement must still name `from`, and `to` must not be
+/// removed. A new drive must hold no other fragment of the placement, and needs a reservation that
+/// is not doomed. That reservation is consumed here.
 async fn decide(tx: &mut Tx<'_>, locked: &Locked, changes: &mut [Change]) -> Result<()> {
     let targets: BTreeSet<u32> = changes.iter().map(|it| it.to).collect();
     let removed = duty::removed_of(tx, targets).await?;
@@ -162,7 +164,8 @@ async fn decide(tx: &mut Tx<'_>, locked: &Locked, changes: &mut [Change]) -> Res
     Ok(())
 }
 
-/// Puts the new drives into the placements, ends the debts, and records what may be left behind as strays.
+/// Puts the new drives into the placements, deletes the debts, and records possible leftover
+/// fragments as strays.
 async fn make(tx: &mut Tx<'_>, locked: &mut Locked, changes: &[&Change]) -> Result<()> {
     let mut left = strays::Left::new();
     for change in changes.iter().filter(|it| it.to != it.from) {
@@ -177,7 +180,7 @@ async fn make(tx: &mut Tx<'_>, locked: &mut Locked, changes: &[&Change]) -> Resu
     let fragments: Vec<&FragmentId> = changes.iter().map(|it| &it.fragment).collect();
     let meant = debts::settle_all(tx, &fragments).await?;
     for change in changes {
-        // A late writer may still put it where it was meant to be.
+        // A late write may still put the fragment on its originally intended drive.
         if let Some(&meant) = meant.get(&change.fragment).filter(|it| **it != change.to) {
             left.entry((meant, change.fragment.clone())).or_default();
         }

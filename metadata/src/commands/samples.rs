@@ -1,4 +1,4 @@
-//! Blobs that are to be read again: chosen when they are published, settled when they were.
+//! Read-back samples: blobs that are chosen at publish time to be read again later as a check.
 
 use holdfast_types::BlobId;
 
@@ -7,14 +7,15 @@ use crate::samples::{Sample, SampleRule};
 use crate::sql::{Statement, Tx, values};
 use crate::tables::blobs;
 
-/// When a blob that is published now is to be read again, if it is one of those that are.
+/// Returns the time of the first read-back of a blob published now, or `None` if the blob is not
+/// sampled.
 pub(crate) fn first_due_ms(tx: &Tx<'_>, blob: &BlobId) -> Option<u64> {
     let rule = tx.sample_rule();
     let is_chosen = rule.share.has(blob);
     is_chosen.then(|| due_ms(&rule, 0, tx.now_ms())).flatten()
 }
 
-/// Notes a blob for its first look.
+/// Schedules a blob's first read-back.
 pub(crate) fn first(blob: &BlobId, due_ms: u64, written_ms: u64) -> Statement<'_> {
     insertion(blob, due_ms, 0, written_ms)
 }
@@ -32,8 +33,8 @@ fn insertion(blob: &BlobId, due_ms: u64, stage: u32, written_ms: u64) -> Stateme
     )
 }
 
-/// Says that a sample was looked at; the blob's next look takes its place, if there is one and the
-/// blob is still there.
+/// Records that a sample was checked. Schedules the blob's next read-back, if there is one and the
+/// blob is still live.
 pub(crate) async fn settle_sample(tx: &mut Tx<'_>, sample: Sample) -> Result<()> {
     let settled = tx
         .execute(
@@ -41,7 +42,7 @@ pub(crate) async fn settle_sample(tx: &mut Tx<'_>, sample: Sample) -> Result<()>
             values![sample.due_ms, &sample.blob, sample.stage],
         )
         .await?;
-    // Two who looked at once leave one next look.
+    // If two workers checked the sample concurrently, only the first schedules the next check.
     if settled == 0 {
         return Ok(());
     }

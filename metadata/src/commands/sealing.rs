@@ -1,8 +1,8 @@
-//! Master keys by name, and data keys wrapped by them.
+//! Master keys, identified by name, and the data keys that they wrap.
 //!
-//! Whoever publishes a blob whose data key a master key wraps shares that key's lock and requires that
-//! it is not retired; who retires it takes the lock alone and requires that nothing is wrapped by it.
-//! So no row ever names a key that was thrown away, however long a write took.
+//! Publishing a blob whose data key is wrapped takes the master key's shared lock and requires that
+//! the key is not retired. Retiring a master key takes the lock exclusively and requires that the
+//! key wraps nothing. No row therefore ever names a discarded key, however long a write takes.
 
 use crate::cluster::SeenProcess;
 use crate::commands::locks::{self, Lock};
@@ -14,7 +14,7 @@ use crate::queries::cluster;
 use crate::sql::{Reads, Statement, Tx, values};
 use crate::tables::blobs;
 
-/// Makes master keys known. One that was retired stays so.
+/// Registers master keys. A retired key stays retired.
 pub(crate) async fn admit_master_keys(tx: &mut Tx<'_>, keys: Vec<String>) -> Result<()> {
     let now_ms = tx.now_ms();
     for key in &keys {
@@ -28,16 +28,16 @@ pub(crate) async fn admit_master_keys(tx: &mut Tx<'_>, keys: Vec<String>) -> Res
     Ok(())
 }
 
-/// Which master keys are retired.
+/// The condition under which a master key may be retired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Retiring {
-    /// One by which nothing is wrapped.
+    /// The key wraps nothing.
     Unused,
-    /// One that no process has any more, whatever it wraps.
+    /// No process has the key any more. It may still wrap data keys.
     Lost,
 }
 
-/// Declares that nothing will be wrapped by a master key any more; whether it did.
+/// Retires a master key, so that it wraps nothing new. Returns false if the key is still in use.
 pub(crate) async fn retire_master_key(
     tx: &mut Tx<'_>,
     key: String,
@@ -54,7 +54,7 @@ pub(crate) async fn retire_master_key(
     let is_used = match retiring {
         Retiring::Lost => processes.iter().any(|it| it.process.has_master_key(key)),
         Retiring::Unused => {
-            // Of a cluster that is one no longer the decision means nothing.
+            // The stored choice of wrapping key is ignored if the store is no longer a cluster.
             let wraps =
                 !processes.is_empty() && wrapping_key::decided(tx).await?.as_ref() == Some(key);
             wraps
@@ -73,7 +73,7 @@ pub(crate) async fn retire_master_key(
     Ok(true)
 }
 
-/// `KeyRetired` if the key that wraps a blob's data key was retired.
+/// Fails with `KeyRetired` if the master key that wraps a blob's data key was retired.
 pub(crate) async fn check(tx: &mut Tx<'_>, seal: &Seal) -> Result<()> {
     match &seal.master_key {
         Some(key) => hold_key(tx, key).await,
@@ -88,7 +88,8 @@ fn is_retired(key: &str) -> Statement<'_> {
     )
 }
 
-/// Keeps a master key from being retired until the transaction ends. `KeyRetired` if it already is.
+/// Keeps a master key from being retired until the transaction ends. Fails with `KeyRetired` if it
+/// is already retired.
 pub(crate) async fn hold_key(tx: &mut Tx<'_>, key: &str) -> Result<()> {
     let row = locks::fetch_under(tx, Lock::master_key(key).share(), is_retired(key)).await?;
     match row.map(|row| row.truth(0)).transpose()? {
@@ -97,7 +98,8 @@ pub(crate) async fn hold_key(tx: &mut Tx<'_>, key: &str) -> Result<()> {
     }
 }
 
-/// Puts data keys under another master key, where they are still as they were read; how many.
+/// Stores data keys that were rewrapped with another master key, skipping those that changed since
+/// they were read. Returns the number stored.
 pub(crate) async fn rewrap(tx: &mut Tx<'_>, to: String, keys: Vec<Rewrapped>) -> Result<u64> {
     hold_key(tx, &to).await?;
     let mut done = 0;

@@ -1,4 +1,4 @@
-//! What is fixed at first start, and policies.
+//! Writes store-wide settings, such as those fixed at first start, and policies.
 
 use crate::error::{MetadataError, Result};
 use crate::model::Policy;
@@ -16,7 +16,7 @@ pub(crate) async fn fix_setting(tx: &mut Tx<'_>, name: String, value: String) ->
     value.ok_or(MetadataError::NotFound("setting"))
 }
 
-/// Sets a setting, whatever it was.
+/// Sets a setting unconditionally.
 pub(crate) async fn put_setting(tx: &mut Tx<'_>, name: String, value: String) -> Result<()> {
     tx.execute(
         "INSERT INTO settings (name, value) VALUES ($1, $2) \
@@ -40,7 +40,7 @@ pub(crate) async fn swap_setting(
     Ok(changed > 0)
 }
 
-/// Makes a policy, or changes it.
+/// Creates or replaces a policy.
 pub(crate) async fn put_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
     let detail = super::json(&policy)?;
     tx.execute(

@@ -1,5 +1,8 @@
-//! A stray is doomed under its blob's lock before it is deleted, so that a repair and a sweep can't
-//! both have it. Each command takes a batch of one drive's strays, and sends the same few statements whatever its size.
+//! Decides which strays (fragments that no placement uses) may be deleted.
+//!
+//! A stray is marked as doomed under its blob's lock before it is deleted, so that a repair and a
+//! sweep cannot both claim it. Each command takes a batch of one drive's strays and sends the same
+//! few statements for any batch size.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +19,12 @@ use crate::sql::Tx;
 use crate::tables::placements::number_at;
 use crate::tables::{blobs, debts, placements, strays};
 
-/// Asks which of these strays may be deleted from a drive that has this mark.
+/// Decides which of these strays may be deleted from a drive that has this mark.
 pub(crate) struct JudgeStrays {
     pub(crate) drive: DriveId,
     pub(crate) mark: Option<Mark>,
     pub(crate) fragments: Vec<FragmentId>,
-    /// How long before the end of their grace period old copies may go.
+    /// How long before the end of their grace period old copies may be deleted.
     pub(crate) sooner_ms: i64,
 }
 
@@ -61,17 +64,18 @@ impl JudgeStrays {
         let locked = placements::lock_all(tx, ids.clone()).await?;
         let debts = debts::of_blobs(tx, &ids).await?;
         let (mut placed, mut unwanted) = (BTreeSet::new(), Vec::new());
-        // A damaged placement can't say which fragments are needed.
+        // A damaged placement does not show which fragments are needed.
         let damaged = locked.damaged();
         let judged = |it: &&FragmentId| !damaged.contains(&it.blob);
         for fragment in self.fragments.iter().filter(judged) {
             let is_live = locked.is_live(fragment.blob);
-            // An id whose row has expired is condemned again, so that nobody can publish it now.
+            // An id whose row has expired is condemned again, so that it cannot be published now.
             if is_live.is_none() && !blobs::condemn_unknown(tx, &fragment.blob).await? {
                 continue;
             }
-            // Nothing is needed of a blob that is not live, or of a past generation. (A stray is recorded only for a
-            // blob that was published or condemned, and a dead or condemned id never lives.)
+            // No fragment of a past generation or of a blob that is not live is needed. A stray is
+            // recorded only for a blob that was published or condemned, and a dead or condemned id
+            // never becomes live.
             let drives = locked.drives(fragment.blob, &fragment.region, fragment.generation);
             if let Some(home) = drives.and_then(|drives| number_at(drives, fragment.index)) {
                 if home == number {
@@ -83,8 +87,9 @@ impl JudgeStrays {
                     continue;
                 }
             }
-            // A generation from before a re-encode, or from after a restored backup: while the current one has a
-            // debt, it may be all that is left of the blob.
+            // A fragment of another generation predates a re-encode, or was written after a backup
+            // that has been restored. While the current generation has a debt, that fragment may be
+            // all that is left of the blob.
             let is_of_other_generation = |debt: &FragmentId| {
                 (debt.blob, &debt.region) == (fragment.blob, &fragment.region)
                     && debt.generation != fragment.generation
@@ -97,7 +102,7 @@ impl JudgeStrays {
     }
 }
 
-/// Dooms those of the fragments that are due, and returns them.
+/// Marks the fragments that are due as doomed, and returns them.
 async fn doom(
     tx: &mut Tx<'_>,
     drive: u32,
@@ -116,7 +121,7 @@ async fn doom(
     strays::doom_all(tx, drive, fragments, due).await
 }
 
-/// Says that doomed strays are gone from their drive.
+/// Records that doomed strays were deleted from their drive.
 pub(crate) async fn forget_strays(
     tx: &mut Tx<'_>,
     drive: DriveId,

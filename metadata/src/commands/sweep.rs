@@ -1,11 +1,15 @@
-//! The sweeper's two transactions: one declares blobs dead, the other forgets them when their fragments are gone.
-//! Each takes a batch of blobs in a fixed number of statements and round trips.
+//! The sweeper's two transactions. The first declares blobs dead, and the second removes their
+//! records after their fragments are deleted. Each handles a batch of blobs in a fixed number of
+//! statements and round trips.
 //!
-//! The blobs' locks are taken exclusively, against transactions that add references (they share the lock and require
-//! `live`). Then the order of the reads matters, because transactions that *drop* references do not
-//! lock: first "is it referenced?", then "is a garbage row of it not due yet?". A drop that
-//! commits before the first read has left a row that is not due, which the second finds; one
-//! that commits later is still a reference in the first. Only rows seen before both are removed.
+//! The blobs' locks are taken exclusively, to exclude transactions that add references. Those take
+//! the shared lock and require the state `live`.
+//!
+//! Transactions that *drop* references take no lock, so the order of the reads matters. The first
+//! read checks whether the blob is referenced. The second checks whether it has a garbage row that
+//! is not due yet. A drop that commits before the first read leaves such a row, which the second
+//! read finds. A drop that commits later still counts as a reference in the first read. Only rows
+//! that were seen before both reads are removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,9 +40,10 @@ pub(crate) enum BegunSweep {
 pub(crate) struct BeginSweeps {
     pub(crate) blobs: BTreeSet<BlobId>,
     pub(crate) region: Region,
-    /// How long before its grace is over a blob may go; below zero: how long after it.
+    /// How long before the end of its grace period a blob may be swept. A negative value extends
+    /// the grace period.
     pub(crate) sooner_ms: i64,
-    /// The garbage of these versions is not due, whatever its time.
+    /// Versions that are being read. Their garbage is never due.
     pub(crate) being_read: Arc<BTreeSet<Uuid>>,
 }
 
@@ -53,7 +58,7 @@ impl Apply for BeginSweeps {
         let unreferenced = unreferenced(tx, &locked.live).await?;
         let due_ms = horizon::due_sooner_ms(tx, self.sooner_ms).await?;
         let (dying, overdue) = self.all_due(tx, &unreferenced, due_ms).await?;
-        // A blob that stays loses its due garbage rows.
+        // If a blob stays live, its due garbage rows are deleted.
         let mut dropped = locked.garbage;
         dropped.retain(|row| {
             locked.live.contains(&row.blob)
@@ -96,7 +101,7 @@ impl Apply for BeginSweeps {
 
 type Blobs = BTreeSet<BlobId>;
 
-/// The blobs of a batch that are known, as read under their locks.
+/// The blobs of a batch that have a row, as read under their locks.
 struct Locked {
     live: Blobs,
     dead: Blobs,
@@ -118,7 +123,8 @@ impl BeginSweeps {
         })
     }
 
-    /// The blobs that no read can need any more, and those whose copy to a region is overdue.
+    /// Returns the blobs that no read can need any more, and the blobs whose copy to a region is
+    /// overdue.
     async fn all_due(&self, tx: &mut Tx<'_>, blobs: &Blobs, due_ms: u64) -> Result<(Blobs, Blobs)> {
         if blobs.is_empty() {
             return Ok(Default::default());
@@ -129,7 +135,7 @@ impl BeginSweeps {
         let garbage = reads.add(GARBAGE.with(tx, values![&blobs]));
         let mut rows = tx.fetch_batch(&reads).await?;
         let garbage = read_garbage(&rows.take(garbage))?;
-        // A blob without any row is not garbage.
+        // A blob without a garbage row is not garbage.
         let mut due = Blobs::from_iter(garbage.iter().map(|row| row.blob));
         for row in &garbage {
             if !self.is_due(row, due_ms) && !mutant::active(Mutant::SweepEarly) {
@@ -179,7 +185,7 @@ fn read_garbage(rows: &[Row]) -> Result<Vec<GarbageRow>> {
         .collect()
 }
 
-/// Forgets where dead blobs were: their fragments are gone. Their ids stay dead.
+/// Removes the placements of dead blobs whose fragments were deleted. The ids stay dead.
 pub(crate) struct FinishSweeps {
     pub(crate) blobs: BTreeSet<BlobId>,
     pub(crate) region: Region,
@@ -198,7 +204,7 @@ impl Apply for FinishSweeps {
         let indebted = reads.add(INDEBTED.with(tx, values![&blobs, region.as_str()]));
         let mut rows = tx.fetch_batch(&reads).await?;
         let (states, indebted) = (rows.take(states), read_blobs(&rows.take(indebted))?);
-        // Garbage of an id that has no blob (any more) is garbage itself.
+        // Garbage rows of an id that has no blob row are removed too.
         let unknown = &self.blobs - &read_blobs(&states)?;
         let finished = &in_state(&states, "dead")? | &unknown;
         let (blobs, mut writes) = (listed(&finished)?, Vec::new());
@@ -219,7 +225,7 @@ fn read_blobs(rows: &[Row]) -> Result<Blobs> {
     rows.iter().map(|row| row.blob(0)).collect()
 }
 
-/// Selects from the rows of [`placements::LOCK_BLOBS`].
+/// Returns the blobs in `state`, from the rows of [`placements::LOCK_BLOBS`].
 fn in_state(rows: &[Row], state: &str) -> Result<Blobs> {
     let mut blobs = Blobs::new();
     for row in rows {
@@ -265,7 +271,7 @@ static INDEBTED: ListSql = ListSql::new(
     "SELECT blob_id FROM debts WHERE blob_id {IN_LIST} AND region = $2",
 );
 
-/// Another region may still have a blob's fragments.
+/// Keeps a blob's garbage rows while another region still has its fragments.
 static FORGET_GARBAGE: ListSql = ListSql::new(
     BLOB,
     "DELETE FROM garbage WHERE blob_id {IN_LIST} \

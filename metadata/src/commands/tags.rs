@@ -1,4 +1,4 @@
-//! A version's tags change in place, under its key's lock.
+//! Changes a version's tags in place, under its key's lock.
 
 use async_trait::async_trait;
 
@@ -37,13 +37,14 @@ impl Apply for PutTags {
         let mut rows = tx.fetch_batch(&reads).await?;
         let opened = Opened::read(&mut rows, bucket, key)?;
         let policies = Policies::read(policies.map(|read| rows.take(read)))?;
-        // A marker has no tags.
+        // A delete marker has no tags.
         let existing = opened.existing.as_ref();
         let existing = existing
             .filter(|existing| !existing.is_marker)
             .ok_or_else(absent)?;
         let writing = opened.writing(&self.key)?;
-        // A row that was altered gets no new checksum: that would make it right.
+        // This read verifies the row. An altered row must not get a new checksum, which would hide
+        // the alteration.
         let version = versions::of_uid(tx, &existing.uid).await?;
         let version = version.ok_or_else(absent)?;
         let event = if self.tags.is_empty() {

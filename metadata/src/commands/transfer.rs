@@ -1,4 +1,4 @@
-//! What a move of the metadata ends with, in the database that it has gone to.
+//! The final steps of a metadata migration, which run in the destination database.
 
 use holdfast_types::Drive;
 
@@ -10,7 +10,8 @@ use crate::error::Result;
 use crate::sql::{Tx, values};
 use crate::transfer::COPY;
 
-/// Changes nothing, and is durable after everything that the copy is of. Whether the copy is there.
+/// Commits a no-op update, which becomes durable only after all the copied data. Returns whether
+/// the database is marked as a copy.
 pub(crate) async fn confirm_copy(tx: &mut Tx<'_>) -> Result<bool> {
     let found = tx
         .execute(
@@ -21,7 +22,7 @@ pub(crate) async fn confirm_copy(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(found > 0)
 }
 
-/// Makes a copy the store's own database. Whether it was still a copy.
+/// Turns a copy into the store's own database. Returns whether it was still marked as a copy.
 pub(crate) async fn admit_copy(tx: &mut Tx<'_>) -> Result<bool> {
     let found = tx
         .execute("DELETE FROM meta WHERE name = $1", values![COPY])
@@ -29,8 +30,8 @@ pub(crate) async fn admit_copy(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(found > 0)
 }
 
-/// Gives all drives of a store to a storage node, and the store to a cluster.
-/// `settings`: what is fixed of the store, which changes with it.
+/// Assigns all drives of a store to a storage node, which turns the store into a cluster.
+/// `settings` are the store's fixed settings that change with this step.
 pub(crate) async fn hand_to_node(
     tx: &mut Tx<'_>,
     node: StorageNode,

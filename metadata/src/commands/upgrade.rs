@@ -1,6 +1,8 @@
-//! The end of an upgrade. One check raises `oldest_binary` to this release when the last older process has gone.
+//! Finishes an upgrade: raises `oldest_binary` to this release once the last older process has
+//! stopped.
 //!
-//! Whatever the previous release would mishandle waits for [`is_finished`]. From then on that release refuses the store.
+//! Features that the previous release would mishandle wait for [`is_finished`]. From then on, that
+//! release refuses to open the store.
 
 use holdfast_types::release::{OURS, at_least};
 
@@ -9,7 +11,8 @@ use crate::error::Result;
 use crate::queries::cluster;
 use crate::sql::{Tx, values};
 
-/// How long an older process counts after its last report, unless it stopped cleanly. It may only hang.
+/// How long an older process counts as running after its last report, unless it stopped cleanly. A
+/// silent process may only be hung.
 pub(crate) const SILENT_COUNTS_MS: u64 = 3_600_000;
 
 /// The oldest release that may open the metadata.

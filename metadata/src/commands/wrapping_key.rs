@@ -1,9 +1,12 @@
-//! Which master key wraps new data keys in a cluster: one decision, which holds for all processes.
+//! Chooses the master key that wraps new data keys. One choice applies to all processes of a
+//! cluster.
 //!
-//! An operator gives the keys to each gateway and worker, so a new one is at first with some of them only.
-//! It wraps nothing before all that may serve have said that they have it: nobody meets a data key that it
-//! can't unwrap. Once a key wraps it goes on until all processes have it and another, newer one. So a process
-//! that comes without it changes nothing, and must not serve.
+//! An operator distributes the keys to each gateway and worker, so at first only some processes
+//! have a new key. A key wraps nothing until every process that may serve has reported having it.
+//! No process therefore meets a data key that it cannot unwrap.
+//!
+//! The wrapping key changes only when all processes have both that key and a newer one. A process
+//! that starts without the wrapping key does not change the choice, and must not serve.
 
 use crate::cluster::{ClusterProcess, MasterKeysInUse, SeenProcess};
 use crate::commands::locks::Lock;
@@ -13,11 +16,11 @@ use crate::error::Result;
 use crate::queries::{access, cluster};
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
-/// Has the key's name.
+/// The setting that stores the wrapping key's name.
 const SETTING: &str = "wrapping_master_key";
 
-/// Present once gateways and workers have run with different master keys. A process that stops leaves no row, so
-/// only this shows that one without the key may come back.
+/// A setting that exists once gateways and workers have run with different master keys. A stopped
+/// process leaves no row, so only this setting shows that a process without the key may come back.
 const UNSHARED: &str = "master_key_unshared";
 
 /// Whether processes have run with different master keys since [`confirm_shared`].
@@ -25,7 +28,8 @@ pub(crate) async fn was_unshared(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(access::setting(tx, UNSHARED).await?.is_some())
 }
 
-/// The operator says that stopped processes have the master key too. Does nothing while a running one lacks it.
+/// Records the operator's confirmation that stopped processes also have the master key. Does
+/// nothing while a running process lacks it.
 pub(crate) async fn confirm_shared(tx: &mut Tx<'_>) -> Result<()> {
     tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
     if !Facts::read(tx).await?.is_unshared() {
@@ -35,14 +39,14 @@ pub(crate) async fn confirm_shared(tx: &mut Tx<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The key that wraps by the last decision.
+/// Returns the most recently chosen wrapping key.
 pub(crate) async fn decided(tx: &mut Tx<'_>) -> Result<Option<String>> {
     access::setting(tx, SETTING).await
 }
 
-/// Decides anew, by what all processes have said.
+/// Chooses the wrapping key again, from the keys that the processes have reported.
 pub(crate) async fn decide_wrapping_key(tx: &mut Tx<'_>) -> Result<()> {
-    // Whoever joins is seen here, or sees what is decided.
+    // Under this lock, a joining process is either seen here or sees the new choice.
     tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
     let facts = Facts::read(tx).await?;
     if let Some(key) = facts.better() {
@@ -54,7 +58,7 @@ pub(crate) async fn decide_wrapping_key(tx: &mut Tx<'_>) -> Result<()> {
     Ok(())
 }
 
-/// What the decision follows from. Read by those who share the lock or have it alone.
+/// The inputs of the choice. They are read under the lock, shared or exclusive.
 pub(crate) struct Facts {
     known: Vec<KnownKey>,
     /// The key that wraps, unless it was retired.
@@ -89,14 +93,15 @@ impl Facts {
         })
     }
 
-    /// The key that should wrap in the place of the one that does.
+    /// Returns the key that should replace the current wrapping key, if any.
     pub(crate) fn better(&self) -> Option<String> {
         let decided = self.decided.as_deref();
         let key = choose(decided, &self.held);
         key.filter(|_| key != decided).map(str::to_owned)
     }
 
-    /// Whether the processes have no key in common, or only some of them have the one that wraps.
+    /// Returns whether the processes have no key in common, or only some of them have the wrapping
+    /// key.
     fn is_unshared(&self) -> bool {
         let all_have = |key: &String| self.held.iter().all(|keys| keys.contains(key));
         let keys = || self.held.iter().flatten();
@@ -104,7 +109,7 @@ impl Facts {
         !self.held.is_empty() && (is_split || !keys().any(all_have))
     }
 
-    /// Records it for [`was_unshared`] if the processes have different master keys.
+    /// Sets the flag that [`was_unshared`] reads if the processes have different master keys.
     pub(crate) async fn note_unshared(&self, tx: &mut Tx<'_>) -> Result<()> {
         if self.is_unshared() && !was_unshared(tx).await? {
             let (name, value) = (UNSHARED.to_owned(), "true".to_owned());
@@ -113,7 +118,7 @@ impl Facts {
         Ok(())
     }
 
-    /// What this means for one process.
+    /// Returns the key with which a process wraps, and the needed keys that it lacks.
     pub(crate) fn for_process(&self, own: &ClusterProcess) -> MasterKeysInUse {
         let in_use = |key: &&KnownKey| !key.is_retired;
         let encrypts = self.known.iter().any(|key| key.wraps);
@@ -121,8 +126,8 @@ impl Facts {
             |key: &&KnownKey| key.wraps || (encrypts && self.decided.as_ref() == Some(&key.name));
         let needed = self.known.iter().filter(in_use).filter(is_needed);
         let missing = needed.filter(|key| !own.has_master_key(&key.name));
-        // Beside processes of the release before, which say nothing, no key can be agreed on: each wraps
-        // by the newest that it has, but not by one that nobody had before.
+        // Processes of the previous release report no keys, so no key can be agreed on while they
+        // run. Each process then wraps with its newest key that is already registered.
         let is_old = |own: &&String| {
             self.known
                 .iter()
@@ -137,8 +142,8 @@ impl Facts {
     }
 }
 
-/// The key that wraps from now on: the newest that all processes have. `held` are the keys of each, newest
-/// first.
+/// Returns the key that wraps from now on: the newest key that all processes have. `held` lists the
+/// keys of each process, newest first.
 fn choose<'k>(before: Option<&'k str>, held: &'k [Vec<String>]) -> Option<&'k str> {
     let all_have = |key: &str| held.iter().all(|keys| keys.iter().any(|own| own == key));
     if before.is_some_and(|key| !all_have(key)) {
@@ -148,7 +153,7 @@ fn choose<'k>(before: Option<&'k str>, held: &'k [Vec<String>]) -> Option<&'k st
         .iter()
         .map(|keys| keys.iter().map(String::as_str).find(|key| all_have(key)));
     match newest.next().flatten() {
-        // They may have been given in another order.
+        // The processes may list their keys in different orders.
         Some(key) if newest.all(|other| other == Some(key)) => Some(key),
         _ => before,
     }
@@ -192,7 +197,8 @@ mod tests {
             (None, vec![vec![old], vec![]], None),
             (Some(old), vec![vec![new, old], vec![old]], Some(old)),
             (Some(old), vec![vec![new, old], vec![new, old]], Some(new)),
-            // Nothing brings a key back but all of those that have its successor.
+            // An old key wraps again only if all processes have its successor and list the old key
+            // first.
             (Some(new), vec![vec![new, old], vec![old]], Some(new)),
             (Some(new), vec![vec![old], vec![old]], Some(new)),
             (Some(new), vec![vec![old, new], vec![old, new]], Some(old)),

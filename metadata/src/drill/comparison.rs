@@ -12,7 +12,7 @@ use crate::row_journal::file::encode_cells;
 use crate::row_journal::staging::{self, Change, sort_key};
 use crate::schema::journal_triggers::WATCHED_COLUMNS;
 
-/// The space of a row besides its key.
+/// Bytes that a row takes in addition to its key.
 const ROW_BYTES: u64 = 56;
 /// PostgreSQL orders the keys of these small tables by its locale, so no range ends inside them.
 const LOCALE_ORDERED: [&str; 3] = ["meta", "rate_limits", "settings"];
@@ -25,7 +25,7 @@ pub(super) struct Comparison {
     is_embedded: bool,
     /// The range begins after this row.
     after: Cursor,
-    /// Its last row so far. `None` once it reaches the end of the database.
+    /// The range's last row so far. `None` once the range reaches the end of the database.
     end: Option<Cursor>,
     range_bytes: u64,
     limit_bytes: u64,

@@ -40,7 +40,7 @@ pub struct DrillFailure {
     pub at_ms: u64,
     /// The differences, or the unreadable file.
     pub cause: String,
-    /// Failures directly before this one.
+    /// Number of consecutive failures before this one.
     pub repeats: u32,
 }
 
@@ -53,7 +53,8 @@ impl DrillPass {
 }
 
 impl DrillRecord {
-    /// Each range reads the whole journal, so the next one waits for a day.
+    /// Returns whether the next drill is due. Each range reads the whole journal, so a day passes
+    /// between ranges.
     #[must_use]
     pub fn is_due(&self, now_ms: u64) -> bool {
         let (last_ms, pause_ms) = match (&self.failure, &self.passed) {

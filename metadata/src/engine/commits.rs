@@ -1,8 +1,8 @@
-//! The one rule that says whether a failed command or request has changed anything.
+//! The rule that decides whether a failed command or request may have changed anything.
 //!
-//! A command has changed nothing only if its engine [proves](super::job::Job::failed) that it was rolled back. Every
-//! other end without a commit is [`MetadataError::OutcomeUnknown`]. A request has changed nothing only if that holds for
-//! all its commands: see [`watch_commits`].
+//! A command has changed nothing only if its engine [proves](super::job::Job::failed) that it was
+//! rolled back. Any other failure is reported as [`MetadataError::OutcomeUnknown`]. A request has
+//! changed nothing only if that holds for all its commands. See [`watch_commits`].
 
 use std::cell::Cell;
 
@@ -16,7 +16,7 @@ pub const MAY_HAVE_TAKEN_EFFECT: &str =
     "The request may or may not have taken effect. Please check before you retry.";
 
 tokio::task_local! {
-    /// The commands of the current request that are not known to be rolled back.
+    /// The number of the current request's commands that are not known to be rolled back.
     static COMMITS: Cell<u64>;
 }
 

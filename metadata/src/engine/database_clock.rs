@@ -1,8 +1,8 @@
-//! The time of day of a PostgreSQL server, which all processes over it share.
+//! The wall-clock time of the PostgreSQL server, which all processes of a cluster share.
 //!
-//! One gateway whose clock is ahead would delete for all. So the time is the database's: it is asked
-//! every second beside the work, and goes on by this machine's steady clock in between. No statement
-//! is spent on it.
+//! If each gateway used its own clock, one that runs ahead would delete data early for all of them.
+//! The time therefore comes from the database. It is sampled every second in the background, and
+//! advanced by this machine's monotonic clock in between. Requests send no statement for it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,25 +11,26 @@ use std::time::{Duration, Instant};
 use holdfast_types::Clock;
 use parking_lot::RwLock;
 
-/// A round trip that took longer says little of the time at its end.
+/// A sample with a longer round trip is too imprecise to use.
 const PROMPT: Duration = Duration::from_millis(APART_MS);
 
-/// How far the clocks of two processes may be apart: each knows the time to half of a prompt round trip.
+/// Maximum difference between the clocks of two processes. Each knows the time to within half of
+/// the longest accepted round trip.
 pub(crate) const APART_MS: u64 = 200;
 
-/// Up to here a correction only makes the time stand still for a moment. Past it the database's clock
-/// was set, which is for the [`crate::clock_guard`] to judge.
+/// A backward correction up to this size only pauses the clock briefly. A larger one means that the
+/// database's clock was set, which [`crate::clock_guard`] handles.
 const SMALL_MS: u64 = 60_000;
 
-/// See the module.
+/// A clock that follows the database server's time.
 pub(crate) struct DatabaseClock {
     machine: Arc<dyn Clock>,
     reading: RwLock<Option<Reading>>,
-    /// The latest time that was shown.
+    /// The latest time that this clock has returned.
     shown_ms: AtomicU64,
 }
 
-/// What the database's clock showed at a moment.
+/// One sample of the database's clock.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
     at: Instant,
@@ -37,7 +38,7 @@ struct Reading {
 }
 
 impl DatabaseClock {
-    /// A clock that shows the machine's time until the database was asked.
+    /// Creates a clock that returns the machine's time until the first sample arrives.
     pub(crate) fn new(machine: Arc<dyn Clock>) -> Self {
         Self {
             machine,
@@ -46,7 +47,7 @@ impl DatabaseClock {
         }
     }
 
-    /// Takes note of an answer to a question that was sent at `asked` and has just come.
+    /// Records the response, just received, to a time query that was sent at `asked`.
     pub(crate) fn note(&self, asked: Instant, now_ms: u64) {
         let trip = asked.elapsed();
         let mut reading = self.reading.write();

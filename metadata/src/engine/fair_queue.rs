@@ -1,4 +1,5 @@
-//! The commands that wait for SQLite's writer. It takes one of each caller in turn, and the process counts as a caller.
+//! The queue of commands for SQLite's writer. Callers are served round-robin, and the process
+//! itself counts as one caller.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,16 +9,18 @@ use tokio::sync::mpsc;
 use super::job::Job;
 use crate::error::MetadataError;
 
-/// Commands of one caller that may wait. At 6,000 a second they are a sixth of a second of work.
+/// Maximum number of waiting commands per caller. At 6,000 a second, this is a sixth of a second of
+/// work.
 const MAX_PER_CALLER: usize = 1024;
-/// Commands of all callers that may arrive while the writer commits one group.
+/// Maximum number of commands, from all callers, that may arrive while the writer commits one
+/// group.
 pub(super) const MAX_ARRIVALS: usize = 8 * MAX_PER_CALLER;
 
 pub(super) struct FairQueue {
     arrivals: mpsc::Receiver<Box<dyn Job>>,
     /// None of the queues is empty.
     waiting: HashMap<Caller, VecDeque<Box<dyn Job>>>,
-    /// The keys of `waiting`, the next first.
+    /// The keys of `waiting`, in the order in which they will be served.
     turns: VecDeque<Caller>,
 }
 

@@ -1,4 +1,4 @@
-//! A command under way, with somebody waiting for it.
+//! A submitted command and the channel on which its caller waits for the result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::model::{BucketId, OpId};
 use crate::pin::Pin;
 use crate::sql::{Purpose, Tx};
 
-/// A command that an engine runs, whatever its type.
+/// A type-erased command that an engine runs.
 #[async_trait]
 pub(super) trait Job: Send {
-    /// Applies the command and keeps what came of it.
+    /// Applies the command and stores its result.
     async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<()>;
 
-    /// Tells the caller what came of it: the group is committed.
+    /// Sends the stored result to the caller, after the group has committed.
     fn committed(&mut self);
 
     /// Reports that the command was not committed, and never will be. The engine must have proof of that.
@@ -30,12 +30,13 @@ pub(super) trait Job: Send {
     /// Reports that the outcome is [unknown](super::commits). Dropping the job does the same.
     fn unknown(&mut self);
 
-    /// Has the caller told this, once the group is committed, instead of applying the command.
+    /// Stores an error instead of applying the command. The caller receives it once the group has
+    /// committed.
     fn refuse(&mut self, error: MetadataError);
 
     fn requester(&self) -> &Requester;
 
-    /// The keys in whose queues it waits: see [`Apply::locked_keys`].
+    /// Returns the keys in whose queues the command waits. See [`Apply::locked_keys`].
     fn queued_keys(&self) -> Vec<(Option<BucketId>, &[u8])>;
 
     /// See [`crate::write_order::WritePlace::exclude_queue_time`].
@@ -53,8 +54,8 @@ pub(super) trait Job: Send {
     /// See [`Apply::MAY_CHANGE_SETTINGS`].
     fn may_change_settings(&self) -> bool;
 
-    /// See [`Apply::BUFFERS_WRITES`]. Only for clients, whose waits for locks are bounded: a long one would count as a
-    /// commit that no standby confirms.
+    /// See [`Apply::BUFFERS_WRITES`]. Applies only to client commands, whose lock waits are
+    /// bounded. A long lock wait would be mistaken for a commit that no standby confirms.
     fn buffers_writes(&self) -> bool;
 }
 
@@ -70,7 +71,7 @@ pub(super) struct Pending<C: Apply> {
 }
 
 impl<C: Apply> Pending<C> {
-    /// The job, and where its answer will come.
+    /// Returns the job and the receiver for its result.
     pub(super) fn new(
         command: C,
         term: Option<LeaseTerm>,
@@ -105,7 +106,7 @@ impl<C: Apply> Pending<C> {
 
     fn answer(&mut self, outcome: Result<C::Outcome>) {
         if let Some(waiting) = self.waiting.take() {
-            // A caller that went away is answered by the metadata itself.
+            // The caller may be gone. The outcome can still be read from the metadata.
             let _ = waiting.send(outcome);
         }
     }
@@ -124,8 +125,9 @@ impl<C: Apply> Job for Pending<C> {
             Ok(()) => self.command.apply(tx).await,
             Err(error) => Err(error),
         };
-        // A client that has left may have repeated the write elsewhere, and written newer data since. One that leaves
-        // after this check can't overtake the command, which holds its locks by now.
+        // A client that has disconnected may have retried the write elsewhere, and written newer
+        // data since. A client that disconnects after this check cannot overtake the command, which
+        // already holds its locks.
         let outcome = outcome.and_then(|it| self.requester.check_present().map(|()| it));
         // Other commands may share the transaction.
         tx.pin = Pin::default();

@@ -15,15 +15,15 @@ use crate::journal::{Capture, JournalBoard, JournalConfig, JournalSize, Keeper};
 
 /// A request to the writer about the journal.
 pub(super) enum JournalOrder {
-    /// Keep one from now on.
+    /// Starts the journal.
     Keep(JournalConfig, Reply<Arc<Mutex<JournalBoard>>>),
-    /// Apply the change. The reply is that of [`Keeper::is_resized`].
+    /// Applies the change. The reply is the result of [`Keeper::is_resized`].
     Change(JournalChange, Reply<bool>),
 }
 
 type Reply<T> = oneshot::Sender<Result<T, String>>;
 
-/// A change of what the journal must be.
+/// A change to the journal's size or set of drives.
 #[derive(Clone)]
 pub(crate) enum JournalChange {
     Resize(JournalSize),
@@ -31,7 +31,7 @@ pub(crate) enum JournalChange {
 }
 
 impl Writer {
-    /// Carries the order out, also if its sender has left.
+    /// Executes a journal request, even if its sender no longer waits for the reply.
     pub(super) async fn follow(&mut self, order: JournalOrder) {
         match order {
             JournalOrder::Keep(config, reply) => {
@@ -63,7 +63,7 @@ impl Writer {
             .await
             .map_err(|error| error.to_string())?;
         let files = Arc::clone(&self.files);
-        // A start may replay a group.
+        // Starting the journal may replay a group.
         files.settings.suspend();
         let keeper = Keeper::begin(
             config,
@@ -108,7 +108,7 @@ impl Writer {
         if self.keeper().is_some_and(Keeper::may_start)
             && let Ok(mut connection) = self.files.connect().await
         {
-            // A start may replay a group.
+            // Starting the journal may replay a group.
             self.files.settings.suspend();
             if let Some(keeper) = self.keeper() {
                 keeper.start_again(&mut connection).await;
@@ -122,7 +122,8 @@ impl Writer {
         self.change_quorums().await;
     }
 
-    /// Commits each step in a group of its own. A step that fails is tried again at the next tick.
+    /// Commits each step of a quorum change in a group of its own. A failed step is retried at the
+    /// next tick.
     async fn change_quorums(&mut self) {
         while let Some(next) = self.keeper().and_then(|it| it.next_quorums()) {
             let (job, outcome) = Pending::new(next.clone(), None);
@@ -137,8 +138,8 @@ impl Writer {
         }
     }
 
-    /// `None` while a group waits for the database: a drive that joined now would get neither an image with that group
-    /// nor its record.
+    /// Returns the journal's manager, or `None` while a group waits for the database. A drive that
+    /// joined at that point would get neither an image with that group nor the group's record.
     fn keeper(&mut self) -> Option<&mut Keeper> {
         let journal = self.journal.as_mut().filter(|it| it.unsettled.is_none());
         journal.map(|it| &mut it.keeper)

@@ -1,10 +1,11 @@
-//! Two databases that run the same commands and queries.
+//! The two database engines, SQLite and PostgreSQL, which run the same commands and queries.
 //!
-//! A command is handed over whole and runs in a task of the engine's own, so that a caller that
-//! goes away never interrupts a commit. A query borrows a [`Reader`].
+//! A command is submitted as a whole and runs in a task that the engine owns, so a cancelled caller
+//! never interrupts a commit. A query borrows a [`Reader`].
 //!
-//! Futures that hold a database's connection are boxed where they are made. A future is compiled by
-//! each crate that awaits it, and half of a release build went into compiling sqlx again and again.
+//! Futures that hold a database connection are boxed where they are created. A future is compiled
+//! by each crate that awaits it, so without boxing, half of a release build is spent recompiling
+//! sqlx.
 
 pub(crate) mod commits;
 pub(crate) mod database_clock;
@@ -56,11 +57,11 @@ use crate::samples::SampleRule;
 use crate::sql::embedded::Embedded;
 use crate::sql::{Connection, Dialect, Purpose, Tx};
 
-/// How long a command or query may take before it is answered 503. Below the time that clients
-/// wait, above any lock that is held in good order.
+/// How long a command or query may take before it fails with 503. This is shorter than clients'
+/// timeouts, and longer than any lock is normally held.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// What both engines need to make a [`Tx`].
+/// The context that both engines need to create a [`Tx`].
 #[derive(Clone)]
 pub(crate) struct Surroundings {
     pub(crate) clock: Arc<dyn Clock>,
@@ -77,7 +78,7 @@ pub(crate) struct Surroundings {
 }
 
 impl Surroundings {
-    /// A transaction over `connection`, at the time that it is now.
+    /// Creates a transaction on `connection`, with the current time.
     fn tx<'c>(&self, connection: Connection<'c>) -> Tx<'c> {
         let Moment { now_ms, trusted_ms } = self.guard.moment();
         Tx::new(
@@ -107,7 +108,7 @@ pub(crate) enum Extent {
     Any,
 }
 
-/// One of the two.
+/// The database engine in use.
 pub(crate) enum Engine {
     /// Embedded.
     Sqlite(SqliteEngine),
@@ -116,7 +117,7 @@ pub(crate) enum Engine {
 }
 
 impl Engine {
-    /// Opens the database of `config`, makes its schema new and checks its settings.
+    /// Opens the database of `config`, migrates its schema and checks its settings.
     pub(crate) async fn open(
         config: &MetadataConfig,
         region: &Region,
@@ -137,7 +138,8 @@ impl Engine {
         Err(OpenError::Address(config.url.clone()))
     }
 
-    /// Runs a command to its durable end; with a `term`, only while that lasts.
+    /// Runs a command until it is durable or has failed. With a `term`, the command runs only while
+    /// that lease is held.
     pub(crate) async fn run<C: Apply>(
         &self,
         command: C,
@@ -193,8 +195,8 @@ impl Engine {
         })
     }
 
-    /// Whether a query that failed is to be sent again: another PostgreSQL server may lead by now. Waits
-    /// until that is known.
+    /// Returns whether a failed query should be retried, because another PostgreSQL server may be
+    /// the leader by now. Waits until that is known.
     pub(crate) fn asks_again<'a>(
         &'a self,
         error: &'a MetadataError,
@@ -208,7 +210,7 @@ impl Engine {
         })
     }
 
-    /// PostgreSQL, if the configuration says where its servers are.
+    /// Returns the PostgreSQL engine, if the configuration gives the regions of its servers.
     pub(crate) fn with_servers(&self) -> Option<&PostgresEngine> {
         match self {
             Self::Postgres(engine) if engine.has_servers() => Some(engine),
@@ -216,7 +218,7 @@ impl Engine {
         }
     }
 
-    /// Only the embedded database has one.
+    /// Returns the settings cache, which only the embedded database has.
     pub(crate) fn settings_cache(&self) -> Option<&SettingsCache> {
         match self {
             Self::Sqlite(engine) => Some(engine.settings_cache()),
@@ -224,7 +226,7 @@ impl Engine {
         }
     }
 
-    /// Which database it is.
+    /// Returns the engine's SQL dialect.
     pub(crate) const fn dialect(&self) -> Dialect {
         match self {
             Self::Sqlite(_) => Dialect::Sqlite,
@@ -232,13 +234,13 @@ impl Engine {
         }
     }
 
-    /// Whether the database is this process's alone.
+    /// Returns whether the database is embedded in this process.
     pub(crate) const fn is_embedded(&self) -> bool {
         matches!(self, Self::Sqlite(_))
     }
 
-    /// Keeps those from the database whom this process can't share it with. The embedded one has no
-    /// others: its folder is locked.
+    /// Locks out the processes with which this one cannot share the database. The embedded database
+    /// needs no such lock, because its folder is locked.
     pub(crate) async fn serve(&self, sharing: Sharing) -> Result<Option<SoleServer>, OpenError> {
         match self {
             Self::Sqlite(_) => Ok(None),
@@ -246,7 +248,7 @@ impl Engine {
         }
     }
 
-    /// What time it is.
+    /// Returns the current time.
     pub(crate) fn now_ms(&self) -> u64 {
         match self {
             Self::Sqlite(engine) => engine.now_ms(),
@@ -254,7 +256,7 @@ impl Engine {
         }
     }
 
-    /// A state of the whole database, to make an image of.
+    /// Returns a snapshot of the whole database, from which an image can be written.
     pub(crate) async fn image_snapshot(&self) -> Result<Snapshot> {
         match self {
             Self::Sqlite(engine) => engine.image_snapshot().await,
@@ -262,7 +264,7 @@ impl Engine {
         }
     }
 
-    /// Keeps a journal from now on; only the embedded database has one.
+    /// Starts the journal. This is supported only for the embedded database.
     pub(crate) async fn keep_journal(&self, config: JournalConfig) -> Result<(), String> {
         match self {
             Self::Sqlite(engine) => engine.keep_journal(config).await,
@@ -270,7 +272,7 @@ impl Engine {
         }
     }
 
-    /// How the journal is, if there is one.
+    /// Returns the journal's status, if there is a journal.
     pub(crate) fn journal_status(&self) -> Option<JournalStatus> {
         match self {
             Self::Sqlite(engine) => engine.journal_status(),
@@ -285,7 +287,7 @@ impl Engine {
         }
     }
 
-    /// `Err` with the reason while it can't be asked anything.
+    /// Returns `Err` with the reason while the database cannot serve any request.
     pub(crate) fn healthy(&self) -> Result<(), String> {
         match self {
             Self::Sqlite(engine) => engine.healthy(),
@@ -300,7 +302,7 @@ impl Engine {
         }
     }
 
-    /// `Err` with the reason while it refuses writes, whatever becomes of reads.
+    /// Returns `Err` with the reason while the database refuses writes, whether or not reads work.
     pub(crate) fn writable(&self) -> Result<(), String> {
         match self {
             Self::Sqlite(engine) => engine.writable(),
@@ -308,7 +310,7 @@ impl Engine {
         }
     }
 
-    /// Waits for commands under way and closes the database.
+    /// Waits for running commands and closes the database.
     pub(crate) async fn close(&self) {
         match self {
             Self::Sqlite(engine) => engine.close().await,
@@ -317,28 +319,28 @@ impl Engine {
     }
 }
 
-/// Whether an address is one of PostgreSQL.
+/// Returns whether `url` is a PostgreSQL URL.
 pub(crate) fn is_postgres(url: &str) -> bool {
     url.starts_with("postgres://") || url.starts_with("postgresql://")
 }
 
-/// A transaction that sees one state and changes nothing.
+/// A read-only transaction that sees one consistent state.
 pub(crate) enum Snapshot {
-    /// Of the embedded database.
+    /// A snapshot of the embedded database.
     Sqlite(Transaction<'static, Sqlite>),
-    /// Of the cluster's.
+    /// A snapshot of the cluster's database.
     Postgres(Pooled),
 }
 
-/// A connection that a query borrows; given back when dropped.
+/// A connection that a query borrows. It is returned when dropped.
 pub(crate) struct Reader {
     surroundings: Surroundings,
     lent: Box<dyn Lent>,
-    /// The server that it is a connection to.
+    /// The server that the connection belongs to.
     bounds: Bounds,
 }
 
-/// How long a query may take at most, and while which server leads.
+/// The limits of a query: its timeout, and the server that must stay usable while it runs.
 #[derive(Clone)]
 pub(crate) enum Bounds {
     None,
@@ -347,7 +349,8 @@ pub(crate) enum Bounds {
 }
 
 impl Bounds {
-    /// Awaits a query. A server whose machine has died says nothing more, not even that it is gone.
+    /// Awaits a query within these limits. A server whose machine has died sends nothing, not even
+    /// a connection reset.
     pub(crate) async fn keep<T>(
         &self,
         query: std::pin::Pin<&mut (dyn Future<Output = Result<T>> + Send)>,
@@ -358,12 +361,13 @@ impl Bounds {
         }
     }
 
-    /// Fails when a query has to be given up. It is not generic, so that its timers are compiled once.
+    /// Fails when a query must be abandoned. It is not generic, so that its timers are compiled
+    /// once.
     async fn expire(&self) -> Result<!> {
         match self {
             Self::None => pending().await,
             Self::Replica(replica) => replica.during(pending()).await,
-            // The server itself gives up on a statement after one such time.
+            // The server itself cancels a statement after one `DEADLINE`.
             Self::Leader(leader, silent) => {
                 let deadline = Instant::now() + 2 * DEADLINE;
                 let lapse = leader.during_loan(silent, deadline, pending()).await;
@@ -373,12 +377,12 @@ impl Bounds {
     }
 }
 
-/// A connection of a pool, or a transaction on one. A trait, so that no other crate compiles how it is
-/// given back.
+/// A pooled connection, or a transaction on one. This is a trait so that no other crate compiles
+/// the code that returns the connection.
 trait Lent: Send {
     fn connection(&mut self) -> Connection<'_>;
 
-    /// Gives it back after a query that succeeded.
+    /// Returns the connection to its pool after a successful query.
     fn finish(self: Box<Self>) {}
 }
 
@@ -399,19 +403,20 @@ impl Lent for Pooled {
 }
 
 impl Reader {
-    /// Lets a query send its statements.
+    /// Returns the `Tx` through which a query sends its statements.
     pub(crate) fn tx(&mut self) -> Tx<'_> {
         self.surroundings.tx(self.lent.connection())
     }
 
-    /// The same for a request whose context may be from the cache.
+    /// Like `tx`, for a request whose context may come from the cache.
     pub(crate) fn tx_assuming(&mut self, assumption: Option<&Arc<Assumption>>) -> Tx<'_> {
         let mut tx = self.tx();
         tx.assume(assumption, Purpose::Query);
         tx
     }
 
-    /// Gives the connection back. That saves a ping if the query has received all its responses.
+    /// Returns the connection to its pool. This saves a ping if the query has received all its
+    /// responses.
     pub(crate) fn finish(self, error: Option<&MetadataError>) {
         let is_complete = matches!(
             error,
@@ -428,7 +433,7 @@ impl Reader {
         }
     }
 
-    /// What its queries are to keep to.
+    /// Returns the limits that apply to this reader's queries.
     pub(crate) fn bounds(&self) -> Bounds {
         self.bounds.clone()
     }

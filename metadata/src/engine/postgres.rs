@@ -1,11 +1,13 @@
-//! The cluster's database: each command, or each [set](sets) of commands, is a transaction on whichever server
-//! leads.
+//! The PostgreSQL engine. Each command, or each [set](sets) of commands, is one transaction on the
+//! current leader.
 //!
-//! READ COMMITTED with explicit row locks: what a command relies on it locks, in the order bucket,
-//! upload, key, blobs. Serialization failures and deadlocks are tried again, and so is what a broken
-//! connection or a failover interrupted before its COMMIT. A COMMIT whose reply is lost, or came without
-//! a standby's word, is resolved by inserting the same attempt as aborted: the row that is there first
-//! says what happened. The outcome of a command without such a row stays [unknown](super::commits).
+//! Transactions use READ COMMITTED with explicit locks. A command locks everything that it relies
+//! on, in the order bucket, upload, key, blobs. Serialization failures and deadlocks are retried.
+//! So are transactions that a broken connection or a failover interrupted before their COMMIT.
+//!
+//! If the reply to a COMMIT is lost, or no standby has confirmed it, the outcome is resolved by
+//! inserting the same attempt as aborted. Whichever row was inserted first determines the outcome.
+//! The outcome of a command without such a row stays [unknown](super::commits).
 
 mod acknowledged;
 mod asynchronous;
@@ -81,10 +83,10 @@ pub(crate) use self::local::LocalReads;
 pub(crate) use self::pool::Pooled;
 pub(crate) use self::replica::Replica;
 
-/// How often a command that lost a deadlock, a race or its server is run at most.
+/// Maximum number of attempts for a command that loses a deadlock, a race or its server.
 const ATTEMPTS: u32 = 10;
 
-/// How long the outcome of a lost COMMIT is looked for.
+/// How long to keep trying to resolve the outcome of a lost COMMIT.
 const RESOLVE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Begins a query of several statements that see one state.
@@ -99,7 +101,7 @@ const CLOSED: &str = "the metadata is closed";
 
 const NO_LEADER_YET: &str = "this process has not reached PostgreSQL's leader since it started";
 
-/// See the module.
+/// The engine that runs commands and queries on PostgreSQL.
 pub(crate) struct PostgresEngine {
     shared: Arc<Shared>,
     hosts: Arc<Hosts>,
@@ -129,20 +131,20 @@ enum Attempt {
     Done,
     /// Rolled back, for this reason.
     Failed(MetadataError),
-    /// Rolled back by the database, to be tried again.
+    /// Rolled back by the database. The command is retried.
     Again(MetadataError),
-    /// Its connection or its server went before COMMIT was sent: to be tried again after a look at who
-    /// leads.
+    /// The connection or the server was lost before COMMIT was sent. The command is retried after a
+    /// check for a new leader.
     Moved(MetadataError),
-    /// Rolled back after waiting for a lock: to be tried again until the deadline.
+    /// Rolled back after a lock timeout. The command is retried until the deadline.
     Blocked(MetadataError),
-    /// COMMIT was sent, and nobody knows what came of it.
+    /// COMMIT was sent, and its outcome is unknown.
     Unknown,
 }
 
 impl PostgresEngine {
-    /// Finds the leader, checks its settings, makes the schema new, and waits until what it shows can be
-    /// believed.
+    /// Finds the leader, checks its settings, migrates the schema, and waits until a standby has
+    /// confirmed the leader's data, where that is required.
     pub(super) async fn open(
         config: &MetadataConfig,
         region: &Region,
@@ -155,7 +157,8 @@ impl PostgresEngine {
         }
         let asked = std::time::Instant::now();
         let look = Look::at(&mut found.connection).await?;
-        // This machine's clock may be wrong: nothing shall go by it, not even at first.
+        // This machine's clock may be wrong, so sample the database's clock before anything uses
+        // the time.
         if let Some(clock) = &surroundings.database_clock {
             clock.note(asked, look.now_ms());
         }
@@ -164,7 +167,8 @@ impl PostgresEngine {
         }
         asynchronous::refuse_new_store(&mut found.connection, hosts.failover()).await?;
         schema::migrate_postgres(&mut found.connection).await?;
-        // The watch does this too, but on a large database it takes longer than a start waits for the watch.
+        // The leader watch also does this, but on a large database it takes longer than startup
+        // waits for the watch.
         imported::adopt(&mut found.connection).await?;
         let has_thresholds = vacuum::set_thresholds(&mut found.connection).await;
         let (asks, asked) = mpsc::channel(1);
@@ -295,12 +299,13 @@ impl PostgresEngine {
         self.hosts.has_servers()
     }
 
-    /// `None` where this process reads from the leader only.
+    /// Returns `None` if this process reads only from the leader.
     pub(crate) fn local_reads(&self) -> Option<&LocalReads> {
         self.local.as_deref()
     }
 
-    /// The first one is lent when a standby has confirmed what the leader shows.
+    /// Waits for the first connection, which is available once a standby has confirmed the leader's
+    /// data.
     async fn first_connection(&self) -> Result<(), OpenError> {
         let connected = self.shared.connection(&Requester::Process).await;
         connected.map(drop).map_err(|error| {
@@ -434,7 +439,7 @@ impl PostgresEngine {
     }
 }
 
-/// How often and how long a query is asked that lost its server.
+/// The remaining attempts and the deadline for retrying a query that lost its server.
 pub(crate) struct Tries {
     deadline: Instant,
     left: u32,
@@ -457,7 +462,7 @@ impl Tries {
 }
 
 impl Shared {
-    /// A connection for queries to whichever server leads.
+    /// Returns a connection to the current leader, for queries.
     async fn connection(&self, requester: &Requester) -> Result<(Arc<Leader>, Pooled)> {
         let mut tries = Tries::default();
         loop {
@@ -486,7 +491,7 @@ impl Shared {
             .seen
             .connection(leader, need, requester, deadline)
             .await?;
-        // A hook may hold a transaction between its statements.
+        // A hook may pause a transaction between its statements.
         if self.surroundings.hook.is_some() {
             connection.allow_pauses();
         }
@@ -540,8 +545,8 @@ impl Shared {
         }
     }
 
-    /// Attempts a command until its outcome is final; `None` if it stays unknown. The `first` attempt may have been
-    /// made already.
+    /// Retries a command until its outcome is final. Returns `None` if the outcome stays unknown.
+    /// `first` is the result of an attempt that was already made, if any.
     async fn finish(
         &self,
         job: &mut dyn Job,
@@ -559,7 +564,7 @@ impl Shared {
             match attempt {
                 Attempt::Done => return Some(Ok(())),
                 Attempt::Failed(error) => return Some(Err(error)),
-                // Whoever met here shall not meet again at once.
+                // The jitter keeps the conflicting transactions from colliding again.
                 Attempt::Again(_) if may_try => sleep(jitter(attempts)).await,
                 Attempt::Moved(_) if may_try => self.seen.look_again(deadline).await,
                 Attempt::Blocked(_) if Instant::now() < deadline => attempts -= 1,
@@ -583,7 +588,7 @@ impl Shared {
         }
     }
 
-    /// A connection for commands.
+    /// Returns a connection to the current leader, for commands.
     async fn connect(
         &self,
         requester: &Requester,
@@ -599,7 +604,7 @@ impl Shared {
         }
     }
 
-    /// Finds out what became of a commit, over another connection.
+    /// Resolves the outcome of a commit over another connection.
     async fn settle(&self, op: OpId, requester: Requester) -> Option<Result<()>> {
         tracing::warn!(?op, "the outcome of a COMMIT is unknown: resolving it");
         let deadline = Instant::now() + RESOLVE_DEADLINE;
@@ -619,7 +624,7 @@ impl Shared {
                         "the commit failed".to_owned(),
                     )));
                 }
-                // Asking again is safe: our own `aborted` row is found then.
+                // Retrying is safe: the next attempt finds our own `aborted` row.
                 _ => sleep(Duration::from_millis(100)).await,
             }
         }
@@ -627,7 +632,7 @@ impl Shared {
     }
 }
 
-/// For tables that were being vacuumed at the start.
+/// Retries setting the vacuum thresholds of tables that were being vacuumed at startup.
 async fn set_thresholds_later(hosts: Arc<Hosts>) {
     loop {
         sleep(RETRY_THRESHOLDS).await;
@@ -657,7 +662,7 @@ fn late() -> MetadataError {
     MetadataError::Unavailable(format!("no response within {} s", DEADLINE.as_secs()))
 }
 
-/// A moment that differs between those who met: up to 5 ms an attempt.
+/// Returns a random delay of up to 5 ms per attempt.
 fn jitter(attempts: u32) -> Duration {
     let chance = u32::from(Uuid::new_v4().as_bytes()[0]);
     Duration::from_micros(u64::from(chance * attempts * 20))

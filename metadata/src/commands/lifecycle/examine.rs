@@ -1,9 +1,10 @@
-//! Looks at what is due, and does what the rules say of it now.
+//! Examines a version or upload that is due, and applies the current lifecycle rules to it.
 //!
-//! The bucket and the key are locked as a request locks them, then the version is read: what it is,
-//! whether it is still noncurrent and since when, its tags, and the rules that hold now. Nothing is
-//! believed of the date but that it is time to look. What has gone meanwhile took its date along.
-//! Doing it twice does it once: after a lost reply the next look finds what the first left.
+//! The bucket and the key are locked as for a client request. Then the command reads the version:
+//! its kind, whether and since when it is noncurrent, its tags, and the current rules. The due time
+//! only triggers this check and is not trusted for the decision. If the version was deleted in the
+//! meantime, its due time was deleted with it. The command is idempotent: after a lost reply, the
+//! next attempt sees the result of the first.
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -23,19 +24,19 @@ use crate::versions::dating::{date, rules_of};
 use crate::versions::write::{self, Existing, NewVersion, Writing};
 use crate::versions::{Edit, KeyChange, Kind};
 
-/// Looks at a version.
+/// Applies the lifecycle rules to a version.
 pub(crate) struct ExamineVersion {
     pub(crate) bucket: BucketId,
     pub(crate) key: Vec<u8>,
     pub(crate) uid: Uuid,
 }
 
-/// A version as it is now.
+/// The current state of a version.
 struct Found {
     existing: Existing,
     since_ms: Option<u64>,
     attributes: Attributes,
-    /// Why nothing of its row can be relied on, if so.
+    /// The reason why the version's row cannot be trusted, if there is one.
     altered: Option<MetadataError>,
 }
 
@@ -59,7 +60,7 @@ impl Apply for ExamineVersion {
         let Some(found) = self.read(tx).await? else {
             return Ok(LifecycleTurn::Nothing);
         };
-        // The end of an import dates all versions again.
+        // When an import ends, the due times of all versions are computed again.
         let Some(rules) = rules_of(tx, &bucket)
             .await?
             .filter(|_| !bucket.mode.is_importing())
@@ -68,7 +69,7 @@ impl Apply for ExamineVersion {
             return Ok(LifecycleTurn::Nothing);
         };
         if let Some(altered) = &found.altered {
-            // Its age may be as wrong as the rest.
+            // The version's age may be as wrong as the rest of its row.
             tracing::error!("lifecycle skipped a version: {altered}");
             self.try_again_tomorrow(tx).await?;
             return Ok(LifecycleTurn::Nothing);
@@ -96,7 +97,8 @@ impl Apply for ExamineVersion {
                 date(tx, &self.uid, None).await?;
                 LifecycleTurn::Nothing
             }
-            // As at AWS, a transition comes before a delete marker. The version stays due for that.
+            // As at AWS, a transition comes before a delete marker. The version stays due, so the
+            // marker follows later.
             Verdict::Now(_) if stays_below_marker && next_class.is_some() => LifecycleTurn::Nothing,
             Verdict::Now(_) => match self.act(tx, writing, existing).await {
                 Err(MetadataError::Locked) => self.try_again_tomorrow(tx).await?,
@@ -167,7 +169,7 @@ impl ExamineVersion {
         })
     }
 
-    /// How many noncurrent versions are newer; at most `most` are counted.
+    /// Counts the noncurrent versions that are newer than this one, up to `most`.
     async fn newer_noncurrent(
         &self,
         tx: &mut Tx<'_>,
@@ -182,7 +184,7 @@ impl ExamineVersion {
                 "SELECT sequence FROM versions WHERE bucket_id = $1 AND key = $2 \
                  AND sequence > (SELECT sequence FROM versions WHERE uid = $3) \
                  ORDER BY sequence LIMIT $4",
-                // The current one is among them, if the rows go so far.
+                // One extra row, because the current version may be among the results.
                 values![self.bucket.0, &self.key, &self.uid, most + 1],
             )
             .await?;
@@ -216,7 +218,8 @@ impl ExamineVersion {
         })
     }
 
-    /// Nothing was changed: whether a version may go is decided before anything else.
+    /// Postpones the version until the next midnight. There is nothing to undo, because the check
+    /// whether a version may be removed precedes every change.
     async fn try_again_tomorrow(&self, tx: &mut Tx<'_>) -> Result<LifecycleTurn> {
         let tomorrow = tx.rules().day().midnight_after(tx.trusted_ms(), 0);
         date(tx, &self.uid, Some(tomorrow)).await?;
@@ -225,7 +228,8 @@ impl ExamineVersion {
 }
 
 async fn put_marker(tx: &mut Tx<'_>, writing: Writing<'_>, current: &Existing) -> Result<()> {
-    // Only where replicas can be, because older releases may share the other buckets.
+    // Record the provenance only in buckets that can have replicas, because older releases may
+    // share the other buckets.
     let is_linked = writing.bucket.mode.has_routes || is_inherited(&current.uid);
     let attributes = Attributes {
         provenance: is_linked.then_some(Provenance::Lifecycle),
@@ -240,7 +244,7 @@ async fn put_marker(tx: &mut Tx<'_>, writing: Writing<'_>, current: &Existing) -
     Ok(())
 }
 
-/// Looks at an upload.
+/// Applies the lifecycle rules to a multipart upload.
 pub(crate) struct ExamineUpload {
     pub(crate) bucket: BucketId,
     pub(crate) key: Vec<u8>,
@@ -266,7 +270,7 @@ impl Apply for ExamineUpload {
             return Ok(LifecycleTurn::Nothing);
         }
         let Some(bucket) = bucket else {
-            // Its bucket was deleted and had too many to abort them all at once.
+            // The bucket was deleted and had too many uploads to abort them all at once.
             release::abort(tx, &self.id).await?;
             return Ok(LifecycleTurn::UploadAborted);
         };

@@ -1,11 +1,14 @@
-//! Lifecycle: rules change, versions and uploads are dated, and what is due is looked at.
+//! Lifecycle commands: change the rules, compute due times, and process the versions and uploads
+//! that are due.
 //!
-//! The queue is a column: each version and upload carries the time at which it is to be looked at,
-//! under an index of its own, so that what is due costs what is due. Whoever writes a version dates
-//! it, in the same transaction and under the key's lock; a walk dates what was there before the
-//! rules. A date may be too early, never too late: [`examine`] decides anew from the version as it
-//! is and the rules as they are, under the same locks as a request, and dates it again if its time
-//! has not come.
+//! The queue is an indexed column: each version and upload has the time at which it must be
+//! examined next. The cost of a pass is therefore proportional to the number of due rows. A writer
+//! sets the due time of its version in the same transaction, under the key's lock. A walk sets the
+//! due times of rows that are older than the rules.
+//!
+//! A due time may be too early, but never too late. [`examine`] decides from the current version
+//! and the current rules, under the same locks as a request. It sets a new due time if no action is
+//! due yet.
 
 pub(crate) mod examine;
 pub(crate) mod rules;

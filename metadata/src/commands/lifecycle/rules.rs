@@ -1,8 +1,8 @@
-//! A bucket gets other lifecycle rules, or none.
+//! Replaces or removes the lifecycle rules of a bucket.
 //!
-//! The bucket is locked alone: every write that was under way has ended, and every later
-//! one sees the new generation and dates what it writes by it. So the walk, which begins after this
-//! has been committed, meets all that was dated by other rules.
+//! The bucket is locked exclusively. All earlier writes have therefore ended, and every later write
+//! sees the new generation and computes its due times from it. The walk starts after this command
+//! commits, so it visits every row whose due time came from other rules.
 
 use async_trait::async_trait;
 
@@ -13,10 +13,10 @@ use crate::error::Result;
 use crate::lifecycle::{LifecycleChange, LifecycleRules};
 use crate::sql::{Tx, values};
 
-/// The setting that holds the rules as the edge wrote them.
+/// The bucket setting that stores the rules as the S3 layer wrote them.
 pub(crate) const SETTING: &str = "lifecycle";
 
-/// See the module. `generation` is a number that no other rules have, and not 0.
+/// Sets a bucket's lifecycle rules. `generation` is nonzero and unique to these rules.
 pub(crate) struct SetLifecycle {
     pub(crate) bucket: String,
     pub(crate) change: Option<LifecycleChange>,
@@ -96,7 +96,8 @@ impl SetLifecycle {
     }
 }
 
-/// Begins all walks anew whose dates are of days of another length; how many.
+/// Restarts every walk whose due times were computed with a different day length. Returns the
+/// number of restarted walks.
 pub(crate) struct RestartWalks;
 
 #[async_trait]

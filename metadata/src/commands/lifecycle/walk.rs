@@ -1,8 +1,9 @@
-//! Dates what was there before the rules: one page at a time, from where the last page ended.
+//! Sets the due times of versions and uploads that are older than the rules, one page at a time.
 //!
-//! A page reads without the keys' locks, so a version may change between the read and its date.
-//! Therefore the walk only ever brings a date forward: a date that is too early costs a look, one
-//! that is too late would be a rule not followed. What is written meanwhile is dated by its writer.
+//! A page is read without the keys' locks, so a version may change between the read and the update.
+//! The walk therefore only moves a due time earlier. A due time that is too early costs one extra
+//! check, while one that is too late would break a rule. Versions written during the walk get their
+//! due time from their writer.
 
 use async_trait::async_trait;
 
@@ -15,12 +16,13 @@ use crate::queries::uploads::open_uploads_after;
 use crate::sql::{Row, Tx, values};
 use crate::versions::dating::{self, rules_of};
 
-/// Walks one page of the bucket that has been walked least; `None` if no bucket is to be walked.
+/// Processes one page of the bucket whose walk has made the least progress. Returns `None` if no
+/// walk is pending.
 pub(crate) struct WalkLifecycle {
     pub(crate) limit: usize,
 }
 
-/// Where a walk is.
+/// The cursor of a walk.
 struct Place {
     key: Option<Vec<u8>>,
     sequence: Option<u64>,
@@ -50,7 +52,8 @@ impl Apply for WalkLifecycle {
         let Some(bucket) = buckets::lock_by_id(tx, id).await? else {
             return Ok(Some(nothing));
         };
-        // Another process may be at the same page: the second finds the walk further on.
+        // Another process may be working on the same page. The second to lock the row sees the
+        // advanced cursor.
         let row = tx
             .fetch_one(
                 "SELECT walk, after_key, after_sequence, after_upload FROM lifecycle_rules \
@@ -83,7 +86,8 @@ impl WalkLifecycle {
         place: Place,
     ) -> Result<u64> {
         let prefix = rules.common_prefix().as_bytes();
-        // One more than is dated: whether a marker is alone is seen from what comes after it.
+        // Read one extra row: only the next row shows whether a delete marker is its key's only
+        // version.
         let rows = self.versions_after(tx, bucket, prefix, &place).await?;
         let day = tx.rules().day();
         let mut walked = 0;
@@ -226,7 +230,7 @@ impl WalkLifecycle {
     }
 }
 
-/// When a version that was walked over is to be looked at.
+/// Returns the due time of a version that the walk has read.
 fn look_at(
     rules: &LifecycleRules,
     row: &Row,

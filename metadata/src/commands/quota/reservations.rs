@@ -28,14 +28,14 @@ struct Entry {
     more: Usage,
 }
 
-/// One transaction's access to the ledger. Dropping it releases what the transaction has reserved.
+/// One transaction's handle on the ledger. Dropping it releases the transaction's reservations.
 pub(crate) struct Reservations {
     ledger: Arc<Ledger>,
     transaction: u64,
     released_at_start: Usage,
 }
 
-/// One write's place in the ledger.
+/// One write's entry in the ledger.
 pub(super) struct Reservation {
     number: u64,
     is_member: bool,
@@ -43,7 +43,7 @@ pub(super) struct Reservation {
     pub(super) may_wait: bool,
 }
 
-/// The room that a write needs.
+/// The quota that a write needs in its bucket and in its account.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Needed {
     pub(super) in_bucket: Usage,
@@ -68,7 +68,8 @@ impl Reservations {
         }
     }
 
-    /// The reservations of all accounts that were released since this transaction began.
+    /// Returns the sum of the reservations, over all accounts, that were released since this
+    /// transaction began.
     pub(super) fn released_meanwhile(&self) -> Usage {
         let (now, start) = (*self.ledger.released.lock(), self.released_at_start);
         Usage {
@@ -77,7 +78,7 @@ impl Reservations {
         }
     }
 
-    /// Reserves `more` behind all earlier reservations.
+    /// Reserves `more`, ordered after all earlier reservations.
     pub(super) fn reserve(&self, bucket: &Bucket, more: Usage, is_member: bool) -> Reservation {
         let mut reservation = Reservation {
             number: 0,
@@ -100,7 +101,8 @@ impl Reservations {
         reservation
     }
 
-    /// The room for a reservation and the earlier ones, and a future that ends with the next release.
+    /// Returns the quota that a reservation and all earlier ones need, and a future that completes
+    /// at the next release.
     pub(super) fn needed(
         &self,
         reservation: &Reservation,
@@ -109,7 +111,7 @@ impl Reservations {
         let entries = receiver.borrow_and_update();
         let (earlier, own) =
             entries.split_at(entries.partition_point(|it| it.number < reservation.number));
-        // A lone transaction reads its own earlier writes from the database.
+        // A transaction outside a set reads its own earlier writes from the database.
         let unseen = |it: &&Entry| reservation.is_member || it.transaction != self.transaction;
         let (own, earlier) = (&own[0], earlier.iter().filter(unseen));
         let in_bucket = earlier.clone().filter(|it| it.bucket == own.bucket);

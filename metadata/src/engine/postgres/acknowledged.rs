@@ -1,8 +1,8 @@
-//! Notices that a new leader lacks writes that this process has acknowledged.
+//! Detects that a new leader lacks writes that this process has acknowledged.
 //!
-//! The marks on the drives show only a rollback of several seconds. But a promoted standby lacks the *last* commits, and each
-//! write of an object leaves a row with the id of its attempt. So a process remembers its last attempts, and checks
-//! their rows before it uses a new leader.
+//! The marks on the drives reveal only a rollback of several seconds, but a promoted standby lacks
+//! the *last* commits. Each object write leaves a row with the id of its attempt. A process
+//! therefore remembers its most recent attempts, and checks their rows before it uses a new leader.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,13 +19,15 @@ use crate::error::Result;
 use crate::model::OpId;
 use crate::sql::Connection;
 
-/// Concurrent writes are not acknowledged in the order of their commits, so the last one alone proves nothing.
+/// Number of attempts remembered. Concurrent writes are not acknowledged in commit order, so
+/// checking only the last is not enough.
 const REMEMBERED: usize = 1024;
 
 /// Far less than [`crate::command::OUTCOME_KEPT`], after which the rows are deleted.
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 
-/// The rows of `$1` that are missing, or that were inserted to fence an attempt. A database without drives is a new one.
+/// Counts the attempts in `$1` whose rows are missing, or were inserted to fence the attempt. A
+/// database without drives is new, and is not checked.
 const MISSING: &str = "SELECT COUNT(*) FROM unnest($1) AS op WHERE EXISTS (SELECT 1 FROM drives) \
      AND NOT EXISTS (SELECT 1 FROM blobs WHERE blob_id = op AND state IN ('live', 'dead')) \
      AND NOT EXISTS (SELECT 1 FROM outcomes WHERE op_id = op AND state = 'done')";
@@ -43,7 +45,8 @@ impl Acknowledged {
         ops.push_back((op, Instant::now()));
     }
 
-    /// For a leader that does not continue the former one's history: the marks judge such a database.
+    /// Forgets all attempts. Used when a leader does not continue the previous leader's history.
+    /// The drives' marks check such a database.
     pub(super) fn forget(&self) {
         self.0.lock().clear();
     }

@@ -17,7 +17,8 @@ use crate::sql::{Connection, Tx};
 
 const READ: &str = "SELECT value FROM meta WHERE name = $1";
 const INSERT: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING";
-/// It must not wait for a standby. One that has replayed it also has all earlier commits.
+/// Deletes the row without waiting for a standby. A standby that has replayed the deletion also has
+/// all earlier commits.
 const DELETE: &str = "DELETE FROM meta WHERE name = $1 AND value = $2 \
      AND set_config('synchronous_commit', 'local', true) IS NOT NULL";
 
@@ -51,7 +52,8 @@ impl Recorder {
         }
     }
 
-    /// The row stays while the standbys are merely disconnected: they fall further behind.
+    /// Inserts or deletes the row. The row stays while the standbys are merely disconnected,
+    /// because they are falling further behind.
     pub(super) async fn update(
         &mut self,
         connection: &mut PgConnection,
@@ -91,7 +93,7 @@ pub(super) async fn check(
     }
     let timeline = value.strip_prefix(&format!("{}.", leads.system));
     if timeline.is_none_or(|it| it.parse().is_ok_and(|it: i64| it > leads.timeline)) {
-        // It came with a dump, or with an upgrade of PostgreSQL.
+        // The row came from a dump or from a PostgreSQL upgrade.
         let delete = sqlx::query(DELETE).bind(ASYNCHRONOUS_ROW).bind(value);
         delete.execute(connection).await?;
         return Ok(false);

@@ -1,8 +1,10 @@
-//! A commit that changes nothing. Once a standby has confirmed it, the standby has everything that was visible before.
+//! A commit that changes nothing. Once a standby has confirmed it, the standby has everything that
+//! was visible before.
 //!
-//! A wait for the standby that was cancelled shows only by a warning, in the server's language. So any warning of a COMMIT
-//! means that it is unconfirmed. Near the wraparound PostgreSQL also warns whenever a transaction gets its id, which is
-//! before its COMMIT. Warnings are switched off for that part, so that they stop nothing.
+//! PostgreSQL reports a cancelled wait for the standby only as a warning, in the server's language.
+//! Any warning from a COMMIT therefore means that the commit is unconfirmed. Near transaction id
+//! wraparound, PostgreSQL also warns whenever a transaction gets its id, which happens before
+//! COMMIT. Warnings are switched off for that part, so that they do not fail the barrier.
 
 use sqlx::{AssertSqlSafe, PgConnection};
 
@@ -10,7 +12,8 @@ use super::notices::hearing;
 use crate::commands::outcomes::BARRIER;
 use crate::sql::buffer::{HIDE_WARNINGS, SHOW_WARNINGS};
 
-/// Takes one round trip. Returns the COMMIT's warning, if it had one. After an error the connection must be closed.
+/// Commits a barrier in one round trip. Returns the COMMIT's warning, if it had one. After an error
+/// the connection must be closed.
 pub(super) async fn commit(connection: &mut PgConnection) -> Result<Option<String>, sqlx::Error> {
     let sql = format!("BEGIN; {HIDE_WARNINGS}{BARRIER}; {SHOW_WARNINGS}COMMIT");
     let (committed, warning) = hearing(sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection)).await;

@@ -39,7 +39,8 @@ impl CommitTimes {
 }
 
 pub(super) const SLOW_COMMIT: Duration = Duration::from_millis(250);
-/// There a commit may cross an ocean to the leader, and again to a standby.
+/// The limit for a store in several regions, where a commit may cross an ocean to the leader and
+/// again to a standby.
 pub(super) const SLOW_COMMIT_IN_REGIONS: Duration = Duration::from_secs(1);
 
 const SAMPLES: usize = 9;

@@ -1,4 +1,4 @@
-//! The servers that an address names, and which of them leads.
+//! The PostgreSQL servers that a URL names, and the search for their leader.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::OnceLock;
@@ -23,38 +23,41 @@ use crate::error::OpenError;
 use crate::postgres_url;
 use crate::servers::{self, DatabaseProbe, DatabaseServer};
 
-/// Prepared statements kept a connection: more than all that exist here.
+/// Size of each connection's prepared statement cache. It exceeds the number of statements in this
+/// crate.
 const STATEMENTS: usize = 256;
 
-/// How long a server may take to answer before it counts as away.
+/// How long a server may take to respond before it counts as offline.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How often those that don't lead are asked whether they do.
+/// The interval at which the other servers are checked for having become the leader.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// How long others may take to answer when a leader has: an old leader may still say that it leads, and a
-/// machine that has died says nothing.
+/// How long to wait for the other hosts after one has responded as leader. The wait is needed
+/// because a former leader may still claim to lead. It is short because a dead machine never
+/// responds.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The hosts of a PostgreSQL URL.
 pub(crate) struct Hosts {
     each: Vec<PgConnectOptions>,
-    /// Where they and their standbys are, if the configuration says so.
+    /// The regions of the hosts and their standbys, if configured.
     servers: Vec<DatabaseServer>,
-    /// What the first leader and its standbys have in common, where several hosts are named.
+    /// The system identifier of the first leader, which its standbys share. Set only if several
+    /// hosts are named.
     system: OnceLock<i64>,
-    /// `None`: one host is named, and the configuration does not say what is behind it.
+    /// `None` if one host is named and the configuration does not say how it fails over.
     failover: Option<Failover>,
     /// The highest timeline that this process has used, by system.
     timelines: Mutex<HashMap<i64, i64>>,
 }
 
-/// What a leader says of itself. Both are 0 where the only host does not report them.
+/// The identity that a leader reports. Both fields are 0 if the only host does not report them.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Leads {
     /// Rises whenever a standby becomes the leader.
     pub(super) timeline: i64,
-    /// The same for a server and its standbys, and no others.
+    /// The system identifier, which only a server and its standbys share.
     pub(super) system: i64,
 }
 
@@ -62,18 +65,19 @@ pub(super) struct Leads {
 pub(super) struct Found {
     pub(super) connection: PgConnection,
     pub(super) options: PgConnectOptions,
-    /// Which of the hosts it is.
+    /// The leader's index among the hosts.
     host: usize,
     pub(super) leads: Leads,
 }
 
-/// Whether a server is a standby, and its timeline and system if they are asked for ($1).
+/// Reads whether a server is a standby. If `$1` is true, also reads its timeline and system
+/// identifier.
 const WHO: &str = "SELECT pg_is_in_recovery(), \
      CASE WHEN pg_is_in_recovery() OR NOT $1 THEN 0 ELSE CAST(CAST('x' || \
      substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8) AS BIT(32)) AS BIGINT) END, \
      CASE WHEN $1 THEN (SELECT system_identifier FROM pg_control_system()) ELSE 0 END";
 
-/// Asks a server who it is; `None` for a standby.
+/// Queries a server's identity. Returns `None` for a standby.
 async fn who(connection: &mut PgConnection, in_full: bool) -> Result<Option<Leads>, NoLeader> {
     let asked = sqlx::query_as(WHO).bind(in_full).fetch_one(connection);
     let answer = timeout(PATIENCE, asked).await;
@@ -83,7 +87,7 @@ async fn who(connection: &mut PgConnection, in_full: bool) -> Result<Option<Lead
 }
 
 impl Hosts {
-    /// The servers of an address.
+    /// Parses the hosts of a URL.
     pub(crate) fn parse(url: &str) -> Result<Self, OpenError> {
         let options = postgres_url::options(url);
         let each = options.ok_or_else(|| OpenError::Address(postgres_url::shown(url)))?;
@@ -98,7 +102,7 @@ impl Hosts {
         })
     }
 
-    /// The same, for the connections of commands and queries.
+    /// Adds the session settings for connections that run commands and queries.
     pub(super) fn with_settings(mut self) -> Self {
         let deadline_ms = DEADLINE.as_millis().to_string();
         let each = self.each.into_iter();
@@ -106,7 +110,7 @@ impl Hosts {
         self
     }
 
-    /// The same, with the operator's setting if there is one.
+    /// Applies the operator's `failover` setting, if there is one.
     pub(super) fn with_failover(mut self, failover: Option<Failover>) -> Result<Self, OpenError> {
         if failover == Some(Failover::None) && self.are_several() {
             return Err(OpenError::Unsafe(
@@ -135,13 +139,14 @@ impl Hosts {
         *used = leads.timeline.max(*used);
     }
 
-    /// Whether this leader may be a standby of one that this process has used. A server that hides its timeline may be.
+    /// Returns whether this leader may be a promoted standby of one that this process has used.
+    /// This is assumed for a server that hides its timeline.
     pub(super) fn may_be_promoted(&self, leads: Leads) -> bool {
         let used = self.timelines.lock().get(&leads.system).copied();
         used.is_some_and(|used| used < leads.timeline || leads.timeline == 0)
     }
 
-    /// The same, knowing in which region each server is.
+    /// Adds the configured region of each server.
     pub(super) fn with_servers(mut self, servers: &[DatabaseServer]) -> Result<Self, OpenError> {
         servers::check(servers, &self.each).map_err(OpenError::Servers)?;
         self.servers = servers.to_vec();
@@ -152,7 +157,8 @@ impl Hosts {
         !self.servers.is_empty()
     }
 
-    /// The servers of which a new leader needs a majority. None if that is unknown, as with two and an outside witness.
+    /// Returns the servers of which a new leader needs a majority. Empty if they are unknown, as
+    /// with two servers and an external witness.
     pub(super) fn voters(&self) -> &[PgConnectOptions] {
         match self.has_servers() && self.each.len() > 2 {
             true => &self.each,
@@ -160,7 +166,7 @@ impl Hosts {
         }
     }
 
-    /// The servers of a region by name, and how to connect to them for local reads.
+    /// Returns the name and the connection options for local reads of each server in a region.
     pub(super) fn in_region(&self, region: &Region) -> Vec<(String, PgConnectOptions)> {
         // A query on a standby can hold up replay, and with it the leader's commits.
         let limits = ["statement_timeout", "idle_in_transaction_session_timeout"]
@@ -188,7 +194,7 @@ impl Hosts {
         StandbyRule::new(&self.servers, leader)
     }
 
-    /// Why commits of `leader` may be lost under its settings, if they may.
+    /// Returns the reason why the settings of `leader` could lose commits, if there is one.
     pub(super) fn trouble(&self, look: &Look, leader: &PgConnectOptions) -> Option<String> {
         match self.standby_rule(leader) {
             Some(rule) if rule.is_waived(look.single_site()) => look.trouble(false),
@@ -204,7 +210,7 @@ impl Hosts {
         self.each.len() > 1
     }
 
-    /// Connects to the leader. Waits for a server that is just starting, or for a new leader.
+    /// Connects to the leader. Waits for a server that is starting, or for a new leader.
     pub(super) async fn wait_for_leader(&self) -> Result<Found, NoLeader> {
         tokio::select! {
             biased;
@@ -225,12 +231,12 @@ impl Hosts {
         }
     }
 
-    /// A connection to the leader, for work of its own.
+    /// Opens a dedicated connection to the leader.
     pub(crate) async fn connect(&self) -> Result<PgConnection, OpenError> {
         Ok(self.wait_for_leader().await?.connection)
     }
 
-    /// The same, with the options that reach the leader.
+    /// Like `connect`, and also returns the leader's connection options.
     pub(crate) async fn connect_with_options(
         &self,
     ) -> Result<(PgConnection, PgConnectOptions), OpenError> {
@@ -240,7 +246,8 @@ impl Hosts {
 
     fn may_come(&self, error: &NoLeader) -> bool {
         match error {
-            // Starting up, or out of connections. A wrong password stays wrong.
+            // The server is starting or out of connections. Other errors, such as a wrong password,
+            // are permanent.
             NoLeader::Failed(sqlx::Error::Database(error)) => error
                 .code()
                 .is_some_and(|code| ["57P03", "53300"].contains(&&*code)),
@@ -258,10 +265,11 @@ impl Hosts {
         }
     }
 
-    /// Whether the only server runs and refuses this process, which no failover changes.
+    /// Returns whether the only server is running and refuses this process, which no failover would
+    /// fix.
     pub(super) fn is_refusal(&self, error: &NoLeader) -> bool {
         let is_refusal = match error {
-            // The password, or the database is missing or closed.
+            // Authentication failed, or the database is missing or not accepting connections.
             NoLeader::Failed(sqlx::Error::Database(error)) => error.code().is_some_and(|code| {
                 ["28", "3D", "55"]
                     .iter()
@@ -273,10 +281,12 @@ impl Hosts {
         is_refusal && !self.are_several()
     }
 
-    /// Connects to the leader: of two, to the one that was promoted last.
+    /// Connects to the leader. If two servers claim to lead, chooses the one that was promoted
+    /// last.
     ///
-    /// A distant or busy leader responds seconds after a nearby standby, so every host gets its full timeout.
-    /// Meanwhile the others are queried again, and `report` is called each time that none of them leads.
+    /// A distant or busy leader responds seconds after a nearby standby, so every host gets its
+    /// full timeout. Meanwhile the others are queried again, and `report` is called each time that
+    /// none of them leads.
     pub(super) async fn find(&self, report: impl Fn(&NoLeader)) -> Result<Found, NoLeader> {
         let ask = |host: usize, pause: Option<Duration>| async move {
             if let Some(pause) = pause {
@@ -298,7 +308,7 @@ impl Hosts {
                     until = until.min(Instant::now() + GRACE);
                     leaders.push(found);
                 }
-                // That there are standbys says more than that one host is away.
+                // "Only standbys responded" is more informative than the error of one offline host.
                 Err(_) if matches!(failed, NoLeader::Standbys) => {}
                 Err(error) => failed = error,
             }
@@ -311,7 +321,7 @@ impl Hosts {
         }
         leaders.sort_by_key(|found| found.leads.timeline);
         let leader = leaders.pop().ok_or(failed)?;
-        // Behind one name the system changes with a major upgrade.
+        // With a single host name, a major upgrade may change the system identifier.
         if self.are_several() {
             let system = leader.leads.system;
             if leaders.iter().any(|found| found.leads.system != system) {
@@ -328,7 +338,7 @@ impl Hosts {
         }
         match leaders.pop() {
             Some(other) if other.leads.timeline == leader.leads.timeline => Err(NoLeader::Two),
-            // Another process may read from the former leader until it has looked.
+            // Another process may read from the former leader until its next check.
             Some(_) => {
                 sleep(2 * EVERY).await;
                 Ok(leader)
@@ -342,7 +352,8 @@ impl Hosts {
         let connecting = timeout(PATIENCE, postgres_url::connect(options)).await;
         let mut connection = connecting.map_err(|_| NoLeader::Silent)??;
         let leads = match who(&mut connection, true).await {
-            // A server with storage of its own kind may have no log positions, and a managed one may hide them.
+            // A server with its own storage layer may have no WAL positions, and a managed server
+            // may hide them.
             Err(NoLeader::Failed(sqlx::Error::Database(error)))
                 if !self.needs_standby()
                     && matches!(error.code().as_deref(), Some("0A000" | "42501" | "42883")) =>
@@ -359,7 +370,8 @@ impl Hosts {
         })
     }
 
-    /// Ends when another than `leader` leads, which may be cut off without knowing it.
+    /// Returns a future that completes when another server becomes the leader. `leader` itself may
+    /// be cut off without knowing it.
     pub(super) fn rival(&self, leader: &Found) -> BoxFuture<'static, ()> {
         let ours = leader.leads.timeline;
         let others = self.each.iter().enumerate();
@@ -380,7 +392,7 @@ impl Hosts {
     }
 }
 
-/// Asks one server again and again, over one connection as long as that lasts.
+/// Polls one server until it leads, reusing one connection for as long as that works.
 async fn until_it_leads(options: PgConnectOptions, after: i64) {
     loop {
         if let Ok(Ok(mut connection)) = timeout(PATIENCE, postgres_url::connect(&options)).await {
@@ -395,7 +407,8 @@ async fn until_it_leads(options: PgConnectOptions, after: i64) {
     }
 }
 
-/// Asks over a new connection each time: a proxy leaves existing ones at the former leader.
+/// Polls the host name until it leads to a later timeline. Each poll uses a new connection, because
+/// a proxy leaves existing connections at the former leader.
 async fn until_the_name_moves(options: PgConnectOptions, ours: i64) {
     loop {
         sleep(EVERY).await;
@@ -409,29 +422,30 @@ async fn until_the_name_moves(options: PgConnectOptions, ours: i64) {
     }
 }
 
-/// What the connections of commands and queries have in common.
+/// Applies the session settings of all connections that run commands and queries.
 fn with_settings(options: PgConnectOptions, deadline_ms: &str) -> PgConnectOptions {
     options
         .statement_cache_capacity(STATEMENTS)
-        // The server gives up when we have: locks of a gateway that is gone are freed.
+        // The server times out when we do, which frees the locks of a gateway that has died.
         .options([
             ("statement_timeout", deadline_ms),
             ("idle_in_transaction_session_timeout", deadline_ms),
-            // All statements here go by an index and end with the page: a planner that knows
-            // too little of a table that grew overnight must not think otherwise.
+            // Every statement here uses an index and stops after one page. The planner must not
+            // choose otherwise when its statistics are stale for a table that grew quickly.
             ("enable_seqscan", "off"),
             ("enable_hashjoin", "off"),
             ("enable_mergejoin", "off"),
             // With sequential scans off, plans look expensive enough to be compiled: 0.1-0.6 s
             // for a query that reads a page of an index.
             ("jit", "off"),
-            // Single statements have no BEGIN that says it.
+            // Single statements have no BEGIN that sets the isolation level.
             ("default_transaction_isolation", "read committed"),
-            // Several statements in one message are answered as text, and sqlx reads no other form.
+            // The results of several statements in one message come as text, and sqlx parses only
+            // the hex format.
             ("bytea_output", "hex"),
-            // The one that comes with a COMMIT that no standby has must not be held back.
+            // The warning for a COMMIT that no standby has confirmed must not be suppressed.
             ("client_min_messages", "warning"),
-            // PostgreSQL finds out within 25 s that the other end is gone, host and all.
+            // PostgreSQL detects a dead client host within 25 s.
             ("tcp_keepalives_idle", "10"),
             ("tcp_keepalives_interval", "5"),
             ("tcp_keepalives_count", "3"),

@@ -37,11 +37,12 @@ const REBASE: &str = "UPDATE worker_leases SET until_ms = 0, generation = genera
      UPDATE changes SET transaction_id = 0 WHERE transaction_id <> 0; \
      UPDATE heads SET last_transaction = 0 WHERE last_transaction <> 0";
 
-/// Connections are configured for short statements that use an index.
+/// Lifts the connection's default settings, which are meant for short statements that use an index.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = 0; \
      SET LOCAL enable_seqscan = on";
 
-/// See the module. To be called before anything is written to a new leader.
+/// Renumbers the change log if the database was copied from another server. Must be called before
+/// anything is written to a new leader.
 pub(super) async fn adopt(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     if is_true(IS_CHECKED, connection).await? {
         return Ok(());

@@ -1,7 +1,9 @@
-//! Finds out that this process's region is cut off, so that requests don't wait for a failover that it can't see.
+//! Detects that this process's region is cut off, so that requests do not wait for a failover that
+//! the process cannot see.
 //!
-//! A new leader needs a majority. While the leader is missed and most servers are silent, requests are refused at once.
-//! A server that refuses connections is reachable: it may be restarting.
+//! A new leader needs a majority. While the leader is unreachable and most servers do not respond,
+//! requests are refused at once. A server that refuses connections counts as reachable, because it
+//! may be restarting.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -21,10 +23,10 @@ pub(super) const CUT_OFF: &str =
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// A start has usually found its leader by then.
+/// Startup has usually found the leader by this time.
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(2);
 
-/// Runs until it is dropped.
+/// Checks periodically whether the region is cut off. Runs until it is dropped.
 pub(super) async fn watch(hosts: Arc<Hosts>, seen: Arc<Seen>) {
     loop {
         sleep(CHECK_EVERY).await;
@@ -33,7 +35,7 @@ pub(super) async fn watch(hosts: Arc<Hosts>, seen: Arc<Seen>) {
     }
 }
 
-/// For a start. Never ends while most servers respond.
+/// Completes once most servers do not respond. Used during startup.
 pub(super) async fn detect(hosts: &Hosts) {
     sleep(FIRST_CHECK_AFTER).await;
     while !is_majority_silent(hosts.voters()).await {

@@ -1,10 +1,12 @@
-//! Lets one command for each key go to the database at a time.
+//! Lets only one command per key go to the database at a time.
 //!
-//! The others would only wait there for the key's lock, each on a connection. The database's locks still decide the order
-//! between processes, so a collision of two keys' hashes costs only time.
+//! Other commands would only wait there for the key's lock, each occupying a connection. The
+//! database's locks still decide the order between processes, so a collision of two keys' hashes
+//! costs only time.
 //!
-//! In a queue that is longer than its clients' timeout, each client leaves before its commit, and the key stops changing.
-//! So once a client has timed out in a moving queue, that queue is limited to half the turns that the client waited for.
+//! If the wait in a queue exceeds the clients' timeout, every client disconnects before its commit
+//! and the key stops changing. So once a client has timed out in a queue that is making progress,
+//! the queue's length is limited to half the number of turns that the client waited for.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -29,9 +31,9 @@ struct KeyQueue {
     lock: Arc<tokio::sync::Mutex<()>>,
     members: usize,
     finished_turns: usize,
-    /// The most members, and until when that applies.
+    /// The maximum number of members, and the time at which that limit expires.
     limit: Option<(usize, Instant)>,
-    /// When the current turn began, or the queue.
+    /// When the current turn began. Before the first turn, when the queue was created.
     turn_began: Option<Instant>,
     /// When the last turn that took longer than [`MAX_WAIT`] ended.
     stall_ended: Option<Instant>,
@@ -43,9 +45,9 @@ pub(super) struct KeyTurn<'q> {
     hash: u64,
     guard: Option<OwnedMutexGuard<()>>,
     joined: Instant,
-    /// The queue's finished turns at that time.
+    /// The queue's number of finished turns when this member joined.
     earlier_turns: usize,
-    /// The time that it waited, or zero if a turn before it stalled.
+    /// The time that this member waited, or zero if a turn ahead of it stalled.
     pub(super) moving_time: Duration,
 }
 
@@ -125,11 +127,12 @@ impl Drop for KeyTurn<'_> {
     }
 }
 
-/// After fewer turns the queue was stalled, and its length was not the cause.
+/// If a client waited for fewer turns, the queue was stalled and its length did not cause the
+/// timeout.
 const MIN_TURNS: usize = 4;
-/// A client that leaves sooner has cancelled its request.
+/// A client that disconnects sooner has cancelled its request and not timed out.
 const MIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// A limit also ends when its queue is empty.
+/// How long a limit lasts. It also ends when its queue becomes empty.
 const LIMIT_DURATION: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

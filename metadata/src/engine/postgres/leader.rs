@@ -1,4 +1,4 @@
-//! What requests know of the leader, and how they get a connection to it.
+//! The leader's state as requests see it, and how they get a connection to it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,16 +29,16 @@ use crate::error::{MetadataError, Result};
 use crate::servers::address_of;
 use crate::sql::{Tx, prepared};
 
-/// Connections that were idle for longer are asked whether they still live before they are used.
+/// Connections that were idle for longer are pinged before use.
 const TRUSTED_IDLE: Duration = Duration::from_secs(1);
-/// The same where asking may cost a round trip to another region.
+/// The same limit for when a ping may cost a round trip to another region.
 const TRUSTED_IDLE_IN_REGIONS: Duration = Duration::from_secs(60);
 
-/// How long a new leader may take: 20 to 25 s when the old one's machine dies. Whoever asks meanwhile
-/// waits, and is refused at once after that.
+/// How long a failover may take. It takes 20 to 25 s when the old leader's machine dies. Requests
+/// wait during this time, and are refused at once after it.
 const CHOOSING: Duration = Duration::from_secs(40);
 
-/// How many may wait for a leader at once.
+/// Maximum number of requests that may wait for a leader at once.
 const WAITING: usize = 4096;
 
 pub(super) const AWAY: &str = "PostgreSQL can't be reached";
@@ -53,9 +53,9 @@ const STALLED: &str = "no synchronous standby of PostgreSQL confirms commits";
 const TIMED_OUT: &str =
     "a commit has timed out, perhaps because no synchronous standby of PostgreSQL confirms commits";
 
-/// A server for as long as it leads and does not crash.
+/// One server's period as leader, which ends with a failover or a crash.
 pub(crate) struct Leader {
-    /// The lock that all its connections share.
+    /// The advisory lock that all connections to this leader share.
     marker: i64,
     address: String,
     commit_times: Mutex<CommitTimes>,
@@ -63,9 +63,9 @@ pub(crate) struct Leader {
     reads: Arc<ClientQueue>,
     writes: Arc<ClientQueue>,
     standby_rule: Option<StandbyRule>,
-    /// Another one leads: whatever is under way here is given up.
+    /// Cancelled when another server leads. All work running on this server is then abandoned.
     over: CancellationToken,
-    /// Ends the work under way too, but this server may be used again.
+    /// Also abandons the running work, but this server may be used again.
     cut_off: Notify,
 }
 
@@ -76,14 +76,14 @@ pub(crate) enum Need {
     Writes,
 }
 
-/// Why work with a leader was given up.
+/// Why work on a leader was abandoned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lapse {
-    /// Its time was up.
+    /// The deadline passed.
     Late,
-    /// Another server leads, or none.
+    /// Another server leads, or none does.
     Over,
-    /// Its connection went silent.
+    /// The connection stopped responding.
     Silent,
 }
 
@@ -97,24 +97,24 @@ impl From<Lapse> for MetadataError {
     }
 }
 
-/// What the watch found last.
+/// The latest observations of the leader watch.
 struct View {
     leader: Option<Arc<Leader>>,
-    /// Whether a standby has what it showed when it was found.
+    /// Whether a standby has all the data that the leader had when it was found.
     is_confirmed: bool,
-    /// Why nobody can be asked, and since when.
+    /// Why no leader is available, and since when.
     absence: Option<(Absence, Instant)>,
     /// Why commits could be lost.
     trouble: Option<String>,
-    /// What an operator should correct.
+    /// Warnings for the operator.
     warnings: Vec<String>,
     /// See [`Checked::lacks_standby`]. Only reported: requests still wait for the standby.
     lacks_standby: bool,
-    /// How many commits there were that no standby may have.
+    /// Number of commits so far that may not have reached any standby.
     doubts: u64,
-    /// Whether one of them can be seen by everybody.
+    /// Whether one of those commits is visible to other transactions.
     is_exposed: bool,
-    /// Whether one of them still waits.
+    /// Whether one of those commits is still waiting for a standby.
     is_stalled: bool,
     /// When the read lease ends, where one is needed: see `read_lease.rs`.
     lease_until: Option<Instant>,
@@ -142,18 +142,18 @@ impl View {
     }
 }
 
-/// Why nobody can be asked.
+/// Why no leader is available.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Absence {
-    /// Waiting does not help, for this reason.
+    /// A problem that waiting does not fix, with its reason.
     Unusable(String),
-    /// No server leads, as far as can be seen, with the reason for clients.
+    /// No reachable server leads. Holds the reason that clients are given.
     Away(&'static str),
-    /// No standby has confirmed what the leader shows.
+    /// No standby has confirmed the leader's data.
     Unconfirmed,
 }
 
-/// Shared by the watch, which writes it, and the requests.
+/// The leader's state, which the watch writes and requests read.
 pub(super) struct Seen {
     view: watch::Sender<View>,
     wake: Notify,
@@ -165,7 +165,7 @@ pub(super) struct Seen {
     waiting: Semaphore,
 }
 
-/// What a request does now.
+/// Whether a request proceeds, waits or is refused.
 enum Advice {
     Go(Arc<Leader>),
     Wait(&'static str),
@@ -173,7 +173,7 @@ enum Advice {
 }
 
 impl Leader {
-    /// Awaits something until `deadline`, and only while this server leads.
+    /// Awaits `work` until `deadline`, and only while this server leads.
     pub(crate) async fn during<F: Future>(
         &self,
         deadline: Instant,
@@ -188,7 +188,7 @@ impl Leader {
         }
     }
 
-    /// The same for work on a borrowed connection, which may go silent.
+    /// Like `during`, for work on a borrowed connection that may stop responding.
     pub(crate) async fn during_loan<F: Future>(
         &self,
         silent: &Silence,
@@ -202,8 +202,8 @@ impl Leader {
         }
     }
 
-    /// Commits. Says why the commit may be in the leader's region alone, if a reload has allowed that since
-    /// the watch last looked.
+    /// Commits. If a configuration reload since the watch's last check allows commits that exist
+    /// only in the leader's region, returns a description of the problem.
     pub(super) async fn commit(&self, tx: &mut Tx<'_>) -> Result<Option<String>, sqlx::Error> {
         let Some(rule) = &self.standby_rule else {
             return tx.control("COMMIT").await.map(|()| None);
@@ -229,7 +229,7 @@ impl Leader {
     }
 }
 
-/// What requests ask.
+/// The methods that requests use.
 impl Seen {
     pub(super) fn new(failover: Option<Failover>, max_connections: u32) -> Self {
         let view = View {
@@ -262,7 +262,8 @@ impl Seen {
         self.failover == Some(Failover::Standbys)
     }
 
-    /// One host name may stand for several servers, so only the operator can rule a new leader out.
+    /// Returns whether requests wait for a new leader. One host name may stand for several servers,
+    /// so only the operator can rule a failover out.
     pub(super) fn waits_for_leader(&self) -> bool {
         self.failover != Some(Failover::None)
     }
@@ -341,7 +342,8 @@ impl Seen {
         self.view.borrow().is_cut_off()
     }
 
-    /// Why a request would be refused now. One that would wait is none.
+    /// Returns the reason why a request would be refused now. A request that would wait is not
+    /// refused.
     pub(super) fn refusal(&self, need: Need) -> Result<(), String> {
         match self.advise(need) {
             Advice::Go(_) | Advice::Wait(_) => Ok(()),
@@ -386,7 +388,7 @@ impl Seen {
         }
     }
 
-    /// The leader, as soon as there is one whose rows can be believed.
+    /// Returns the leader, waiting until there is one whose data can be trusted.
     pub(super) async fn leader(&self, need: Need, deadline: Instant) -> Result<Arc<Leader>> {
         let refused = |why: String| Err(MetadataError::Unavailable(why));
         match self.advise(need) {
@@ -412,7 +414,7 @@ impl Seen {
         }
     }
 
-    /// A connection to a leader; given up when nobody leads.
+    /// Acquires a connection to `leader`. Fails as soon as no server leads.
     pub(super) async fn connection(
         &self,
         leader: &Leader,
@@ -437,22 +439,22 @@ impl Seen {
         acquired.await?
     }
 
-    /// Has the watch look at the leader, which something failed with, and waits until it has.
+    /// Makes the watch check the leader after a failure, and waits for that check.
     pub(super) async fn look_again(&self, deadline: Instant) {
         let mut view = self.view.subscribe();
         let looks = view.borrow().looks;
         self.wake.notify_one();
         let looked = view.wait_for(|view| view.looks != looks || view.is_cut_off());
-        // Whoever asks finds out by itself that it is too late.
+        // The caller checks the deadline itself.
         let _ = timeout_at(deadline, looked).await;
     }
 
-    /// Takes note of a commit that everybody can see and perhaps no standby has.
+    /// Records a commit that is visible to other transactions and may not have reached any standby.
     pub(super) fn expose(&self) {
         self.doubt(|view| view.is_exposed = true);
     }
 
-    /// Takes note of a commit that waited for a standby until nobody waited for it any more.
+    /// Records a commit that timed out while it waited for a standby.
     pub(super) fn stall(&self) {
         self.doubt(|view| view.is_stalled = true);
     }
@@ -466,22 +468,23 @@ impl Seen {
     }
 }
 
-/// Takes a share in a marker that somebody has: true only on the server that was marked, and while that has
-/// not crashed. A number of 64 bits is shown as two of 32.
+/// Takes the marker lock in shared mode, provided that another session already holds it. This
+/// succeeds only on the marked server, and only if that has not crashed since. `pg_locks` shows the
+/// 64-bit number as two 32-bit halves.
 pub(super) const SHARE: &str = "SELECT CASE WHEN EXISTS (SELECT 1 FROM pg_locks \
      WHERE locktype = 'advisory' AND granted AND objsubid = 1 \
      AND (classid::bigint << 32) + objid::bigint = $1) \
      THEN pg_try_advisory_lock_shared($1) ELSE false END";
 
-/// What a connection's commits wait for, from then on: a reload does not change it any more. One server
-/// waits for its own disk at least. Where another may take its place ($1), one that applies the log must have
-/// it: `synchronous_standby_names` may be `*`, which Patroni sets while no standby is there, and then the
-/// copy of the log that a backup takes would do for `on`.
+/// Pins a connection's `synchronous_commit`, so that a reload no longer changes it. A single server
+/// waits at least for its own disk. If a standby may be promoted (`$1`), commits wait until a
+/// standby has applied them. `on` is not enough: Patroni sets `synchronous_standby_names` to `*`
+/// while there is no standby, and a backup that streams the WAL would then count as one.
 const PIN: &str = "SELECT current_setting('synchronous_commit'), set_config('synchronous_commit', \
      CASE WHEN $1 OR current_setting('synchronous_commit') = 'remote_apply' THEN 'remote_apply' \
      ELSE 'on' END, false)";
 
-/// Fixes what the commits of a connection wait for; what it was before.
+/// Pins a connection's `synchronous_commit`, and returns its previous value.
 pub(super) async fn pin(
     connection: &mut PgConnection,
     needs_standby: bool,
@@ -493,9 +496,9 @@ pub(super) async fn pin(
     Ok(before)
 }
 
-/// What the watch tells.
+/// The methods that the watch uses.
 impl Seen {
-    /// The marker of the server that led last; 0 before the first.
+    /// Returns the marker of the most recent leader, or 0 if there has been none.
     pub(super) fn marker(&self) -> i64 {
         let view = self.view.borrow();
         view.leader.as_ref().map_or(0, |leader| leader.marker)
@@ -510,7 +513,7 @@ impl Seen {
         self.view.borrow().lease_until.is_some()
     }
 
-    /// Takes note that the server with this marker may be used until then.
+    /// Records that the server with this marker may be used until `until`.
     pub(super) fn extend_lease(&self, marker: i64, until: Instant) {
         self.view.send_modify(|view| {
             if view.leader.as_ref().is_some_and(|it| it.marker == marker) {
@@ -519,7 +522,7 @@ impl Seen {
         });
     }
 
-    /// Takes note that the same server goes on.
+    /// Records that the same server is still the leader.
     pub(super) fn goes_on(&self) {
         self.view.send_modify(|view| {
             if let Some(leader) = &view.leader {
@@ -529,7 +532,8 @@ impl Seen {
         });
     }
 
-    /// Takes note that another server leads, or one that crashed. Gives up what is under way at the former.
+    /// Records a new leader, or the same server after a crash. Abandons the work running on the
+    /// former leader.
     pub(super) fn lead(
         self: &Arc<Self>,
         options: &PgConnectOptions,
@@ -595,7 +599,7 @@ impl Seen {
         }
     }
 
-    /// Lets a new connection in if it leads to the server that is watched.
+    /// Admits a new connection if it goes to the watched server.
     async fn admit(
         &self,
         connection: &mut PgConnection,
@@ -606,7 +610,7 @@ impl Seen {
         let is_marked: bool = share.fetch_one(&mut *connection).await?;
         if !is_marked && !mutant::active(Mutant::ListFromReplica) {
             self.wake.notify_one();
-            // Whoever wants it gives up as soon as it is known who leads.
+            // The waiting request gives up as soon as the new leader is known.
             let _ = timeout(PATIENCE, over.cancelled()).await;
             return Err(sqlx::Error::PoolClosed);
         }
@@ -618,7 +622,8 @@ impl Seen {
         prepared::prepare(connection).await
     }
 
-    /// Takes note that standbys have all that the leader showed when there were so many doubts.
+    /// Records that the standbys have all the data that the leader had when its count of doubtful
+    /// commits was `doubts`.
     pub(super) fn believe(&self, doubts: u64) {
         self.view.send_modify(|view| {
             (view.is_confirmed, view.absence) = (true, None);
@@ -629,7 +634,8 @@ impl Seen {
         });
     }
 
-    /// Takes note of a look at the leader, and of why its commits could be lost, if they could.
+    /// Records a check of the leader. `trouble` is the reason why its commits could be lost, if
+    /// there is one.
     pub(super) fn looked(&self, trouble: Option<String>) {
         self.view.send_modify(|view| {
             if view.trouble != trouble {
@@ -660,7 +666,8 @@ impl Seen {
         });
     }
 
-    /// Records whether most servers are silent. If the leader is still missed, the work under way ends.
+    /// Records whether most servers do not respond. If the leader is also unreachable, the running
+    /// work is abandoned.
     pub(super) fn set_cut_off(&self, is_majority_silent: bool) {
         self.view.send_if_modified(|view| {
             let is_cut_off = is_majority_silent && view.misses_leader();
@@ -691,7 +698,7 @@ impl Seen {
         });
     }
 
-    /// The same for a handle that never looks for a leader, which is no error.
+    /// Like `unusable`, for a handle that never searches for a leader. Logs no error.
     pub(super) fn refuse_all(&self, shown: &str) {
         let absence = (Absence::Unusable(shown.to_owned()), Instant::now());
         self.view.send_modify(|view| view.absence = Some(absence));
@@ -712,17 +719,17 @@ impl Seen {
         });
     }
 
-    /// How many doubts there were.
+    /// Returns the number of commits so far that may not have reached any standby.
     pub(super) fn doubts(&self) -> u64 {
         self.view.borrow().doubts
     }
 
-    /// Whether a new connection had other settings than the watch; asked once.
+    /// Returns and clears the flag that a new connection had an unsafe `synchronous_commit`.
     pub(super) fn take_suspicion(&self) -> bool {
         self.suspicion.swap(false, Ordering::Relaxed)
     }
 
-    /// Waits until somebody wants to know how the leader is.
+    /// Waits until a request needs the leader to be checked.
     pub(super) async fn woken(&self) {
         self.wake.notified().await;
     }

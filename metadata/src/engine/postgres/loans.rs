@@ -1,11 +1,13 @@
-//! Finds borrowed connections that have gone silent, as they do when a firewall forgets them.
+//! Finds borrowed connections that have gone silent, as they do when a firewall drops their state.
 //!
-//! A timeout can't tell a silent connection from a statement that waits for a lock or a standby. The server can: the backend
-//! of a silent connection is gone, or it waits for its client while the client waits for it. Time is counted in checks, one
-//! a second, so a pause of this process or of the whole server condemns no connection.
+//! A timeout cannot distinguish a silent connection from a statement that waits for a lock or a
+//! standby. The server can: the backend of a silent connection is gone, or it waits for its client
+//! while the client waits for it. Time is counted in checks, one per second, so a pause of this
+//! process or of the whole server marks no connection as silent.
 //!
-//! A backend waits to read the next statement, or to write a response that has filled the buffers. On a slow line it does
-//! both while the response is still arriving. Those bytes wake the borrower, which counts against the suspicion.
+//! A backend waits to read the next statement, or to write a response that has filled the buffers.
+//! On a slow link it does both while the response is still arriving. The arriving bytes wake the
+//! borrower, which counts as evidence that the connection is alive.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -16,20 +18,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use sqlx::{PgConnection, Row as _};
 use tokio_util::sync::CancellationToken;
 
-/// The server process of a connection. Process ids are reused, so its start time belongs to it.
+/// The server process of a connection. Process ids are reused, so the start time is part of its
+/// identity.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Backend {
     pid: i32,
     started_us: i64,
 }
 
-/// The backend of a connection that was given up. The server may not have noticed, so it may still hold locks.
+/// The backend of an abandoned connection. The server may not have noticed, so the backend may
+/// still hold locks.
 pub(super) struct Orphan {
     pub(super) backend: Backend,
     pub(super) has_sent_commit: bool,
 }
 
-/// By process id: since when a backend has waited for its client. `None` if it is busy, or the server does not say.
+/// The time since which each backend has waited for its client, by process id. `None` if the
+/// backend is busy, or the server does not report it.
 type Activity = HashMap<i32, Option<i64>>;
 
 /// The borrowed connections of one pool.
@@ -52,14 +57,15 @@ struct Loan {
 #[derive(Default)]
 pub(crate) struct Silence {
     token: CancellationToken,
-    /// Has another reference while [`Self::found`] is awaited.
+    /// Has an additional reference while [`Self::found`] is awaited.
     waiters: Arc<()>,
     /// Whether [`Self::found`] was polled since the last check, as it is whenever its statement receives bytes.
     was_woken: AtomicBool,
 }
 
 impl Silence {
-    /// Await it beside a statement. A borrower that does other work between statements is not suspected meanwhile.
+    /// Completes when the connection is found to be silent. Await it concurrently with a statement.
+    /// A borrower that does other work between statements is not suspected meanwhile.
     pub(super) async fn found(&self) {
         let _waiting = Arc::clone(&self.waiters);
         let mut cancelled = pin!(self.token.cancelled());
@@ -95,7 +101,8 @@ impl Loans {
         self.open.remove(&id);
     }
 
-    /// Begins a check. Returns the process ids of the loans that already waited at the previous one.
+    /// Begins a check. Returns the process ids of the loans that were already waiting at the
+    /// previous check.
     pub(super) fn overdue(&mut self) -> Vec<i32> {
         for loan in self.open.values_mut() {
             match Arc::strong_count(&loan.silent.waiters) {
@@ -158,7 +165,7 @@ pub(super) async fn activity(
     Ok(rows.into_iter().collect())
 }
 
-/// Ends the backends, which frees their locks and their places among `max_connections`.
+/// Terminates the backends, which frees their locks and their slots in `max_connections`.
 pub(super) async fn terminate(
     monitor: &mut PgConnection,
     orphans: &[Orphan],
@@ -172,10 +179,11 @@ pub(super) async fn terminate(
     query.execute(monitor).await.map(drop)
 }
 
-/// They span three seconds, in which TCP retransmits a lost packet several times.
+/// Number of checks after which a connection counts as silent. They span three seconds, in which
+/// TCP retransmits a lost packet several times.
 const SIGHTINGS: u32 = 4;
 
-/// Stands for the time of a backend that no longer exists.
+/// The placeholder wait time of a backend that no longer exists.
 const GONE: i64 = -1;
 
 const OWN_BACKEND: &str = "SELECT pid, COALESCE(CAST(EXTRACT(EPOCH FROM backend_start) * 1000000 AS BIGINT), 0) \
@@ -185,7 +193,8 @@ const ACTIVITY: &str = "SELECT pid, CASE WHEN wait_event IN ('ClientRead', 'Clie
      THEN CAST(EXTRACT(EPOCH FROM state_change) * 1000000 AS BIGINT) END \
      FROM pg_stat_activity WHERE pid = ANY($1)";
 
-/// A COMMIT may still arrive. Terminating its backend during the wait for a standby would show a commit that no standby has.
+/// Spares backends that may still receive a COMMIT. Terminating one while it waits for a standby
+/// would expose a commit that no standby has.
 const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
      JOIN unnest($1, $2, $3) AS orphans (pid, started_us, has_sent_commit) USING (pid) \
      WHERE CAST(EXTRACT(EPOCH FROM backend_start) * 1000000 AS BIGINT) = started_us \
@@ -204,7 +213,8 @@ mod tests {
         assert!(loans.overdue().is_empty());
         for (check, cancelled) in (0..).zip([0, 0, 0, 2, 0]) {
             assert_eq!(loans.overdue().len(), 4);
-            // Waiting for a lock, between ever new statements, and waiting for its client. The fourth is gone.
+            // The first backend waits for a lock, the second keeps receiving statements, and the
+            // third waits for its client. The fourth is gone.
             let activity = Activity::from([(1, None), (2, Some(check)), (3, Some(7))]);
             assert_eq!(loans.cancel_silent(&activity), cancelled);
         }

@@ -1,11 +1,12 @@
-//! Decides whether the region's own server may answer a read.
+//! Decides whether the region's own server may serve a read.
 //!
-//! One task samples the leader's log position, and notes the time before it asks. Another follows the local
-//! server. Once that has replayed a sample, it has every write that was acknowledged before the sample's
-//! time. Only this process's monotonic clock is involved, and no request waits for the leader.
+//! One task samples the leader's log position, and notes the time before each query. Another task
+//! follows the local server. Once that server has replayed a sample, it has every write that was
+//! acknowledged before the sample's time. Only this process's monotonic clock is involved, and no
+//! request waits for the leader.
 //!
-//! A process that started without a leader has no samples. It uses a position that its previous run saved, and can't
-//! tell how stale the server is.
+//! A process that started without a leader has no samples. It uses a position that its previous run
+//! saved, and cannot determine how stale the server is.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -27,10 +28,10 @@ use crate::engine::requester::Requester;
 use crate::postgres_url;
 use crate::schema;
 
-/// See the module.
+/// Tracks how far the region's own server has replayed the leader's log.
 pub(crate) struct LocalReads {
     shared: Arc<Shared>,
-    /// Only in a process that started without a leader.
+    /// The position saved by the previous run. Set only in a process that started without a leader.
     saved: Option<LogPosition>,
     known: Mutex<Known>,
 }
@@ -44,9 +45,9 @@ struct Known {
     defaults: HashMap<String, ReadMode>,
 }
 
-/// What requests ask.
+/// The methods that requests use.
 impl LocalReads {
-    /// The local server, if it answers and belongs to the leader's cluster.
+    /// Returns the local server, if it responds and belongs to the leader's cluster.
     pub(crate) fn replica(&self) -> Option<Arc<Replica>> {
         let known = self.known.lock();
         let replica = known.replica.clone()?;
@@ -79,7 +80,7 @@ impl LocalReads {
             .unwrap_or_default()
     }
 
-    /// The local server if it qualifies, and how stale it is at most.
+    /// Returns the local server if it is fresh enough, with an upper bound on its staleness.
     pub(crate) async fn choose(
         &self,
         mode: ReadMode,
@@ -107,7 +108,8 @@ impl LocalReads {
                 ..
             } = state.progress;
             let prefers_leader = !is_standby || !is_within(MAX_STALENESS_WITH_LEADER);
-            // The log position of a server that is no standby includes commits that it does not show yet.
+            // The log position of a server that is not a standby includes commits that are not
+            // visible yet.
             if (prefers_leader && self.shared.seen.is_ready()) || (!is_standby && floor.is_some()) {
                 return None;
             }
@@ -144,7 +146,7 @@ impl LocalReads {
 
 /// The background tasks.
 impl LocalReads {
-    /// Follows the first of the region's `servers` that answers, until `closed`.
+    /// Follows the first of the region's `servers` that responds, until `closed` is cancelled.
     pub(super) fn start(
         shared: Arc<Shared>,
         servers: Vec<(String, PgConnectOptions)>,
@@ -218,7 +220,8 @@ impl LocalReads {
         }
     }
 
-    /// Without a leader, this process has neither migrated the schema nor locked out a migration.
+    /// Checks the standby's schema. A process that started without a leader has neither migrated
+    /// the schema nor locked out a migration.
     async fn check_schema(&self, monitor: &mut PgConnection) -> Result<(), sqlx::Error> {
         if self.saved.is_some() {
             let checked = schema::check_standby(monitor).await;
@@ -227,7 +230,7 @@ impl LocalReads {
         Ok(())
     }
 
-    /// Whether there was one.
+    /// Retires the current replica. Returns whether there was one.
     fn retire_replica(&self) -> bool {
         let replica = self.known.lock().replica.take();
         replica.inspect(|replica| replica.retire()).is_some()
@@ -254,21 +257,23 @@ async fn default_modes(
     Ok(modes.collect())
 }
 
-/// Bounds below this plus the round trip to the leader are often not met.
+/// Staleness bounds below this interval plus the round trip to the leader are often not met.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLLS_PER_DEFAULTS: u32 = 4;
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Four minutes of them. A standby that lags by more keeps the last time that it was known to be complete.
+/// Four minutes of samples. A standby that lags by more keeps the last time at which it was known
+/// to be complete.
 const MAX_SAMPLES: usize = 1000;
 
-/// A standby that just misses is asked again after each of these: that is cheaper than a distant leader.
+/// A standby that is slightly behind is checked again after each of these pauses. That is cheaper
+/// than querying a distant leader.
 const CATCH_UP_PAUSES_MS: [u64; 3] = [0, 2, 8];
 
-/// A staler standby serves nothing while the leader can. Otherwise one whose replication has broken would
-/// accept deleted access keys for ever.
+/// A staler standby serves nothing while the leader is available. Otherwise a standby whose
+/// replication has broken would accept deleted access keys forever.
 const MAX_STALENESS_WITH_LEADER: Duration = Duration::from_secs(60);
 
-/// The standby may never have received the newest position. With the time between two saves, this stays below
-/// [`MAX_STALENESS_WITH_LEADER`].
+/// The age of the position to save, because the standby may never have received the newest one.
+/// Together with the time between two saves, this stays below [`MAX_STALENESS_WITH_LEADER`].
 const SAVED_POSITION_AGE: Duration = Duration::from_secs(45);

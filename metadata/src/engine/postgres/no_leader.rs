@@ -1,4 +1,5 @@
-//! The reasons why no PostgreSQL leader can be used, for the log, for clients and for a start.
+//! The reasons why no PostgreSQL leader can be used, as reported in the log, to clients and at
+//! startup.
 
 use super::leader::AWAY;
 use super::{isolation, pooler};
@@ -6,16 +7,16 @@ use crate::error::OpenError;
 use crate::postgres_url;
 use crate::servers::ConnectFailure;
 
-/// Why there is no leader to ask.
+/// Why no leader is available.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoLeader {
-    /// The only server, or the last of several, said this.
+    /// The error from the only server, or from the last of several.
     #[error(transparent)]
     Failed(sqlx::Error),
-    /// Replace the certificate, or correct the address.
+    /// The server's certificate was rejected. Replace it, or correct the address.
     #[error("{0}")]
     Certificate(String),
-    /// Correct the address.
+    /// The address leads to a connection pooler, and must be corrected.
     #[error("{}", pooler::UNSUPPORTED)]
     Pooler,
     /// The server lacks what was committed on a later timeline.
@@ -25,27 +26,27 @@ pub(crate) enum NoLeader {
          restored an older state on purpose, restart this process"
     )]
     OlderTimeline {
-        /// The server's.
+        /// The server's timeline.
         found: i64,
-        /// The highest that this process has used.
+        /// The highest timeline that this process has used.
         used: i64,
     },
-    /// Nobody answered in time.
+    /// No server responded in time.
     #[error("PostgreSQL is not responding")]
     Silent,
-    /// Most servers are silent.
+    /// Most servers do not respond.
     #[error("{}", isolation::CUT_OFF)]
     CutOff,
-    /// All that answered follow another.
+    /// All servers that responded are standbys.
     #[error("PostgreSQL has no leader: all reachable servers are standbys")]
     Standbys,
-    /// Stop one of them.
+    /// Two servers claim to lead on the same timeline. One must be stopped.
     #[error("two PostgreSQL servers both claim to be the leader: stop one of them")]
     Two,
-    /// Correct the address.
+    /// The servers have different system identifiers. The URL must be corrected.
     #[error("the URL names PostgreSQL servers that do not belong to the same replication cluster")]
     Strangers,
-    /// All servers were created again.
+    /// All servers were recreated since this process started.
     #[error(
         "PostgreSQL was replaced by another installation since this process started. If that has \
          Holdfast's data, restart this process"

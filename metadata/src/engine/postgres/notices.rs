@@ -1,8 +1,8 @@
-//! Hears the warnings that PostgreSQL sends beside an answer.
+//! Captures the warnings that PostgreSQL sends with a response.
 //!
-//! A COMMIT whose wait for its standby was cancelled is answered like any other, but for a warning. sqlx
-//! writes warnings to the log and drops them. So the log of the one statement is read, whatever the
-//! process logs otherwise. That costs no round trip.
+//! A COMMIT whose wait for a standby was cancelled succeeds like any other, except for a warning.
+//! sqlx logs warnings and then drops them. This module therefore intercepts the log events of a
+//! single statement, regardless of the process's log settings. That costs no round trip.
 
 use std::cell::RefCell;
 use std::fmt::{self, Debug};
@@ -15,19 +15,20 @@ use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber, dispatcher};
 
-/// What sqlx logs notices under.
+/// The log target that sqlx uses for notices.
 const TARGET: &str = "sqlx::postgres::notice";
 
-/// One for all: each new one makes every place that logs ask again who listens.
+/// One shared dispatcher, because creating a dispatcher rebuilds the interest cache of every log
+/// call site.
 static EAR: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(Ear));
 
 thread_local! {
-    /// What was heard while a future was polled on this thread.
+    /// The warning captured while a future was polled on this thread.
     static HEARD: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Awaits a statement; its answer, and the last warning that came with it. Which one it was is not
-/// known: its code is dropped, and its text is in the server's language.
+/// Awaits a statement, and returns its result and the last warning that came with it. The kind of
+/// warning is unknown, because sqlx drops its code and its text is in the server's language.
 pub(super) async fn hearing<F: Future>(statement: F) -> (F::Output, Option<String>) {
     let mut statement = pin!(statement);
     let mut heard = None;
@@ -42,7 +43,7 @@ pub(super) async fn hearing<F: Future>(statement: F) -> (F::Output, Option<Strin
     (answer, heard)
 }
 
-/// Listens to warnings of PostgreSQL alone.
+/// A subscriber that receives only PostgreSQL's warnings.
 struct Ear;
 
 impl Subscriber for Ear {

@@ -1,10 +1,12 @@
-//! The connections to one server.
+//! The connection pool for one server.
 //!
-//! sqlx's pool pings every connection that it gets back. That doubles the messages of a request with one statement, and on a
-//! silent connection it never ends. Here a connection whose work ended well is reused without a ping, the newest first,
-//! because its backend is still in the processor's cache. Silent connections are found by [`Pool::check`].
+//! sqlx's pool pings every connection that is returned. That doubles the messages of a request with
+//! one statement, and on a silent connection the ping never returns. This pool reuses a connection
+//! without a ping if its work succeeded. It takes the most recently used connection first, because
+//! that backend is still in the processor's cache. Silent connections are found by [`Pool::check`].
 //!
-//! If the server has too few connections for all pools, each shrinks to its [share](Pool::set_share).
+//! If the server has too few connections for all pools, each shrinks to its
+//! [share](Pool::set_share).
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -33,7 +35,7 @@ use crate::sql::buffer::PreparedWrites;
 type Setup =
     dyn for<'c> Fn(&'c mut PgConnection) -> BoxFuture<'c, Result<(), sqlx::Error>> + Send + Sync;
 
-/// See the module.
+/// A pool of connections to one server.
 pub(super) struct Pool {
     options: PgConnectOptions,
     setup: Box<Setup>,
@@ -48,7 +50,8 @@ struct State {
     idle: Vec<Open>,
     loans: Loans,
     orphans: Vec<Orphan>,
-    /// Checks since a connection was requested, while no connection has completed its work.
+    /// Number of checks since a connection was requested without any connection completing its
+    /// work.
     unanswered_checks: Option<u32>,
     /// By how many connections the pool's size exceeds its share.
     excess: u32,
@@ -102,7 +105,8 @@ impl Pool {
         })
     }
 
-    /// A connection that was idle for longer than `trusted_idle` is pinged first. The caller limits the wait.
+    /// Borrows a connection. One that was idle for longer than `trusted_idle` is pinged first. The
+    /// caller must apply a timeout.
     pub(super) async fn acquire(
         self: &Arc<Self>,
         trusted_idle: Duration,
@@ -129,7 +133,8 @@ impl Pool {
         }
     }
 
-    /// Finishes the handshake even if the caller leaves. Otherwise clients that are about to give up never fill the pool.
+    /// Opens a connection, and finishes the handshake even if the caller is cancelled. Otherwise
+    /// clients that are about to time out would never fill the pool.
     async fn lend_new(
         self: &Arc<Self>,
         slot: OwnedSemaphorePermit,
@@ -190,8 +195,8 @@ impl Pool {
         }
     }
 
-    /// Gives up silent and old connections. Call it every second with a working connection to the same server.
-    /// It sends nothing while all borrowed connections return promptly.
+    /// Drops silent and old connections. Call it every second with a working connection to the same
+    /// server. It sends nothing while all borrowed connections return promptly.
     pub(super) async fn check(self: &Arc<Self>, monitor: &mut PgConnection) {
         self.expire();
         self.probe_if_unanswered();
@@ -229,7 +234,8 @@ impl Pool {
         self.withhold_excess();
     }
 
-    /// Long loans, such as a backup's, can take a whole share. So the pool grows with each check that finds no progress.
+    /// Takes the slots beyond the pool's share out of use. Long loans, such as a backup's, can
+    /// occupy a whole share, so the pool grows by one with each check that finds no progress.
     fn withhold_excess(&self) {
         let mut state = self.state.lock();
         let stalled_checks = state.unanswered_checks.unwrap_or(0).saturating_sub(1);
@@ -251,7 +257,8 @@ impl Pool {
         }
     }
 
-    /// One long statement in an otherwise idle process must not make the pool look unresponsive.
+    /// Pings a connection if none has completed its work recently. One long statement in an
+    /// otherwise idle process must not make the pool look unresponsive.
     fn probe_if_unanswered(self: &Arc<Self>) {
         let mut state = self.state.lock();
         state.unanswered_checks = state.unanswered_checks.map(|checks| checks + 1);
@@ -309,7 +316,8 @@ impl Open {
 }
 
 impl Pooled {
-    /// A statement on a silent connection never returns, so await this beside it.
+    /// Returns the signal that the connection is silent. Await it concurrently with each statement,
+    /// which would otherwise never return.
     pub(super) fn silent(&self) -> Arc<Silence> {
         self.ticket().silent.clone()
     }
@@ -319,7 +327,8 @@ impl Pooled {
         (&mut open.connection, &mut open.prepared_writes)
     }
 
-    /// Keeps a client's place until the connection is free again, which may be after the client has left.
+    /// Holds a client's queue slot until the connection is free again, which may be after the
+    /// client has disconnected.
     pub(super) fn holding(mut self, place: Option<QueuePlace>) -> Self {
         if let Some((_, ticket)) = &mut self.borrowed {
             ticket._place = place;
@@ -327,7 +336,7 @@ impl Pooled {
         self
     }
 
-    /// Exempts the connection from the search for silent ones.
+    /// Exempts the connection from the check for silent connections.
     pub(super) fn allow_pauses(&self) {
         let ticket = self.ticket();
         ticket.pool.state.lock().loans.end(ticket.loan);
@@ -404,7 +413,8 @@ impl Drop for Pooled {
 }
 
 impl Ticket {
-    /// Keeps the slot meanwhile: closing the connection would not stop its statement, and backends would pile up.
+    /// Drains or rolls back a dropped connection, and keeps its slot meanwhile. Closing the
+    /// connection would not stop its statement, and backends would pile up.
     async fn clean_up(self, mut open: Open, cleanup: Cleanup) {
         let cleaning = async {
             match cleanup {
@@ -459,14 +469,14 @@ fn is_transient(error: &sqlx::Error) -> bool {
 
 const BORROWED: &str = "only methods that consume a borrowed connection take it";
 
-/// For the handshake, and again for the preparation. Each takes about six round trips.
+/// The timeout for the handshake, and again for the preparation. Each takes about six round trips.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Backoff = Backoff::from_millis(10, 1000);
 
 const MAX_IDLE: Duration = Duration::from_secs(10 * 60);
 const MAX_IDLE_WHEN_SCARCE: Duration = Duration::from_secs(3);
-/// A backend's caches only grow.
+/// Connections are replaced at this age, because a backend's caches only grow.
 const MAX_AGE: Duration = Duration::from_secs(30 * 60);
 
-/// One more than it takes to find a silent connection.
+/// One check more than it takes to find a silent connection.
 const UNRESPONSIVE_CHECKS: u32 = 6;

@@ -31,7 +31,7 @@ pub(super) async fn shares_backends(
     if text("SHOW enable_hashjoin", connection).await? == "off" {
         return Ok(false);
     }
-    // It hands out the backend that was used last, or each in turn.
+    // A pooler hands out either the most recently used backend or each backend in turn.
     let mut other = postgres_url::connect(options).await?;
     let first = text(BACKEND, connection).await?;
     let is_shared =
@@ -48,7 +48,7 @@ pub(super) async fn shares_backends(
 
 const BACKEND: &str = "SELECT pg_backend_pid() || ' ' || pg_postmaster_start_time()";
 
-/// Prepares no statement.
+/// Runs a query without preparing it, and returns its first column.
 async fn text(sql: &'static str, connection: &mut PgConnection) -> Result<String, sqlx::Error> {
     sqlx::raw_sql(sql).fetch_one(connection).await?.try_get(0)
 }

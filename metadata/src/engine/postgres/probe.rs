@@ -1,7 +1,8 @@
-//! Asks every PostgreSQL server for its role and log position, for `holdfast admin status`.
+//! Queries every PostgreSQL server for its role and log position, for `holdfast admin status`.
 //!
-//! Each server is asked over a connection of its own, so the probe works without a leader. The queries need no
-//! privilege: `pg_stat_replication` hides positions from ordinary roles, so each standby reports its own.
+//! Each server is queried over a dedicated connection, so the probe works without a leader. The
+//! queries need no privilege. `pg_stat_replication` hides positions from ordinary roles, so each
+//! standby reports its own.
 
 use std::time::Duration;
 
@@ -17,8 +18,9 @@ use crate::servers::{
     ConnectFailure, DatabaseProbe, DatabaseServer, ServerProbe, ServerState, address_of,
 };
 
-/// Logical replication has a database, and backups can't be promoted: neither counts as a standby.
-/// A server with `holdfast.monitored` must have a monitor, which needs some seconds to connect after a start.
+/// Reads a server's role. Logical replication (recognised by having a database) and backups cannot
+/// be promoted, so neither counts as a standby. A server with `holdfast.monitored` must have a
+/// monitor, which needs some seconds to connect after a start.
 const ROLE: &str = concat!(
     "SELECT pg_is_in_recovery(), EXISTS (SELECT 1 FROM pg_stat_wal_receiver), \
      current_setting('synchronous_standby_names'), \
@@ -100,7 +102,8 @@ async fn query(options: &PgConnectOptions, probe: &mut ServerProbe) -> Result<()
     let mut connection = postgres_url::connect(options).await?;
     let (is_standby, is_streaming, setting, standbys, single_site, monitor_report): Role =
         sqlx::query_as(ROLE).fetch_one(&mut connection).await?;
-    // A server with storage of its own kind may have no log positions, and a managed one may hide them.
+    // A server with its own storage layer may have no WAL positions, and a managed server may hide
+    // them.
     let position = sqlx::raw_sql(POSITION).fetch_one(&mut connection).await;
     let position = position.and_then(|it| it.try_get::<i64, _>(0));
     let position = position.ok().map(i64::cast_unsigned);
@@ -116,7 +119,7 @@ async fn query(options: &PgConnectOptions, probe: &mut ServerProbe) -> Result<()
             standbys_needed: standby_rule::parse(&setting).0,
         },
     };
-    // Last, because the state must be known even if the time runs out here.
+    // Read the vitals last, so that the state is known even if the probe times out here.
     if !is_standby {
         match vitals::read(&mut connection).await {
             Ok(vitals) => probe.vitals = Some(vitals),

@@ -1,21 +1,23 @@
-//! How far a server is in the database's history.
+//! A server's position in the database's history.
 //!
-//! A standby does not tell an unprivileged role which timeline it replays. So each process records a new
-//! leader's timeline in a row before it writes anything there, and the row reaches standbys with the log.
+//! A standby does not show an unprivileged role which timeline it replays. Each process therefore
+//! records a new leader's timeline in a row before it writes anything there, and the row reaches
+//! the standbys with the log.
 
 use holdfast_model::session::{LogPosition, SessionToken};
 use sqlx::PgConnection;
 
 use crate::sql::buffer::COMMIT_MARKER;
 
-/// Records the leader's system identifier and timeline, unless they are there.
+/// Records the leader's system identifier and timeline, unless they are already recorded.
 pub(super) const RECORD_TIMELINE: &str = "INSERT INTO settings (name, value) \
      SELECT 'postgres_timeline', own.value FROM (SELECT to_hex(system_identifier) || '.' || \
      substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8) AS value FROM pg_control_system()) AS own \
      WHERE NOT EXISTS (SELECT 1 FROM settings WHERE name = 'postgres_timeline' AND value = own.value) \
      ON CONFLICT (name) DO UPDATE SET value = excluded.value";
 
-/// A leader has flushed every commit that it shows.
+/// Reads a server's position. A leader has flushed every visible commit, so its flush position is
+/// used.
 const PROGRESS: &str = "SELECT value, pg_is_in_recovery(), \
      CAST(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() \
      ELSE pg_current_wal_flush_lsn() END - '0/0'::pg_lsn AS BIGINT), \
@@ -28,14 +30,14 @@ const COMMITTING: &str = "SELECT backend_xid::text::bigint FROM pg_stat_activity
      WHERE backend_xid IS NOT NULL AND usesysid IS NOT NULL AND datname = current_database() \
      AND (query LIKE 'COMMIT%' OR starts_with(query, $1) OR state IS NULL OR state = 'disabled')";
 
-/// What a server said when it was asked.
+/// The position that a server reported.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Progress {
     pub(super) position: LogPosition,
     pub(super) is_standby: bool,
     /// Whether it has received more of the log than it has replayed.
     is_replaying: bool,
-    /// All transactions that it shows have lower ids.
+    /// All transactions that are visible on the server have lower ids.
     xmax: u64,
 }
 
@@ -58,7 +60,7 @@ impl Progress {
         })
     }
 
-    /// Covers all that a standby had shown when it was asked.
+    /// Returns a token that covers everything that was visible on a standby when it was queried.
     pub(super) fn standby_token(self) -> SessionToken {
         // A commit is visible just before the replay position moves past it.
         let lsn = self.position.lsn + u64::from(self.is_replaying);
@@ -72,7 +74,8 @@ impl Progress {
     }
 }
 
-/// The ids of transactions that a standby may show and this leader does not show yet.
+/// Returns the ids of transactions that may be visible on a standby but are not yet visible on this
+/// leader.
 pub(super) async fn committing(connection: &mut PgConnection) -> Result<Vec<u32>, sqlx::Error> {
     let xids: Vec<i64> = sqlx::query_scalar(COMMITTING)
         .bind(COMMIT_MARKER)

@@ -1,10 +1,13 @@
-//! The queues in which clients wait for a connection to the leader: one for queries, one for commands.
+//! The queues in which clients wait for a connection to the leader: one for queries and one for
+//! commands.
 //!
-//! Each lets three quarters of the pool's size through. So writes that wait for locks leave connections to reads, and the
-//! process's own work, which passes both queues, never waits behind more than half a pool of clients.
+//! Each queue may use three quarters of the pool. Writes that wait for locks therefore leave
+//! connections for reads. The process's own work bypasses both queues, and never waits behind more
+//! than half a pool of clients.
 //!
-//! A long queue serves only clients that are about to give up. So each queue estimates its wait, and the gateway refuses
-//! new requests while that is too long. A request that was admitted is never refused here: its bytes may be written already.
+//! A long queue serves only clients that are about to time out. Each queue therefore estimates its
+//! wait, and the gateway refuses new requests while the estimate is too long. A request that was
+//! admitted is never refused here, because its bytes may already be written.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +22,7 @@ use crate::engine::requester::Requester;
 
 pub(super) struct ClientQueue {
     slots: Arc<Semaphore>,
-    /// Only the holder waits for a slot, so callers take turns.
+    /// One mutex per caller. Only its holder waits for a slot, so callers take turns.
     first_of_caller: PerCaller<tokio::sync::Mutex<()>>,
     backlog: Mutex<Backlog>,
 }
@@ -31,7 +34,7 @@ struct Backlog {
     /// How long the latest users held their slots.
     holds: VecDeque<Duration>,
     last_refusal: Option<Instant>,
-    /// For how long after it was empty the queue counts as a burst.
+    /// How long after the queue was last empty a backlog counts as a burst.
     burst: Duration,
     last_empty: Instant,
 }
@@ -43,8 +46,9 @@ pub(super) struct QueuePlace {
 }
 
 impl ClientQueue {
-    /// A thousand downloads that start together keep the gateway's processors busy, which lengthens the holds too. Their
-    /// queue drains by itself, and a read that is abandoned wastes no upload.
+    /// Creates a queue that tolerates bursts. A thousand downloads that start together keep the
+    /// gateway's processors busy, which also lengthens the holds. Their queue drains by itself, and
+    /// an abandoned read wastes no upload.
     pub(super) fn for_reads(pool_size: u32) -> Arc<Self> {
         let queue = Self::new(pool_size);
         queue.backlog.lock().burst = READ_BURST;
@@ -157,22 +161,25 @@ impl Backlog {
         admits
     }
 
-    /// Whether the queue takes longer than `limit` at the median hold. The mean would take one stall for an overload.
+    /// Returns whether the wait exceeds `limit`, estimated from the median hold. With the mean, one
+    /// stall would look like an overload.
     fn would_wait(&self, limit: Duration) -> bool {
         let max_hold = limit * self.slots / self.waiting;
         2 * self.holds.iter().filter(|hold| **hold > max_hold).count() > self.holds.len()
     }
 }
 
-/// A stall lengthens one hold of each slot, so it takes three in a row to move the median.
+/// Number of recent holds kept per slot. A stall lengthens one hold of each slot, so it takes three
+/// stalls in a row to move the median.
 const HOLDS_PER_SLOT: usize = 5;
 
-/// Requests may queue for this long, and a few parallel clients for any time.
+/// The longest acceptable wait. A short queue, as from a few parallel clients, may wait for any
+/// time.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 const SHORT_QUEUE: u32 = 16;
 
 const READ_BURST: Duration = Duration::from_secs(10);
-/// Within the deadline of a query.
+/// The longest acceptable wait in a burst, which is still within a query's deadline.
 const MAX_WAIT_IN_BURST: Duration = Duration::from_secs(20);
 
 /// While requests are being refused, a longer queue would add delay and no throughput.

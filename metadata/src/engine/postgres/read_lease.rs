@@ -1,12 +1,15 @@
-//! Keeps a leader that was cut off from answering after another has taken its place.
+//! Keeps a leader that was cut off from serving reads after another server has been promoted.
 //!
-//! Such a leader can't commit, but it can still read, and the processes beside it see no rival. So where the servers are
-//! in several regions, each process commits a barrier every second. A standby in another region confirms it, and
-//! so still followed this leader when the barrier was sent. The leader is used for [`TERM`] from then on. Whatever
-//! promotes a standby must wait for longer: Patroni waits its `ttl` less its `loop_wait`, 15 s in `docker/regions`.
+//! Such a leader cannot commit, but it can still serve reads, and the processes in its region do
+//! not see the new leader. So if the servers are in several regions, each process commits a barrier
+//! every second. A standby in another region confirms it, which proves that the standby still
+//! followed this leader when the barrier was sent. The leader is used for [`TERM`] from then on. A
+//! failover manager must wait longer than that before it promotes a standby. Patroni waits its
+//! `ttl` minus its `loop_wait`, which is 15 s in `docker/regions`.
 //!
-//! A commit succeeds without a warning if `synchronous_standby_names` is empty, or is emptied while it waits. So a barrier
-//! counts only if the setting required another region both before and after it.
+//! A commit succeeds without a warning if `synchronous_standby_names` is empty, or is emptied while
+//! it waits. A barrier therefore counts only if the setting required another region both before and
+//! after it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +34,8 @@ pub(super) const OVERDUE: Duration = TERM.saturating_sub(Duration::from_secs(3))
 const TAKE_SLOT: &str =
     "SELECT CASE WHEN pg_try_advisory_lock($1) THEN true ELSE pg_try_advisory_lock($1 # 1) END";
 
-/// Renews the lease on the server that has `marker`, until it is dropped. `slot` is a number of this process's own.
+/// Renews the lease on the server that has `marker`, until the future is dropped. `slot` is a lock
+/// number unique to this process.
 pub(super) async fn keep(
     seen: Arc<Seen>,
     options: PgConnectOptions,
@@ -93,13 +97,15 @@ async fn renew(
     }
 }
 
-/// A statement of its own, because a backend applies a reload only between the client's messages.
+/// Returns whether the settings satisfy `rule`. This is a separate statement, because a backend
+/// applies a reload only between the client's messages.
 async fn is_setting_safe(connection: &mut PgConnection, rule: &StandbyRule) -> Option<bool> {
     let look = timeout(TERM, Look::at(connection)).await.ok()?.ok()?;
     Some(rule.is_waived(look.single_site()) || rule.violation(look.standbys()).is_none())
 }
 
-/// The new end of the lease. A commit that came with a warning has waited for no standby.
+/// Commits a barrier and returns the new end of the lease. Returns `None` after a warning, because
+/// such a commit has not waited for a standby.
 async fn commit_barrier(connection: &mut PgConnection) -> Option<Instant> {
     let sent = Instant::now();
     let committed = timeout(TERM, barrier::commit(connection)).await;

@@ -40,13 +40,13 @@ const MAX_TRIP: Duration = Duration::from_millis(400);
 
 #[derive(Default)]
 pub(super) struct ReadSets {
-    /// For each text, the set that takes members.
+    /// The set that currently accepts members, for each SQL text.
     open: Mutex<HashMap<&'static str, Arc<OpenSet>>>,
-    /// Lone lookups and sets, including those that wait.
+    /// Number of running or waiting statements, both single lookups and sets.
     running: AtomicUsize,
-    /// The members of sets that have no connection yet.
+    /// Number of members in sets that have no connection yet.
     waiting: AtomicU32,
-    /// How long the latest of them held its connection.
+    /// How long the most recent lookup or set held its connection.
     trip_us: AtomicU32,
 }
 
@@ -64,7 +64,7 @@ struct Member {
 /// Counts as a running statement until it is dropped.
 struct Running(Arc<Shared>);
 
-/// The connection of a lone lookup.
+/// The connection of a lookup that runs outside a set.
 struct Alone {
     connection: Pooled,
     running: Running,
@@ -126,7 +126,7 @@ impl ReadSets {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// Returns the members that still wait.
+    /// Closes a set, and returns the members that are still waiting.
     fn close(&self, sql: &str, set: &Arc<OpenSet>) -> Vec<Member> {
         let mut open = self.open.lock();
         if open.get(sql).is_some_and(|it| Arc::ptr_eq(it, set)) {

@@ -1,7 +1,8 @@
-//! Read-only connections to the region's own server, from one of its starts to its next.
+//! Read-only connections to the region's own server, valid until that server restarts.
 //!
-//! A restarted standby may show less than it did before, so what is known of its progress must not outlive
-//! it. As with the leader, all connections share an advisory lock that a restart releases.
+//! A restarted standby may show less data than before, so its recorded progress must be discarded
+//! at a restart. As with the leader, all connections share an advisory lock that a restart
+//! releases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use crate::drive_numbers::DriveNumbers;
 use crate::engine::{Bounds, Reader, Surroundings};
 use crate::error::{MetadataError, Result};
 
-/// See the module.
+/// The region's own server, between two of its restarts.
 pub(crate) struct Replica {
     pool: Arc<Pool>,
     surroundings: Surroundings,
@@ -31,7 +32,7 @@ pub(crate) struct Replica {
     retired: CancellationToken,
 }
 
-/// What a replica is known to have at least.
+/// A lower bound on a replica's progress.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReplicaState {
     pub(super) progress: Progress,
@@ -40,7 +41,7 @@ pub(super) struct ReplicaState {
 }
 
 impl Replica {
-    /// The server that `monitor` is connected to.
+    /// Opens a pool to the server that `monitor` is connected to.
     pub(super) async fn open(
         monitor: &mut PgConnection,
         options: &PgConnectOptions,
@@ -74,8 +75,8 @@ impl Replica {
         })
     }
 
-    /// A cache of its own: a standby may show a number that a failover gives to another drive, and no write
-    /// may use that.
+    /// Returns the replica's separate cache of drive numbers. A standby may show a number that is
+    /// assigned to another drive after a failover, and no write may use such a number.
     pub(crate) fn drive_numbers(&self) -> &DriveNumbers {
         &self.surroundings.drives
     }
@@ -84,14 +85,14 @@ impl Replica {
         self.state.lock()
     }
 
-    /// Fails the queries under way, and all later ones.
+    /// Fails the running queries and all later ones.
     pub(super) fn retire(&self) {
         self.retired.cancel();
         let pool = self.pool.clone();
         tokio::spawn(async move { pool.close().await });
     }
 
-    /// Awaits `work`, but not for so long that the leader could not be asked instead.
+    /// Awaits `work`, with a timeout that leaves time to query the leader instead.
     pub(crate) async fn during<F: Future>(&self, work: F) -> Result<F::Output> {
         let output = timeout(PATIENCE, self.retired.run_until_cancelled(work)).await;
         output.ok().flatten().ok_or_else(|| {
@@ -106,7 +107,7 @@ impl Replica {
         self.pool.check(monitor).await;
     }
 
-    /// Without a ping: a query that fails here is sent to the leader.
+    /// Borrows a connection without a ping. A query that fails here is retried on the leader.
     async fn connection(&self) -> Result<Pooled> {
         Ok(self.during(self.pool.acquire(Duration::MAX)).await??)
     }
@@ -118,7 +119,7 @@ impl Replica {
         Ok(progress)
     }
 
-    /// Covers all that it has shown so far.
+    /// Returns a token that covers everything that has been visible on the replica so far.
     pub(crate) async fn token(&self) -> SessionToken {
         let unknown = SessionToken {
             position: None,

@@ -1,4 +1,5 @@
-//! Sessions on the leader: its position for their tokens, and waiting until it shows what they have seen.
+//! Session consistency on the leader: reads its position for session tokens, and waits until it
+//! shows everything that a session has seen.
 
 use futures::future::BoxFuture;
 use holdfast_model::session::{LogPosition, SessionToken};
@@ -14,7 +15,8 @@ use crate::engine::requester::Requester;
 use crate::error::{MetadataError, Result};
 
 impl PostgresEngine {
-    /// A position that includes all that the leader has shown so far, if it says so in time.
+    /// Returns a position that includes everything visible on the leader so far, or `None` if the
+    /// leader does not respond in time.
     pub(crate) async fn position(&self) -> Option<LogPosition> {
         timeout(PATIENCE, self.shared.position(&Requester::Clients))
             .await

@@ -1,8 +1,9 @@
 //! Gathers concurrent commands into sets, each of which is one transaction (`sql/set.rs`).
 //!
-//! No command waits for others to arrive. A set takes members while it waits for a slot and then for a connection, so
-//! its size follows the load. If a set is rolled back, its members continue alone, except when some of them were the
-//! cause: then the rest stays together.
+//! No command waits for others to arrive. A set accepts members while it waits for a slot and then
+//! for a connection, so its size follows the load. If a set is rolled back, its members are retried
+//! individually. If specific members caused the rollback, they drop out and the rest are retried
+//! together.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,20 +23,22 @@ use crate::error::{MetadataError, Result};
 use crate::sql::Tx;
 use crate::sql::set::{self, Dropout};
 
-/// Larger sets are hardly cheaper for each member.
+/// Larger sets hardly reduce the cost per member.
 const MAX_MEMBERS: usize = 64;
 
-/// Running sets behind which the next one waits, unless it is full.
+/// Number of sets that run at once. A further set waits for a slot, unless it is full.
 const SLOTS: usize = 2;
 
-/// A set that takes longer gives up its slot, so a distant leader or a locked key delays later writes by no more.
+/// A set that takes longer releases its slot. This bounds the delay that a distant leader or a
+/// locked key causes for later writes.
 const MAX_SLOT_TIME: Duration = Duration::from_millis(50);
 
-/// How often a set is run at most while members drop out.
+/// Maximum number of times that a set is run while members drop out.
 const ROUNDS: usize = 3;
 
-/// A set gives up on a lock before PostgreSQL looks for a deadlock, and before its other keys have waited long. Without
-/// the generic plan, the server would plan again for each length of the arrays.
+/// Begins a set's transaction. The lock timeout expires before PostgreSQL checks for a deadlock,
+/// and before the set's other keys have waited long. Without the generic plan, the server would
+/// plan again for each length of the arrays.
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = 250; \
      SET LOCAL plan_cache_mode = force_generic_plan";
 
@@ -55,7 +58,8 @@ struct OpenSet {
     full: Notify,
 }
 
-/// A job, and how its first attempt ended. `None`: it has had no effect, and is to run alone.
+/// A job and the result of its first attempt. `None` means that the job has had no effect and must
+/// run individually.
 type Returned = (Box<dyn Job>, Option<Attempt>);
 
 /// A member of a set.
@@ -150,7 +154,7 @@ impl Shared {
         if let Ok(Ok(returned)) = requester.while_present(in_time).await {
             return returned.ok();
         }
-        // It can leave only while its set is open.
+        // A member can leave only while its set is open.
         let left = set.members.lock().extract_if(.., |it| it.key == key).next();
         match left {
             Some(entry) => Some((entry.job, None)),
@@ -214,7 +218,8 @@ impl Shared {
     }
 }
 
-/// An error of a shared statement may be one member's, so each must find out alone.
+/// Returns the outcome for each member of a set. The error of a shared statement may belong to one
+/// member, so after an error each member runs individually.
 fn outcome_for_each(attempt: Attempt, members: usize) -> Option<Attempt> {
     match attempt {
         Attempt::Failed(error) | Attempt::Again(error) | Attempt::Blocked(error) if members > 1 => {

@@ -1,11 +1,11 @@
-//! What a server must be set to, so that what it acknowledges can't be lost.
+//! The server settings that are required so that acknowledged commits cannot be lost.
 
 use sqlx::PgConnection;
 
-/// The oldest server that has all that is used here (64-bit transaction ids in SQL).
+/// The oldest server version with all required features (64-bit transaction ids in SQL).
 const OLDEST_SERVER: i64 = 13_00_00;
 
-/// The settings, and what time it is in milliseconds since 1970.
+/// Reads the settings, and the current time in milliseconds since 1970.
 const LOOK: &str = "SELECT current_setting('server_version_num'), current_setting('fsync'), \
      current_setting('full_page_writes'), current_setting('synchronous_commit'), \
      current_setting('server_encoding'), current_setting('synchronous_standby_names'), \
@@ -13,7 +13,7 @@ const LOOK: &str = "SELECT current_setting('server_version_num'), current_settin
      COALESCE(current_setting('holdfast.single_site', true), ''), \
      COALESCE(current_setting('holdfast.server', true), '')";
 
-/// What a server said when it was asked, in the order of [`LOOK`].
+/// A server's settings and time, in the column order of [`LOOK`].
 pub(super) struct Look(
     (
         String,
@@ -33,7 +33,7 @@ impl Look {
         sqlx::query_as(LOOK).fetch_one(connection).await.map(Self)
     }
 
-    /// The time of day there, in milliseconds since 1970.
+    /// Returns the server's time, in milliseconds since 1970.
     pub(super) fn now_ms(&self) -> u64 {
         self.0.6.try_into().unwrap_or(0)
     }
@@ -53,8 +53,8 @@ impl Look {
         self.single_site() == Some(self.0.8.as_str())
     }
 
-    /// Why commits may be lost, if they may; with `needs_standby` the leader can die at any time, and a
-    /// standby must have them.
+    /// Returns the reason why commits could be lost, if there is one. With `needs_standby`, the
+    /// leader can be replaced at any time, so a standby must have every commit.
     pub(super) fn trouble(&self, needs_standby: bool) -> Option<String> {
         let (version, fsync, full_page_writes, synchronous_commit, encoding, standbys, ..) =
             &self.0;
