@@ -1,7 +1,8 @@
-//! Streams a folder, or some of its entries, as a ZIP file, without compression.
+//! Streams a folder, or some of its entries, as a ZIP file without compression.
 //!
-//! Objects are read one after another with the user's key, as fast as the browser takes them. Those that S3 refuses are
-//! named in a last entry. Any other failure cuts the connection, so that an incomplete file never looks complete.
+//! Objects are read sequentially with the user's key, as fast as the browser receives them. Objects
+//! that S3 refuses to return are listed in a final entry. Any other failure aborts the connection,
+//! so that an incomplete file never looks complete.
 
 use std::collections::{BTreeSet, HashSet};
 use std::io::{self, Write};
@@ -26,16 +27,17 @@ use crate::listing::{Folder, Listed};
 use crate::request::ApiRequest;
 use crate::user::{User, retried, s3_head};
 
-/// The names of an archive stay in memory until its end.
+/// Limits concurrent downloads, because each archive keeps its entry names in memory until it ends.
 pub(crate) const MAX_AT_ONCE: usize = 8;
 const MAX_OBJECTS: usize = 50_000;
 const PAGE: usize = 1000;
-/// For one request. The pauses between them add up to 16 s.
+/// Attempts per S3 request. The pauses between them add up to 16 s.
 const ATTEMPTS: u32 = 12;
 const LEFT_OUT: &str = "NOT-INCLUDED.txt";
 
 impl Console {
-    /// With the parameter `check`, only reports a refusal: a page can't read the response to a download.
+    /// Streams the archive. With the parameter `check`, only reports whether the download would be
+    /// refused, because a page can't read the response to a download.
     pub(crate) async fn archive(&self, user: &User, request: &ApiRequest) -> Reply {
         let [bucket, prefix] =
             ["bucket", "prefix"].map(|name| request.parameter(name).unwrap_or_default());
@@ -75,7 +77,8 @@ impl Console {
         Ok(response)
     }
 
-    /// The objects of the entries that the parameters `only` name, or else all. They are sorted by key.
+    /// Lists the objects of the entries named by the `only` parameters, or of the whole folder if
+    /// there are none. The result is sorted by key.
     async fn selected_objects(
         &self,
         user: &User,
@@ -174,14 +177,15 @@ impl Console {
     }
 }
 
-/// S3 can have both `a` and `a/b`, and a file system can't. `objects` are sorted by key.
+/// Returns whether `key` is also a folder name. S3 can have both `a` and `a/b`, but a file system
+/// can't. `objects` must be sorted by key.
 fn is_also_a_folder(key: &str, objects: &[Listed]) -> bool {
     let prefix = format!("{key}/");
     let next = objects.get(objects.partition_point(|it| it.key < prefix));
     next.is_some_and(|it| it.key.starts_with(&prefix))
 }
 
-/// A ZIP file on its way to a client.
+/// A ZIP file that is being streamed to a client.
 struct Archive {
     zip: ZipWriter<StreamWriter<Buffer>>,
     buffer: Buffer,
@@ -229,7 +233,7 @@ impl Archive {
     }
 }
 
-/// The bytes that the ZIP writer has produced and the client has not been given yet.
+/// Output of the ZIP writer that has not been sent to the client yet.
 #[derive(Clone, Default)]
 struct Buffer(Arc<Mutex<Vec<u8>>>);
 
@@ -271,7 +275,7 @@ fn options(modified_ms: u64) -> SimpleFileOptions {
     stored.last_modified_time(time().unwrap_or_default())
 }
 
-/// A path that stays inside the folder in which it is unpacked, on Windows too.
+/// Sanitizes a path so that it can't escape the folder in which it is unpacked, even on Windows.
 fn safe_name(path: &str) -> String {
     let segment = |name: &str| match name {
         "" | "." | ".." => "_".to_owned(),

@@ -9,7 +9,8 @@ use sha2::{Digest, Sha256};
 
 use crate::error::{ConsoleError, Reply};
 
-/// No inline script or style, nothing from other hosts, and no framing.
+/// Content security policy: no inline scripts or styles, no resources from other hosts, and no
+/// framing.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -86,7 +87,7 @@ const FILES: &[(&str, &str)] = files![
     "style.css",
 ];
 
-/// One tag for all files, so that a browser fetches all again after an upgrade.
+/// One ETag for all files, so that a browser reloads all of them after an upgrade.
 static TAG: LazyLock<String> = LazyLock::new(|| {
     let hash = FILES
         .iter()

@@ -1,7 +1,7 @@
-//! The buckets that a user sees.
+//! Lists the buckets that a user can see.
 //!
-//! A user who may list all buckets gets S3's list. Any other gets the buckets and folders that their own policies name
-//! and that they can in fact list.
+//! A user who may list all buckets gets S3's bucket list. Other users get the buckets and folders
+//! that their policies name and that they can actually list.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ struct BucketsView {
     buckets: Vec<BucketView>,
     /// The value of `after` for the next page.
     next: Option<String>,
-    /// Whether these are all buckets of the account.
+    /// Whether the user may list all buckets of the account.
     is_all: bool,
 }
 
@@ -40,7 +40,7 @@ struct BucketView {
 enum Named {
     /// A bucket, and a folder in it or the empty prefix.
     Folder(String, String),
-    /// The buckets whose names begin with this.
+    /// The buckets whose names begin with this prefix.
     Buckets(String),
 }
 
@@ -91,7 +91,8 @@ impl Console {
         })
     }
 
-    /// Pages by position, so that `next` names no bucket that the user can't see.
+    /// Lists the buckets that the user's policies name. Paginates by position, so that `next` does
+    /// not reveal a bucket that the user can't see.
     async fn named_buckets(
         &self,
         user: &User,
@@ -135,7 +136,8 @@ impl Console {
         identity: &Identity,
         wanted: &str,
     ) -> Reply<BTreeSet<(String, String)>> {
-        /// Of each pattern. A longer `wanted` finds the others.
+        /// Maximum matches per pattern. The user can find further buckets with a longer `wanted`
+        /// prefix.
         const MAX_MATCHES: usize = 1000;
         let mut candidates = BTreeSet::new();
         for named in named_by(identity) {
@@ -175,7 +177,8 @@ fn named_by(identity: &Identity) -> BTreeSet<Named> {
     let mut all: BTreeSet<Named> = granted.filter_map(named).collect();
     if let Some(KeyLimit::Policy(limit)) = &identity.key_limit {
         let of_limit: BTreeSet<Named> = limit.allowed_resources().filter_map(named).collect();
-        // The limit bounds the key, so its exact names make the user's patterns redundant.
+        // The key can't exceed its limiting policy. If that policy names only exact buckets, the
+        // user's wildcard patterns are redundant.
         if of_limit.iter().all(|it| matches!(it, Named::Folder(..))) {
             all.retain(|it| matches!(it, Named::Folder(..)));
         }

@@ -83,7 +83,7 @@ impl ConsoleError {
 }
 
 impl From<MetadataError> for ConsoleError {
-    /// The cause may name hosts, and the client may not be signed in.
+    /// Hides the cause, because it may name hosts and the client may not be signed in.
     fn from(error: MetadataError) -> Self {
         tracing::warn!("the console can't use the metadata: {error}");
         if error.kind() == ErrorKind::OutcomeUnknown {

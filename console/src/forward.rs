@@ -1,7 +1,7 @@
-//! Passes a page's request to S3 or the admin API, signed with the user's key.
+//! Forwards a page's request to S3 or the admin API, signed with the user's key.
 //!
-//! Only listed headers pass, in both directions. Bucket and key are parameters, because browsers and proxies would
-//! normalize a path with `..` or `//`.
+//! Only allow-listed headers are forwarded, in both directions. The bucket and key are query
+//! parameters, because browsers and proxies would normalize a path that contains `..` or `//`.
 
 use axum::body::Body;
 use base64::Engine as _;
@@ -19,7 +19,7 @@ use crate::error::{ConsoleError, Reply};
 use crate::request::{ApiRequest, read_body};
 use crate::user::{User, encode, head, s3_head};
 
-/// The list of 10,000 parts with checksums fits.
+/// Large enough for a list of 10,000 parts with checksums.
 const MAX_DOCUMENT_LEN: usize = 2 << 20;
 
 const REQUEST_HEADERS: [&str; 7] = [
@@ -114,7 +114,7 @@ fn listed(headers: &HeaderMap, names: &[&str]) -> HeaderMap {
         .collect()
 }
 
-/// The listener's own body, which axum has wrapped.
+/// Converts axum's wrapper of the listener's body back to a body with the original error type.
 fn streamed(body: Body) -> InternalBody {
     let unwrapped = |error: axum::Error| match error.into_inner().downcast::<BodyError>() {
         Ok(error) => *error,
@@ -123,7 +123,8 @@ fn streamed(body: Body) -> InternalBody {
     body.map_err(unwrapped).boxed_unsync()
 }
 
-/// S3 wants a digest of most documents, and browsers have no MD5.
+/// Buffers the body and adds `Content-MD5`. S3 requires a digest for most documents, and browsers
+/// have no MD5.
 async fn with_digest(body: Body, headers: &mut HeaderMap) -> Reply<InternalBody> {
     let document = read_body(body, MAX_DOCUMENT_LEN).await?;
     if !document.is_empty() {
@@ -135,8 +136,11 @@ async fn with_digest(body: Body, headers: &mut HeaderMap) -> Reply<InternalBody>
         .boxed_unsync())
 }
 
-/// Headers under which a browser never runs the body: it is a download, and has its own type only if that is a
-/// picture, a video or a sound. Elements that show those ignore `Content-Disposition`, and run no scripts of an SVG.
+/// Returns response headers that stop a browser from executing the body.
+///
+/// The body is marked as a download, and keeps its content type only if it is an image, video or
+/// audio. The elements that display those ignore `Content-Disposition` and don't run the scripts of
+/// an SVG.
 fn inert(stored: &HeaderMap, key: &str) -> HeaderMap {
     let mut headers = listed(stored, &RESPONSE_HEADERS);
     let stored_type = stored.get(CONTENT_TYPE);

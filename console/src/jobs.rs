@@ -1,8 +1,10 @@
-//! Deletes a folder in the background.
+//! Deletes a folder in a background job.
 //!
-//! The process that took the request counts the objects, then deletes them with the user's key, and records its
-//! position several times a second. If the record stands still, the next process that is asked for the user's jobs
-//! continues from there. A process stops as soon as the record is not as it left it, which is also how a job is stopped.
+//! The process that received the request counts the objects and then deletes them with the user's
+//! key. It saves its position in the job's record several times a second. If the record stops
+//! changing, the next process that lists the user's jobs takes over from that position. A process
+//! stops working as soon as it finds that another writer has changed the record. Users stop a job
+//! through the same mechanism.
 
 use std::ops::ControlFlow;
 use std::pin::pin;
@@ -26,19 +28,22 @@ use crate::listing::{Folder, Listed};
 use crate::request::{ApiRequest, Client, read_json};
 use crate::user::{User, retried, s3_head};
 
-/// Jobs of one key, finished ones included.
+/// Maximum number of jobs per access key, including finished ones.
 const MAX_JOBS: usize = 50;
 const KEPT_MS: u64 = 30 * 24 * 3600 * 1000;
-/// A job that has recorded nothing for so long is taken over.
+/// A job whose record has not been updated for this long is taken over.
 const STALLED_MS: u64 = 20_000;
 const PAGE: usize = 1000;
 const DELETES_AT_ONCE: usize = 32;
-/// No delete begins on an older listing, in which the object may have been replaced.
+/// No delete starts from a listing older than this, because the object may have been replaced
+/// since.
 const LISTING_LIFETIME: Duration = Duration::from_secs(1);
-/// For one delete. The pauses between them add up to 1.5 s, which outlasts the tightest rate limit.
+/// Attempts per delete. The pauses between them add up to 1.5 s, which outlasts the tightest rate
+/// limit.
 const ATTEMPTS: u32 = 4;
 const PAUSE_WHEN_UNAVAILABLE: Duration = Duration::from_secs(1);
-/// Also the longest time for which deletes are sent after the user has stopped the job.
+/// Interval between saves. It also bounds how long deletes are still sent after the user has
+/// stopped the job.
 const SAVE_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +52,7 @@ enum Stage {
     Counting,
     Deleting,
     Done,
-    /// By the user, or by an error.
+    /// Stopped by the user or by an error.
     Stopped,
 }
 
@@ -55,11 +60,11 @@ enum Stage {
 struct NewJob {
     #[serde(flatten)]
     folder: Folder,
-    /// When the user was shown what the folder holds.
+    /// The time at which the user was shown the folder's contents.
     as_of_ms: Option<u64>,
 }
 
-/// The detail of a record.
+/// The state of a job, stored in the `detail` field of its record.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Job {
     #[serde(flatten)]
@@ -67,16 +72,16 @@ struct Job {
     client: Client,
     stage: Stage,
     started_ms: u64,
-    /// Objects that were written later are kept.
+    /// Objects written after this time are kept.
     as_of_ms: u64,
     updated_ms: u64,
-    /// The last key that this stage has passed.
+    /// The last key that the current stage has processed.
     after: String,
     total: u64,
     deleted: u64,
-    /// Objects that were written after `as_of_ms`.
+    /// Number of objects kept because they were written after `as_of_ms`.
     kept: u64,
-    /// Objects that S3 refused to delete.
+    /// Number of objects that S3 refused to delete.
     refused: u64,
     /// The first refusal, or why the job failed.
     error: Option<String>,
@@ -91,7 +96,7 @@ impl Job {
         serde_json::from_str(&record.detail).map_err(ConsoleError::internal)
     }
 
-    /// Counts the result of a delete, and moves past its key.
+    /// Counts the result of a delete and advances the position past its key.
     fn pass(&mut self, key: &str, is_deleted: Reply<bool>) {
         match is_deleted {
             Ok(true) => self.deleted += 1,
@@ -167,7 +172,7 @@ impl Console {
         Ok(json(&JobView { id: record.id, job }))
     }
 
-    /// Lists the user's jobs, and takes over those that stand still.
+    /// Lists the user's jobs and takes over the stalled ones.
     pub(crate) async fn jobs(&self, user: &User) -> Reply {
         let mut views = Vec::new();
         for (mut record, mut job) in self.jobs_of(user).await? {
@@ -181,7 +186,7 @@ impl Console {
         Ok(json(&views))
     }
 
-    /// Stops a job that runs, and removes any other from the list.
+    /// Stops a running job, or removes a finished job from the list.
     pub(crate) async fn end_job(&self, user: &User, request: &ApiRequest) -> Reply {
         while let Some(mut record) = self.own_record(user, RecordKind::Job, request).await? {
             let mut job = Job::of(&record)?;
@@ -224,7 +229,7 @@ impl Console {
         Ok(())
     }
 
-    /// False if the job was stopped or taken over.
+    /// Saves the job's state. Returns false if the job was stopped or taken over.
     async fn save(&self, record: &mut ConsoleRecord, job: &mut Job) -> Reply<bool> {
         job.updated_ms = self.metadata().now_ms();
         let detail = to_json(job);
@@ -236,7 +241,7 @@ impl Console {
         Ok(is_saved)
     }
 
-    /// Replaces a stalled task of the same job.
+    /// Starts a task for the job, replacing any stalled task of the same job.
     fn spawn(&self, user: User, record: ConsoleRecord, job: Job) {
         let (console, mut tasks) = (self.clone(), self.tasks.lock());
         tasks.collect(|(), error, _| tracing::error!(%error, "a folder deletion failed"));
@@ -250,7 +255,8 @@ impl Console {
         });
     }
 
-    /// Waits out rate limits and outages. If the reply to a save is lost, it ends and the job waits to be taken over.
+    /// Runs the job, retrying through rate limits and outages. If the response to a save is lost,
+    /// the task ends and the job waits to be taken over.
     async fn run(&self, user: &User, mut record: ConsoleRecord, mut job: Job) {
         loop {
             match self.step(user, &mut record, &mut job).await {
@@ -299,7 +305,8 @@ impl Console {
         Ok(flow)
     }
 
-    /// Deletes the first objects of a listing, for as long as that is fresh.
+    /// Deletes the objects of a listing in order, until the listing is older than
+    /// `LISTING_LIFETIME`.
     async fn delete_page(
         &self,
         user: &User,
@@ -316,7 +323,8 @@ impl Console {
         let deletes: Vec<_> = objects.iter().map(delete).collect();
         let fresh = stream::iter(deletes).take_until(sleep(LISTING_LIFETIME));
         let mut results = pin!(fresh.buffered(DELETES_AT_ONCE).zip(stream::iter(objects)));
-        // The position stays before a delete that must be repeated. Objects after it that remain are listed again.
+        // The position must not advance past a delete that needs a retry. The objects that remain
+        // after it are listed again.
         let mut has_gap = false;
         loop {
             let deadline = Instant::now() + SAVE_EVERY;
@@ -336,8 +344,11 @@ impl Console {
         }
     }
 
-    /// False if the object is newer than `as_of_ms`, which the delete's commit decides. The ETag also reveals a replica
-    /// with an older date, but that check needs the right to read the object.
+    /// Deletes an object. Returns false if it is newer than `as_of_ms`, which is checked when the
+    /// delete commits.
+    ///
+    /// The ETag condition also detects a replacement by a replica with an older date, but it needs
+    /// permission to read the object.
     async fn delete(
         &self,
         user: &User,

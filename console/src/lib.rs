@@ -1,10 +1,11 @@
 //! The web console, served at `/console/` on the admin listener.
 //!
-//! The pages are static files (`web/`). They call `api/`, which finds the session's access key, signs each request with
-//! it, and hands it to this process's S3 pipeline or admin API. So the console has no rights of its own and no second
-//! authorization: a user can do what the key can do, from the same address.
+//! The pages are static files (`web/`) that call `api/`. That API looks up the session's access
+//! key, signs each request with it, and passes the request to this process's S3 pipeline or admin
+//! API. The console therefore has no permissions or authorization logic of its own. A user can do
+//! exactly what the key can do from the same address.
 //!
-//! All addresses in the pages are relative, so a proxy may serve them under any path.
+//! All URLs in the pages are relative, so a proxy may serve them under any path.
 
 mod archive;
 mod assets;
@@ -48,14 +49,14 @@ use self::sign_in_limit::SignInLimit;
 pub use self::session::sign_in_path;
 pub use holdfast_metadata::console::SIGN_IN_LINK_MINUTES;
 
-/// Where the console is on its listener.
+/// The console's path on its listener.
 pub const PATH: &str = "/console/";
 
 const ADMIN_API: &str = "admin/v1/";
 
 /// The dependencies of a [`Console`].
 pub struct ConsoleParts {
-    /// Holds its sessions, share links and jobs.
+    /// Stores the sessions, share links and jobs.
     pub metadata: Metadata,
     /// This process's S3 service.
     pub s3: Arc<Pipeline>,
@@ -67,11 +68,12 @@ pub struct ConsoleParts {
     pub audit: AuditLog,
     /// The region that requests are signed for.
     pub region: String,
-    /// Tells this store's cookie from those of others on the same host.
+    /// The cluster's identity. Distinguishes this store's cookie from those of other stores on the
+    /// same host.
     pub cluster: String,
-    /// Where the S3 listener is.
+    /// The scheme and address of the S3 listener.
     pub s3_listener: (Scheme, SocketAddr),
-    /// Where users reach it, if the operator has said so.
+    /// The URL at which users reach S3, if configured.
     pub public_url: Option<HttpUrl>,
     /// Stops the jobs.
     pub stop: CancellationToken,
@@ -88,7 +90,7 @@ pub struct Console {
 }
 
 impl Console {
-    /// Starts no task: the console works only for requests.
+    /// Creates the console. No task starts until a request needs one.
     #[must_use]
     pub fn new(parts: ConsoleParts) -> Self {
         Self {
@@ -103,7 +105,8 @@ impl Console {
         &self.parts.metadata
     }
 
-    /// A request that is passed on is recorded where it runs, under the same id.
+    /// Serves an API request and records it in the audit log. A forwarded request is instead
+    /// recorded by the service that runs it, under the same id.
     async fn audited_api(&self, path: &str, request: Request<Body>, id: RequestId) -> Reply {
         let (mut head, body) = request.into_parts();
         let entry = self
@@ -181,7 +184,8 @@ impl AdminService for Console {
             None => assets::serve(path, &request),
         };
         let mut response = reply.unwrap_or_else(|error| error.response(id));
-        // Open pages poll. Reads of objects are logged like those on the S3 listener.
+        // Mark successful reads as routine, because open pages poll. Object reads are logged like
+        // those on the S3 listener.
         if is_read && response.status().as_u16() < 400 && !["api/s3", "api/archive"].contains(&path)
         {
             response.extensions_mut().insert(Routine);
@@ -191,7 +195,7 @@ impl AdminService for Console {
     }
 }
 
-/// The name of a route in the audit log.
+/// Returns the name of a route in the audit log.
 fn operation(method: &Method, path: &str) -> &'static str {
     match (method.as_str(), path) {
         ("POST", "session") => "SignIn",
@@ -230,7 +234,8 @@ fn redirect_to_console() -> Response<Body> {
     response
 }
 
-/// Only the console's own files set another content security policy. No other response can run in its origin.
+/// Adds default security headers. Only the console's own files set a different content security
+/// policy, so no other response can run scripts in the console's origin.
 fn harden(response: &mut Response<Body>) {
     let headers = response.headers_mut();
     for (name, value) in [

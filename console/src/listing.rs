@@ -29,7 +29,7 @@ pub(crate) struct Page {
 }
 
 impl Console {
-    /// Up to `limit` current objects whose keys sort after `after`.
+    /// Lists up to `limit` current objects whose keys sort after `after`.
     pub(crate) async fn list(
         &self,
         user: &User,

@@ -15,7 +15,7 @@ struct Draft {
     document: String,
     /// Set for a bucket policy.
     bucket: Option<String>,
-    /// The policy that it is to replace.
+    /// The stored policy that the draft would replace.
     stored: Option<String>,
     /// Set for the trust policy of a role.
     #[serde(default)]
@@ -24,10 +24,10 @@ struct Draft {
 
 #[derive(Default, Serialize)]
 struct CheckView {
-    /// The first mistake, with its place.
+    /// The first error, with its location.
     mistake: Option<String>,
     is_public: bool,
-    /// The parts that can never match.
+    /// Warnings about parts of the policy that can never match.
     warnings: Vec<String>,
 }
 

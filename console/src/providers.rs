@@ -19,7 +19,7 @@ struct Start {
 }
 
 impl Console {
-    /// The names of the providers, for the sign-in page.
+    /// Returns the provider names for the sign-in page.
     pub(crate) async fn providers(&self) -> Reply {
         Ok(json(&self.parts.iam.console_providers().await?))
     }

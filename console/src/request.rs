@@ -1,4 +1,4 @@
-//! A request to `api/`, once it is known not to come from another site.
+//! A request to `api/` that has passed the cross-origin check.
 
 use std::net::SocketAddr;
 
@@ -26,7 +26,7 @@ const MAX_JSON_LEN: usize = 64 << 10;
 pub(crate) struct Client {
     pub(crate) address: SocketAddr,
     is_tls: bool,
-    /// Whether `address` is that of a proxy which is not trusted to name the browser.
+    /// Whether `address` belongs to a proxy that is not trusted to report the browser's address.
     #[serde(default)]
     is_proxy: bool,
 }
@@ -82,7 +82,8 @@ impl ApiRequest {
         Ok((request, body))
     }
 
-    /// Pictures and downloads are plain GETs. Other origins can't read their responses.
+    /// Returns whether the request may come from another origin. Reads need no `OWN_PAGE` header,
+    /// because images and downloads are plain GETs, and other origins can't read their responses.
     fn is_cross_origin(&self) -> bool {
         let is_read = [Method::GET, Method::HEAD].contains(&self.head.method);
         let site = self.header("sec-fetch-site");
@@ -90,7 +91,7 @@ impl ApiRequest {
             || !is_read && self.header(OWN_PAGE).is_none()
     }
 
-    /// Takes notes for the audit log.
+    /// Returns the handle that collects this request's details for the audit log.
     pub(crate) fn trail(&self) -> Trail {
         Trail::of(&self.head)
     }
@@ -99,7 +100,7 @@ impl ApiRequest {
         self.head.headers.get(name)?.to_str().ok()
     }
 
-    /// The decoded parameters of the query.
+    /// Returns the decoded query parameters.
     pub(crate) fn parameters(&self) -> form_urlencoded::Parse<'_> {
         form_urlencoded::parse(self.head.uri.query().unwrap_or_default().as_bytes())
     }

@@ -1,10 +1,11 @@
 //! Signing in and out.
 //!
-//! The browser holds a random token in a cookie that scripts can't read. The database holds only its hash, so a copy of
-//! the database signs no one in. Each request reads the key again: a session ends with its key.
+//! The browser holds a random token in a cookie that scripts can't read. The database holds only
+//! the token's hash, so a copy of the database can't be used to sign in. Each request reloads the
+//! access key, so a session ends when its key becomes invalid.
 //!
-//! A person who signs in through a provider gets temporary credentials. Their session token is derived from the cookie,
-//! so it is not stored either.
+//! A user who signs in through an OpenID Connect provider gets temporary credentials. Their session
+//! token is derived from the cookie, so it is not stored either.
 
 use axum::body::Body;
 use holdfast_admin::allowed_actions;
@@ -53,7 +54,7 @@ struct SessionView<'a> {
     user: Option<&'a str>,
     account: &'a str,
     access_key: &'a str,
-    /// Whether the key ends with this sign-in.
+    /// Whether the key is temporary and ends with this session.
     is_temporary: bool,
     now_ms: u64,
     admin_actions: Vec<&'static str>,
@@ -63,10 +64,11 @@ struct SessionView<'a> {
     version: &'static str,
 }
 
-/// The path of a link that signs in with `access_key` once. The token is in the fragment, which no log or proxy sees.
+/// Creates a single-use link that signs in with `access_key`, and returns its path. The token is in
+/// the URL fragment, which no log or proxy sees.
 ///
 /// # Errors
-/// If the metadata can't store it.
+/// If the link can't be stored in the metadata.
 pub async fn sign_in_path(metadata: &Metadata, access_key: &str) -> Result<String, MetadataError> {
     let token = new_token();
     let record = ConsoleRecord {
@@ -160,7 +162,7 @@ impl Console {
         };
         self.metadata().add_console_record(record.clone()).await?;
         tracing::info!(access_key = user.access_key(), client = %user.client.address.ip(), "signed in to the console");
-        // The origin tells of HTTPS also behind a proxy that is not trusted.
+        // The `Origin` header reveals HTTPS even behind an untrusted proxy.
         let is_secure = request
             .header(ORIGIN)
             .is_some_and(|it| it.starts_with("https://"));
@@ -175,7 +177,8 @@ impl Console {
         )
     }
 
-    /// Temporary credentials end too, and with them their share links.
+    /// Ends the session. Temporary credentials are revoked too, which invalidates their share
+    /// links.
     pub(crate) async fn sign_out(&self, session: &Session) -> Reply {
         let identity = &session.user.key.identity;
         if identity.session.is_some() {
@@ -217,7 +220,7 @@ impl Console {
         secret: &str,
         request: &ApiRequest,
     ) -> Reply<User> {
-        // Pasted secrets often end with a blank.
+        // Pasted secrets often end with whitespace.
         let given = [hash(&[secret]), hash(&[secret.trim()])];
         let is_right = |user: &User| {
             let own = hash(&[&user.secret]);
@@ -254,7 +257,8 @@ impl Console {
         })
     }
 
-    /// An uploaded page that is served from the console's origin could act as the user who opens it.
+    /// Refuses sign-in if the console and S3 share an origin, because an uploaded page could then
+    /// act as the user who opens it.
     fn refuse_shared_origin(&self, request: &ApiRequest) -> Reply<()> {
         let s3 = self.s3_origin(request);
         let is_shared = match request.header(ORIGIN) {
@@ -285,7 +289,8 @@ impl Console {
         cookies.find_map(|it| it.trim().strip_prefix(&prefix))
     }
 
-    /// Without `Path` the cookie applies to the folder of `api/session`, whatever prefix a proxy adds.
+    /// Sets the session cookie. It has no `Path`, so it applies to the directory of `api/session`,
+    /// whatever prefix a proxy adds.
     fn with_cookie(&self, mut response: Response<Body>, token: &str, attributes: &str) -> Reply {
         let cookie = format!(
             "{}={token}; HttpOnly; SameSite=Strict; {attributes}",
@@ -305,12 +310,14 @@ fn new_token() -> String {
     hex::encode(rand::random::<[u8; 32]>())
 }
 
-/// The random part of a cookie's session token. Share links contain it, so it must not reveal the cookie.
+/// Derives the random part of the session token from the cookie. Share links contain it, so it must
+/// not reveal the cookie.
 fn seed(token: &str) -> String {
     hash(&["session token", token])
 }
 
-/// Ties a session to the key's secret, because a key can be created again under its id with another one.
+/// Binds a session to the key's secret, because a key can be recreated with the same id and a
+/// different secret.
 fn proof(token: &str, user: &User) -> String {
     hash(&[token, &user.secret])
 }

@@ -1,7 +1,8 @@
 //! Share links: presigned URLs that the gateway accepts only while their record exists.
 //!
-//! A link is signed with the user's key, so it has that key's rights at the time of each use, and ends with the key.
-//! Links are listed by key and not by user, because a user's limited key must not see the links of a wider one.
+//! A link is signed with the user's key. It has the permissions that the key has at each use, and
+//! expires with the key. Links are listed per key and not per user, because a user's restricted key
+//! must not see the links of a more privileged key.
 
 use axum::body::Body;
 use holdfast_metadata::console::{ConsoleRecord, RecordKind};
@@ -28,7 +29,7 @@ struct NewShare {
     seconds: u64,
 }
 
-/// The detail of a record.
+/// A share link, stored in the `detail` field of its record.
 #[derive(Serialize, Deserialize)]
 struct Share {
     bucket: String,
@@ -55,7 +56,8 @@ struct SharesView {
 }
 
 impl Console {
-    /// Where users reach S3: the configured address, or else the S3 listener on the host that the browser asked.
+    /// Returns the origin at which users reach S3: the configured URL, or else the S3 listener on
+    /// the host that the browser requested.
     pub(crate) fn s3_origin(&self, request: &ApiRequest) -> String {
         let (scheme, listener) = self.parts.s3_listener;
         let (is_tls, host, port) = match &self.parts.public_url {
@@ -155,7 +157,8 @@ impl Console {
         Ok(json(&()))
     }
 
-    /// The record that the parameter `id` names; `None` if it is gone. Another key's record is an error.
+    /// Returns the record named by the parameter `id`, or `None` if it does not exist. Fails if it
+    /// belongs to another key.
     pub(crate) async fn own_record(
         &self,
         user: &User,
@@ -202,7 +205,7 @@ impl Console {
     }
 }
 
-/// The response to a HEAD has no message.
+/// Adds a message to the error of a HEAD request, whose response has no body.
 fn explain_head(error: ConsoleError) -> ConsoleError {
     let (code, message) = match error.status {
         StatusCode::FORBIDDEN => (
@@ -221,7 +224,7 @@ fn explain_head(error: ConsoleError) -> ConsoleError {
     ConsoleError::new(error.status, code, message)
 }
 
-/// As a browser writes it, which is what the signature must cover.
+/// Formats an origin as a browser does, because the signature must cover that form.
 fn origin(is_tls: bool, host: &str, port: u16) -> String {
     let (scheme, default_port) = if is_tls { ("https", 443) } else { ("http", 80) };
     let host = match host.contains(':') && !host.starts_with('[') {

@@ -1,7 +1,8 @@
-//! Limits failed sign-ins, in each process by itself.
+//! Limits failed sign-ins. Each process counts separately.
 //!
-//! An attempt counts from its start and is forgiven when it succeeds, so parallel attempts gain nothing. The tight
-//! limit is for one key from one address: behind a proxy that is not trusted, all users share an address.
+//! An attempt counts as a failure from its start and is subtracted if it succeeds, so parallel
+//! attempts can't evade the limit. The stricter limit applies per key and address, because all
+//! users behind an untrusted proxy share one address.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -17,7 +18,8 @@ use crate::error::{ConsoleError, Reply};
 const WINDOW: Duration = Duration::from_secs(300);
 const MAX_FOR_KEY: u32 = 10;
 const MAX_FOR_ADDRESS: u32 = 100;
-/// With more counters than this, all are dropped. Refusing instead would let many addresses lock everyone out.
+/// Above this many counters, all are dropped. Refusing sign-ins instead would let an attacker with
+/// many addresses lock everyone out.
 const MAX_COUNTERS: usize = 100_000;
 
 /// An address, and the hash of an access key or `None` for all keys.

@@ -20,10 +20,10 @@ use crate::Console;
 use crate::error::{ConsoleError, Reply};
 use crate::request::Client;
 
-/// A page of 1,000 keys of 1,024 bytes, each percent-encoded, fits.
+/// Large enough for a page of 1,000 percent-encoded keys of 1,024 bytes each.
 const MAX_DOCUMENT_LEN: usize = 8 << 20;
 
-/// A valid access key as it was read for this request, and where it is used from.
+/// A valid access key, as loaded for this request, and the client that uses it.
 #[derive(Clone)]
 pub(crate) struct User {
     pub(crate) key: Arc<Caller>,
@@ -48,14 +48,16 @@ impl User {
         &self.key.identity.access_key_id
     }
 
-    /// The owner of this key's links and jobs. The metadata removes those when the key is created again.
+    /// Returns the owner id for this key's links and jobs. The metadata deletes those records when
+    /// the key is recreated.
     pub(crate) fn owner(&self) -> String {
         self.access_key().to_owned()
     }
 }
 
 impl Console {
-    /// `None` if the key is unknown, disabled or expired. A temporary key also needs the `seed` of its session token.
+    /// Loads the user of an access key. Returns `None` if the key is unknown, disabled or expired.
+    /// A temporary key also needs the `seed` of its session token.
     pub(crate) async fn user(
         &self,
         access_key: &str,
@@ -72,7 +74,7 @@ impl Console {
         Ok(User::new(key, token, client))
     }
 
-    /// Reads a user's key again. `None` if it is no longer valid.
+    /// Reloads a user's key. Returns `None` if it is no longer valid.
     pub(crate) async fn refreshed(&self, user: &User, client: Client) -> Reply<Option<User>> {
         let key = self.key(user.access_key()).await?;
         let current = key.and_then(|key| User::new(key, user.token.clone(), client));
@@ -91,7 +93,8 @@ impl Console {
         Ok(context.caller)
     }
 
-    /// Makes `head` a request of `user` to `service`. Without a `body` the payload is unsigned.
+    /// Signs `head` as a request from `user` to `service`. Without a `body`, the payload is
+    /// unsigned.
     pub(crate) fn sign(
         &self,
         user: &User,
@@ -99,7 +102,7 @@ impl Console {
         head: &mut Parts,
         body: Option<&[u8]>,
     ) -> Reply<()> {
-        // An address, because a name could be taken for a bucket's.
+        // Use an IP address, because a host name could be mistaken for a bucket name.
         head.headers
             .insert(HOST, HeaderValue::from_static("127.0.0.1"));
         head.extensions.insert(user.client.address);
@@ -149,7 +152,8 @@ impl Console {
     }
 }
 
-/// Repeats a request that gets 503, as it does from a rate limit. The pauses grow by a quarter of a second each.
+/// Retries a request that gets 503, such as from a rate limit. Each pause is 250 ms longer than the
+/// previous one.
 pub(crate) async fn retried<T, F: Future<Output = Reply<T>>>(
     attempts: u32,
     request: impl Fn() -> F,
@@ -164,7 +168,7 @@ pub(crate) async fn retried<T, F: Future<Output = Reply<T>>>(
     request().await
 }
 
-/// The XML body of a response.
+/// Parses the XML body of a response.
 pub(crate) async fn document(response: Response<ResponseBody>, root: &str) -> Reply<Element> {
     let body = to_bytes(Body::new(response.into_body()), MAX_DOCUMENT_LEN).await;
     Ok(Element::parse(
@@ -173,7 +177,7 @@ pub(crate) async fn document(response: Response<ResponseBody>, root: &str) -> Re
     )?)
 }
 
-/// The encoded path of an object, or with an empty `key` of a bucket.
+/// Returns the encoded path of an object, or of the bucket if `key` is empty.
 pub(crate) fn s3_path(bucket: &str, key: &str) -> String {
     let segments = [bucket]
         .into_iter()
@@ -181,7 +185,7 @@ pub(crate) fn s3_path(bucket: &str, key: &str) -> String {
     segments.map(|it| format!("/{}", encode(it))).collect()
 }
 
-/// The head of an S3 request, without headers.
+/// Builds the head of an S3 request, without headers.
 pub(crate) fn s3_head(
     method: Method,
     bucket: &str,

@@ -1,7 +1,7 @@
-//! What the data path costs: CPU seconds for a gigabyte of user data, with drives in memory.
+//! Measures the data path's CPU seconds per gigabyte of user data, with in-memory drives.
 //!
-//! `cargo run --release -p holdfast-erasure --example cost [LAYOUT]...` (Linux: reads /proc).
-//! Compare figures of one run only; the machine's noise is in all of them alike.
+//! `cargo run --release -p holdfast-erasure --example cost [LAYOUT]...` (Linux only: reads /proc).
+//! Compare figures only within one run, where the machine's noise affects them equally.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use holdfast_types::{BlobId, BlobLocation, FailureDomain, Generation, Layout, Po
 
 const BLOB_BYTES: usize = 64 << 20;
 const ROUNDS: usize = 16;
-/// What hyper hands out at a time when it is fast.
+/// The size of the body chunks that hyper delivers on a fast connection.
 const CHUNK_BYTES: usize = 256 << 10;
 
 #[tokio::main]
@@ -150,7 +150,7 @@ impl Meter {
     }
 }
 
-/// User and system time of this process: fields 14 and 15, in ticks of 10 ms.
+/// Returns this process's user and system time, from fields 14 and 15, which count ticks of 10 ms.
 fn cpu_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").expect("this example needs Linux");
     let after_name = stat.rsplit_once(')').expect("the name is in parentheses").1;

@@ -1,8 +1,9 @@
-//! What it costs a write to choose its drives, in clusters of different sizes.
+//! Measures the time to choose the drives for a write, in clusters of different sizes.
 //!
-//! `cargo run --release -p holdfast-erasure --example placement_bench -- [NODES...]` chooses drives for a
-//! 4 KiB object at 4+2 among 12 drives a node in three zones (6, 24 and 1,000 nodes by default), and prints
-//! the mean of many choices, and what the first one after a change of the drives costs.
+//! `cargo run --release -p holdfast-erasure --example placement_bench -- [NODES...]` chooses drives
+//! for a 4 KiB object at 4+2, with 12 drives per node and three zones (6, 24 and 1,000 nodes by
+//! default). It prints the mean time of many choices, and the time of the first choice after the
+//! drives have changed.
 
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -19,7 +20,7 @@ use holdfast_types::{
 const DRIVES_OF_A_NODE: usize = 12;
 const CHOICES: u32 = 2000;
 
-/// Knows its drives as the store over all storage nodes does: one list until something changes.
+/// A store that, like a real cluster's, returns the same shared drive list until a drive changes.
 struct Cluster {
     store: MemoryStore,
     known: Mutex<Arc<Vec<Drive>>>,

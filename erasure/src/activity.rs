@@ -1,4 +1,5 @@
-//! Whether the clients of a process leave the drives idle, so that a repair need not rest.
+//! Detects whether a process has almost no client traffic, in which case repair need not be
+//! throttled.
 
 use std::time::Duration;
 
@@ -9,9 +10,9 @@ use crate::blobs::Blobs;
 
 /// Health probes and a few small requests stay below this rate, and one video stream is above it.
 const IDLE_BYTES_PER_SECOND: f64 = 500_000.0;
-/// What a request counts besides its bytes.
+/// Fixed cost that each request adds to its transferred bytes.
 const REQUEST_BYTES: u64 = 128 << 10;
-/// The rate is taken over at least this time.
+/// Minimum interval over which the rate is measured.
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The last sample of a process's load.
@@ -34,7 +35,8 @@ impl Default for Activity {
 }
 
 impl Blobs {
-    /// Whether this process has read and written next to nothing since the last sample. Rebuilds do not count.
+    /// Returns whether this process read and wrote almost nothing in the latest sampling interval.
+    /// Rebuilds do not count.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let mut last = self.shared.activity.0.lock();

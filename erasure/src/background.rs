@@ -1,7 +1,7 @@
-//! The runs in which background work goes through a blob.
+//! Splits a blob into runs (consecutive stripes that are read together) for background work.
 //!
-//! It holds the memory of a short run throughout. A longer run, which is cheaper, takes memory that is spare, and gives it
-//! back at its end.
+//! The memory for one short run is reserved throughout. A longer run is more efficient. It borrows
+//! spare memory from the budget and returns it when the run ends.
 
 use std::ops::Range;
 
@@ -11,15 +11,18 @@ use crate::blobs::Blobs;
 use crate::budget::{Busy, Share};
 use crate::get::{memory_of_run, run_stripes, stripes_of};
 
-/// Data bytes of the longest run: each call to a drive wakes threads. Twice as many saved nothing more.
+/// Maximum data bytes of a run on local drives. Long runs help because each drive call wakes
+/// threads. Doubling this value saved nothing more.
 const LOCAL_RUN_DATA_BYTES: u64 = 8 << 20;
-/// The same over a network, where a longer one could be taken for late.
+/// Maximum data bytes of a run over a network, where a longer read could be mistaken for a late
+/// one.
 const REMOTE_RUN_DATA_BYTES: u64 = 4 << 20;
 
-/// Bytes of the longest run of one fragment, which is copied or read back. Each run costs a hard disk a seek.
+/// Maximum bytes of a run when a single fragment is copied or verified. Each run costs a hard disk
+/// one seek.
 const FRAGMENT_RUN_BYTES: u64 = 4 << 20;
 
-/// What is read of each stripe.
+/// Which blocks of each stripe are read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Reads {
     OneFragment,
@@ -38,19 +41,19 @@ impl Reads {
     }
 }
 
-/// See the module.
+/// A cursor over the runs of one blob, which holds their memory.
 pub(crate) struct Runs<'a> {
     blobs: &'a Blobs,
     location: &'a BlobLocation,
     reads: Reads,
     left: Range<u64>,
     _short: Share,
-    /// Of the run that was given last.
+    /// The spare memory borrowed for the current run.
     spare: Option<Share>,
 }
 
 impl<'a> Runs<'a> {
-    /// Waits for the memory of a short run, out of the reads' budget.
+    /// Waits for the memory of a short run from the read budget.
     pub(crate) async fn reserve(
         blobs: &'a Blobs,
         location: &'a BlobLocation,
@@ -72,13 +75,13 @@ impl<'a> Runs<'a> {
         self.left.is_empty()
     }
 
-    /// The stripes of the next run, as short as a client's.
+    /// Returns the stripes of the next run, with the usual length of a client's run.
     pub(crate) fn next_short(&mut self) -> Option<Range<u64>> {
         self.spare = None;
         self.take(run_stripes(self.location.placement.layout))
     }
 
-    /// The stripes of the next run, as many as there is spare memory for.
+    /// Returns the stripes of the next run, as many as spare memory allows.
     pub(crate) fn next_long(&mut self) -> Option<Range<u64>> {
         self.spare = None;
         let (shared, layout) = (&self.blobs.shared, self.location.placement.layout);

@@ -1,18 +1,19 @@
-//! How full each drive should be, and which fragments move to get there.
+//! Computes how many bytes each drive should hold, and which fragments to move to get there.
 //!
-//! A [`DriveUsage`] counts every placement once: what each drive holds, and how much each zone and node
-//! could hold without any blob lying closer together (`occupancy.rs`). Within these limits all drives should
-//! be equally full by fraction of their capacity: that gives each its share (`shares.rs`). The
-//! [`BalancePlan`] is then shown every placement again and names the moves.
+//! Rebalancing takes two passes over the placements. In the first, [`DriveUsage`] counts the bytes
+//! on each drive. It also computes how much each zone and node could hold without making any blob
+//! less evenly spread (`occupancy.rs`). Within these limits, all drives should be filled to the
+//! same fraction of their capacity. That defines each drive's *share* (`shares.rs`). In the second
+//! pass, [`BalancePlan`] chooses the moves.
 //!
-//! Only a drive that is a tenth or more from its share is brought to it. The others give or take what
-//! that needs, and are left to new writes, which go where room is. So a node that joins a large cluster
-//! costs its own share, and not the small differences of all other drives too. No drive is filled past its share,
-//! so moves come to an end. Blobs that lie too close together are left to the worker `spread`, and counted
-//! where it will put them.
+//! Only drives that differ from their share by 10 % or more are corrected. Other drives give or
+//! take fragments only as those corrections need. New writes even out the rest, because they prefer
+//! drives with free space. Adding a node to a large cluster therefore moves only that node's share.
+//! No drive is filled beyond its share, so rebalancing terminates. Unevenly spread blobs are left
+//! to the `spread` task, and are counted on the drives where it will put them.
 //!
 //! The time to decide on a blob grows with its number of fragments, not with the number of drives.
-//! Each drive class is balanced by itself: no fragment moves to another class.
+//! Each drive class is balanced separately, so no fragment moves to another class.
 
 mod occupancy;
 mod pool;
@@ -26,12 +27,12 @@ use self::pool::{PoolPlan, PoolUsage};
 use crate::pools::Pools;
 use crate::spread::BetterPlace;
 
-/// What placements have on each drive.
+/// The bytes that placements occupy on each drive.
 #[derive(Debug)]
 pub struct DriveUsage(Pools<PoolUsage>);
 
 impl DriveUsage {
-    /// Nothing on any of these drives yet.
+    /// Starts with zero bytes on each of these drives.
     #[must_use]
     pub fn of(drives: &[Drive]) -> Self {
         Self(Pools::new(drives, PoolUsage::of))
@@ -43,66 +44,70 @@ impl DriveUsage {
         self.count_bytes(location, bytes);
     }
 
-    /// Counts many blobs on the drives of `location`, which together have `bytes` on each of these drives.
+    /// Counts a set of blobs that share the drives of `location` and together have `bytes` on each
+    /// drive.
     pub fn count_bytes(&mut self, location: &BlobLocation, bytes: u64) {
         if let Some(pool) = self.0.of_mut(&location.placement) {
             pool.count_bytes(location, bytes);
         }
     }
 
-    /// What is to be moved. A drive that is less than `least_bytes` from its share is not far from it.
+    /// Creates the plan. A drive within `least_bytes` of its share is not corrected.
     #[must_use]
     pub fn plan(self, least_bytes: u64) -> BalancePlan {
         BalancePlan(self.0.map(|pool| pool.plan(least_bytes)))
     }
 
-    /// Bytes that lie too close together now, and are left to the worker `spread`.
+    /// Returns the bytes of misplaced fragments, which are left to the `spread` task.
     #[must_use]
     pub fn waiting_bytes(&self) -> u64 {
         self.0.all().map(PoolUsage::waiting_bytes).sum()
     }
 
-    /// Whether so much is left to `spread` that shares mean little before it is done, as after a zone was added.
+    /// Returns whether `spread` has so much to move that the shares mean little until it finishes,
+    /// such as after a zone was added.
     #[must_use]
     pub fn waits_for_spread(&self) -> bool {
         self.0.all().any(PoolUsage::waits_for_spread)
     }
 }
 
-/// Which fragments move so that drives come to their shares. It takes what it has named for moved.
+/// Chooses the fragment moves that bring drives to their shares. It assumes that every move it
+/// returns is carried out.
 #[derive(Debug)]
 pub struct BalancePlan(Pools<PoolPlan>);
 
 impl BalancePlan {
-    /// Bytes that have to move; 0 if no drive is far from its share.
+    /// Returns the number of bytes that must move, or 0 if no drive is far from its share.
     #[must_use]
     pub fn wanted_bytes(&self) -> u64 {
         self.0.all().map(PoolPlan::wanted_bytes).sum()
     }
 
-    /// How far the drive that is furthest from its share is from it, in thousandths.
+    /// Returns the largest deviation of a drive from its share, in thousandths of that share.
     #[must_use]
     pub fn worst_permille(&self) -> u64 {
         let each = self.0.all().map(PoolPlan::worst_permille);
         each.max().unwrap_or_default()
     }
 
-    /// Gives a drive no more: it takes no writes now.
+    /// Stops choosing a drive as a target, because it currently accepts no writes.
     pub fn close(&mut self, drive: DriveId) {
         if let Some(pool) = self.0.of_drive_mut(drive) {
             pool.close(drive);
         }
     }
 
-    /// The moves of the next blob. Those of all blobs are spread evenly over the walk, so that a new drive
-    /// does not get just the oldest.
+    /// Returns the moves for the next blob. Moves are distributed evenly over the pass, so that a
+    /// new drive does not receive only the oldest blobs.
     pub fn moves(&mut self, location: &BlobLocation) -> Vec<BetterPlace> {
         let bytes = location.placement.layout.fragment_len(location.len);
         self.moves_of_bytes(location, bytes)
     }
 
-    /// The moves of many blobs on the drives of `location`, which together have `bytes` on each of these drives.
-    /// They all move alike, and only to a drive that lacks at least `bytes`.
+    /// Returns the moves for a set of blobs that share the drives of `location` and together have
+    /// `bytes` on each drive. The blobs move together, and only to a drive that is at least `bytes`
+    /// below its share.
     pub fn moves_of_bytes(&mut self, location: &BlobLocation, bytes: u64) -> Vec<BetterPlace> {
         match self.0.of_mut(&location.placement) {
             Some(pool) => pool.moves_of_bytes(location, bytes),

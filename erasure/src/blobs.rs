@@ -1,4 +1,5 @@
-//! The data path's one door: what all puts, gets and rebuilds of a process share.
+//! The entry point of the data path, with the state shared by all puts, gets and rebuilds of a
+//! process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,18 +26,19 @@ use crate::readers::Readers;
 use crate::route::Routes;
 use crate::slow_drives::SlowDrives;
 
-/// What may be decided about the data path.
+/// Configuration of the data path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Bytes of blocks that all requests may hold at once; half is for writes, half for reads, so
-    /// that slow readers can't stop writers, and a copy through both can't wait for itself. Half as much
-    /// again is for [`Blobs::documents`].
+    /// Bytes of blocks that all requests together may hold. Half is for writes and half for reads,
+    /// so that slow readers can't block writers, and a copy, which needs both, can't deadlock.
+    /// [`Blobs::documents`] gets an additional 50 %.
     pub memory_budget_bytes: u64,
 }
 
 impl Default for Config {
-    /// 256 MiB: at 4+2 with blocks of 128 KiB, 170 large uploads at once.
+    /// The default budget of 256 MiB allows 170 large concurrent uploads at 4+2 with 128 KiB
+    /// blocks.
     fn default() -> Self {
         Self {
             memory_budget_bytes: 256 << 20,
@@ -51,20 +53,20 @@ pub struct MemoryUse {
     pub writes_bytes: u64,
     /// Bytes that reads and rebuilds hold.
     pub reads_bytes: u64,
-    /// Bytes of [`Blobs::documents`] that are held.
+    /// Bytes in use from the [`Blobs::documents`] budget.
     pub documents_bytes: u64,
-    /// Bytes that each of them may hold.
+    /// The limit in bytes, which applies separately to writes, reads and documents.
     pub limit_bytes: u64,
 }
 
-/// Blobs over a fragment store. Cheap to clone; all clones share one budget and what is known of
-/// the drives.
+/// Reads and writes blobs on a fragment store. Cheap to clone; all clones share the memory budgets
+/// and the drive health.
 #[derive(Clone)]
 pub struct Blobs {
     pub(crate) shared: Arc<Shared>,
-    /// Whose memory its calls take.
+    /// The client to which this clone's memory is charged.
     pub(crate) sharer: Sharer,
-    /// Under which term of a lease fragments are moved and deleted.
+    /// The lease generation under which fragments are moved and deleted.
     pub(crate) generation: Option<u64>,
     /// See [`Blobs::for_region_copies`].
     pub(crate) copies_regions: bool,
@@ -98,7 +100,7 @@ pub(crate) struct Shared {
 }
 
 impl Blobs {
-    /// Blobs whose fragments are in `store`.
+    /// Creates the data path over the fragments in `store`.
     #[must_use]
     pub fn new(
         store: Arc<dyn FragmentStore>,
@@ -109,7 +111,7 @@ impl Blobs {
         Self::with_rng(store, codec, config, observer, rand::make_rng())
     }
 
-    /// The same with a given source of chance, so that placements can be repeated.
+    /// Like `new`, but with a fixed random seed, so that placements are reproducible.
     #[must_use]
     pub fn with_seed(
         store: Arc<dyn FragmentStore>,
@@ -160,7 +162,7 @@ impl Blobs {
         }
     }
 
-    /// A clone whose calls take their memory as `sharer`'s.
+    /// Returns a clone that charges its memory to `sharer`.
     #[must_use]
     pub fn on_behalf_of(&self, sharer: Sharer) -> Self {
         Self {
@@ -169,8 +171,9 @@ impl Blobs {
         }
     }
 
-    /// A clone for one download, whose gets follow each other. Their memory follows the client's speed: a client that
-    /// is slow or pauses loses its read-ahead, holds none of the budget between two blocks, and continues at its offset.
+    /// Returns a clone for one download, which is a sequence of gets. Its memory use adapts to the
+    /// client's speed. A slow or paused client loses its read-ahead, holds none of the budget
+    /// between two blocks, and resumes at its offset.
     #[must_use]
     pub fn for_download(&self) -> Self {
         Self {
@@ -179,7 +182,7 @@ impl Blobs {
         }
     }
 
-    /// A clone that moves and deletes fragments under a lease of this generation: see
+    /// Returns a clone that moves and deletes fragments under a lease of this generation. See
     /// [`FragmentStore::under`].
     #[must_use]
     pub fn under(&self, generation: Option<u64>) -> Self {
@@ -189,8 +192,9 @@ impl Blobs {
         }
     }
 
-    /// A clone for background copies between regions. Its puts may pause for many minutes, and its reads wait seconds
-    /// before they fetch parity in place of a late block: on a full link that would only make all reads later.
+    /// Returns a clone for background copies between regions. Its puts may pause for many minutes.
+    /// Its reads wait several seconds before they fetch parity in place of a late block, because on
+    /// a saturated link hedging only delays all reads.
     #[must_use]
     pub fn for_region_copies(&self) -> Self {
         Self {
@@ -199,8 +203,9 @@ impl Blobs {
         }
     }
 
-    /// A clone whose rebuilds yield while clients of this process keep reading: they go in short runs, and rest
-    /// `rest_factor` times as long as each took. With 0 they never do.
+    /// Returns a clone whose rebuilds are throttled while clients of this process keep reading. A
+    /// throttled rebuild uses short runs, and after each run sleeps `rest_factor` times as long as
+    /// the run took. A factor of 0 disables throttling.
     #[must_use]
     pub fn yielding(&self, rest_factor: u32) -> Self {
         Self {
@@ -209,7 +214,8 @@ impl Blobs {
         }
     }
 
-    /// Where a put writes. An upload may pause as long as a region copy: at 1 KiB/s a stripe takes eight minutes.
+    /// Returns the store for a put. Uploads and region copies use the variant that tolerates long
+    /// pauses, because at 1 KiB/s a stripe takes eight minutes.
     pub(crate) fn store_for_puts(&self, others: Others) -> Arc<dyn FragmentStore> {
         let store = &self.shared.store;
         let is_upload = others == Others::Allowed;
@@ -217,62 +223,65 @@ impl Blobs {
         slow.flatten().unwrap_or_else(|| Arc::clone(store))
     }
 
-    /// Where fragments are written one by one, and deleted.
+    /// Returns the store for writing single fragments and for deletes, fenced by the lease
+    /// generation if there is one.
     pub(crate) fn store(&self) -> Arc<dyn FragmentStore> {
         let store = &self.shared.store;
         let under = self.generation.and_then(|it| store.under(it));
         under.unwrap_or_else(|| Arc::clone(store))
     }
 
-    /// What was done since the process began, for metrics.
+    /// Returns the counters since the process started, for metrics.
     #[must_use]
     pub fn counters(&self) -> Counters {
         self.shared.counting.read()
     }
 
-    /// The reads of whole objects that are in progress.
+    /// Returns the registry of whole-object reads in progress.
     #[must_use]
     pub fn readers(&self) -> &Readers {
         &self.shared.readers
     }
 
-    /// The drives as they are now.
+    /// Returns the drives with their current state.
     #[must_use]
     pub fn drives(&self) -> Vec<Drive> {
         self.shared.store.drives()
     }
 
-    /// The same without a copy, for a caller that polls.
+    /// Returns the drives without copying the list, for callers that poll.
     #[must_use]
     pub fn known_drives(&self) -> Arc<Vec<Drive>> {
         self.shared.store.known_drives()
     }
 
-    /// The drives that keep committing this process's writes late, and by how many milliseconds.
+    /// Returns the drives that are consistently late to commit this process's writes, with their
+    /// delay in milliseconds.
     #[must_use]
     pub fn slow_drives(&self) -> BTreeMap<DriveId, u64> {
         self.shared.slow_drives.delays_ms()
     }
 
-    /// What went between this process and the drives of each zone, for metrics.
+    /// Returns the traffic between this process and the drives of each zone, for metrics.
     #[must_use]
     pub fn traffic(&self) -> Vec<ZoneTraffic> {
         self.shared.store.traffic()
     }
 
-    /// Whether a write has waited for seconds for memory that other writes hold. Cheap.
+    /// Returns whether a write has been waiting for memory for seconds. Cheap to call.
     #[must_use]
     pub fn write_memory_is_exhausted(&self) -> bool {
         self.shared.writes.is_exhausted()
     }
 
-    /// The memory for requests' documents and their responses. One caller gets half of it.
+    /// Returns the memory budget for request and response documents. One caller may use at most
+    /// half of it.
     #[must_use]
     pub fn documents(&self) -> &Budget {
         &self.shared.documents
     }
 
-    /// How much memory requests hold now, for metrics.
+    /// Returns the memory that requests currently hold, for metrics.
     #[must_use]
     pub fn memory_use(&self) -> MemoryUse {
         MemoryUse {

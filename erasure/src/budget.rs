@@ -1,18 +1,21 @@
-//! How much memory requests may hold at once: the bound that the store's RSS rests on.
+//! Limits the memory that requests hold at once, and thereby the process's RSS.
 //!
-//! A request waits only for the least that lets it make progress: an upload for one stripe, a download for the read of
-//! one block. Memory that makes it faster is taken from what is spare, without waiting, and returned when its client is slow.
-//! Nobody waits for a share while holding one of the same budget. What is free goes to the sharer
-//! (a client, or the store's own work) that holds least, and of two that hold the same to who asked
-//! first; it is kept for that one until it is enough, so that no big request starves. So a client
-//! with hundreds of requests makes its own wait, and another one with few is served before them.
-//! Who would wait too long, or behind too many, is told that the store is busy; where the queue is
-//! full, who has most waiting in it gives way.
+//! A request waits only for the minimum that it needs to make progress: one stripe for an upload,
+//! and the read of one block for a download. Extra memory that makes it faster comes from the spare
+//! part of the budget. That memory is taken without waiting and returned when the client is slow. A
+//! request never waits for a share while it holds another share of the same budget.
 //!
-//! **The bound.** Blocks that requests hold are at most the budget, or the need of one request
-//! where that alone is more (such a request runs alone). Not counted: what a body's own stream
-//! buffers before it hands out a chunk, what a fragment store keeps after it took a block, and the
-//! block that a client is being sent.
+//! Memory is divided fairly between *sharers*, which are clients or the store's background work.
+//! Free memory goes to the waiting sharer that holds least, and ties go to the earlier request. It
+//! accumulates for that request until there is enough, so large requests don't starve. A client
+//! with hundreds of requests therefore delays only itself, and a client with few is served first. A
+//! request fails with `Busy` if it waits too long or the queue is full. In a full queue, the sharer
+//! with the most waiting requests loses one to make space.
+//!
+//! **The bound.** The blocks that requests hold never exceed the budget, unless a single request
+//! needs more. Such a request runs alone. Not counted are the buffers of a body's stream, blocks
+//! that a fragment store retains after accepting them, and the block that is being sent to a
+//! client.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -26,36 +29,37 @@ use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
-/// Shares are counted in pages: a fragment's block is many of them.
+/// Shares are counted in pages, which are much smaller than a typical block.
 const UNIT_BYTES: u64 = 4096;
 
-/// How long a request waits for its share: shorter than any client's own patience, so that it
-/// hears "slow down" and not nothing.
+/// Maximum wait for a share. It is shorter than clients' timeouts, so that they receive "slow down"
+/// before they give up.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
-/// How long a client that has a part of its object waits for memory for the rest: it can't be told to
-/// come again, only be cut off.
+/// Maximum wait for a share once the response has begun. The client can no longer be told to retry,
+/// only disconnected.
 const CONTINUED_WAIT: Duration = Duration::from_secs(600);
 
-/// A request that has waited so long waits for more than the return of spare memory.
+/// A wait this long can't be explained by spare memory that is about to be returned.
 const OVERDUE: Duration = Duration::from_secs(2);
 
-/// How many requests may wait: what would not be served within [`MAX_WAIT`] anyway.
+/// Maximum number of waiting requests. More would not be served within [`MAX_WAIT`] anyway.
 const MAX_WAITING: usize = 4096;
 
-/// Long runs save CPU time for a few dozen streams; more would only fill a large budget.
+/// Maximum use at which memory still counts as plentiful. It lets a few dozen streams save CPU time
+/// with long runs. More would only fill a large budget.
 const MAX_PLENTY_BYTES: u64 = 128 << 20;
 
 /// The memory budget is used up and the queue for it is too long. Try again later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("too many requests at once: the memory budget of {budget_bytes} bytes is in use")]
 pub struct Busy {
-    /// The budget.
+    /// The size of the budget in bytes.
     pub budget_bytes: u64,
 }
 
-/// With whom memory is shared fairly: each client is one, by a number that the caller gives it. The
-/// default one is the store's own work.
+/// A party among which memory is shared fairly. The caller assigns each client a number. The
+/// default value stands for the store's background work.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Sharer(pub u128);
 
@@ -65,7 +69,7 @@ impl From<Caller> for Sharer {
     }
 }
 
-/// A number of bytes that requests share.
+/// A memory budget that requests share.
 #[derive(Debug, Clone)]
 pub struct Budget {
     shared: Arc<Shared>,
@@ -76,7 +80,7 @@ struct Shared {
     units: u64,
     /// The limit for each sharer.
     units_per_sharer: u64,
-    /// As in the queue, for who asks often.
+    /// A copy of `Queue::waiting` that can be read without the lock.
     waiting: AtomicUsize,
     queue: Mutex<Queue>,
 }
@@ -85,21 +89,22 @@ struct Shared {
 struct Queue {
     used: u64,
     waiting: usize,
-    /// Who holds something or waits.
+    /// The sharers that hold memory or wait for it.
     sharers: HashMap<Sharer, Account>,
-    /// Requests that were given a share and do not know it yet.
+    /// Requests that were granted a share and have not claimed it yet.
     unclaimed: HashSet<u64>,
     asked: u64,
-    /// Since when the oldest waiter has waited.
+    /// The time at which the oldest waiter began to wait.
     waited_since: Option<Instant>,
 }
 
 /// Whether a request's response has begun, which decides the effect of a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Its client gets 503 and retries.
+    /// If refused, the client gets 503 and retries.
     New,
-    /// Its response is cut off. Such a request always gets a place in the queue, and keeps it.
+    /// If refused, the response is truncated. Such a request is always admitted to the queue and is
+    /// never evicted.
     Begun,
 }
 
@@ -111,16 +116,16 @@ struct Account {
 
 #[derive(Debug)]
 struct Waiter {
-    /// In the order of asking.
+    /// Sequence number in order of arrival.
     number: u64,
     units: u64,
     stage: Stage,
     since: Instant,
-    /// Dropped without a word where it has to give way.
+    /// Signals the grant. Dropped without sending if the waiter is evicted.
     given: oneshot::Sender<()>,
 }
 
-/// A request's part of the budget, given back when dropped.
+/// A request's part of the budget, which is released on drop.
 #[derive(Debug)]
 pub struct Share {
     shared: Arc<Shared>,
@@ -133,7 +138,8 @@ impl Budget {
         Self::with_limit_per_sharer(bytes, bytes)
     }
 
-    /// For memory that slow clients hold for long: one sharer gets only a part of it.
+    /// Creates a budget of which one sharer may hold only a part. Meant for memory that slow
+    /// clients hold for a long time.
     #[must_use]
     pub fn with_limit_per_sharer(bytes: u64, bytes_per_sharer: u64) -> Self {
         Self {
@@ -146,18 +152,18 @@ impl Budget {
         }
     }
 
-    /// Waits for `bytes`, or for all that a sharer may hold where that is less.
+    /// Waits for a share of `bytes`, capped at the limit per sharer.
     ///
     /// # Errors
-    /// `Busy` after ten seconds, or at once where the queue is full.
+    /// `Busy` after ten seconds, or immediately if the queue is full.
     pub async fn acquire(&self, bytes: u64, sharer: Sharer) -> Result<Share, Busy> {
         self.wait(Stage::New, bytes, sharer).await
     }
 
-    /// The same without waiting.
+    /// Like `acquire`, but does not wait.
     ///
     /// # Errors
-    /// `Busy` if the share is not free now.
+    /// `Busy` if the share is not available immediately.
     pub fn try_acquire(&self, bytes: u64, sharer: Sharer) -> Result<Share, Busy> {
         unconstrained(self.acquire(bytes, sharer))
             .now_or_never()
@@ -197,23 +203,26 @@ impl Budget {
         }
     }
 
-    /// Whether most of it is free even after someone has taken `bytes`, who may then take more than is needed.
+    /// Returns whether most of the budget would remain free after taking `bytes`. The caller may
+    /// then use more than its minimum.
     #[must_use]
     pub fn has_plenty_for(&self, bytes: u64) -> bool {
         self.used_bytes() + bytes <= (self.shared.units * UNIT_BYTES / 4).min(MAX_PLENTY_BYTES)
     }
 
-    /// Takes `bytes` at once, if half of the budget stays free and nobody waits. Who holds a share may ask for this too.
+    /// Takes `bytes` without waiting, if half of the budget stays free and no request waits. The
+    /// caller may already hold a share.
     pub(crate) fn take_spare(&self, bytes: u64, sharer: Sharer) -> Option<Share> {
         self.take_up_to(self.shared.units / 2, bytes, sharer)
     }
 
-    /// The same for a long read-ahead. It leaves a quarter of the spare memory to the short ones of other requests.
+    /// Like `take_spare`, for a long read-ahead. It leaves a quarter of the spare memory for the
+    /// short read-aheads of other requests.
     pub(crate) fn take_surplus(&self, bytes: u64, sharer: Sharer) -> Option<Share> {
         self.take_up_to(self.shared.units * 3 / 8, bytes, sharer)
     }
 
-    /// Takes `bytes` at once, if they are free and no request waits.
+    /// Takes `bytes` without waiting, if they are free and no request waits.
     pub(crate) fn take_free(&self, bytes: u64, sharer: Sharer) -> Option<Share> {
         self.take_up_to(self.shared.units, bytes, sharer)
     }
@@ -233,12 +242,12 @@ impl Budget {
         })
     }
 
-    /// Whether someone waits for a share.
+    /// Returns whether any request is waiting for a share.
     pub(crate) fn is_waited_for(&self) -> bool {
         self.shared.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether a request has waited for seconds.
+    /// Returns whether a request has waited for `OVERDUE` or longer.
     pub(crate) fn is_exhausted(&self) -> bool {
         let is_overdue = |since: Instant| since.elapsed() >= OVERDUE;
         self.is_waited_for()
@@ -250,14 +259,14 @@ impl Budget {
                 .is_some_and(is_overdue)
     }
 
-    /// Bytes that requests hold now.
+    /// Returns the bytes that requests currently hold.
     pub(crate) fn used_bytes(&self) -> u64 {
         self.shared.queue.lock().used * UNIT_BYTES
     }
 }
 
 impl Shared {
-    /// Queues a request; `None` if there is no room for it.
+    /// Queues a request. Returns `None` if the queue is full.
     fn enter(
         self: &Arc<Self>,
         sharer: Sharer,
@@ -291,7 +300,7 @@ impl Shared {
         Some((place, given))
     }
 
-    /// Gives what is free to those who wait.
+    /// Grants free memory to waiting requests.
     fn serve(&self, queue: &mut Queue) {
         while let Some(next) = queue.next(self) {
             let free = self.units.saturating_sub(queue.used);
@@ -305,7 +314,7 @@ impl Shared {
             queue.used += waiter.units;
             queue.waiting -= 1;
             queue.unclaimed.insert(waiter.number);
-            // Who has gone meanwhile gives it back when its place is dropped.
+            // If the request was cancelled meanwhile, dropping its `Place` releases the share.
             let _gone = waiter.given.send(());
         }
         queue.waited_since = queue.oldest_wait();
@@ -321,12 +330,13 @@ impl Shared {
 }
 
 impl Queue {
-    /// Who is to be given something next.
+    /// Returns the sharer to serve next.
     fn next(&self, limits: &Shared) -> Option<Sharer> {
         if self.waiting == 0 {
             return None;
         }
-        // Without such a limit, what is free is kept for the next sharer until it is enough.
+        // Without a limit per sharer, free memory accumulates for the next sharer until there is
+        // enough.
         let may_hold =
             |units| units <= limits.units_per_sharer || limits.units_per_sharer == limits.units;
         self.sharers
@@ -347,7 +357,8 @@ impl Queue {
         firsts.map(|waiter| waiter.since).min()
     }
 
-    /// Lets the newest request of who has most waiting give way, if that is more than `sharer` has.
+    /// Evicts the newest request of the sharer with the most waiters, if it has at least two more
+    /// than `sharer`. Returns whether a request was evicted.
     fn make_room_for(&mut self, sharer: Sharer) -> bool {
         let own = self.sharers.get(&sharer).map_or(0, |it| it.waiting.len());
         let most = self.sharers.values_mut().max_by_key(|it| it.waiting.len());
@@ -361,7 +372,7 @@ impl Queue {
         gave_way.is_some()
     }
 
-    /// Forgets a sharer that neither holds nor waits.
+    /// Removes a sharer's account if it holds no memory and has no waiters.
     fn tidy(&mut self, sharer: Sharer) {
         if let Some(account) = self.sharers.get(&sharer)
             && account.held == 0
@@ -372,7 +383,8 @@ impl Queue {
     }
 }
 
-/// A request's place in the queue; it is left when dropped (the request may be cancelled).
+/// A request's entry in the queue. Dropping it leaves the queue, so that the request can be
+/// cancelled.
 struct Place {
     shared: Arc<Shared>,
     sharer: Sharer,
@@ -410,7 +422,7 @@ impl Drop for Place {
 }
 
 impl Share {
-    /// Changes it to the memory that is in use, even beyond the budget.
+    /// Resizes the share to the memory actually in use, even if that exceeds the budget.
     pub fn resize(&mut self, bytes: u64) {
         let units = bytes.div_ceil(UNIT_BYTES);
         let mut queue = self.shared.queue.lock();
@@ -521,7 +533,7 @@ mod tests {
         assert!(later.await.unwrap().is_ok());
     }
 
-    /// One client asks for more than there is, over and over; another asks once.
+    /// One client queues more requests than the budget can serve, and another client queues one.
     #[tokio::test(start_paused = true)]
     async fn who_holds_least_is_served_first() {
         let budget = Arc::new(Budget::new(4 * UNIT_BYTES));
@@ -627,7 +639,7 @@ mod tests {
         assert_eq!(budget.used_bytes(), 4 * UNIT_BYTES);
     }
 
-    /// Cancelled at any moment, also between being given a share and knowing it.
+    /// Cancels requests at random moments, including between the grant of a share and its claim.
     #[tokio::test(start_paused = true)]
     async fn whatever_is_cancelled_nothing_is_lost() {
         use rand::rngs::StdRng;

@@ -1,5 +1,5 @@
-//! One fragment read through, block by block, to know whether a drive really has it; and drives for
-//! fragments that are to be made anew.
+//! Verifies that a drive holds an intact fragment, and chooses target drives for fragments that
+//! must be rebuilt.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,24 +17,25 @@ use crate::blobs::Blobs;
 use crate::location::Located as _;
 use crate::placement::{Group, Order, pick, room_for, weighted};
 
-/// How long a drive may take for one run of blocks.
+/// Timeout for reading one run of blocks from a drive.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// What a drive has of one fragment.
+/// The result of verifying one fragment on a drive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FragmentCheck {
-    /// All of it, and every block matches its checksum.
+    /// The fragment is complete, and every block matches its checksum.
     Good,
-    /// Nothing.
+    /// The drive does not have the fragment.
     Missing,
-    /// Something that is not right.
+    /// The fragment is damaged.
     Corrupt(String),
-    /// Nobody knows now: the drive can't be read.
+    /// The fragment's state is unknown, because it can't be read now.
     Unreadable(String),
 }
 
 impl Blobs {
-    /// Verifies every block of a fragment, on its drive's node. Memory: a run of its blocks, out of the reads' budget.
+    /// Verifies every block of a fragment, on its drive's node. Memory: one run of its blocks, from
+    /// the read budget.
     #[boxed]
     pub async fn check_fragment(
         &self,
@@ -62,7 +63,8 @@ impl Blobs {
         FragmentCheck::Good
     }
 
-    /// A run of a fragment's blocks, each as it was written; else what is wrong.
+    /// Reads and verifies a run of a fragment's blocks. The error describes what is wrong with the
+    /// fragment.
     pub(crate) async fn read_run(
         &self,
         drive: DriveId,
@@ -79,8 +81,9 @@ impl Blobs {
         Ok(blocks)
     }
 
-    /// Whether enough of a blob's drives can be read, by what was last heard of them. It is a hint: who must have the
-    /// blob reads it, and has them asked again.
+    /// Returns whether enough of a blob's drives are readable, according to their last known state.
+    /// This is only a hint. A caller that needs the blob should read it, which contacts the drives
+    /// again.
     #[must_use]
     pub fn is_in_reach(&self, location: &BlobLocation) -> bool {
         let drives = self.shared.store.known_drives();
@@ -91,8 +94,8 @@ impl Blobs {
         readable.count() >= usize::from(location.placement.layout.k())
     }
 
-    /// Asks the drives whether each fragment of a blob is there now. It reads their headers, not their blocks. The
-    /// caller sets a deadline.
+    /// Queries the drives and returns whether every fragment of a blob exists. Reads only headers,
+    /// not blocks. The caller must set a timeout.
     #[boxed]
     pub async fn has_all_fragments(&self, location: &BlobLocation) -> bool {
         if location.check().is_err() {
@@ -110,9 +113,12 @@ impl Blobs {
         !join_all(answers).await.contains(&false)
     }
 
-    /// Drives of the blob's pool that may take the fragments `indices`: none that has another fragment of the blob,
-    /// none of `not`; from the zones and nodes that have fewest of the others, in proportion to free space. In a large
-    /// pool all blobs on the same drives get the same targets. Where there are not enough, the last indices get none.
+    /// Chooses drives in the blob's pool for the fragments `indices`.
+    ///
+    /// Drives in `not` and drives with another fragment of the blob are excluded. Targets come from
+    /// the zones and nodes with the fewest other fragments, weighted by free space. In a large
+    /// pool, all blobs on the same drives get the same targets. If there are too few drives, the
+    /// last indices get no target.
     #[must_use]
     pub fn choose_targets(
         &self,
@@ -128,7 +134,7 @@ impl Blobs {
         let room = room_for(placement.layout.fragment_len(location.len));
         let is_here = |drive: &&Drive| placement.drives.contains(&Some(drive.id));
         let is_allowed = |drive: &&Drive| !not.contains(&drive.id);
-        // What is on a drive that shall not have it any more does not count for its zone.
+        // A fragment on a drive in `not` is leaving, so it does not count toward its zone.
         let stay = drives.iter().filter(is_here).filter(is_allowed);
         let free = drives
             .iter()
@@ -140,7 +146,8 @@ impl Blobs {
             None => weighted(drives, among, &mut *rng),
         };
         let mut picked = pick(&free, &stay, indices.len(), Order::ByZone, &mut choose);
-        // Even zones must not give a node more fragments than may be lost, where even nodes avoid that.
+        // Balancing by zone may put more than `m` fragments on one node. Balance by node instead if
+        // that avoids it.
         let crowds_a_node = |picked: &[&Drive]| {
             picked.iter().any(|new| {
                 let all = stay.iter().chain(picked);

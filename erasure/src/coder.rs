@@ -1,7 +1,8 @@
-//! Blocks in, blocks out: the codec as the data path uses it.
+//! Adapts the codec to the data path's blocks.
 //!
-//! Copies are made here (a copy is a reference, no byte moves). Small work is done where it is
-//! asked for; work that would keep other requests from running goes to the blocking threads.
+//! For the `copies` layout, blocks are cloned by reference and no bytes are copied. Small
+//! computations run inline. Larger ones run on blocking threads, so that they don't stall other
+//! requests.
 
 use std::ops::DerefMut as _;
 use std::sync::Arc;
@@ -11,8 +12,9 @@ use holdfast_codec::{Code, Codec};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{Buffer, Layout};
 
-/// Multiply-adds that are done in place: with AVX2 the codec does 20 GB/s and more, so this is 0.1 ms, about
-/// what a task may take between two awaits; handing work to another thread costs 0.02 ms.
+/// Maximum multiply-adds computed inline. With AVX2 the codec does at least 20 GB/s, so this takes
+/// 0.1 ms, which is about as long as a task may run between two awaits. A handover to another
+/// thread costs 0.02 ms.
 const INLINE_WORK_BYTES: usize = 2 << 20;
 
 pub(crate) struct Coder {
@@ -24,7 +26,7 @@ impl Coder {
         Self { codec }
     }
 
-    /// All `k + m` blocks of a stripe, from its `k` data blocks of one length.
+    /// Returns all `k + m` blocks of a stripe, given its `k` data blocks of equal length.
     pub(crate) async fn encode(&self, layout: Layout, data: Vec<Bytes>) -> Vec<Bytes> {
         let m = usize::from(layout.m());
         if let Layout::Copies { n } = layout {
@@ -55,7 +57,7 @@ impl Coder {
         .await
     }
 
-    /// The `missing` blocks of a stripe, from any `k` others of the same length.
+    /// Rebuilds the `missing` blocks of a stripe from any `k` other blocks of equal length.
     pub(crate) async fn rebuild(
         &self,
         layout: Layout,
@@ -100,7 +102,7 @@ fn code(layout: Layout) -> Code {
     Code::new(layout.k(), layout.m()).expect("a checked layout's k and m are the codec's")
 }
 
-/// Does the work here if it is little, else on a blocking thread.
+/// Runs `task` inline if `work` is small, and otherwise on a blocking thread.
 async fn run<T: Send + 'static>(work: usize, task: impl FnOnce() -> T + Send + 'static) -> T {
     if work <= INLINE_WORK_BYTES {
         return task();
@@ -109,7 +111,7 @@ async fn run<T: Send + 'static>(work: usize, task: impl FnOnce() -> T + Send + '
         Ok(result) => result,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            // The runtime is going away, and this task with it.
+            // The runtime is shutting down and will drop this task.
             Err(_) => std::future::pending().await,
         },
     }

@@ -1,16 +1,16 @@
-//! What the data path has done since the process began, for metrics.
+//! Counters of the data path's activity since the process started, for metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// Counts since the process began.
+        /// A snapshot of the counters since the process started.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
         pub struct Counters {
             $($(#[$doc])* pub $name: u64,)*
         }
 
-        /// The counters while they count.
+        /// The live, atomic counters.
         #[derive(Debug, Default)]
         pub(crate) struct Counting {
             $(pub(crate) $name: Count,)*
@@ -25,33 +25,33 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Blobs that were put.
+    /// Blobs written by puts.
     blobs_put,
-    /// Data bytes that were put.
+    /// Data bytes of the blobs written by puts.
     bytes_put,
-    /// Data bytes that puts have handed to drives, including those of unfinished and failed puts.
+    /// Data bytes that puts have sent to drives, including those of unfinished and failed puts.
     bytes_sent,
-    /// Fragments that were not durable when their blob's receipt was made.
+    /// Fragments that were not yet durable when their put returned its receipt.
     fragments_owed,
-    /// Fragments that a spare drive took over.
+    /// Fragments that were redirected to a spare drive.
     fragments_replaced,
-    /// Data bytes that were handed out by reads.
+    /// Data bytes returned by reads.
     bytes_got,
-    /// Calls to drives for blocks.
+    /// Block read requests sent to drives.
     reads,
-    /// Those that were late, so that others were asked.
+    /// Read requests that were late and were hedged on other drives.
     reads_late,
-    /// Those that failed.
+    /// Read requests that failed.
     reads_failed,
-    /// Calls to drives that load blocks into their cache.
+    /// Requests for drives to load blocks into their page cache.
     prefetches,
-    /// Blocks that were rebuilt from others.
+    /// Blocks that were rebuilt from other blocks.
     blocks_rebuilt,
     /// Blocks that did not match their checksums.
     blocks_rotten,
 }
 
-/// One number that only grows.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub(crate) struct Count(AtomicU64);
 

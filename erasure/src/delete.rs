@@ -1,4 +1,5 @@
-//! Fragments removed, all drives at once. Which may be removed is decided elsewhere.
+//! Deletes fragments from several drives concurrently. The caller decides which fragments may be
+//! deleted.
 
 use std::time::Duration;
 
@@ -8,18 +9,20 @@ use holdfast_types::{DriveId, FragmentId};
 
 use crate::blobs::Blobs;
 
-/// How many deletes run at once for one call: a whole blob of the widest layout.
+/// Maximum concurrent deletes per call, enough for a whole blob of the widest layout.
 const CONCURRENT: usize = 48;
 
-/// How long a drive may take. What did not answer may be gone or not, and is tried again.
+/// Timeout for one delete. After a timeout the fragment may or may not exist, so the delete must be
+/// retried.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// What became of the fragments that were to be removed.
+/// The outcome of deleting a set of fragments.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Deletion {
-    /// Gone for good: removed now, or not there.
+    /// Fragments that were durably deleted or did not exist.
     pub gone: Vec<(DriveId, FragmentId)>,
-    /// Perhaps still there, and why. Deleting is idempotent: try again later.
+    /// Fragments that may still exist, each with the reason. Deleting is idempotent, so retry
+    /// later.
     pub unreached: Vec<(DriveId, FragmentId, String)>,
 }
 

@@ -1,76 +1,83 @@
-//! How likely a blob is to be lost: a formula, the exact chain behind it, and what repair takes.
+//! Estimates the probability of losing a blob, by a formula and by the exact Markov chain, and the
+//! time that repair takes.
 //!
-//! The model: each of a blob's `n = k + m` fragments is lost at the rate `λ` (its drive fails) or
-//! rots at the rate `λc` (found by a scrub every `S`), independently of the others; each is made
-//! anew within `T`. The blob is lost when more than `m` are gone at once. What the model leaves out
-//! (drives of one batch, one power supply, software, people) loses more data than what is in it:
-//! quote it with its inputs, and never as a promise.
+//! In the model, each of a blob's `n = k + m` fragments fails independently. Its drive fails at the
+//! rate `λ`. It is silently corrupted (rots) at the rate `λc`, which a scrub detects every `S`.
+//! Each failed fragment is rebuilt within `T`. The blob is lost when more than `m` fragments are
+//! missing at once.
+//!
+//! The model omits correlated failures (drives of one batch, a shared power supply, software,
+//! operators), which lose more data than the failures it covers. Quote a result together with its
+//! inputs, and never as a guarantee.
 //!
 //! Sources: Backblaze, "Cloud Storage Durability" (2018), whose fixed windows give a factor `m + 1`
 //! more than this continuous model; Angus, "On computing MTBF for a k-out-of-n:G repairable system"
-//! (1988) for the chain; Ford et al., "Availability in Globally Distributed Storage Systems"
-//! (2010) for why it is too kind.
+//! (1988) for the chain; Ford et al., "Availability in Globally Distributed Storage Systems" (2010)
+//! for why the model is optimistic.
 
 use std::collections::HashMap;
 
 use holdfast_types::Drive;
 
-/// Hours of a year.
+/// Hours in a year.
 pub const HOURS_PER_YEAR: f64 = 24.0 * 365.25;
 
-/// What a blob's durability follows from. Rates are per year, times are in years.
+/// The inputs of the durability model. Rates are per year, and times are in years.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct DurabilityInputs {
-    /// Fragments that give the blob back.
+    /// Number of fragments needed to read the blob.
     pub k: u8,
-    /// Fragments that may be lost.
+    /// Number of fragments that may be lost.
     pub m: u8,
-    /// `λ`: how often a given fragment's drive fails.
+    /// `λ`: the failure rate of a fragment's drive.
     pub failures_per_year: f64,
-    /// `λc`: how often a given fragment rots without a word.
+    /// `λc`: the rate at which a fragment is silently corrupted.
     pub rot_per_year: f64,
-    /// `T`: from a drive's failure until its fragments are made anew.
+    /// `T`: the time from a drive's failure until its fragments are rebuilt.
     pub repair_years: f64,
-    /// `S`: between two scrubs of a fragment.
+    /// `S`: the interval between two scrubs of a fragment.
     pub scrub_years: f64,
 }
 
 impl DurabilityInputs {
-    /// A drive's failure rate from its annualised failure rate: of 100 drives at 0.03, 97 are left
-    /// after a year.
+    /// Converts an annualised failure rate (AFR) to a continuous failure rate. At an AFR of 0.03,
+    /// 97 of 100 drives survive a year.
     #[must_use]
     pub fn rate_of_afr(afr: f64) -> f64 {
         -(1.0 - afr).ln()
     }
 
-    /// `q`: the share of the time that a fragment is not there, or is rotten and nobody knows.
+    /// Returns `q`, the fraction of time for which a fragment is missing or corrupt.
     #[must_use]
     pub fn share_gone(&self) -> f64 {
         let unnoticed = self.scrub_years / 2.0 + self.repair_years;
         self.failures_per_year * self.repair_years + self.rot_per_year * unnoticed
     }
 
-    /// The rate at which a fragment goes, one way or the other.
+    /// Returns the rate at which a fragment fails from either cause.
     #[must_use]
     pub fn rate(&self) -> f64 {
         self.failures_per_year + self.rot_per_year
     }
 
-    /// How many of a blob are lost a year, by the formula: `n · C(n−1, m) · (λ + λc) · q^m`.
+    /// Returns a blob's expected losses per year, by the formula `n · C(n−1, m) · (λ + λc) · q^m`.
     ///
-    /// The first term of the chain's answer in `q`: good while `q` is far below 1, and too high
-    /// where it is not.
+    /// This is the leading term in `q` of the Markov chain's result. It is accurate while `q` is
+    /// far below 1, and too high otherwise.
     #[must_use]
     pub fn losses_per_year(&self) -> f64 {
         let n = f64::from(self.k) + f64::from(self.m);
         n * choose(n - 1.0, self.m) * self.rate() * self.share_gone().powi(i32::from(self.m))
     }
 
-    /// The same by the chain: fragments go at `(n − i)·(λ + λc)` while `i` are gone, and come back
-    /// at `i / T'`, where `T' = q / (λ + λc)` is the mean time that one is gone.
+    /// Returns a blob's expected losses per year, by the Markov chain.
     ///
-    /// `MTTDL = Σ hᵢ` with `h₀ = 1/a₀`, `hᵢ = 1/aᵢ + (bᵢ/aᵢ)·hᵢ₋₁`: `hᵢ` is the mean time from `i`
-    /// gone to `i + 1` gone.
+    /// While `i` fragments are missing, fragments fail at the rate `aᵢ = (n − i)·(λ + λc)` and are
+    /// repaired at the rate `bᵢ = i / T'`. `T' = q / (λ + λc)` is the mean time for which a
+    /// fragment is missing.
+    ///
+    /// `MTTDL = Σ hᵢ` with `h₀ = 1/a₀` and `hᵢ = 1/aᵢ + (bᵢ/aᵢ)·hᵢ₋₁`, where `hᵢ` is the mean time
+    /// to get from `i` to `i + 1` missing fragments.
     #[must_use]
     pub fn losses_per_year_by_chain(&self) -> f64 {
         let rate = self.rate();
@@ -90,12 +97,14 @@ impl DurabilityInputs {
         1.0 / until_loss
     }
 
-    /// What the loss of whole zones adds: of `zones` that hold even shares, each destroyed
-    /// `zone_losses_per_year` times a year and rebuilt within `rebuild_years`.
+    /// Returns the additional losses per year from the destruction of whole zones. The `zones` hold
+    /// equal shares of the blob. Each is destroyed `zone_losses_per_year` times a year and rebuilt
+    /// within `rebuild_years`.
     ///
-    /// `Z·λz·P(more than m − ⌈n/Z⌉ further fragments go while it is rebuilt) + Z·(Z−1)·λz²·Tz`; the
-    /// second only where two zones hold more than `m` fragments, the first is all of `Z·λz` where
-    /// one does.
+    /// The result is
+    /// `Z·λz·P(more than m − ⌈n/Z⌉ further fragments fail during the rebuild) + Z·(Z−1)·λz²·Tz`.
+    /// The second term applies only if two zones together hold more than `m` fragments. If a single
+    /// zone does, the result is `Z·λz`.
     #[must_use]
     pub fn zone_losses_per_year(
         &self,
@@ -123,40 +132,41 @@ impl DurabilityInputs {
     }
 }
 
-/// Losses a year of a blob that two regions hold, each losing its own `losses_per_year` and
-/// fetching it anew from the other within `refetch_years`.
+/// Returns the losses per year of a blob stored in two regions. Each region loses its copy at the
+/// rate `losses_per_year` and refetches it from the other within `refetch_years`.
 #[must_use]
 pub fn losses_of_two_regions(losses_per_year: f64, refetch_years: f64) -> f64 {
     2.0 * losses_per_year.powi(2) * refetch_years
 }
 
-/// A loss rate as nines: how unlikely a given blob is to be lost within a year. 11 nines: one in a
-/// hundred thousand million.
+/// Converts a loss rate to nines of annual durability. 11 nines means that one blob in 10^11 is
+/// lost per year.
 #[must_use]
 pub fn nines(losses_per_year: f64) -> f64 {
     -losses_per_year.log10()
 }
 
-/// How long a lost drive takes to repair.
+/// The inputs for estimating how long the repair of a lost drive takes.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct RepairInputs {
-    /// Until the loss is taken for one.
+    /// Hours until the drive is treated as lost.
     pub detect_hours: f64,
-    /// Bytes that were on it.
+    /// Bytes that were stored on the drive.
     pub drive_bytes: f64,
-    /// How many drives take part in its repair.
+    /// Number of drives that take part in the repair.
     pub helpers: f64,
-    /// How many drives share the writes: see [`repair_writers`].
+    /// Number of drives that share the writes. See [`repair_writers`].
     pub writers: f64,
-    /// What each of them moves, reads and writes together.
+    /// Repair throughput of each drive, reads and writes combined.
     pub helper_bytes_per_second: f64,
-    /// What the workers can read over the network.
+    /// Rate at which the workers can read over the network.
     pub network_bytes_per_second: f64,
 }
 
 impl RepairInputs {
-    /// The time to detect the loss, and the longest of three: the helpers read `k` fragments and write one for each
-    /// that was lost; the workers receive those `k`; and the writers take all writes.
+    /// Returns the repair time: the detection time plus the time at the slowest of three
+    /// bottlenecks. For each lost fragment, the helpers read `k` fragments and write one, the
+    /// workers receive `k` over the network, and the writers store one.
     #[must_use]
     pub fn hours(&self, k: u8) -> f64 {
         let (k, rate) = (f64::from(k), self.helper_bytes_per_second);
@@ -167,8 +177,9 @@ impl RepairInputs {
     }
 }
 
-/// How many of `drives` can take the fragments of one that is lost, in the worst case. Without a spare drive that is its
-/// replacement alone. Where all nodes or all zones hold equal shares of a blob, a fragment stays in its node or zone.
+/// Returns how many of `drives` can receive the fragments of a lost drive, in the worst case.
+/// Without a spare drive, only the replacement can. If all nodes or all zones hold equal shares of
+/// a blob, a fragment must stay in its node or zone.
 #[must_use]
 pub fn repair_writers(drives: &[&Drive], width: u8) -> usize {
     let width = usize::from(width);
@@ -188,15 +199,16 @@ pub fn repair_writers(drives: &[&Drive], width: u8) -> usize {
     (group - 1).max(1)
 }
 
-/// `C(n, r)` for small whole numbers.
+/// Returns the binomial coefficient `C(n, r)` for small integers.
 fn choose(n: f64, r: u8) -> f64 {
     (0..r).fold(1.0, |product, at| {
         product * (n - f64::from(at)) / (f64::from(at) + 1.0)
     })
 }
 
-/// The probability that more than `spare` of `n` happen, each with probability `p`. Summed from the
-/// small end, so that a tiny result is not the rest of something large.
+/// Returns the probability that more than `spare` of `n` independent events occur, each with
+/// probability `p`. Sums the tail directly, smallest term first, because subtracting from 1 would
+/// lose the precision of a tiny result.
 fn more_than(spare: u32, n: u32, p: f64) -> f64 {
     (spare + 1..=n)
         .rev()

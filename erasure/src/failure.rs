@@ -1,4 +1,4 @@
-//! What went wrong with one fragment, in words for an operator; and reports of damage.
+//! Descriptions of fragment failures for operators, and reports of damaged fragments.
 
 use std::fmt;
 
@@ -7,11 +7,11 @@ use holdfast_types::{DriveId, FragmentId, FragmentIndex};
 /// Why one fragment could not be written or read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FragmentFailure {
-    /// Which fragment.
+    /// The fragment's index.
     pub index: FragmentIndex,
-    /// The drive that was asked, where there is one.
+    /// The drive that received the request, if any.
     pub drive: Option<DriveId>,
-    /// What happened.
+    /// A description of the failure.
     pub reason: String,
 }
 
@@ -21,7 +21,7 @@ impl fmt::Display for FragmentFailure {
     }
 }
 
-/// Several failures in one line.
+/// Formats several failures on one line.
 pub(crate) struct Reasons<'a>(pub(crate) &'a [FragmentFailure]);
 
 impl fmt::Display for Reasons<'_> {
@@ -35,32 +35,34 @@ impl fmt::Display for Reasons<'_> {
 /// What is wrong with a fragment that a read found damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Damage {
-    /// The drive does not have it.
+    /// The drive does not have the fragment.
     Missing,
-    /// It, or a block of it, does not match its checksum, identity or length.
+    /// The fragment, or one of its blocks, has the wrong checksum, identity or length.
     Corrupt,
 }
 
-/// A fragment that should be repaired, as a read found it.
+/// A damaged fragment that a read found and that needs repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FragmentReport {
-    /// Which.
+    /// The fragment's id.
     pub fragment: FragmentId,
-    /// Where it should be.
+    /// The drive that should hold the fragment.
     pub drive: DriveId,
-    /// What is wrong with it.
+    /// The kind of damage.
     pub damage: Damage,
 }
 
-/// Hears of damaged fragments. Called from the data path: it must return at once, and may drop
-/// reports when too many come (scrubbing will find the same). A fragment may have been moved while
-/// it was read: compare the placement's generation and drive with the truth before acting on one.
+/// Receives reports of damaged fragments.
+///
+/// It is called from the data path and must return immediately. It may drop reports under load,
+/// because scrubbing finds the same damage. A fragment may have moved during the read, so compare
+/// the report's generation and drive with the metadata before acting on it.
 pub trait DebtObserver: Send + Sync + 'static {
-    /// A fragment was found damaged. At most once for each fragment and read.
+    /// Reports a damaged fragment. Called at most once per fragment and read.
     fn report(&self, report: FragmentReport);
 }
 
-/// Hears nothing.
+/// An observer that discards all reports.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoObserver;
 

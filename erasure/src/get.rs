@@ -1,14 +1,15 @@
-//! A get: the blocks that a range needs, in order, each verified before a byte of it is sent.
+//! Reads a range of a blob as a stream of blocks. Each block is verified before any of it is sent.
 //!
-//! Stripes are read in runs, and a few runs ahead of what the reader has taken; each run is a task
-//! of its own, so reading goes on while the client is being sent to. The first of several runs is
-//! one stripe, and its first block is sent without waiting for the others. See `run.rs` for what happens to
-//! blocks that can't be had.
+//! Consecutive stripes are read together as a *run*, and a few runs are read ahead of the consumer.
+//! Each run has its own task, so reading continues while data is sent to the client. The first of
+//! several runs is a single stripe, and its first block is sent without waiting for the others.
+//! `run.rs` handles blocks that can't be read.
 //!
-//! The store's own reads reserve the memory of their read-ahead once. That of a client's download follows the client's
-//! speed: see `get/download.rs`. From far drives both read further ahead, with spare memory: see `route.rs`. Blocks
-//! of another region are shared between this region's readers: see `get/spooled.rs`. Drives that seek read longer
-//! windows into their page cache: see `get/prefetch.rs`.
+//! Internal reads reserve the memory for their read-ahead once. For a client's download, the memory
+//! adapts to the client's speed: see `get/download.rs`. Both kinds read further ahead from far
+//! (high-latency) drives, using spare memory: see `route.rs`. Blocks from another region are shared
+//! between this region's readers: see `get/spooled.rs`. Hard disks prefetch longer windows into
+//! their page cache: see `get/prefetch.rs`.
 
 mod client;
 mod download;
@@ -40,34 +41,34 @@ pub(crate) use self::prefetch::Prefetcher;
 pub(crate) use self::read_ahead::{memory_needed, memory_of_run, run_stripes, stripes_of};
 pub(crate) use self::spooled::{SpoolReader, Spooling};
 
-/// Why a read ended early, by what the caller does now. What came before is right.
+/// The reason why a read ended early. The bytes returned before the error are valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GetError {
-    /// Fewer fragments than needed can be read now. 503; an operator must look.
+    /// Too few fragments are currently readable. Respond with 503; an operator must investigate.
     #[error(
         "at most {have} blocks of a stripe can be read, {need} are needed{}",
         Reasons(reasons)
     )]
     Unavailable {
-        /// How many blocks of the stripe are not known to be lost.
+        /// Number of the stripe's blocks that are not known to be lost.
         have: usize,
-        /// How many it takes.
+        /// Number of blocks needed.
         need: usize,
-        /// What is wrong with the others.
+        /// The failures of the other fragments.
         reasons: Vec<FragmentFailure>,
     },
-    /// The memory budget is used up. 503, slow down.
+    /// The memory budget is exhausted. Respond with 503 (slow down).
     #[error(transparent)]
     Busy(#[from] Busy),
-    /// The range is not within the blob. The caller's fault.
+    /// The caller requested a range that is not within the blob.
     #[error("bytes {}..{} are not in a blob of {len} bytes", range.start, range.end)]
     Range {
-        /// What was asked for.
+        /// The requested range.
         range: Range<u64>,
         /// The blob's length.
         len: u64,
     },
-    /// The location can't be right. The caller's fault.
+    /// The caller passed a malformed location.
     #[error(transparent)]
     Placement(#[from] MalformedPlacement),
 }
@@ -92,18 +93,18 @@ impl From<Unavailable> for GetError {
 pub type BlobStream = Pin<Box<dyn Stream<Item = Result<Bytes, GetError>> + Send>>;
 
 impl Blobs {
-    /// Reads a range of a blob. Nothing is done before the stream is polled; the first item is
-    /// an error if nothing can be read, so look at it before you answer.
+    /// Reads a range of a blob. No work starts until the stream is polled. If nothing can be read,
+    /// the first item is an error, so check it before sending response headers.
     ///
-    /// Memory: three runs of stripes (512 KiB of data each, or one stripe), out of the budget,
-    /// until the stream ends or is dropped. Or two runs of 2 MiB while most of the
-    /// budget is free. More from far drives. Less for a slow client: see [`Blobs::for_download`].
+    /// Memory: three runs (each 512 KiB of data, or one stripe) from the budget, until the stream
+    /// ends or is dropped. While most of the budget is free, it uses two runs of 2 MiB. It uses
+    /// more for far drives, and less for a slow client: see [`Blobs::for_download`].
     pub fn get(&self, location: BlobLocation, range: Range<u64>) -> BlobStream {
         self.read(location, range, Begun::No)
     }
 
-    /// The same for bytes that follow others which a client was sent already: where too few drives
-    /// answer, it waits some seconds for one to return before it fails, from its first byte on.
+    /// Like `get`, for a response that has already begun. If too few drives respond, it waits a few
+    /// seconds for one to return before it fails, even for its first byte.
     pub fn get_on(&self, location: BlobLocation, range: Range<u64>) -> BlobStream {
         self.read(location, range, Begun::Yes)
     }
@@ -165,7 +166,8 @@ impl Reader {
             Self::End => return None,
         };
         let item = open.next(client).await;
-        // The memory is returned with the last block, not when the client has taken it.
+        // Release the memory when the last block is returned, without waiting for the client to
+        // consume it.
         match item.is_ok() && !open.rest.is_empty() {
             true => Some((item, Self::Open(open))),
             false => Some((item, Self::End)),

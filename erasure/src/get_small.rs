@@ -1,7 +1,8 @@
-//! Many small blobs at once, with one call per drive.
+//! Reads many small blobs with one call per drive.
 //!
-//! A call to a storage node costs far more CPU time than the 4 KiB that it fetches. This path tries one copy of each
-//! blob, once. It neither retries nor reports damage: the caller reads what is missing with [`Blobs::get`], which does.
+//! A call to a storage node costs far more CPU time than the 4 KiB that it fetches. This path makes
+//! a single attempt on one copy of each blob. It neither retries nor reports damage. The caller
+//! reads any missing blobs with [`Blobs::get`], which does both.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +19,12 @@ use crate::health::Use;
 use crate::location::Located as _;
 use crate::route::{Flow, Permit, is_far};
 
-/// A call may take this long, plus [`TIMEOUT_PER_FRAGMENT`].
+/// Base timeout of a call. Each fragment adds [`TIMEOUT_PER_FRAGMENT`].
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A seek of a busy hard disk.
+/// The time of one seek on a busy hard disk.
 const TIMEOUT_PER_FRAGMENT: Duration = Duration::from_millis(20);
 
-/// What one drive is asked for.
+/// The fragments to request from one drive.
 #[derive(Default)]
 struct Call {
     /// The index of each fragment's blob in the request.
@@ -32,7 +33,8 @@ struct Call {
 }
 
 impl Blobs {
-    /// Whether [`Blobs::get_small`] can read this blob: it is stored as copies of one block.
+    /// Returns whether [`Blobs::get_small`] can read this blob, which requires it to be stored as
+    /// copies of a single block.
     #[must_use]
     pub fn is_small(location: &BlobLocation) -> bool {
         let layout = location.placement.layout;
@@ -41,9 +43,10 @@ impl Blobs {
             && layout.stripes(location.len) == 1
     }
 
-    /// The verified bytes of each blob, in order. `None` for a blob that is not small or was not read at the first try.
+    /// Returns the verified bytes of each blob, in order. The entry is `None` if the blob is not
+    /// small or the single attempt failed.
     ///
-    /// Memory: the sum of their lengths, outside the budget. The caller bounds it.
+    /// Memory: the sum of the blobs' lengths, outside the budget. The caller must bound it.
     #[boxed]
     pub async fn get_small(&self, locations: &[&BlobLocation]) -> Vec<Option<Bytes>> {
         let calls = self.plan_calls(locations);
@@ -64,7 +67,8 @@ impl Blobs {
         blobs
     }
 
-    /// Prefers drives in this zone, then drives that are called anyway.
+    /// Chooses a drive for each blob. Prefers healthy drives, then drives in this zone, then drives
+    /// that are called anyway.
     fn plan_calls(&self, locations: &[&BlobLocation]) -> BTreeMap<DriveId, Call> {
         let mut calls = BTreeMap::<DriveId, Call>::new();
         let mut ranks = BTreeMap::new();
@@ -90,7 +94,7 @@ impl Blobs {
         calls
     }
 
-    /// Waits for the call's turn, if the drive is far away.
+    /// If the drive is far, waits until its route admits the call.
     async fn admit_small(&self, drive: DriveId, call: &Call) -> Result<Option<Permit>, StoreError> {
         let (store, routes) = (&self.shared.store, &self.shared.routes);
         let round_trip = store.round_trip_to(drive);
@@ -104,7 +108,7 @@ impl Blobs {
         admit.await.map(Some)
     }
 
-    /// Empty if the call failed.
+    /// Performs one call. Returns an empty list if it fails.
     async fn read_small(&self, drive: DriveId, call: &Call) -> Vec<Option<Bytes>> {
         let Ok(permit) = self.admit_small(drive, call).await else {
             return Vec::new();

@@ -1,14 +1,15 @@
-//! What requests learn from each other about drives: who has just failed, and what is slow.
+//! Tracks drive failures and read latency across requests.
 //!
-//! A drive that failed, or was late several times in a row, is *suspect* for a while: others are
-//! used where there are others, so that not every request waits for it again. When the time is
-//! over, one request or a few try it; if it fails again the time doubles. A suspect drive is never
-//! given up: where nothing else is left, it is asked.
+//! A drive that failed, or was late several times in a row, is *suspect* for a while. Requests then
+//! prefer other drives, so that they don't all wait for it. When the period ends, one or a few
+//! requests try the drive again. If it fails again, the period doubles. A suspect drive is still
+//! used when there is no alternative.
 //!
-//! A read is late after a multiple of the *median* of recent reads of all drives. The median stays
-//! where it is while fewer than half of the drives are slow (a mean or a high percentile would
-//! follow the one slow drive), and rises when all are, so that load does not feed itself. Each far
-//! region has a median of its own: by that of local reads, every read over the link would be late.
+//! A read is late after a multiple of the *median* of recent reads on all drives. The median does
+//! not move while fewer than half of the drives are slow, whereas a mean or a high percentile would
+//! follow a single slow drive. It rises when all drives are slow, so hedged reads don't amplify an
+//! overload. Each far region has its own median, because by the local median every read over the
+//! link would be late.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -18,33 +19,37 @@ use holdfast_runtime::Backoff;
 use holdfast_types::{DriveId, Region};
 use tokio::time::Instant;
 
-/// How long a drive is suspect at first. Long enough to spare thousands of requests, short enough
-/// that a drive that came back is used again soon.
+/// How long a drive is suspect. The first period is long enough to spare thousands of requests, and
+/// short enough that a recovered drive is soon used again.
 pub(crate) const SUSPECT: Backoff = Backoff::from_millis(5000, 60_000);
-/// How many late answers in a row make a drive suspect: one or two are chance.
+/// Number of consecutive late responses that make a drive suspect. One or two can be chance.
 pub(crate) const LATE_LIMIT: u32 = 3;
-/// Answers that are late together are one event: a pause of the drive, seen by many requests.
+/// Late responses within this interval count once, because many requests observe the same pause of
+/// a drive.
 const LATE_APART: Duration = Duration::from_millis(100);
-/// A read is late after this many times the median.
+/// A read is late after this multiple of the median.
 const LATE_FACTOR: u32 = 8;
-/// A read is never late before this: cached reads take microseconds, and a pause is no failure.
+/// Minimum time before a read is late. Cached reads take microseconds, and a brief pause is not a
+/// failure.
 pub(crate) const HEDGE_MIN: Duration = Duration::from_millis(50);
-/// A read is always late after this.
+/// Maximum time before a read is late.
 pub(crate) const HEDGE_MAX: Duration = Duration::from_secs(1);
-/// While too little is known.
+/// Time before a read is late while there are too few samples.
 pub(crate) const HEDGE_INITIAL: Duration = Duration::from_millis(250);
-/// A read from a far region is always late after this. On a full link all reads take seconds.
+/// Maximum time before a read from a far region is late. On a saturated link all reads take
+/// seconds.
 pub(crate) const HEDGE_FAR_MAX: Duration = Duration::from_secs(15);
-/// A read for a copy between regions is never late before this.
+/// Minimum time before a read for a copy between regions is late.
 pub(crate) const HEDGE_REGION_COPY: Duration = Duration::from_secs(5);
-/// A prefetch is always late after this. The queue of a busy hard disk takes seconds.
+/// Maximum time before a prefetch is late. Requests can queue for seconds on a busy hard disk.
 const PREFETCH_LATE_MAX: Duration = Duration::from_secs(5);
-/// Reads that the median is taken over.
+/// Number of recent reads over which the median is computed.
 const SAMPLES: usize = 64;
-/// Fewer are too little to know.
+/// Minimum number of samples for a median.
 const SAMPLES_MIN: usize = 8;
 
-/// What a drive is used for: one that takes no writes may read well.
+/// The kind of access. Health is tracked per kind, because a drive that rejects writes may still
+/// serve reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Use {
     Read,
@@ -55,7 +60,7 @@ pub(crate) enum Use {
 pub(crate) struct Health {
     drives: Mutex<HashMap<(DriveId, Use), Standing>>,
     reads: Mutex<Recent>,
-    /// Only those that waited for a disk.
+    /// Durations of the prefetches that had to wait for a disk.
     prefetches: Mutex<Recent>,
     far_reads: Mutex<HashMap<Region, Recent>>,
 }
@@ -65,12 +70,12 @@ struct Standing {
     late: u32,
     last_late: Option<Instant>,
     suspect_until: Option<Instant>,
-    /// How long it is suspect the next time.
+    /// Length of the drive's next period as a suspect.
     next: Duration,
 }
 
 impl Health {
-    /// Whether others should be used instead.
+    /// Returns whether other drives should be preferred to this one.
     pub(crate) fn suspect(&self, drive: DriveId, what: Use) -> bool {
         let drives = self.drives.lock().expect(NO_PANIC);
         let until = drives
@@ -79,12 +84,12 @@ impl Health {
         until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// It failed: suspect at once.
+    /// Records a failure, which makes the drive suspect immediately.
     pub(crate) fn failed(&self, drive: DriveId, what: Use) {
         self.change(drive, what, Standing::condemn);
     }
 
-    /// It was late.
+    /// Records a late response.
     pub(crate) fn late(&self, drive: DriveId, what: Use) {
         let now = Instant::now();
         self.change(drive, what, |standing| {
@@ -102,23 +107,23 @@ impl Health {
         });
     }
 
-    /// When a read of the drive was last late, unless one has been in time since.
+    /// Returns when a read from the drive was last late, unless a read has succeeded in time since.
     pub(crate) fn last_late_read(&self, drive: DriveId) -> Option<Instant> {
         let drives = self.drives.lock().expect(NO_PANIC);
         drives.get(&(drive, Use::Read))?.last_late
     }
 
-    /// It did as it was asked, in time.
+    /// Records a timely success, which clears the drive's history.
     pub(crate) fn good(&self, drive: DriveId, what: Use) {
         self.drives.lock().expect(NO_PANIC).remove(&(drive, what));
     }
 
-    /// A read took this long, late or not.
+    /// Records the duration of a read, whether or not it was late.
     pub(crate) fn read_took(&self, elapsed: Duration) {
         self.reads.lock().expect(NO_PANIC).push(elapsed);
     }
 
-    /// After how long a read is late.
+    /// Returns the time after which a read is late and is hedged.
     pub(crate) fn hedge_after(&self) -> Duration {
         match self.reads.lock().expect(NO_PANIC).median() {
             Some(median) => (median * LATE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX),
@@ -126,12 +131,12 @@ impl Health {
         }
     }
 
-    /// A prefetch that waited for its disk took this long.
+    /// Records the duration of a prefetch that had to wait for its disk.
     pub(crate) fn prefetch_took(&self, elapsed: Duration) {
         self.prefetches.lock().expect(NO_PANIC).push(elapsed);
     }
 
-    /// After how long a read no longer waits for a prefetch.
+    /// Returns the time after which a read stops waiting for a prefetch.
     pub(crate) fn prefetch_late_after(&self) -> Duration {
         let median = self.prefetches.lock().expect(NO_PANIC).median();
         (median.unwrap_or_default() * LATE_FACTOR).clamp(HEDGE_INITIAL, PREFETCH_LATE_MAX)
@@ -177,7 +182,7 @@ impl Standing {
     }
 }
 
-/// The last reads, and their median as of a few reads ago.
+/// The durations of recent reads, and their median, which is recomputed every few reads.
 #[derive(Debug, Default)]
 struct Recent {
     samples: Vec<Duration>,

@@ -1,11 +1,15 @@
-//! A byte stream to fragments and back: stripes, placement, put, get, rebuild.
+//! The data path, which converts byte streams to fragments and back: striping, placement, put, get
+//! and rebuild.
 //!
-//! [`Blobs`] is given a layout and drives (behind a [`FragmentStore`](holdfast_types::FragmentStore)) and gives back a receipt;
-//! it knows neither objects nor metadata. Memory is bounded by one budget ([`Config`]); the first
-//! byte of a read waits for one block and not for the object; a byte that is handed out was
-//! verified; what is missing, rotten or slow is rebuilt from others on the way and reported.
+//! [`Blobs`] writes a stream with a given layout to the drives of a
+//! [`FragmentStore`](holdfast_types::FragmentStore), and returns a receipt that says where the
+//! fragments are. It knows nothing about objects or metadata. Memory is bounded by one budget
+//! ([`Config`]). The first byte of a read waits only for one block, not for the whole object. Every
+//! returned byte has been verified. Missing, corrupt or slow blocks are rebuilt from other blocks
+//! during the read, and damage is reported.
 //!
-//! Fragment `i` is block `i` of every stripe; the arithmetic is in [`holdfast_types::layout`].
+//! Fragment `i` consists of block `i` of every stripe. The arithmetic is in
+//! [`holdfast_types::layout`].
 
 mod activity;
 mod background;

@@ -1,13 +1,13 @@
-//! Where a blob is: what metadata hands to a read, a rebuild or a delete.
+//! Helpers for blob locations, which the metadata supplies to reads, rebuilds and deletes.
 
 use holdfast_types::{BlobLocation, FragmentHeader, FragmentIndex, LayoutError};
 
-/// What the data path asks of a location beside what every room does.
+/// Methods of `BlobLocation` that only the data path needs.
 pub(crate) trait Located {
-    /// What fragment `index` says of itself.
+    /// Returns the header that fragment `index` should have.
     fn header(&self, index: usize) -> FragmentHeader;
 
-    /// Checks what came from outside, so that the arithmetic can rely on it.
+    /// Validates a location from outside this crate, so that the stripe arithmetic can rely on it.
     fn check(&self) -> Result<(), MalformedPlacement>;
 }
 
@@ -31,23 +31,23 @@ impl Located for BlobLocation {
     }
 }
 
-/// A fragment's index from its place in a placement.
+/// Converts a position in a placement's drive list to a fragment index.
 pub(crate) fn fragment_index(index: usize) -> FragmentIndex {
     FragmentIndex(u8::try_from(index).expect("a blob has at most 48 fragments"))
 }
 
-/// A placement that can't be: the metadata or its caller is wrong.
+/// An invalid placement, which indicates an error in the metadata or in the caller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MalformedPlacement {
-    /// Its layout is none.
+    /// The layout is invalid.
     #[error(transparent)]
     Layout(#[from] LayoutError),
-    /// It names another number of drives than its layout has fragments.
+    /// The number of drives differs from the layout's number of fragments.
     #[error("a placement of {expected} fragments names {found} drives")]
     Width {
-        /// What the layout says.
+        /// Number of fragments in the layout.
         expected: usize,
-        /// How many there are.
+        /// Number of drives in the placement.
         found: usize,
     },
 }

@@ -1,4 +1,4 @@
-//! Which region to read a blob from, where several have it.
+//! Chooses the region to read from when several regions hold a blob.
 
 use std::time::Duration;
 
@@ -8,20 +8,21 @@ use crate::blobs::Blobs;
 use crate::health::Use;
 
 impl Blobs {
-    /// In how many regions there are drives.
+    /// Returns the number of regions that have drives.
     #[must_use]
     pub fn region_count(&self) -> usize {
         self.shared.store.region_count()
     }
 
-    /// How many drives can be read now, in all regions.
+    /// Returns the number of currently readable drives in all regions.
     #[must_use]
     pub fn drives_in_reach(&self) -> usize {
         let drives = self.shared.store.known_drives();
         drives.iter().filter(|it| it.state.readable()).count()
     }
 
-    /// The measured round trip to a region; the longest possible if there is no measurement.
+    /// Returns the measured round-trip time to a region, or `Duration::MAX` if there is no
+    /// measurement.
     #[must_use]
     pub fn round_trip(&self, region: &Region) -> Duration {
         self.shared
@@ -30,8 +31,8 @@ impl Blobs {
             .unwrap_or(Duration::MAX)
     }
 
-    /// Sorts the places of a blob by the measured round trip to their regions. Those whose drives have just failed reads
-    /// come after the others, and those that are out of reach last.
+    /// Sorts a blob's locations by the measured round-trip time to their regions. Locations whose
+    /// drives recently failed reads come after the others, and unreachable locations come last.
     pub fn sort_nearest_first(&self, places: &mut [BlobLocation]) {
         places.sort_by_cached_key(|place| {
             (

@@ -1,10 +1,10 @@
-//! Parity compared with data: that what would be rebuilt is what was stored.
+//! Verifies that a blob's parity matches its data.
 //!
-//! Every block's checksum holds for what was written, so it says nothing of parity that was wrong
-//! when it was written: that shows only on the day it is needed. Here it is needed before: for each
-//! stripe and each parity block, a data block is rebuilt from that parity block and the other data
-//! blocks, and compared with the one that is there. A codec that encodes wrongly is found even if
-//! it does so every time, because decoding is another computation.
+//! A block's checksum covers the bytes that were written, so it can't reveal parity that was
+//! computed wrongly. Such parity would otherwise be noticed only when a rebuild needs it. For each
+//! stripe and each parity block, this check rebuilds one data block from that parity block and the
+//! other data blocks, and compares the result with the stored block. Decoding is a different
+//! computation from encoding, so this also detects a codec that consistently encodes wrongly.
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
@@ -15,25 +15,26 @@ use crate::check::FragmentCheck;
 use crate::get::{memory_needed, run_stripes};
 use crate::location::Located as _;
 
-/// What a comparison said.
+/// The result of a parity check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ParityCheck {
-    /// All parity fits the data.
+    /// All parity matches the data.
     Fits,
-    /// These parity fragments do not fit the data in some stripe, of which this is the first.
+    /// Some parity does not match the data.
     Wrong {
-        /// The first stripe with one that does not.
+        /// The first stripe with a mismatch.
         stripe: u64,
-        /// The fragments, in order.
+        /// The parity fragments that mismatch in that stripe, in order.
         fragments: Vec<FragmentIndex>,
     },
-    /// A fragment is missing, rotten or out of reach: nothing can be said before it is repaired.
+    /// A fragment is missing, corrupt or unreachable. The parity can't be checked until it is
+    /// repaired.
     NotWhole(String),
 }
 
 impl Blobs {
-    /// Compares a blob's parity with its data, all of it. Memory: a run of stripes, out of the
-    /// reads' budget. Cost: all fragments are read, and `m` blocks a stripe are rebuilt.
+    /// Compares all of a blob's parity with its data. Memory: one run of stripes, from the read
+    /// budget. Cost: all fragments are read, and `m` blocks per stripe are rebuilt.
     #[boxed]
     pub async fn check_parity(&self, location: &BlobLocation) -> ParityCheck {
         if let Err(malformed) = location.check() {
@@ -42,7 +43,7 @@ impl Blobs {
         let layout = location.placement.layout;
         let (stripes, at_once) = (layout.stripes(location.len), run_stripes(layout));
         let run = 0..stripes.min(at_once);
-        // A run of parity beside the data of a run.
+        // Memory for the parity of a run in addition to its data.
         let needed = memory_needed(layout, location.len, &run) * u64::from(layout.width())
             / u64::from(layout.k());
         let _share = match self.shared.reads.acquire(needed, self.sharer).await {
@@ -71,7 +72,7 @@ impl Blobs {
         ParityCheck::Fits
     }
 
-    /// A run of blocks of every fragment.
+    /// Reads a run of blocks from every fragment.
     async fn read_stripes(
         &self,
         location: &BlobLocation,
@@ -96,7 +97,7 @@ impl Blobs {
         futures::future::try_join_all(reads).await
     }
 
-    /// The parity blocks of one stripe that do not fit its data.
+    /// Returns the parity blocks of one stripe that do not match its data.
     async fn wrong_parity(&self, location: &BlobLocation, blocks: &[Bytes]) -> Vec<FragmentIndex> {
         let layout = location.placement.layout;
         let k = usize::from(layout.k());

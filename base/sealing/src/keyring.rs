@@ -1,11 +1,11 @@
-//! The master keys: one wraps, all of them unwrap.
+//! The set of master keys. One key wraps (encrypts) new data keys, and every key can unwrap.
 //!
-//! The newest wraps, unless several processes share what is stored: then the one does that all of them
-//! have, as they are told ([`Keyring::wrap_by`]).
+//! On a single server, the newest key wraps. When several processes share the stored data, the
+//! wrapping key must be one that all of them have. It is selected with [`Keyring::wrap_by`].
 //!
-//! A key's id is derived from the key, so that an id can't stand beside the wrong key, and a typing
-//! error in a key is noticed. All clones of a ring share one set of keys, so that a rotation counts
-//! for the next request. The text form is what the key file and the environment hold.
+//! A key's id is derived from the key, so an id can't be paired with the wrong key, and a typing
+//! error in a key is detected. All clones of a keyring share one set of keys, so a rotation applies
+//! to the next request. The key file and the environment hold keys in text form.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,12 +17,12 @@ use zeroize::Zeroizing;
 
 use crate::key::{self, DataKey, NoKey, Secret, WrappedKey};
 
-/// Names a master key: 16 lower-case hexadecimal digits.
+/// The id of a master key: 16 lower-case hexadecimal digits.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MasterKeyId(String);
 
 impl MasterKeyId {
-    /// As text.
+    /// Returns the id as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -48,7 +48,7 @@ impl FromStr for MasterKeyId {
     }
 }
 
-/// One master key.
+/// A master key with its id and creation time.
 pub struct MasterKey {
     id: MasterKeyId,
     pub(crate) secret: Secret,
@@ -56,16 +56,16 @@ pub struct MasterKey {
 }
 
 impl MasterKey {
-    /// A new one.
+    /// Generates a random key.
     #[must_use]
     pub fn random(now_ms: u64) -> Self {
         Self::of(Secret::random(), now_ms)
     }
 
-    /// One from its Base64.
+    /// Parses a key from Base64.
     ///
     /// # Errors
-    /// `Key` unless it is 32 bytes of it.
+    /// `Key` unless `text` is the Base64 encoding of 32 bytes.
     pub fn parse(text: &str, created_ms: u64) -> Result<Self, BadKeyring> {
         let bytes = STANDARD.decode(text).map(Zeroizing::new);
         let secret = bytes.ok().and_then(|bytes| Secret::of(&bytes));
@@ -81,29 +81,29 @@ impl MasterKey {
         }
     }
 
-    /// Its name.
+    /// Returns the key's id.
     #[must_use]
     pub const fn id(&self) -> &MasterKeyId {
         &self.id
     }
 
-    /// When it was made, if that is known; else 0.
+    /// Returns the creation time, or 0 if it is unknown.
     #[must_use]
     pub const fn created_ms(&self) -> u64 {
         self.created_ms
     }
 
-    /// As a line of the key file: id, key and time.
+    /// Formats the key as a line of the key file: id, key and creation time.
     #[must_use]
     pub fn line(&self) -> Zeroizing<String> {
         let key = Zeroizing::new(STANDARD.encode(self.secret.bytes()));
         Zeroizing::new(format!("{} {} {}", self.id, *key, self.created_ms))
     }
 
-    /// A key from such a line.
+    /// Parses a line of the key file.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If the line or the key is malformed, or the id does not match the key.
     pub fn from_line(line: &str) -> Result<Self, BadKeyring> {
         let mut words = line.split_ascii_whitespace();
         let (Some(id), Some(key), Some(time), None) =
@@ -132,38 +132,38 @@ impl fmt::Debug for MasterKey {
     }
 }
 
-/// A key or an id that can't be one. The text itself is never repeated: it may be a key.
+/// An invalid key or key id. The error never quotes the input, which may contain a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadKeyring {
-    /// Not an id.
+    /// The id is malformed.
     #[error("a master key's id is 16 hexadecimal digits")]
     Id,
-    /// Not a key.
+    /// The key is malformed.
     #[error("a master key is 32 random bytes in Base64 (`openssl rand -base64 32` generates one)")]
     Key,
-    /// Not a line.
+    /// A line of the key file is malformed.
     #[error("each line of the key file must have an id, a key and a time in milliseconds")]
     Line,
-    /// The key does not belong to the id.
+    /// The key does not match its id.
     #[error("the key with id {0} does not match that id: the line was altered")]
     Mismatch(String),
-    /// There is none.
+    /// No key was given.
     #[error("there is no master key")]
     Empty,
 }
 
-/// A data key was wrapped by a master key that is not here.
+/// A data key was wrapped by a master key that is not in the keyring.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("master key {0} is not in the keyring: restore it from a backup")]
 pub struct UnknownMasterKey(pub String);
 
-/// No master key may wrap a data key now.
+/// The reason why no master key can currently wrap a data key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoWrappingKey {
-    /// All processes have agreed on one, which this one does not have.
+    /// This process lacks the key that the processes have agreed on.
     #[error("new data keys are wrapped by master key {0}, which is not in the keyring")]
     Missing(String),
-    /// There is none that all processes have.
+    /// No key is shared by all processes.
     #[error("no master key is shared by all gateways and workers")]
     Undecided,
     /// See [`Keyring::reserve_for_secrets`].
@@ -171,7 +171,7 @@ pub enum NoWrappingKey {
     Reserved(String),
 }
 
-/// The master keys of a process. Cheap to clone; all clones are one ring.
+/// The master keys of a process. Cheap to clone; all clones share their state.
 #[derive(Clone)]
 pub struct Keyring(Arc<RwLock<Ring>>);
 
@@ -179,13 +179,13 @@ struct Ring {
     /// Newest first.
     keys: Vec<Arc<MasterKey>>,
     wraps: Wraps,
-    /// The ids of keys that wrap no data keys.
+    /// Ids of the keys that must not wrap data keys.
     reserved: Vec<String>,
 }
 
 enum Wraps {
     Newest,
-    /// The one of this name; `None`: there is none.
+    /// The key with this id wraps. `None` means that no key does.
     Shared(Option<String>),
 }
 
@@ -203,11 +203,11 @@ impl Ring {
 }
 
 impl Keyring {
-    /// A ring of these keys, newest first; a key given twice counts where it stands first. The newest
-    /// wraps.
+    /// Creates a keyring from `keys`, given newest first. The newest key wraps. Of duplicate keys,
+    /// the first is kept.
     ///
     /// # Errors
-    /// `Empty`.
+    /// `Empty` if there are no keys.
     pub fn new(keys: impl IntoIterator<Item = MasterKey>) -> Result<Self, BadKeyring> {
         let keys = each_once(keys);
         if keys.is_empty() {
@@ -216,14 +216,14 @@ impl Keyring {
         Ok(Self::of(keys, Wraps::Newest))
     }
 
-    /// The ring of a single server that has no key yet. The newest will wrap.
+    /// Creates the keyring of a single server that has no key yet. The newest key added will wrap.
     #[must_use]
     pub fn empty() -> Self {
         Self::of(Vec::new(), Wraps::Newest)
     }
 
-    /// The ring of one of several processes that share what is stored. None of these keys wraps before
-    /// [`Keyring::wrap_by`] has named it. There may be none.
+    /// Creates the keyring of a process that shares stored data with other processes. No key wraps
+    /// until [`Keyring::wrap_by`] selects one. `keys` may be empty.
     #[must_use]
     pub fn shared(keys: impl IntoIterator<Item = MasterKey>) -> Self {
         Self::of(each_once(keys), Wraps::Shared(None))
@@ -245,24 +245,24 @@ impl Keyring {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// All keys, newest first.
+    /// Returns all keys, newest first.
     #[must_use]
     pub fn keys(&self) -> Vec<Arc<MasterKey>> {
         self.read().keys.clone()
     }
 
-    /// The one that wraps.
+    /// Returns the current wrapping key.
     ///
     /// # Errors
-    /// If none may. A ring of [`Keyring::new`] always has one.
+    /// If there is no wrapping key. A keyring created by [`Keyring::new`] always has one.
     pub fn wrapping(&self) -> Result<Arc<MasterKey>, NoWrappingKey> {
         self.read().wrapping().cloned()
     }
 
-    /// The same, if it may wrap the data keys of objects.
+    /// Returns the current wrapping key if it may wrap the data keys of objects.
     ///
     /// # Errors
-    /// If none may.
+    /// If there is no wrapping key, or it is reserved for secrets.
     pub fn wrapping_objects(&self) -> Result<Arc<MasterKey>, NoWrappingKey> {
         let ring = self.read();
         let key = ring.wrapping()?;
@@ -272,18 +272,19 @@ impl Keyring {
         }
     }
 
-    /// Lets the keys with these ids encrypt secrets, but no objects.
+    /// Restricts the keys with these ids to encrypting secrets. They can't be used for objects.
     pub fn reserve_for_secrets(&self, ids: Vec<String>) {
         self.change().reserved = ids;
     }
 
-    /// Whether other processes take part in choosing the key that wraps.
+    /// Returns whether the wrapping key is chosen together with other processes.
     #[must_use]
     pub fn is_shared(&self) -> bool {
         matches!(self.read().wraps, Wraps::Shared(_))
     }
 
-    /// Has the key of this name wrap from now on, whether it is here or not; `None`: no key may.
+    /// Selects the wrapping key by id, even if the keyring lacks that key. `None` disables
+    /// wrapping.
     pub fn wrap_by(&self, id: Option<String>) {
         self.change().wraps = Wraps::Shared(id);
     }
@@ -295,7 +296,7 @@ impl Keyring {
         ring.keys.insert(0, Arc::new(key));
     }
 
-    /// Adds keys as the oldest, unless the ring has them.
+    /// Adds keys as the oldest, skipping those already in the keyring.
     pub fn append(&self, keys: impl IntoIterator<Item = MasterKey>) {
         let mut ring = self.change();
         for key in keys {
@@ -305,7 +306,7 @@ impl Keyring {
         }
     }
 
-    /// Takes a key away; whether it was there and is not the one that wraps, which stays.
+    /// Removes a key and returns whether it was removed. The current wrapping key is never removed.
     pub fn remove(&self, id: &MasterKeyId) -> bool {
         let mut ring = self.change();
         if ring.wrapping().is_ok_and(|key| key.id == *id) {
@@ -316,10 +317,11 @@ impl Keyring {
         ring.keys.len() < before
     }
 
-    /// Wraps a blob's data key by the master key that wraps now, and says which that is.
+    /// Wraps a blob's data key with the current wrapping key. Returns that key's id and the wrapped
+    /// data key.
     ///
     /// # Errors
-    /// If none may.
+    /// If no master key may wrap data keys.
     pub fn wrap(
         &self,
         blob: &[u8; 16],
@@ -330,10 +332,11 @@ impl Keyring {
         Ok((by.id.clone(), wrapped))
     }
 
-    /// Unwraps a blob's data key by the master key that wrapped it.
+    /// Unwraps a blob's data key with the master key whose id is `by`.
     ///
     /// # Errors
-    /// The outer: that key is not here. The inner: the row is not what was written.
+    /// The outer error means that the master key is not in the keyring. The inner error means that
+    /// the stored wrapped key was altered.
     pub fn unwrap(
         &self,
         by: &str,
@@ -363,7 +366,7 @@ fn each_once(keys: impl IntoIterator<Item = MasterKey>) -> Vec<Arc<MasterKey>> {
     kept
 }
 
-/// What a derived key or code is for: none is good for another purpose.
+/// Domain separation labels. A key or code derived for one purpose is useless for another.
 const WRAPS: &str = "holdfast 1: a master key wraps a data key";
 const NAMES: &str = "holdfast 1: a master key's name";
 
@@ -438,7 +441,7 @@ mod tests {
         assert!(!format!("{key:?}").contains(words[1]));
     }
 
-    /// Files that were written must stay readable: an id is what rows name.
+    /// Metadata rows refer to keys by id, so stored data is readable only if the ids never change.
     #[test]
     fn an_id_is_the_same_for_ever() {
         let key = MasterKey::parse("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=", 0).unwrap();

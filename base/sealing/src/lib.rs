@@ -1,15 +1,19 @@
-//! Server-side encryption: content goes in, sealed bytes come out, and the other way round.
+//! Server-side encryption and decryption of blob content.
 //!
-//! A *sealed blob* is content cut into chunks of 64 KiB, each encrypted and authenticated with
-//! AES-256-GCM under a random *data key* that seals this one blob and nothing else. The data key is
-//! kept *wrapped*, in the blob's metadata: by a *master key* of the [`Keyring`] (SSE-S3), or by the
-//! key that the customer sends with each request (SSE-C), which is kept nowhere. So changing the
-//! master key rewraps some 60 bytes a blob and touches no content, and any range can be read by opening
-//! the chunks that it overlaps and no others.
+//! A *sealed blob* is content split into chunks of 64 KiB. Each chunk is encrypted and
+//! authenticated with AES-256-GCM under a random *data key*, which is used for this blob only. To
+//! *open* a chunk is to verify and decrypt it.
 //!
-//! Nothing here does I/O or knows S3. No byte leaves an opener before its chunk's tag was verified.
-//! The chunk format is the STREAM construction (Hoang, Reyhanitabar, Rogaway, Vizár: "Online
-//! Authenticated-Encryption and its Nonce-Reuse Misuse-Resistance", 2015) as `age` uses it.
+//! The data key is stored *wrapped* (encrypted) in the blob's metadata. It is wrapped either by a
+//! *master key* of the [`Keyring`] (SSE-S3), or by the key that the customer sends with each
+//! request (SSE-C), which is never stored. Changing the master key therefore rewraps about 60 bytes
+//! per blob and does not touch the content. A range read opens only the chunks that the range
+//! overlaps.
+//!
+//! This crate does no I/O and knows nothing about S3. No plaintext is returned before its chunk's
+//! tag is verified. The chunk format is the STREAM construction (Hoang, Reyhanitabar, Rogaway,
+//! Vizár: "Online Authenticated-Encryption and its Nonce-Reuse Misuse-Resistance", 2015) as `age`
+//! uses it.
 
 mod access_secret;
 mod chunk;

@@ -1,7 +1,7 @@
-//! Sealed bytes on their way to a reader: the chunks of a span, opened one after the other.
+//! Decrypts the chunks of a span, in order, as a stream.
 //!
-//! Every chunk is whole and its tag verified before a byte of it is given. A stream of sealed bytes
-//! that ends too early is an error, never a short read.
+//! Each chunk is read completely and its tag is verified before any of its bytes are returned.
+//! Ciphertext that ends early causes an error, never a short read.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -14,33 +14,33 @@ use crate::chunk::{Chunks, Tampered};
 use crate::key::DataKey;
 use crate::span::{Span, TAG_LEN};
 
-/// Why no more content comes. What came before is right.
+/// The reason why decryption stopped. The content returned before the error is valid.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError<E> {
-    /// The sealed bytes could not be read.
+    /// The ciphertext could not be read.
     #[error(transparent)]
     Source(E),
-    /// They are not what was sealed.
+    /// The ciphertext was altered.
     #[error(transparent)]
     Tampered(#[from] Tampered),
 }
 
-/// Opens the chunks of a span, and gives its range of the content.
+/// A stream that decrypts the chunks of a span and yields the requested range of the content.
 pub struct Open<S> {
     sealed: S,
     chunks: Chunks,
     chunk: u64,
     filling: BytesMut,
-    /// What has been read and not been taken into a chunk yet.
+    /// Ciphertext that was read but not yet copied into a chunk.
     piece: Bytes,
     skip: u64,
-    /// Content bytes still to come.
+    /// Number of content bytes still to be returned.
     left: u64,
 }
 
 impl<S> Open<S> {
-    /// Opens `sealed`, which gives the bytes `span.sealed` of a blob of `content_len` bytes of
-    /// content.
+    /// Decrypts the stream `sealed`, which must yield the range `span.sealed` of a blob with
+    /// `content_len` bytes of plaintext.
     #[must_use]
     pub fn new(sealed: S, key: &DataKey, content_len: u64, span: &Span) -> Self {
         Self {
@@ -54,7 +54,8 @@ impl<S> Open<S> {
         }
     }
 
-    /// The same for a range of the content, or `None` where it is not within it.
+    /// Decrypts a range of the content. Returns `None` if the range is empty or exceeds the
+    /// content.
     #[must_use]
     pub fn range(
         key: &DataKey,
@@ -71,7 +72,8 @@ impl<S> Open<S> {
         ))
     }
 
-    /// The content of the chunk, as far as it is asked for, if all of the chunk is there.
+    /// Returns the requested part of the current chunk's plaintext, or `None` if the chunk is still
+    /// incomplete.
     fn next_chunk(&mut self) -> Result<Option<Bytes>, Tampered> {
         let wanted = self.chunks.len(self.chunk) + TAG_LEN as usize;
         if self.filling.capacity() == 0 {

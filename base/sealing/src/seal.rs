@@ -1,8 +1,8 @@
-//! Content on its way to the drives: a stream of it becomes a stream of sealed chunks.
+//! Encrypts a stream of content into a stream of sealed chunks.
 //!
-//! The chunk that is being filled is all that is held. The last chunk is given out only after the
-//! content has ended, and ended well: content that fails its own checks at its end (the edge's do)
-//! never becomes a whole sealed blob.
+//! Only the current chunk is buffered. The last chunk is emitted only after the content has ended
+//! without an error. Request bodies are validated at their end, so a body that fails validation
+//! never becomes a complete sealed blob.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -14,22 +14,24 @@ use crate::chunk::Chunks;
 use crate::key::DataKey;
 use crate::span::{CHUNK_LEN, TAG_LEN, chunks_of};
 
-/// Seals content whose length is known. Gives `sealed_len(content_len)` bytes if the content has
-/// that length and ends without an error; fewer if it is too short; more if it is too long. So the
-/// one who counts the sealed bytes sees what is wrong.
+/// A stream that encrypts content of a known length.
+///
+/// It yields `sealed_len(content_len)` bytes if the content has that length and ends without an
+/// error. It yields fewer bytes if the content is too short, and more if it is too long. The
+/// consumer can therefore detect a wrong length by counting the sealed bytes.
 pub struct Seal<S> {
     content: S,
     chunks: Chunks,
     chunk: u64,
     last: u64,
-    /// What has been read and not been taken into a chunk yet.
+    /// Content that was read but not yet copied into a chunk.
     piece: Bytes,
     filling: BytesMut,
     ended: bool,
 }
 
 impl<S> Seal<S> {
-    /// Seals `content`, which has `content_len` bytes, at least one.
+    /// Encrypts `content`, which has `content_len` bytes. The length must be at least 1.
     #[must_use]
     pub fn new(content: S, key: &DataKey, content_len: u64) -> Self {
         Self {
@@ -43,7 +45,7 @@ impl<S> Seal<S> {
         }
     }
 
-    /// Moves bytes into the chunk; whether it is full.
+    /// Copies buffered content into the current chunk. Returns whether the chunk is full.
     fn fill(&mut self) -> bool {
         let wanted = self.chunks.len(self.chunk);
         if self.filling.capacity() == 0 {
@@ -80,7 +82,7 @@ where
                 return Poll::Ready(Some(Ok(this.sealed())));
             }
             if !this.piece.is_empty() {
-                // More content than was announced: whoever counts refuses it.
+                // The content is longer than declared. The consumer rejects the excess length.
                 this.ended = true;
                 return Poll::Ready(Some(Ok(this.too_long())));
             }
@@ -102,7 +104,7 @@ where
 }
 
 impl<S> Seal<S> {
-    /// The last chunk and bytes behind it that say nothing but that there were too many.
+    /// Returns the last chunk followed by zero bytes, which signal that the content was too long.
     fn too_long(&mut self) -> Bytes {
         let beyond = self.piece.len();
         let mut all = BytesMut::from(&self.sealed()[..]);

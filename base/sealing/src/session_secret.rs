@@ -1,6 +1,8 @@
-//! The secret of temporary credentials, which is derived from their session token and not stored.
+//! The secret key of temporary credentials. It is derived from their session token and is not
+//! stored.
 //!
-//! The database has a salt and the token's hash. A presigned URL shows the token. Neither alone gives the secret.
+//! The database holds a salt and the token's hash. A presigned URL exposes the token. Neither the
+//! database nor the token alone reveals the secret.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,29 +15,29 @@ use crate::key::Secret;
 pub struct SessionSalt(String);
 
 impl SessionSalt {
-    /// A new salt for this token, which must be random.
+    /// Generates a salt for `token`. The token must be random.
     #[must_use]
     pub fn new(token: &str) -> Self {
         let salt = hex::encode(Secret::random().bytes());
         Self(format!("{salt}:{}", hash(token)))
     }
 
-    /// The salt whose [`Self::as_str`] this is.
+    /// Restores a salt from the text that [`Self::as_str`] returned.
     #[must_use]
     pub const fn from_stored(text: String) -> Self {
         Self(text)
     }
 
-    /// `SALT:HASH`, both in hexadecimal.
+    /// Returns `SALT:HASH`, both in hexadecimal.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The secret access key; `None` unless `token` is the session's.
+    /// Derives the secret access key. Returns `None` if `token` is not the session's token.
     #[must_use]
     pub fn secret(&self, token: &str) -> Option<String> {
-        // The time of a comparison of hashes reveals nothing about the token.
+        // Comparing hashes need not take constant time, because it reveals nothing about the token.
         let (salt, _) = self.0.split_once(':').filter(|it| it.1 == hash(token))?;
         let derived = Secret::of(&hex::decode(salt).ok()?)?.derive(PURPOSE, &[token.as_bytes()]);
         Some(URL_SAFE_NO_PAD.encode(&derived[..30]))

@@ -1,39 +1,39 @@
-//! Where a byte of the content lies in the sealed blob.
+//! Maps ranges of the content to ranges of the sealed (encrypted) blob.
 //!
-//! Chunk `i` of the content is its bytes `i * 64 KiB` up to the next chunk or the end; sealed, it is
-//! as many bytes and a tag of 16 behind them. There is no header, and content of no bytes is never
-//! sealed. So all offsets follow from the content's length alone.
+//! Chunk `i` holds the content from offset `i * 64 KiB` up to the next chunk or the end. Its
+//! ciphertext has the same length and is followed by a 16-byte tag. There is no header, and empty
+//! content is never sealed. All offsets therefore follow from the content's length.
 
 use std::ops::Range;
 
-/// Content bytes of a chunk; the last may have fewer. 64 KiB: the tag costs 0.02 %, a read of one
-/// byte opens little, and a chunk is what a request holds in memory.
+/// Content bytes per chunk; the last chunk may be shorter. At 64 KiB, the tag adds 0.02 %, a
+/// one-byte read decrypts little, and a request buffers only one chunk.
 pub const CHUNK_LEN: u64 = 64 << 10;
 
-/// Bytes that each chunk has behind its content: the tag of AES-256-GCM.
+/// Length in bytes of the AES-256-GCM tag that follows each chunk's content.
 pub const TAG_LEN: u64 = 16;
 
-/// How many bytes `content_len` bytes are, sealed.
+/// Returns the length in bytes of the sealed blob for `content_len` bytes of content.
 #[must_use]
 pub const fn sealed_len(content_len: u64) -> u64 {
     content_len + content_len.div_ceil(CHUNK_LEN) * TAG_LEN
 }
 
-/// The chunks that a range of the content needs.
+/// The chunks that must be decrypted to read a range of the content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Span {
-    /// The first of them.
+    /// Index of the first chunk.
     pub first_chunk: u64,
-    /// Which bytes of the sealed blob they are.
+    /// Byte range of these chunks in the sealed blob.
     pub sealed: Range<u64>,
-    /// How many content bytes of the first chunk lie before the range.
+    /// Number of content bytes in the first chunk that precede the range.
     pub skip: u64,
-    /// How many content bytes the range has.
+    /// Length of the range in content bytes.
     pub len: u64,
 }
 
 impl Span {
-    /// The chunks that `range` overlaps; `None` if it is empty or not within the content.
+    /// Returns the chunks that `range` overlaps, or `None` if it is empty or exceeds the content.
     #[must_use]
     pub const fn of(content_len: u64, range: &Range<u64>) -> Option<Self> {
         if range.start >= range.end || range.end > content_len {
@@ -52,12 +52,12 @@ impl Span {
     }
 }
 
-/// How many chunks content of this length has.
+/// Returns the number of chunks for content of this length.
 pub(crate) const fn chunks_of(content_len: u64) -> u64 {
     content_len.div_ceil(CHUNK_LEN)
 }
 
-/// How many content bytes a chunk has.
+/// Returns the number of content bytes in the chunk with index `chunk`.
 pub(crate) const fn chunk_len(content_len: u64, chunk: u64) -> u64 {
     let left = content_len.saturating_sub(chunk * CHUNK_LEN);
     if left < CHUNK_LEN { left } else { CHUNK_LEN }

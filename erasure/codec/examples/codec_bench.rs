@@ -1,10 +1,11 @@
-//! Data bytes per second of thread CPU time that each codec encodes and rebuilds.
+//! Measures how many data bytes each codec encodes and rebuilds per second of thread CPU time.
 //!
 //! `cargo run --release -p holdfast-codec --example codec_bench`
 //!
-//! The candidates take turns, so that noise meets all alike: compare figures of one run only.
-//! "hot" works on one stripe again and again, "cold" on stripes that no cache holds. Intel's ISA-L
-//! takes part if the loader finds `libisal.so.2` (Debian: libisal2; elsewhere: LD_LIBRARY_PATH).
+//! The candidates take turns, so that noise affects them equally. Compare figures only within one
+//! run. "hot" reuses one stripe, and "cold" uses stripes that are not in the CPU cache. Intel's
+//! ISA-L is included if the loader finds `libisal.so.2` (Debian: libisal2; elsewhere:
+//! LD_LIBRARY_PATH).
 
 #![expect(unsafe_code, reason = "ISA-L is C")]
 
@@ -17,7 +18,7 @@ use rustix::time::{ClockId, clock_gettime};
 const CODES: [(u8, u8); 4] = [(4, 2), (8, 3), (10, 4), (17, 3)];
 const BLOCK_LENS: [usize; 2] = [64 << 10, 1 << 20];
 const ROUNDS: usize = 15;
-/// Data that a candidate works on when its turn comes: some milliseconds.
+/// Data bytes that a candidate processes per turn, which takes a few milliseconds.
 const TURN_BYTES: usize = 16 << 20;
 /// More than the last-level cache that one core can fill.
 const COLD_BYTES: usize = 256 << 20;
@@ -44,11 +45,11 @@ fn main() {
 #[derive(Debug, Clone, Copy)]
 enum Work {
     Encode,
-    /// The first so many blocks are lost.
+    /// Rebuilds this many blocks at the start of the stripe.
     Rebuild(usize),
 }
 
-/// Works on the blocks of a stripe.
+/// Encodes or rebuilds the blocks of a stripe.
 type Worker<'a> = Box<dyn Fn(&mut [Vec<u8>]) + 'a>;
 
 enum Candidate {
@@ -61,7 +62,7 @@ fn candidates() -> Vec<Candidate> {
     for codec in Vectorized::with_each_kernel() {
         candidates.push(Candidate::Codec(codec.kernel(), Box::new(codec)));
     }
-    // SAFETY: ISA-L's initialisers only look at what the processor can do.
+    // SAFETY: ISA-L's initialisers only detect the processor's features.
     match unsafe { Library::new("libisal.so.2") } {
         Ok(library) => candidates.push(Candidate::Isal(library)),
         Err(error) => println!("without ISA-L: {error}"),
@@ -77,7 +78,8 @@ impl Candidate {
         }
     }
 
-    /// What does `work` on a stripe; ISA-L's tables are prepared here, as its callers do.
+    /// Returns a function that performs `work` on a stripe. ISA-L's tables are prepared in advance,
+    /// as is usual for its callers.
     fn worker(&self, code: Code, work: Work) -> Worker<'_> {
         match self {
             Self::Codec(_, codec) => {
@@ -106,7 +108,7 @@ fn run(codec: &dyn Codec, code: Code, work: Work, stripe: &mut [Vec<u8>]) {
     .expect("the blocks are as many and as long as they must be");
 }
 
-/// The blocks that are read and those that are written.
+/// Splits a stripe into the input blocks and the output blocks.
 fn split(code: Code, work: Work, stripe: &mut [Vec<u8>]) -> (&[Vec<u8>], &mut [Vec<u8>]) {
     match work {
         Work::Encode => {
@@ -207,7 +209,8 @@ fn compare(candidates: &[Candidate], code: Code, len: usize, work: Work, is_cold
             }
             seconds.push(thread_seconds() - start);
         }
-        // Otherwise each candidate would always get the same stripes, and the luck of their pages.
+        // Otherwise each candidate would always get the same stripes, and their memory placement
+        // would bias the result.
         next += turns;
     }
     let speeds: Vec<f64> = seconds
@@ -227,7 +230,7 @@ fn compare(candidates: &[Candidate], code: Code, len: usize, work: Work, is_cold
     println!();
 }
 
-/// A stripe of bytes that differ, with its parity.
+/// Returns a stripe of varied test data with its parity.
 fn stripe(code: Code, len: usize) -> Vec<Vec<u8>> {
     let mut stripe: Vec<Vec<u8>> = (0..code.width())
         .map(|block| {

@@ -1,9 +1,10 @@
-//! Which multiples of `k` given blocks add up to a missing one.
+//! Computes the coefficients that express a missing block as a linear combination of `k` source
+//! blocks.
 //!
-//! With `G` the `(k + m) * k` generator (its first `k` rows are the identity) and `S` the rows of
-//! `G` of the `k` sources, the data is `S^-1 * sources`, so block `i` is `G[i] * S^-1 * sources`.
-//! Any `k` rows of `G` are independent, so `S` always has an inverse. A kernel of any kind can
-//! take its coefficients from here.
+//! Let `G` be the `(k + m) * k` generator matrix, whose first `k` rows are the identity. Let `S` be
+//! the rows of `G` for the `k` sources. The data is `S^-1 * sources`, so block `i` is
+//! `G[i] * S^-1 * sources`. Any `k` rows of `G` are independent, so `S` always has an inverse. The
+//! coefficients do not depend on the kernel that applies them.
 
 use reed_solomon_erasure::galois_8::{div, mul};
 
@@ -21,7 +22,8 @@ impl Generator {
         Self { k, parity }
     }
 
-    /// The row of block `index`: how it is made from the data.
+    /// Returns the generator's row for block `index`: the coefficients that compute it from the
+    /// data blocks.
     fn row(&self, index: usize) -> Vec<u8> {
         match index.checked_sub(self.k) {
             None => (0..self.k)
@@ -31,7 +33,8 @@ impl Generator {
         }
     }
 
-    /// For each of `missing`, the coefficients of `sources` (exactly `k`, distinct) that give it.
+    /// Returns, for each block in `missing`, the coefficients that compute it from `sources`. There
+    /// must be exactly `k` distinct sources.
     pub(crate) fn coefficients(&self, sources: &[usize], missing: &[usize]) -> Vec<Vec<u8>> {
         assert_eq!(sources.len(), self.k, "a decode takes exactly k sources");
         let inverse = invert(sources.iter().map(|&index| self.row(index)).collect());
@@ -42,18 +45,19 @@ impl Generator {
     }
 }
 
-/// As [`Generator::coefficients`], row after row, in `O(k * k)`: at 17+3, inverting the matrix took
-/// a fifth of the time in which AVX2 rebuilds a block of 64 KiB.
+/// Computes the same rows as [`Generator::coefficients`], concatenated, in `O(k * k)`. At 17+3,
+/// inverting the matrix takes a fifth of the time that AVX2 needs to rebuild a block of 64 KiB.
 ///
 /// The code evaluates a polynomial `P` of degree below `k`: block `i` of the stripe is `P(i)`, for
-/// data and parity alike. Any `k` blocks determine `P`, and Lagrange's formula gives its value
-/// anywhere else.
+/// data and parity alike. Any `k` blocks determine `P`, and Lagrange's formula gives its value at
+/// any other point.
 pub(crate) fn interpolate(sources: &[usize], wanted: &[usize]) -> Vec<u8> {
     // A stripe has at most 48 blocks, so indices are elements of the field.
     let difference = |a: usize, b: usize| (a ^ b) as u8;
     let mut weights = vec![1; sources.len()];
     for &other in sources {
-        // The inner products don't wait for each other, which makes this three times as fast.
+        // The inner loop's products are independent of each other, which makes this three times as
+        // fast.
         for (weight, &source) in weights.iter_mut().zip(sources) {
             if source != other {
                 *weight = mul(*weight, difference(source, other));
@@ -62,7 +66,7 @@ pub(crate) fn interpolate(sources: &[usize], wanted: &[usize]) -> Vec<u8> {
     }
     let mut rows = Vec::with_capacity(wanted.len() * sources.len());
     for &block in wanted {
-        // 0 for a block that is a source: then only its own coefficient is not 0.
+        // The product is 0 if `block` is itself a source. Only its own coefficient is then nonzero.
         let whole = sources.iter().fold(1, |product, &source| {
             mul(product, difference(block, source))
         });
@@ -76,7 +80,7 @@ pub(crate) fn interpolate(sources: &[usize], wanted: &[usize]) -> Vec<u8> {
     rows
 }
 
-/// A row times a square matrix.
+/// Multiplies a row vector by a square matrix.
 fn multiply(row: &[u8], matrix: &[Vec<u8>]) -> Vec<u8> {
     (0..row.len())
         .map(|column| {
@@ -87,7 +91,7 @@ fn multiply(row: &[u8], matrix: &[Vec<u8>]) -> Vec<u8> {
         .collect()
 }
 
-/// The inverse, by Gauss and Jordan: `O(k^3)`, 32 thousand products at most.
+/// Inverts a matrix by Gauss-Jordan elimination: `O(k^3)`, at most 32 thousand products.
 fn invert(mut left: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let size = left.len();
     let mut right: Vec<Vec<u8>> = (0..size)

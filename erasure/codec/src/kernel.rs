@@ -1,8 +1,9 @@
-//! Linear combinations of blocks over GF(2^8), which is all that encoding and rebuilding are.
+//! Linear combinations of blocks over GF(2^8), the only operation that encoding and rebuilding
+//! need.
 //!
-//! A [`Kernel`] computes them with one instruction set. To add one, implement `simd::Simd`
-//! and list it in [`available`]: the self-check and the tests then run
-//! it wherever the machine has the instructions.
+//! A [`Kernel`] computes them with one instruction set. To add a kernel, implement `simd::Simd` and
+//! list it in [`available`]. The self-check and the tests then run it on every machine that has the
+//! instructions.
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
@@ -21,21 +22,22 @@ use std::fmt::Debug;
 
 pub(crate) use self::table::Table;
 
-/// The bytes of each block that kernels work on at a time, and the shortest blocks they are given.
+/// Bytes of each block that a kernel processes at a time. Also the minimum block length for a
+/// kernel.
 const CHUNK_BYTES: usize = 64;
 
 type Chunk = [u8; CHUNK_BYTES];
 
-/// The arithmetic on one instruction set.
+/// An implementation of the block arithmetic for one instruction set.
 pub(crate) trait Kernel: Debug + Send + Sync {
-    /// The instruction set, for logs.
+    /// Returns the name of the instruction set, for logs.
     fn name(&self) -> &'static str;
 
     /// `outputs[i] = sum over j of coefficients[i * inputs.len() + j] * inputs[j]`
     ///
-    /// Shape: at least one input; all slices have one length of [`CHUNK_BYTES`] or more, which
-    /// need not be a multiple. Since outputs are only written, the last chunk can overlap the one
-    /// before it.
+    /// Shape: at least one input. All slices have the same length, which is at least
+    /// [`CHUNK_BYTES`] but need not be a multiple of it. Outputs are only written, so the last
+    /// chunk can overlap the previous one.
     fn combine_chunks(&self, coefficients: &[u8], inputs: &[&[u8]], outputs: &mut [&mut [u8]]);
 
     /// As [`Kernel::combine_chunks`], for blocks of any length.
@@ -61,7 +63,7 @@ fn padded(input: &[u8]) -> Chunk {
     chunk
 }
 
-/// The kernels that this machine can run, fastest first.
+/// Returns the kernels that this machine can run, fastest first.
 pub(crate) fn available() -> Vec<Box<dyn Kernel>> {
     let kernels: [Option<Box<dyn Kernel>>; _] = [
         #[cfg(target_arch = "x86_64")]
@@ -77,17 +79,18 @@ pub(crate) fn available() -> Vec<Box<dyn Kernel>> {
     kernels.into_iter().flatten().collect()
 }
 
-/// Whether the kernel multiplies every two bytes as [`Table`] does. Takes about 0.1 ms.
+/// Returns whether the kernel agrees with [`Table`] on the product of every pair of bytes. Takes
+/// about 0.1 ms.
 pub(crate) fn is_correct(kernel: &dyn Kernel) -> bool {
     const INPUTS: usize = 16;
-    // Every byte in every input, and a last chunk that overlaps.
+    // Long enough for every byte value in every input, plus an overlapping last chunk.
     const LEN: usize = 256 + CHUNK_BYTES + 33;
     let inputs: Vec<Vec<u8>> = (0..INPUTS)
         .map(|input| (0..LEN).map(|at| (at * 7 + input * 29) as u8).collect())
         .collect();
     let inputs: Vec<&[u8]> = inputs.iter().map(Vec::as_slice).collect();
     let coefficients: Vec<u8> = (0..=255).collect();
-    // Kernels may treat few outputs differently; 16 of them take every coefficient.
+    // Kernels may have special cases for few outputs. With 16 outputs, every coefficient is used.
     [1, 2, 3, 16].into_iter().all(|outputs| {
         let coefficients = &coefficients[256 - outputs * INPUTS..];
         let run = |kernel: &dyn Kernel| {

@@ -1,10 +1,11 @@
-//! Reed-Solomon over GF(2^8) behind a trait: the one crate that may hold unsafe kernels.
+//! Reed-Solomon coding over GF(2^8), behind a trait. The unsafe vector kernels are confined to this
+//! crate.
 //!
-//! A [`Codec`] does arithmetic on equal blocks of bytes and knows nothing of stripes, drives or
-//! blobs. The code itself is part of the disk format: GF(2^8) with polynomial 0x11D, the
-//! systematic Vandermonde matrix that Backblaze, klauspost and `reed-solomon-erasure` use. Every
-//! implementation must give the same parity bit for bit; `golden/parity.txt` says which.
-//! [`Vectorized`] is the fast one, and [`Reference`] the oracle.
+//! A [`Codec`] does arithmetic on blocks of equal length and knows nothing about drives or blobs.
+//! The code is part of the disk format: GF(2^8) with polynomial 0x11D, and the systematic
+//! Vandermonde matrix that Backblaze, klauspost and `reed-solomon-erasure` use. Every
+//! implementation must produce exactly the parity recorded in `golden/parity.txt`. [`Vectorized`]
+//! is the fast implementation, and [`Reference`] is the test oracle.
 
 mod decode;
 mod kernel;
@@ -14,7 +15,7 @@ mod vectorized;
 pub use reference::Reference;
 pub use vectorized::Vectorized;
 
-/// How many data and parity blocks a stripe has.
+/// The numbers of data and parity blocks in a stripe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Code {
     k: u8,
@@ -22,12 +23,12 @@ pub struct Code {
 }
 
 impl Code {
-    /// The most data blocks.
+    /// Maximum number of data blocks.
     pub const MAX_K: u8 = 32;
-    /// The most parity blocks.
+    /// Maximum number of parity blocks.
     pub const MAX_M: u8 = 16;
 
-    /// `k` data and `m` parity blocks.
+    /// Creates a code with `k` data and `m` parity blocks.
     ///
     /// # Errors
     /// `Unsupported` unless `1 <= k <= 32` and `m <= 16`.
@@ -38,66 +39,66 @@ impl Code {
         Ok(Self { k, m })
     }
 
-    /// Data blocks of a stripe.
+    /// Returns the number of data blocks in a stripe.
     #[must_use]
     pub const fn k(self) -> usize {
         self.k as usize
     }
 
-    /// Parity blocks of a stripe.
+    /// Returns the number of parity blocks in a stripe.
     #[must_use]
     pub const fn m(self) -> usize {
         self.m as usize
     }
 
-    /// Blocks of a stripe: `k + m`.
+    /// Returns the number of blocks in a stripe, `k + m`.
     #[must_use]
     pub const fn width(self) -> usize {
         self.k() + self.m()
     }
 }
 
-/// The caller broke the contract; nothing was computed.
+/// Invalid arguments to a codec. Nothing was computed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// No such code.
+    /// `k` or `m` is out of range.
     #[error(
         "unsupported erasure code with {k} data and {m} parity blocks: k must be 1 to 32 and m 0 \
          to 16"
     )]
     Unsupported {
-        /// Data blocks.
+        /// Number of data blocks.
         k: u8,
-        /// Parity blocks.
+        /// Number of parity blocks.
         m: u8,
     },
     /// Too few or too many blocks were given.
     #[error("{expected} {what} blocks are needed, {found} were given")]
     BlockCount {
-        /// Which blocks.
+        /// The kind of block: "data", "parity" or "source".
         what: &'static str,
-        /// How many there should be (at least).
+        /// The required number. For source blocks it is a minimum.
         expected: usize,
-        /// How many there are.
+        /// The number that was given.
         found: usize,
     },
     /// Blocks of one stripe differ in length.
     #[error("all blocks of a stripe must have the same length, found {expected} and {found} bytes")]
     BlockLen {
-        /// Bytes of the first block.
+        /// Length of the first block in bytes.
         expected: usize,
-        /// Bytes of the one that differs.
+        /// Length of the differing block in bytes.
         found: usize,
     },
-    /// A block that the stripe does not have, or that was given twice.
+    /// A block index is outside the stripe or was given twice.
     #[error("block {0} is not in the stripe or was given twice")]
     BlockIndex(usize),
 }
 
-/// Fills and rebuilds the blocks of a stripe.
+/// Computes the parity of a stripe and rebuilds missing blocks.
 ///
-/// Blocks `0..k` are data, `k..k + m` parity. Implementations keep no state between calls that a
-/// result depends on, and may be called from any thread.
+/// Blocks `0..k` are data, and blocks `k..k + m` are parity. Results never depend on earlier calls,
+/// and implementations may be called from any thread.
 pub trait Codec: Send + Sync + 'static {
     /// Fills `parity` from `data`.
     ///
@@ -114,11 +115,11 @@ pub trait Codec: Send + Sync + 'static {
         parity: &mut [&mut [u8]],
     ) -> Result<(), CodecError>;
 
-    /// Fills the chosen `missing` blocks from any `k` others, and touches no other.
+    /// Rebuilds the `missing` blocks, and only those, from any `k` other blocks.
     ///
     /// Shape: at least `k` sources (only the first `k` are read) and any number of missing blocks,
-    /// each with its index in the stripe, all of one length `L`.
-    /// Cost: `k * missing * L` multiply-adds, and at most the inversion of a `k * k` matrix.
+    /// each with its index in the stripe, all of one length `L`. Cost: `k * missing * L`
+    /// multiply-adds, and at most the inversion of a `k * k` matrix.
     ///
     /// # Errors
     /// `BlockCount`, `BlockLen` and `BlockIndex`.
@@ -130,7 +131,7 @@ pub trait Codec: Send + Sync + 'static {
     ) -> Result<(), CodecError>;
 }
 
-/// Checks the shape of an [`Codec::encode`] and gives the blocks' length.
+/// Validates the arguments of [`Codec::encode`] and returns the block length.
 fn checked_encode(code: Code, data: &[&[u8]], parity: &[&mut [u8]]) -> Result<usize, CodecError> {
     check_count("data", code.k(), data.len())?;
     check_count("parity", code.m(), parity.len())?;
@@ -138,7 +139,7 @@ fn checked_encode(code: Code, data: &[&[u8]], parity: &[&mut [u8]]) -> Result<us
     one_len(lens.chain(parity.iter().map(|block| block.len())))
 }
 
-/// Checks the shape of a [`Codec::reconstruct`] and gives the blocks' length.
+/// Validates the arguments of [`Codec::reconstruct`] and returns the block length.
 fn checked_reconstruct(
     code: Code,
     sources: &[(usize, &[u8])],

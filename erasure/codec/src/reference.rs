@@ -1,8 +1,9 @@
-//! The reference: plain and portable, on `reed-solomon-erasure`. Faster kernels must match it.
+//! The simple, portable reference codec, built on `reed-solomon-erasure`. Faster kernels must match
+//! it.
 //!
-//! Parity comes from that crate. Its own rebuild wants every block mutable and makes all missing
-//! ones, so ours takes the coefficients from [`Generator`] and the crate's table multiplication;
-//! the tests hold both against each other.
+//! That crate computes the parity. Its rebuild function needs every block to be mutable and
+//! rebuilds all missing blocks. This codec therefore rebuilds with the coefficients from
+//! [`Generator`] and the crate's table multiplication. The tests compare the two methods.
 
 use std::sync::OnceLock;
 
@@ -11,7 +12,7 @@ use reed_solomon_erasure::galois_8::{ReedSolomon, mul_slice, mul_slice_xor};
 use crate::decode::Generator;
 use crate::{Code, Codec, CodecError, checked_encode, checked_reconstruct};
 
-/// The reference codec. Matrices are built once for each `(k, m)` and kept.
+/// The reference codec. Matrices are built once for each `(k, m)` and cached.
 #[derive(Debug)]
 pub struct Reference {
     matrices: Box<[OnceLock<Matrices>]>,
@@ -19,7 +20,7 @@ pub struct Reference {
 
 #[derive(Debug)]
 struct Matrices {
-    /// `None` without parity, which the crate does not know.
+    /// `None` if `m` is 0, which the crate does not support.
     encoder: Option<ReedSolomon>,
     generator: Generator,
 }
@@ -31,7 +32,7 @@ impl Default for Reference {
 }
 
 impl Reference {
-    /// A codec that has built no matrix yet.
+    /// Creates the codec. Matrices are built on first use.
     #[must_use]
     pub fn new() -> Self {
         let codes = usize::from(Code::MAX_K) * (usize::from(Code::MAX_M) + 1);
@@ -55,8 +56,8 @@ impl Matrices {
             };
         }
         let encoder = ReedSolomon::new(code.k(), code.m()).expect("k >= 1, m >= 1, k + m <= 48");
-        // Byte `j` of data block `j` is 1 and all else 0: byte `j` of parity `i` is then the
-        // coefficient of data block `j` in it, so the parity blocks are the generator's rows.
+        // Encode the identity matrix. Byte `j` of parity block `i` is then the coefficient of data
+        // block `j`, so the parity blocks are the generator's rows.
         let unit: Vec<Vec<u8>> = (0..code.k())
             .map(|row| {
                 (0..code.k())

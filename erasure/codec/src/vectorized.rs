@@ -1,4 +1,5 @@
-//! The codec for production: the fastest kernel that the machine has and that computes correctly.
+//! The production codec, which uses the fastest kernel that the machine supports and that passes a
+//! self-check.
 
 use crate::decode::interpolate;
 use crate::kernel::{self, Kernel, Table};
@@ -18,14 +19,14 @@ impl Default for Vectorized {
 }
 
 impl Vectorized {
-    /// Chooses the kernel. Each candidate is first checked against lookup tables, in about 0.1 ms:
-    /// a faulty processor or hypervisor must not write wrong parity.
+    /// Chooses the kernel. Each candidate is first checked against lookup tables, in about 0.1 ms,
+    /// so that a faulty processor or hypervisor does not cause wrong parity.
     #[must_use]
     pub fn new() -> Self {
         Self::choose(kernel::available())
     }
 
-    /// One codec for each kernel that this machine can run, for tests and benchmarks.
+    /// Returns one codec for each kernel that this machine can run, for tests and benchmarks.
     #[must_use]
     pub fn with_each_kernel() -> Vec<Self> {
         kernel::available()
@@ -51,13 +52,14 @@ impl Vectorized {
         }
     }
 
-    /// The kernel in use: "avx512-gfni", "avx2-gfni", "avx2", "neon", "portable" or "table".
+    /// Returns the kernel in use: "avx512-gfni", "avx2-gfni", "avx2", "neon", "portable" or
+    /// "table".
     #[must_use]
     pub fn kernel(&self) -> &'static str {
         self.kernel.name()
     }
 
-    /// Faster kernels that computed something wrong, so they are not used. An operator should know:
+    /// Returns the faster kernels that failed the self-check. Report them to the operator, because
     /// the processor may be faulty.
     #[must_use]
     pub fn rejected(&self) -> &[&'static str] {
@@ -102,7 +104,7 @@ impl Codec for Vectorized {
 mod tests {
     use super::{Kernel, Table, Vectorized};
 
-    /// Computes as [`Table`], but for one product of the 65,536.
+    /// A kernel that matches [`Table`] except for one of the 65,536 products.
     #[derive(Debug)]
     struct Faulty;
 

@@ -1,4 +1,5 @@
-//! Any k of the k + m blocks give every other block back; a broken contract computes nothing.
+//! Tests that any k of the k + m blocks rebuild all others, and that invalid arguments are
+//! rejected.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -32,7 +33,8 @@ fn rebuilt(
     blocks
 }
 
-/// A code, data for it, and an order of its blocks, of which the first `k` will be kept.
+/// Generates a code, its data, and a permutation of the blocks. The first `k` of the permutation
+/// survive.
 fn cases() -> impl Strategy<Value = (Code, Vec<Vec<u8>>, Vec<usize>)> {
     (1..=Code::MAX_K, 0..=Code::MAX_M, 0..200_usize).prop_flat_map(|(k, m, len)| {
         let code = Code::new(k, m).unwrap();

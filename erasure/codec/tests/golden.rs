@@ -1,8 +1,8 @@
-//! The code is part of the disk format: these vectors say what every codec must compute.
+//! Test vectors that every codec must reproduce, because the code is part of the disk format.
 //!
 //! `golden/parity.txt` has one line for each (k, m), `k m len seed sha256(parity blocks in order)`,
-//! over data from [`data`]. It is written once, by `HOLDFAST_WRITE_GOLDEN=1 cargo test`; a change
-//! in it would mean that blobs that are already on drives could not be read any more.
+//! over data from [`data`]. It is written once, by `HOLDFAST_WRITE_GOLDEN=1 cargo test`. A change
+//! to it would mean that blobs already on drives are no longer readable.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -13,7 +13,8 @@ use sha2::{Digest, Sha256};
 
 const GOLDEN: &str = "golden/parity.txt";
 
-/// SplitMix64, eight little-endian bytes a step: `k` blocks of `len` bytes, one after the other.
+/// Generates `k` consecutive blocks of `len` bytes with SplitMix64, eight little-endian bytes per
+/// step.
 fn data(seed: u64, k: usize, len: usize) -> Vec<Vec<u8>> {
     let mut state = seed;
     let mut bytes = std::iter::from_fn(move || {
@@ -43,7 +44,8 @@ fn vectors(codec: &dyn Codec) -> String {
         for m in 0..=Code::MAX_M {
             let code = Code::new(k, m).unwrap();
             let seed = u64::from(k) << 8 | u64::from(m);
-            // Odd lengths of all residues: kernels go wrong in the tail of a block.
+            // Use unaligned lengths with all remainders, because kernel bugs tend to be in the tail
+            // of a block.
             let len = 64 + usize::from(k) * 17 + usize::from(m);
             let parity = parity(codec, code, &data(seed, code.k(), len)).concat();
             let hash = hex::encode(Sha256::digest(&parity));

@@ -1,20 +1,21 @@
-//! Every kernel that this machine can run gives the reference's bytes, and writes no others.
+//! Tests that every available kernel matches the reference and writes nothing outside its outputs.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use holdfast_codec::{Code, Codec, Reference, Vectorized};
 use proptest::prelude::{Just, Strategy, prop_oneof, proptest};
 
-/// Bytes around each output, which must stay as they are.
+/// Guard bytes around each output, which must remain unchanged.
 const MARGIN: usize = 64;
 
-/// What to compute on blocks of `len` bytes, each of which starts at another alignment.
+/// A test case on blocks of `len` bytes, each with a different alignment.
 #[derive(Debug, Clone)]
 struct Case {
     code: Code,
     len: usize,
     offset: usize,
-    /// The first `k` are sources; the others are rebuilt, and one source with them.
+    /// The first `k` blocks are sources. The other blocks are rebuilt, along with one of the
+    /// sources.
     order: Vec<usize>,
 }
 
@@ -49,7 +50,8 @@ impl Case {
         (self.offset + block * 5) % MARGIN
     }
 
-    /// The buffers of parity, then those of rebuilt blocks, with what surrounds the blocks.
+    /// Returns the buffers of the parity blocks and then of the rebuilt blocks, including their
+    /// guard bytes.
     fn run(&self, codec: &dyn Codec, inputs: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let k = self.code.k();
         let inputs = (0..k).map(|input| &inputs[input][self.start(input)..]);
@@ -77,8 +79,7 @@ impl Case {
 }
 
 fn cases() -> impl Strategy<Value = Case> {
-    // Around the 64 bytes that kernels take at a time, and beyond the 8 KiB after which they turn
-    // to the next inputs.
+    // Lengths around the chunk size of 64 bytes, and beyond the tile size of 8 KiB.
     let lens = prop_oneof![0..300_usize, 8_000..25_000_usize];
     (1..=Code::MAX_K, 0..=Code::MAX_M, lens, 0..MARGIN).prop_flat_map(|(k, m, len, offset)| {
         let code = Code::new(k, m).unwrap();

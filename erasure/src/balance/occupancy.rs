@@ -1,22 +1,25 @@
-//! How the fragments of one blob lie over zones and nodes, and where each may go.
+//! The distribution of one blob's fragments over zones and nodes, and the moves that it allows.
 //!
-//! A fragment goes to another zone, or another node, only from one that has most of the blob to one that has
-//! least, and fewer. Where a blob lies evenly that exchanges the counts of two, so it lies as evenly
-//! as before, and the worker `spread` has nothing to take back: see [`spread`](crate::spread).
-//! So a zone has one more fragment or one fewer of a blob at most. Summed over all blobs that is how
-//! much or little it can hold.
+//! A fragment may change zones only from a zone with the most fragments of the blob to a zone with
+//! the fewest, and the counts must differ. The same rule applies to nodes. For an evenly spread
+//! blob, such a move just swaps two counts. The blob stays as evenly spread as before, so the
+//! `spread` task has nothing to undo: see [`spread`](crate::spread).
+//!
+//! A zone can therefore gain or lose at most one fragment of each blob. Summing over all blobs
+//! gives the minimum and maximum bytes that the zone can hold.
 
 use super::tree::DriveTree;
 
-/// See the module.
+/// The number of one blob's fragments in each zone and node.
 #[derive(Debug)]
 pub(super) struct Occupancy<'a> {
     tree: &'a DriveTree,
-    /// Those that have a fragment.
+    /// The zones that hold a fragment.
     zones: Vec<ZoneLoad>,
-    /// Each with its number of fragments.
+    /// The nodes that hold a fragment, each with its number of fragments.
     nodes: Vec<(usize, usize)>,
-    /// Most fragments in a zone, and fewest in one that has a drive to spare.
+    /// `most` is the highest fragment count of any zone. `least` is the lowest among zones with an
+    /// unused drive.
     most: usize,
     least: Option<usize>,
 }
@@ -25,12 +28,13 @@ pub(super) struct Occupancy<'a> {
 struct ZoneLoad {
     zone: usize,
     fragments: usize,
-    /// Most fragments on a node, and fewest on one that has a drive to spare.
+    /// `most` is the highest fragment count of the zone's nodes. `least` is the lowest among nodes
+    /// with an unused drive.
     most: usize,
     least: Option<usize>,
 }
 
-/// Where a fragment may go.
+/// The zones and nodes to which one fragment may move.
 #[derive(Debug)]
 pub(super) struct Ways<'a> {
     of: &'a Occupancy<'a>,
@@ -38,7 +42,7 @@ pub(super) struct Ways<'a> {
     pub(super) node: usize,
     pub(super) leaves_zone: bool,
     pub(super) leaves_node: bool,
-    /// Fragments on its node.
+    /// Number of the blob's fragments on this fragment's node.
     fragments: usize,
 }
 
@@ -74,7 +78,8 @@ impl<'a> Occupancy<'a> {
         }
     }
 
-    /// Whether a zone, or a node of a zone, has two fragments more than another could have.
+    /// Returns whether a zone has at least two fragments more than another zone with an unused
+    /// drive, or the same is true of two nodes in a zone.
     pub(super) fn is_uneven(&self) -> bool {
         let differ =
             |most: usize, least: Option<usize>| least.is_some_and(|least| most > least + 1);
@@ -97,7 +102,7 @@ impl<'a> Occupancy<'a> {
         found.map_or(0, |one| one.1)
     }
 
-    /// Where a fragment on this drive may go.
+    /// Returns the allowed destinations of the fragment on `drive`.
     pub(super) fn ways(&self, drive: usize) -> Ways<'_> {
         let leaf = &self.tree.drives[drive];
         let zone = self.zone(leaf.zone);
@@ -113,7 +118,7 @@ impl<'a> Occupancy<'a> {
         }
     }
 
-    /// Whether a zone can have a fragment fewer, for another that has one more.
+    /// Returns whether a zone can give one fragment to another zone.
     fn gives(&self, zone: &ZoneLoad) -> bool {
         let takes = |least| {
             self.least
@@ -122,7 +127,7 @@ impl<'a> Occupancy<'a> {
         zone.fragments == self.most && self.fewest_in_least().is_some_and(takes)
     }
 
-    /// Whether a zone can have a fragment more.
+    /// Returns whether a zone can take one more fragment.
     fn takes(&self, zone: &ZoneLoad) -> bool {
         let full = self.zones.iter().filter(|load| load.fragments == self.most);
         let most = full.map(|load| load.most).max().unwrap_or(0);
@@ -131,7 +136,7 @@ impl<'a> Occupancy<'a> {
             && zone.least.is_some_and(|least| least < most)
     }
 
-    /// The fewest fragments on a node of the zones that have fewest.
+    /// Returns the lowest fragment count of a node in the zones with the fewest fragments.
     fn fewest_in_least(&self) -> Option<usize> {
         if self.zones.len() < self.tree.zones.len() {
             return Some(0);
@@ -163,13 +168,13 @@ impl ZoneLoad {
 }
 
 impl Ways<'_> {
-    /// Whether it may go to some node of a zone.
+    /// Returns whether the fragment may move to some node of `zone`.
     pub(super) fn enters_zone(&self, zone: usize) -> bool {
         let of = self.of;
         zone == self.zone || self.leaves_zone && Some(of.zone(zone).fragments) == of.least
     }
 
-    /// The same of a node in such a zone.
+    /// Returns whether the fragment may move to `node`, given that it may enter the node's zone.
     pub(super) fn enters_node(&self, node: usize) -> bool {
         let fragments = self.of.on_node(node);
         let zone = self.of.zone(self.of.tree.nodes[node].zone);
@@ -178,16 +183,16 @@ impl Ways<'_> {
     }
 }
 
-/// How much or little zones and nodes can hold.
+/// The minimum and maximum bytes that each zone and node can hold.
 #[derive(Debug)]
 pub(super) struct Limits {
     zones: Vec<Sum>,
     nodes: Vec<Sum>,
-    /// One fragment of each blob.
+    /// Total bytes of one fragment of every blob.
     each: u64,
 }
 
-/// Over the blobs of which a zone or node has something.
+/// Byte totals over the blobs that have a fragment in one zone or node.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sum {
     least: u64,
@@ -204,7 +209,7 @@ impl Limits {
         }
     }
 
-    /// Adds a blob whose fragments have so many bytes each.
+    /// Adds a blob whose fragments are `bytes` long each.
     pub(super) fn add(&mut self, blob: &Occupancy<'_>, bytes: u64) {
         if blob.zones.is_empty() {
             return;
@@ -224,7 +229,7 @@ impl Limits {
         }
     }
 
-    /// The most that a drive can hold: one fragment of each blob.
+    /// Returns the maximum bytes that a drive can hold, which is one fragment of every blob.
     pub(super) const fn of_drive(&self) -> u64 {
         self.each
     }
@@ -245,7 +250,8 @@ impl Sum {
         self.each += bytes;
     }
 
-    /// The least and the most. Of a blob of which it has nothing it can have one fragment.
+    /// Returns the minimum and maximum bytes. The maximum includes one fragment of each blob that
+    /// has none here yet.
     const fn range(self, each: u64) -> (u64, u64) {
         (self.least, self.most + (each - self.each))
     }

@@ -1,4 +1,5 @@
-//! The balance of one pool. [`DriveUsage`](super::DriveUsage) and [`BalancePlan`](super::BalancePlan) describe the methods.
+//! Rebalancing within one pool. The methods are documented on [`DriveUsage`](super::DriveUsage) and
+//! [`BalancePlan`](super::BalancePlan).
 
 use holdfast_types::{BlobLocation, Drive, DriveId, FragmentIndex};
 
@@ -8,7 +9,7 @@ use super::takers::Takers;
 use super::tree::DriveTree;
 use crate::spread::{BetterPlace, Spread};
 
-/// What placements have on each drive.
+/// The bytes that placements occupy on each drive of a pool.
 #[derive(Debug)]
 pub(super) struct PoolUsage {
     tree: DriveTree,
@@ -69,7 +70,7 @@ impl PoolUsage {
     }
 }
 
-/// What would lie better elsewhere of a blob whose fragments are `on` these drives.
+/// Returns the moves that `spread` would make for a blob whose fragments are `on` these drives.
 fn misplaced(
     tree: &DriveTree,
     spread: Option<&Spread>,
@@ -82,25 +83,26 @@ fn misplaced(
     }
 }
 
-/// Which fragments move so that drives come to their shares. It takes what it has named for moved.
+/// Chooses the moves within one pool. It assumes that every move it returns is carried out.
 #[derive(Debug)]
 pub(super) struct PoolPlan {
     tree: DriveTree,
     loads: Vec<Load>,
     takers: Takers,
     spread: Option<Spread>,
-    /// Bytes of all placements, and of those that it was shown.
+    /// Bytes of all placements, and of those that the second pass has visited so far.
     total_bytes: u64,
     seen_bytes: u64,
-    /// Whether a drive was far from its share. If not, the pool is left alone while others are rebalanced.
+    /// Whether any drive was far from its share. If not, the pool is left alone while other pools
+    /// are rebalanced.
     is_wanted: bool,
 }
 
-/// A drive's part in the plan.
+/// A drive's target and actual bytes during a plan.
 #[derive(Debug)]
 struct Load {
     share: u64,
-    /// Bytes that it had, and has with what was moved.
+    /// Bytes on the drive before the plan (`first`), and after the moves chosen so far (`now`).
     first: u64,
     now: u64,
     is_far: bool,
@@ -179,9 +181,10 @@ impl PoolPlan {
         moves
     }
 
-    /// Which fragment goes, from where, to where: from the drive that is fullest by its share.
+    /// Returns the next move as (fragment, source, target). Prefers the source that is fullest
+    /// relative to its share.
     fn next_move(&self, blob: &Moving) -> Option<(usize, usize, usize)> {
-        // What was written since the count is beyond the total.
+        // Blobs written since the first pass can push `seen_bytes` beyond the total.
         let progress = rank(self.seen_bytes, self.total_bytes).min(WHOLE);
         let here = blob.on.iter().zip(&blob.before).enumerate();
         let mut givers: Vec<(usize, usize)> = here
@@ -214,12 +217,12 @@ impl PoolPlan {
     }
 }
 
-/// A blob whose moves are chosen.
+/// A blob whose moves are being chosen.
 struct Moving {
-    /// The drive of each fragment, as it was and with what was chosen.
+    /// The drive of each fragment, before and after the moves chosen so far.
     before: Vec<Option<usize>>,
     on: Vec<Option<usize>>,
-    /// Of one fragment.
+    /// Length of one fragment.
     bytes: u64,
 }
 
@@ -232,21 +235,24 @@ impl Load {
         self.now.saturating_sub(self.share)
     }
 
-    /// Whether it can do without a fragment: a drive that is far below its share would not be filled by
-    /// what others have above theirs to the byte.
+    /// Returns whether the drive can give up a fragment. It may drop slightly below its share,
+    /// because the exact surpluses of other drives would not suffice to fill a drive that is far
+    /// below its share.
     const fn can_give(&self, bytes: u64) -> bool {
         self.now >= bytes.saturating_add(self.share - self.share / GIVES_BELOW)
     }
 
-    /// Whether it is to be relieved and has given less than is due by now.
+    /// Returns whether the drive is far above its share and has shed less than `progress` of its
+    /// surplus.
     fn is_behind(&self, progress: u64) -> bool {
         let given = self.first.saturating_sub(self.now);
         let due = self.first.saturating_sub(self.share);
         self.is_far && self.now > self.share && rank(given, due) < progress
     }
 
-    /// The order in which drives are given something: those far below their share by how much of what they
-    /// lacked they have got, then the others, the emptiest first.
+    /// Returns the drive's rank as a target, lowest first. Drives far below their share come first,
+    /// ordered by the fraction of their deficit that was filled. The other drives follow, emptiest
+    /// first.
     fn rank_as_taker(&self) -> Option<u64> {
         if self.lacks() == 0 {
             None
@@ -261,7 +267,7 @@ impl Load {
     }
 }
 
-/// A part of a whole as a number that can be compared: [`WHOLE`] is all of it.
+/// Returns `part / whole` as a fixed-point number in which [`WHOLE`] is 1.
 fn rank(part: u64, whole: u64) -> u64 {
     let rank = u128::from(part) * u128::from(WHOLE) / u128::from(whole.max(1));
     u64::try_from(rank).unwrap_or(u64::MAX)
@@ -272,8 +278,8 @@ fn permille(part: u64, whole: u64) -> u64 {
 }
 
 const WHOLE: u64 = 1 << 32;
-/// How far a drive is from its share when it is brought there, in thousandths of it. Below that new
-/// writes, which go where room is, even it out.
+/// The deviation from its share, in thousandths, at which a drive is corrected. New writes even out
+/// smaller deviations, because they prefer drives with free space.
 const FAR_PERMILLE: u64 = 100;
-/// A drive gives until it is so small a part below its share: a fiftieth.
+/// A drive gives up fragments until it is 1/50 below its share.
 const GIVES_BELOW: u64 = 50;

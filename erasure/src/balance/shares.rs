@@ -1,14 +1,14 @@
-//! What each drive should hold: as full as all others by fraction of its capacity, as far as zones, nodes
-//! and drives can be.
+//! Computes each drive's share of the bytes. All drives are filled to the same fraction of their
+//! capacity, as far as the limits of zones, nodes and drives allow.
 //!
-//! Limits are nested: those of a drive within those of its node, and these within those of its zone. So all is
-//! poured in at one level, like water; where a zone's limits hold it back, it has a level of its own,
-//! and so do its nodes.
+//! This is a water-filling algorithm with nested limits: drives within nodes, and nodes within
+//! zones. It finds one fill level for the whole pool. A zone that reaches one of its limits gets
+//! its own level, and so does a node within a zone.
 
 use super::occupancy::Limits;
 use super::tree::DriveTree;
 
-/// The share of each drive of what all hold.
+/// Returns each drive's share of the total bytes in `held`.
 pub(super) fn shares(tree: &DriveTree, held: &[u64], limits: &Limits) -> Vec<u64> {
     let pour = Pour {
         tree,
@@ -49,13 +49,14 @@ pub(super) fn shares(tree: &DriveTree, held: &[u64], limits: &Limits) -> Vec<u64
     shares
 }
 
-/// What parts of the store hold at a level: the fraction of their capacity to which drives are full.
+/// Computes the bytes that drives, nodes and zones hold at a level, which is a fraction of drive
+/// capacity.
 struct Pour<'a> {
     tree: &'a DriveTree,
     limits: &'a Limits,
-    /// The most that each drive can hold.
+    /// Maximum bytes that each drive can hold.
     most: Vec<f64>,
-    /// Its capacity but for what others have taken of it: other data, and what waits to be deleted.
+    /// Each drive's capacity, minus the space used by unrelated data and by garbage.
     capacity: Vec<f64>,
 }
 
@@ -81,10 +82,10 @@ fn within(held: f64, (least, most): (u64, u64)) -> f64 {
     held.max(least as f64).min(most as f64)
 }
 
-/// The level at which `held` comes to `total`, or the highest if there is none.
+/// Returns the level at which `held` reaches `total`, or the highest level if it never does.
 fn level_of(total: f64, held: impl Fn(f64) -> f64) -> f64 {
     let (mut low, mut high) = (0.0, 1.0);
-    // Drives of a byte each would hold this.
+    // At the level `HIGHEST`, even drives with a capacity of one byte would hold the total.
     while held(high) < total && high < HIGHEST {
         high *= 16.0;
     }
@@ -100,5 +101,5 @@ fn level_of(total: f64, held: impl Fn(f64) -> f64) -> f64 {
 }
 
 const HIGHEST: f64 = 18e18;
-/// Enough for single bytes on a drive of exabytes.
+/// Bisection steps. Enough for byte precision on a drive of exabytes.
 const HALVINGS: usize = 64;

@@ -1,19 +1,20 @@
-//! The drives that can be given something, in order, so that the next one for a fragment is found without
-//! a look at all of them.
+//! An ordered index of the drives that can receive fragments. It finds a target without scanning
+//! all drives.
 
 use std::collections::BTreeSet;
 
 use super::occupancy::Ways;
 use super::tree::DriveTree;
 
-/// Drives with a rank, the lowest first. Nodes and zones rank by the first of their drives.
+/// Target drives ordered by rank, lowest first. A node or zone has the lowest rank among its
+/// drives.
 #[derive(Debug)]
 pub(super) struct Takers {
     ranks: Vec<Option<u64>>,
     zones: BTreeSet<(u64, usize)>,
-    /// Of each zone.
+    /// The ranked nodes of each zone.
     nodes: Vec<BTreeSet<(u64, usize)>>,
-    /// Of each node.
+    /// The ranked drives of each node.
     drives: Vec<BTreeSet<(u64, usize)>>,
 }
 
@@ -31,7 +32,7 @@ impl Takers {
         self.ranks[drive].is_some()
     }
 
-    /// Gives a drive another rank, or none.
+    /// Sets a drive's rank. `None` removes the drive from the index.
     pub(super) fn set(&mut self, tree: &DriveTree, drive: usize, rank: Option<u64>) {
         let (zone, node) = (tree.drives[drive].zone, tree.drives[drive].node);
         let before = std::mem::replace(&mut self.ranks[drive], rank);
@@ -40,7 +41,8 @@ impl Takers {
         exchange(&mut self.zones, zone, old, new);
     }
 
-    /// The first that ranks below `limit`, lies where a fragment may go, and `fits`.
+    /// Returns the first drive that ranks below `limit`, is allowed by `ways`, and satisfies
+    /// `fits`.
     pub(super) fn first(
         &self,
         ways: &Ways<'_>,
@@ -73,7 +75,7 @@ impl Takers {
     }
 }
 
-/// Exchanges a member's rank; gives the first rank before and after.
+/// Replaces a member's rank. Returns the set's lowest rank before and after the change.
 fn exchange(
     of: &mut BTreeSet<(u64, usize)>,
     member: usize,
@@ -96,6 +98,7 @@ fn spend(looks: &mut usize) -> bool {
     *looks > 0
 }
 
-/// Drives that are looked at for one fragment. A blob has at most 48, which can't take another of it; the
-/// rest are for those that lack less than this fragment.
+/// Maximum number of drives examined for one fragment. Up to 48 may be unsuitable because they
+/// already hold a fragment of the blob. The rest allows for drives whose deficit is smaller than
+/// the fragment.
 const MOST_LOOKS: usize = 100;

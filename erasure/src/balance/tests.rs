@@ -1,6 +1,7 @@
-//! Stores that grow, simulated: blobs are placed as writes place them, and moved as plans say.
+//! Simulates growing clusters. Blobs are placed as real writes place them, and moved as the plans
+//! direct.
 //!
-//! Ids and chance follow from a seed, so each run is the same.
+//! Ids and random choices derive from a seed, so the tests are deterministic.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::spread::Spread;
 use crate::testing::{drive_in, pool, region};
 
 const MIB: u64 = 1 << 20;
-/// The capacity of a drive, unless said otherwise.
+/// The default capacity of a drive.
 const CAPACITY: u64 = 1024 * MIB;
 
 struct Cluster {
@@ -36,7 +37,7 @@ impl Cluster {
         }
     }
 
-    /// Nodes in three zones in turn, each with so many drives.
+    /// Creates `nodes` nodes with `drives_each` drives, assigned round-robin to three zones.
     fn of_nodes(nodes: usize, drives_each: usize) -> Self {
         let mut cluster = Self::new(1);
         for node in 0..nodes {
@@ -61,7 +62,7 @@ impl Cluster {
         }
     }
 
-    /// Writes blobs at 4+2 until drives are so full on average, or one can't be written.
+    /// Writes blobs at 4+2 until the drives are `percent` full on average, or a write fails.
     fn fill(&mut self, percent: u64, protect: FailureDomain) {
         let here = pool();
         let kept = KeptIndex::default();
@@ -100,7 +101,7 @@ impl Cluster {
         }
     }
 
-    /// Bytes on each drive.
+    /// Returns the bytes on each drive.
     fn held(&self) -> Vec<u64> {
         let tree = DriveTree::new(&self.drives);
         let mut held = vec![0; self.drives.len()];
@@ -112,14 +113,14 @@ impl Cluster {
         held
     }
 
-    /// Drives say how much room they have.
+    /// Updates the free space that each drive reports.
     fn measure(&mut self) {
         for (held, drive) in self.held().into_iter().zip(&mut self.drives) {
             drive.free_bytes = drive.capacity_bytes.saturating_sub(held);
         }
     }
 
-    /// Rebalances until nothing is to be moved; gives the bytes that were.
+    /// Rebalances until no moves remain. Returns the number of bytes moved.
     fn rebalance(&mut self) -> u64 {
         let mut moved_bytes = 0;
         for _pass in 0..10 {
@@ -140,7 +141,7 @@ impl Cluster {
         panic!("it does not come to an end");
     }
 
-    /// The same by the worker `spread`.
+    /// Applies the moves of the `spread` task. Returns the number of bytes moved.
     fn spread(&mut self) -> u64 {
         self.measure();
         let Some(spread) = Spread::over(&self.drives) else {
@@ -150,8 +151,8 @@ impl Cluster {
         blobs.map(|blob| carry_out(blob, spread.moves(blob))).sum()
     }
 
-    /// What drives would hold if fragments moved one by one from fuller drives to emptier ones, as often
-    /// as it takes, until none can.
+    /// Returns the bytes on each drive after greedily moving single fragments from fuller to
+    /// emptier drives until no such move remains.
     fn evened_out(&self) -> Vec<u64> {
         let tree = DriveTree::new(&self.drives);
         let mut held = self.held();
@@ -192,7 +193,7 @@ fn fragment_bytes(blob: &BlobLocation) -> u64 {
     blob.placement.layout.fragment_len(blob.len)
 }
 
-/// Moves fragments of a blob; gives their bytes.
+/// Applies moves to a blob and returns the number of bytes moved.
 fn carry_out(blob: &mut BlobLocation, moves: Vec<BetterPlace>) -> u64 {
     let bytes = fragment_bytes(blob) * moves.len() as u64;
     for one in moves {
@@ -205,8 +206,9 @@ fn carry_out(blob: &mut BlobLocation, moves: Vec<BetterPlace>) -> u64 {
     bytes
 }
 
-/// What joins gets what the drives of its zone have on average, to 5 %; no more than 1.1 times that is
-/// moved, none of it in other zones, and nothing afterwards.
+/// Asserts that each new drive reaches its zone's average to within 5 %. At most 1.1 times the new
+/// drives' share may move, nothing may move in other zones, and a further rebalance must move
+/// nothing.
 fn assert_grows_well(mut cluster: Cluster, join: impl FnOnce(&mut Cluster)) {
     cluster.fill(90, FailureDomain::Drive);
     cluster.rebalance();
@@ -249,7 +251,7 @@ fn a_node_that_joins_gets_its_share() {
 
 #[test]
 fn a_whole_set_of_drives_gets_its_share() {
-    // As many nodes as there are, in all zones.
+    // Double the number of nodes, across all zones.
     for nodes in [6, 24] {
         assert_grows_well(Cluster::of_nodes(nodes, 2), |cluster| {
             for node in nodes..2 * nodes {
@@ -257,13 +259,13 @@ fn a_whole_set_of_drives_gets_its_share() {
             }
         });
     }
-    // Of one process.
+    // Double the drives of a single server.
     let mut alone = Cluster::new(1);
     alone.add("", 0, 8, CAPACITY);
     assert_grows_well(alone, |cluster| cluster.add("", 0, 8, CAPACITY));
 }
 
-/// Zones, nodes and drives of all sizes, of which some join later, with `spread` at work too.
+/// Uses random sizes of zones, nodes and drives. Some nodes join later, and `spread` runs too.
 #[test]
 fn whatever_the_topology_drives_become_as_full_as_they_can_be() {
     let mut tried = 0;
@@ -290,7 +292,7 @@ fn whatever_the_topology_drives_become_as_full_as_they_can_be() {
         let protect = domains[cluster.rng.random_range(0..3)];
         cluster.fill(25, protect);
         if cluster.blobs.is_empty() {
-            // Too few drives for what is protected.
+            // Too few drives for the protected failure domain.
             continue;
         }
         tried += 1;

@@ -1,10 +1,11 @@
-//! Drives by zone and node, numbered from 0: names would be compared for every fragment of a store.
+//! Numbers the drives, nodes and zones from 0, so that rebalancing need not compare names for every
+//! fragment.
 
 use std::collections::HashMap;
 
 use holdfast_types::{Drive, DriveId, DriveState};
 
-/// See the module.
+/// Drives grouped by node and zone.
 #[derive(Debug)]
 pub(super) struct DriveTree {
     pub(super) by_id: HashMap<DriveId, usize>,
@@ -20,7 +21,7 @@ pub(super) struct Leaf {
     pub(super) zone: usize,
     pub(super) node: usize,
     pub(super) capacity_bytes: u64,
-    /// How much more it can take.
+    /// Bytes that the drive can still accept.
     pub(super) room_bytes: u64,
 }
 
@@ -67,7 +68,8 @@ impl DriveTree {
         tree
     }
 
-    /// Where the fragments of a placement are, as far as they are on these drives.
+    /// Returns the drive number of each fragment of a placement, or `None` for a fragment that is
+    /// on no drive of this tree.
     pub(super) fn find(&self, drives: &[Option<DriveId>]) -> Vec<Option<usize>> {
         let find = |drive: &Option<DriveId>| self.by_id.get(&(*drive)?).copied();
         drives.iter().map(find).collect()

@@ -1,5 +1,5 @@
-//! The formula against every figure that the design page prints, against the chain, and against
-//! drives that are made to fail.
+//! Checks the formula against the figures of the design document, against the Markov chain, and
+//! against a simulation of failing drives.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -20,7 +20,7 @@ fn inputs(k: u8, m: u8, repair_years: f64) -> DurabilityInputs {
     }
 }
 
-/// To one decimal, as it was printed.
+/// Returns the nines rounded to one decimal, as in the design document.
 fn printed(losses_per_year: f64) -> f64 {
     (nines(losses_per_year) * 10.0).round() / 10.0
 }
@@ -55,7 +55,8 @@ fn the_longest_repair_for_eleven_nines() {
         (16, 4, 74.0),
     ] {
         let at = |hours: f64| nines(inputs(k, m, hours * HOUR).losses_per_year_by_chain());
-        // Printed to the hour (the first to a tenth): eleven nines lie within that.
+        // The expected times are rounded to the hour (the first to a tenth), so eleven nines must
+        // fall within that rounding.
         let step = if hours < 1.0 { 0.05 } else { 0.5 };
         assert!(at(hours - step) >= 11.0, "{k}+{m}: {}", at(hours - step));
         assert!(at(hours + step) <= 11.0, "{k}+{m}: {}", at(hours + step));
@@ -82,16 +83,16 @@ fn scrubbing_more_often_adds_nines() {
 
 #[test]
 fn zones_dominate() {
-    // The page cuts these figures rather than rounding them.
+    // The design document truncates these figures instead of rounding them.
     for (k, m, expected) in [(6, 3, 4.6), (8, 4, 4.5), (4, 2, 4.8), (5, 4, 6.5)] {
         let losses = inputs(k, m, DAY).zone_losses_per_year(3, 0.001, 14.0 * DAY);
         let found = (nines(losses) * 10.0).floor() / 10.0;
         assert_eq!(found, expected, "{k}+{m}");
     }
-    // A zone that holds more than m fragments is the end of the blob.
+    // Losing a zone that holds more than m fragments loses the blob.
     let losses = inputs(4, 1, DAY).zone_losses_per_year(3, 0.001, 14.0 * DAY);
     assert_eq!(nines(losses), nines(0.003));
-    // Two zones of five hold four of ten fragments: 6+4 outlives both.
+    // Two zones of five hold four of ten fragments, so 6+4 survives the loss of both.
     let losses = inputs(6, 4, DAY).zone_losses_per_year(5, 0.001, 14.0 * DAY);
     assert!(nines(losses) > 8.0, "{}", nines(losses));
 }
@@ -101,7 +102,7 @@ fn two_regions_square_the_risk() {
     for (k, m, expected) in [(6, 3, 10.4), (5, 4, 14.1)] {
         let region = inputs(k, m, DAY).zone_losses_per_year(3, 0.001, 14.0 * DAY);
         let both = losses_of_two_regions(region, 14.0 * DAY);
-        // The page has 10.4 and 14.2: it cut one and rounded the other.
+        // The design document has 10.4 and 14.2, the first truncated and the second rounded.
         let found = (nines(both) * 10.0).floor() / 10.0;
         assert_eq!(found, expected, "{k}+{m}: {}", nines(both));
     }
@@ -178,8 +179,8 @@ fn without_parity_the_first_failure_is_the_loss() {
     assert!((chain / inputs.losses_per_year() - 1.0).abs() < 1e-9);
 }
 
-/// One blob after another whose fragments go and come back as the model says, until it is lost.
-/// Gives losses a year.
+/// Simulates fragment failures and repairs until `losses` blobs have been lost, one after another.
+/// Returns the losses per year.
 fn simulated(inputs: &DurabilityInputs, losses: u32, seed: u64) -> f64 {
     let mut random = StdRng::seed_from_u64(seed);
     let n = f64::from(inputs.k) + f64::from(inputs.m);
@@ -205,7 +206,8 @@ fn simulated(inputs: &DurabilityInputs, losses: u32, seed: u64) -> f64 {
 
 #[test]
 fn drives_that_fail_at_random_lose_as_many_as_the_formula_says() {
-    // Rates are inflated, because eleven nines can't be sampled: 30 to 100 failures a year for one.
+    // The rates are inflated, because a simulation can't observe eleven nines: 30 to 100 failures a
+    // year for each real one.
     for (k, m, failures, repair, losses) in [
         (4, 2, 1.0, 5.0 * DAY, 3000),
         (4, 2, 3.0, 2.0 * DAY, 3000),
@@ -219,7 +221,7 @@ fn drives_that_fail_at_random_lose_as_many_as_the_formula_says() {
         };
         let found = simulated(&inputs, losses, 42);
         let chain = inputs.losses_per_year_by_chain();
-        // Four standard deviations of so many losses.
+        // Four standard deviations for this number of losses.
         let tolerance = 4.0 / f64::from(losses).sqrt();
         assert!(
             (found / chain - 1.0).abs() < tolerance,

@@ -21,13 +21,14 @@ pub(crate) struct Client {
     /// The gets that follow the current one.
     announced: Mutex<VecDeque<Open>>,
     pub(super) read_ahead_bytes: AtomicU64,
-    /// The bytes for each fragment that its windows have covered.
+    /// Bytes per fragment that the download's prefetch windows have covered.
     pub(super) prefetched_bytes: Arc<AtomicU64>,
 }
 
 impl Blobs {
-    /// Announces a later [`Blobs::get_on`] of this download. Once the gets before it are read ahead to their ends, it is
-    /// read ahead too. Errors are left to that get. Has no effect without [`Blobs::for_download`].
+    /// Announces a later [`Blobs::get_on`] of this download. Its read-ahead starts once that of the
+    /// earlier gets has reached their end. Errors are reported by the later call. Has no effect
+    /// without [`Blobs::for_download`].
     pub fn announce(&self, location: BlobLocation, range: Range<u64>) {
         if let Some(client) = &self.client
             && let Ok(open) = Open::announced(self, client, location, range)
@@ -44,7 +45,8 @@ impl Blobs {
         }
     }
 
-    /// How far this download reads ahead now. Gets that begin later need not be announced yet.
+    /// Returns this download's current read-ahead in bytes. Gets that begin beyond it need not be
+    /// announced yet.
     #[must_use]
     pub fn read_ahead_bytes(&self) -> u64 {
         let client = self.client.as_ref();
@@ -53,7 +55,7 @@ impl Blobs {
 }
 
 impl Client {
-    /// Replaces a new flow with that of the earlier gets, if they had the same route.
+    /// Replaces `flow` with the flow of the earlier gets, if they used the same route.
     pub(super) fn continue_flow(&self, flow: &mut Arc<Flow>) {
         let mut kept = self.flow.lock();
         match &*kept {
@@ -62,7 +64,8 @@ impl Client {
         }
     }
 
-    /// Takes the announced get of these bytes, and drops those before it. `None` also if the blob has moved since.
+    /// Takes the announced get of this range, and drops those announced before it. Returns `None`
+    /// if there is none, or if the blob has moved since.
     pub(super) fn take_announced(
         &self,
         location: &BlobLocation,
@@ -75,7 +78,8 @@ impl Client {
         open.filter(|it| it.location() == location)
     }
 
-    /// Starts runs of the announced gets, behind `ahead` of the current one.
+    /// Starts runs for the announced gets. `ahead` is the read-ahead that the current get already
+    /// has.
     pub(super) fn read_ahead(&self, ahead: Ahead) {
         let mut announced = self.announced.lock();
         let _beyond_the_last = announced

@@ -1,11 +1,13 @@
-//! The memory of a read for a client, which may be slow or pause.
+//! Manages the memory of a download, whose client may be slow or may pause.
 //!
-//! A download reserves nothing. It reads ahead only with spare memory, run by run, and only while its client is not slow.
-//! Otherwise it reads one block when the client asks for it, and has a share of the budget only during that read.
-//! Between two blocks the runs are parked where their own tasks can drop them, since a paused client polls nothing.
+//! A download reserves no memory. It reads ahead only with spare memory, one run at a time, and
+//! only while its client is not slow. Otherwise it reads one block (a *piece*) on demand, and holds
+//! a share of the budget only during that read. Between two blocks, the runs are parked where their
+//! own tasks can drop them, because a paused client does not poll the stream.
 //!
-//! So a slow client holds no share, and every download that waits for memory gets it. From far drives even a slow client
-//! may need a read-ahead. It gets as much as it consumes in a few round trips.
+//! A slow client therefore holds no share, and every download that waits for memory eventually gets
+//! it. With far drives, even a slow client may need read-ahead. It gets as much as it consumes in a
+//! few round trips.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -24,45 +26,52 @@ use crate::blobs::Shared;
 use crate::budget::{Budget, Share, Sharer};
 use crate::reading::Reading;
 
-/// Bytes that are read at once without read-ahead: one block, or several smaller ones.
+/// Size of a piece, which is read at once without read-ahead: one default block, or several smaller
+/// blocks.
 const PIECE_BYTES: u64 = Layout::DEFAULT_BLOCK_LEN as u64;
 
-/// The read-ahead of all clients whose speed is not known yet, however large the budget is. A thousand slow clients
-/// that start together would otherwise have gigabytes read for nothing.
+/// Total read-ahead of all clients whose speed is not known yet, regardless of the budget's size. A
+/// thousand slow clients that start together would otherwise waste gigabytes of reads.
 const TRIAL_BYTES: u64 = 96 << 20;
 
-/// The memory of the runs, and of the single pieces, that downloads are reading from drives at one time. A deeper queue
-/// only makes reads late, and late reads are repeated on other drives.
+/// Memory limits for the runs and for the pieces that downloads are reading from drives at one
+/// time. A deeper queue only makes reads late, and late reads are repeated on other drives.
 const RUNS_IN_FLIGHT_BYTES: u64 = 128 << 20;
 const PIECES_IN_FLIGHT_BYTES: u64 = 64 << 20;
 
-/// On a small machine the processor, not the drives, bounds the pieces of long downloads, and other requests queue behind all in flight.
+/// Limit per core for the pieces of long downloads. On a small machine the CPU is their bottleneck,
+/// and other requests queue behind all pieces in flight.
 const PIECES_BYTES_PER_CORE: u64 = 12 << 20;
-/// Four pieces. They keep a core busy, and delay other requests by only milliseconds. A client that this starves takes
-/// its blocks at once, and so stops counting as slow.
+/// Limit per core for the pieces of slow clients. Four pieces keep a core busy and delay other
+/// requests by only milliseconds. A client that this limit starves consumes its blocks immediately,
+/// and so stops counting as slow.
 const SLOW_PIECES_BYTES_PER_CORE: u64 = 3 << 20;
 
-/// How long a run from far drives waits for a slow client. Players read in bursts, and a second read costs the link.
+/// How long a run from far drives is kept for a slow client. Media players read in bursts, and
+/// reading the run again wastes link bandwidth.
 const FAR_RUNS_KEPT: Duration = Duration::from_secs(5);
 
-/// Limits within the reads' budget, which all downloads of a process share.
+/// Limits within the read budget, shared by all downloads of a process.
 pub(crate) struct DownloadLimits {
     trials: Budget,
     runs_in_flight: Budget,
-    /// Acquired before the reads' budget, never after it.
+    /// Limits the pieces being read. Acquired before the read budget, never after it.
     pub(super) pieces_in_flight: Budget,
-    /// The same for downloads that have just begun, so that a short one does not queue behind a thousand long ones.
+    /// A separate limit for downloads that have just begun, so that a short download does not queue
+    /// behind a thousand long ones.
     pub(super) new_pieces_in_flight: Budget,
-    /// The same for clients that are known to be slow. Their sockets have data for a while, so no other waits behind them.
+    /// A separate limit for slow clients. Their sockets have data for a while, so no other client
+    /// should wait behind them.
     pub(super) slow_pieces_in_flight: Budget,
-    /// The few of those that use the processor. A read that waits for a seek gives its turn up.
+    /// Limits how many pieces of slow clients use the CPU at once. A read that waits for a seek
+    /// gives up its turn.
     pub(super) slow_turns: Budget,
-    /// The same as `pieces_in_flight` for far drives, so that a slow link delays no local download.
+    /// A separate limit for far drives, so that a slow link delays no local download.
     pub(super) far_pieces_in_flight: Budget,
 }
 
 impl DownloadLimits {
-    /// The limits of reads in flight grow with a budget above 2 GiB.
+    /// Creates the limits. The in-flight limits grow with a memory budget above 2 GiB.
     pub(crate) fn new(reads_bytes: u64) -> Self {
         let cores = available_parallelism().map_or(2, |it| it.get().max(2)) as u64;
         let pieces_bytes = PIECES_IN_FLIGHT_BYTES.max(reads_bytes / 16);
@@ -90,20 +99,20 @@ pub(super) struct Download {
 /// The memory of one run that is read ahead.
 pub(super) struct Spare {
     _share: Share,
-    /// Out of [`TRIAL_BYTES`].
+    /// A share of [`TRIAL_BYTES`], held while the client's speed is unknown.
     _trial: Option<Share>,
 }
 
-/// Lets the task of a run end the read-ahead of its download.
+/// Lets a run's task cancel the read-ahead of its download.
 pub(super) struct Watch {
     speed: Arc<Speed>,
     parked: Weak<Parked>,
-    /// How long the run is kept in any case.
+    /// Minimum time for which the run is kept.
     kept: Duration,
 }
 
 impl Spare {
-    /// Memory for a run that follows `ahead`.
+    /// Takes spare memory for a run, given that `ahead` is already being read ahead.
     pub(super) fn take(shared: &Shared, bytes: u64, sharer: Sharer, ahead: Ahead) -> Option<Self> {
         let share = match ahead.bytes > INITIAL_FAR_BYTES {
             true => shared.reads.take_surplus(bytes, sharer),
@@ -125,7 +134,8 @@ impl Download {
         }
     }
 
-    /// How far to read ahead now; `None` for a slow client, and for one that has not proved fast in its trial.
+    /// Returns how far to read ahead now. Returns `None` for a slow client, and for a client that
+    /// did not prove fast during its trial period.
     pub(super) fn read_ahead(&self, reading: &Reading, far_blocks: u64) -> Option<ReadAhead> {
         if far_blocks > 0 {
             let least_bytes = match self.speed.pace() {
@@ -159,7 +169,7 @@ impl Download {
         })
     }
 
-    /// Memory for a run that is read ahead, if there is some to spare.
+    /// Takes memory for a read-ahead run, if any is spare.
     pub(super) fn spare(
         &self,
         shared: &Shared,
@@ -195,7 +205,7 @@ impl Download {
         })
     }
 
-    /// The start of `rest` that is read without read-ahead, and its memory.
+    /// Returns the next piece of `rest` to read without read-ahead, and the source of its memory.
     pub(super) fn piece(
         &self,
         location: &BlobLocation,
@@ -211,19 +221,20 @@ impl Download {
         (piece, RunMemory::Awaited(self.sharer, self.speed.pace()))
     }
 
-    /// Keeps the runs while the client takes a block.
+    /// Stores the runs while the client consumes a block.
     pub(super) fn park(&self, runs: VecDeque<RunTask>) {
         *self.parked.lock() = runs;
     }
 
-    /// The runs that were parked; none if they were dropped meanwhile.
+    /// Takes back the parked runs. Returns none if they were dropped meanwhile.
     pub(super) fn unpark(&self) -> VecDeque<RunTask> {
         take(&self.parked)
     }
 }
 
 impl Watch {
-    /// Does not return: dropping the runs stops the task that calls this.
+    /// Drops the download's parked runs when its client becomes slow. Never returns, because
+    /// dropping the runs aborts the calling task.
     pub(super) async fn drop_runs_when_slow(self) {
         sleep(self.kept).await;
         loop {

@@ -1,4 +1,5 @@
-//! A get in progress: its runs, and when the next one starts.
+//! A get in progress. It holds the runs (groups of stripes read together) and decides when to start
+//! the next one.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -25,15 +26,15 @@ use crate::run::Begun;
 
 pub(super) struct Open {
     reading: Arc<Reading>,
-    /// How many blocks of each stripe come from far drives.
+    /// Number of blocks per stripe that come from far drives.
     far_blocks: u64,
-    /// Where the read began.
+    /// The offset at which the read began.
     start: u64,
-    /// The bytes that were not handed out yet.
+    /// The range that has not been returned yet.
     pub(super) rest: Range<u64>,
-    /// What holds for the first run; whatever comes later follows other bytes.
+    /// Whether the response had begun before the first run. For later runs it always has.
     begun: Begun,
-    /// Consecutive, from the start of `rest`.
+    /// Consecutive runs, beginning at the start of `rest`.
     runs: VecDeque<RunTask>,
     windows: Option<Windows>,
     memory: Memory,
@@ -69,7 +70,7 @@ impl Open {
         Ok(Self::new(reading, client, range, begun, memory))
     }
 
-    /// A get that follows others of a download. It holds no memory yet.
+    /// Creates a get that will follow other gets of a download. It holds no memory yet.
     pub(super) fn announced(
         blobs: &Blobs,
         client: &Client,
@@ -109,7 +110,7 @@ impl Open {
         &self.reading.location
     }
 
-    /// The next block of `rest`, which is not empty.
+    /// Returns the next block of `rest`, which must not be empty.
     pub(super) async fn next(&mut self, client: Option<&Client>) -> Result<Bytes, GetError> {
         let asked_at = Instant::now();
         let may_be_in_place =
@@ -172,8 +173,8 @@ impl Open {
         }
     }
 
-    /// Starts the runs that the read-ahead allows behind those of earlier gets. If they reach the end of this get,
-    /// returns all that is ahead of the reader.
+    /// Starts as many runs as the read-ahead allows, counting those of earlier gets (`before`). If
+    /// the runs reach the end of this get, returns the total read-ahead.
     fn start_runs(&mut self, before: Ahead) -> Option<Ahead> {
         loop {
             let from = self.runs.back().map_or(self.rest.start, |run| run.end);
@@ -200,7 +201,8 @@ impl Open {
         self.runs.push_back(run);
     }
 
-    /// A run to start at `from`. With reserved memory there always is one while nothing is ahead.
+    /// Returns the range and memory of a run at `from`, if one may start. With reserved memory, a
+    /// run may always start when none is in progress.
     fn next_run(&self, from: u64, ahead: Ahead) -> Option<(Range<u64>, RunMemory)> {
         let (shared, location) = (&self.reading.shared, self.location());
         match &self.memory {
@@ -229,7 +231,7 @@ impl Open {
         }
     }
 
-    /// The bytes of a run at `from`, if `read_ahead` allows one more.
+    /// Returns the range of a run at `from`, if `read_ahead` allows another run.
     fn range_ahead(&self, from: u64, ahead: Ahead, read_ahead: ReadAhead) -> Option<Range<u64>> {
         let layout = self.location().placement.layout;
         // Earlier runs may be longer or shorter than those of `read_ahead`.
@@ -274,7 +276,7 @@ fn download(blobs: &Blobs, client: &Client) -> Memory {
     Memory::Download(Download::new(Arc::clone(&client.speed), blobs.sharer))
 }
 
-/// Waits for the memory of a read. A far one takes spare memory beyond that.
+/// Waits for the memory of a read. A read from far drives later takes spare memory in addition.
 async fn reserve(
     blobs: &Blobs,
     reading: &Reading,
@@ -285,7 +287,7 @@ async fn reserve(
     let stripes = stripes_with(range, layout);
     let generous = ReadAhead::generous(layout);
     let wished = generous.memory_needed(layout, len, &stripes);
-    // Long runs could fill a slow link for seconds.
+    // Long runs could saturate a slow link for seconds.
     let read_ahead = match reading.far.is_none() && blobs.shared.reads.has_plenty_for(wished) {
         true => generous,
         false => ReadAhead::usual(layout),
@@ -298,7 +300,7 @@ async fn reserve(
     })
 }
 
-/// The block that has the whole range, if there is one.
+/// Returns the block that contains the whole range, if there is one.
 fn only_block(location: &BlobLocation, range: &Range<u64>) -> Option<Block> {
     let layout = location.placement.layout;
     let mut parts = layout.blocks(range.clone(), location.len);

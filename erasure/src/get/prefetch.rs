@@ -1,14 +1,16 @@
-//! Has the drives load a read's next blocks into their page cache, in windows of 1 to 4 MiB for each fragment.
+//! Asks drives to load a read's next blocks into their page cache, in windows of 1 to 4 MiB per
+//! fragment.
 //!
-//! A seek of a hard disk costs as much as reading 1.4 MB. Without windows, a slow client would cause one for each block.
-//! A run waits until its window is loaded, and holds none of the drives' threads meanwhile. So reads of cached blocks never
-//! queue behind seeks.
+//! A hard disk seek costs as much as reading 1.4 MB. Without windows, a slow client would cause one
+//! seek per block. A run waits until its window is loaded, and holds no drive thread meanwhile.
+//! Reads of cached blocks therefore never queue behind seeks.
 //!
-//! A window is only a hint: errors are left to the runs, and a drive that is late is not waited for. Windows end with
-//! the requested range. They are omitted while the drives answer at once, as flash and a warm cache do.
+//! A window is only a hint. Errors are left for the runs to handle, and a run does not wait for a
+//! late drive. Windows never extend beyond the requested range. They are skipped while the drives
+//! respond immediately, as flash and a warm cache do.
 //!
-//! A run that still waits for a disk has the rest of its window loaded again. The kernel may have evicted it, or the read
-//! may have moved to other fragments.
+//! If a run has to wait for a disk anyway, the rest of its window is loaded again. The kernel may
+//! have evicted it, or the read may have switched to other fragments.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -30,30 +32,33 @@ use crate::quorum::FragmentSet;
 use crate::reading::Reading;
 use crate::run::{READ_DEADLINE, sources};
 
-/// The first windows of a download, for each fragment. They are short, because many clients only look at a file's start.
+/// Length per fragment of a download's first windows. They are short, because many clients read
+/// only the start of a file.
 const FIRST_BYTES: u64 = 1 << 20;
-/// Later windows are as long as all earlier ones together, up to this. A hard disk then seeks a quarter of its time.
+/// Each later window is as long as all earlier ones together, up to this limit. A hard disk then
+/// spends a quarter of its time seeking.
 const MAX_BYTES: u64 = 4 << 20;
-/// The length when memory is short.
+/// The window length when memory is scarce.
 const MIN_BYTES: u64 = 256 << 10;
 
-/// Stripes between two reloads, which bounds the useless calls where every read is slow.
+/// Minimum number of stripes between two reloads. It bounds the useless calls when every read is
+/// slow.
 const RELOAD_STRIPES: u64 = 4;
 
 /// Windows that one drive loads at once. A deeper queue would save few seeks, and delay other requests.
 const WINDOWS_PER_DRIVE: usize = 16;
 
-/// A window that waited for its disk adds this to the drive's score, and one that did not takes 1 off. So a drive gets
-/// windows as long as one in 64 is of use.
+/// A window that had to wait for the disk adds this to the drive's score, and any other window
+/// subtracts 1. A drive therefore gets windows as long as one in 64 is useful.
 const WAIT_SCORE: u32 = 64;
 const MAX_SCORE: u32 = 4 * WAIT_SCORE;
 const INITIAL_SCORE: u32 = 16;
-/// Of the windows for drives without a score, one in so many is still requested.
+/// For drives with a score of 0, one window in this many is still requested as a sample.
 const SAMPLE_EVERY: u32 = 64;
 
-/// What all reads of a process share.
+/// The prefetch state shared by all reads of a process.
 pub(crate) struct Prefetcher {
-    /// The page cache that one window of each read may take together.
+    /// Limit on the total page cache used by one window of every read.
     limit_bytes: u64,
     reads: AtomicU64,
     drives: Mutex<HashMap<DriveId, Arc<DriveQueue>>>,
@@ -63,20 +68,21 @@ pub(crate) struct Prefetcher {
 struct DriveQueue {
     score: AtomicU32,
     loading: Semaphore,
-    /// Acquired before `loading` by windows that no run waits for yet, so that the others overtake them.
+    /// Acquired before `loading` by windows that no run waits for yet, so that awaited windows
+    /// overtake them.
     early: Semaphore,
 }
 
 /// The windows of one get.
 pub(super) struct Windows {
     reading: Arc<Reading>,
-    /// The stripes that no window has yet.
+    /// The stripes that no window covers yet.
     rest: Range<u64>,
-    /// Stripes before `rest` at which the next window is requested.
+    /// The next window is requested when a run comes within this many stripes of `rest`.
     lead: u64,
     /// The first stripe from which a window may be loaded again.
     next_reload: u64,
-    /// The bytes for each fragment of all earlier windows, shared by the gets of a download.
+    /// Total bytes per fragment of all earlier windows, shared by the gets of a download.
     earlier_bytes: Arc<AtomicU64>,
     requested: VecDeque<Window>,
 }
@@ -118,7 +124,8 @@ impl Prefetcher {
 }
 
 impl Windows {
-    /// `None` for a range that one or two calls to each drive cover anyway, and for far drives, whose runs are long.
+    /// Returns `None` for a range that needs only one or two calls per drive, and for far drives,
+    /// whose runs are already long.
     pub(super) fn of(
         reading: &Arc<Reading>,
         range: &Range<u64>,
@@ -140,8 +147,9 @@ impl Windows {
         })
     }
 
-    /// Requests the windows of a run that starts, and the next one if it is near. Returns what the run must wait for.
-    /// `position` is the first byte that the reader has not taken.
+    /// Requests the windows for a starting run, and the next window if it is near. Returns the
+    /// loads that the run must wait for. `position` is the first byte that the reader has not
+    /// consumed.
     pub(super) fn before_run(&mut self, run: &Range<u64>, position: u64) -> Vec<Loaded> {
         let layout = self.reading.location.placement.layout;
         let (stripes, taken) = (
@@ -242,7 +250,7 @@ impl Drop for Windows {
     }
 }
 
-/// The `k` fragments that runs will read if no drive fails meanwhile.
+/// Returns the `k` fragments that runs will read if no drive fails meanwhile.
 fn fragments_to_read(reading: &Reading) -> FragmentSet {
     let placement = &reading.location.placement;
     let k = usize::from(placement.layout.k());
@@ -257,7 +265,7 @@ fn fragments_to_read(reading: &Reading) -> FragmentSet {
         others.intersection(reading.near),
         others.difference(reading.near),
     );
-    // Overloaded disks are all suspect at times, and need their windows most then.
+    // Overloaded disks are sometimes all suspect, and that is when they need prefetching most.
     let suspect = (0..placement.drives.len())
         .filter(|it| reading.drive(*it).is_some() && !healthy.contains(*it));
     let all = (direct.iter().chain(near.iter())).chain(rest.iter().chain(suspect));

@@ -1,4 +1,5 @@
-//! How many stripes are read together, how far ahead, and the memory that this takes.
+//! Decides how many stripes are read together as a run, how far to read ahead, and how much memory
+//! that needs.
 
 use std::ops::Range;
 
@@ -7,52 +8,59 @@ use holdfast_types::{BlobLocation, Layout};
 use crate::reading::Reading;
 use crate::run::sources;
 
-/// Runs that are read at once: the one that is being sent and those that will be next.
+/// Number of concurrent runs, including the one that is being sent.
 const RUNS_AHEAD: usize = 3;
 
-/// Data bytes of a run, where blocks are small: a call to a drive costs as much as 100 KiB of it.
+/// Data bytes of a run, unless a single stripe is larger. A drive call costs as much as reading 100
+/// KiB.
 const RUN_DATA_BYTES: u64 = 512 << 10;
 
-/// The same while memory is plentiful. A call takes 0.03 ms of CPU time on a local drive, and 0.15 ms on a storage
-/// node, both sides together.
+/// Data bytes of a run while memory is plentiful. A call takes 0.03 ms of CPU time on a local
+/// drive, and 0.15 ms on a storage node, counting both sides.
 const LONG_RUN_DATA_BYTES: u64 = 2 << 20;
-/// Runs of that length that are read at once.
+/// Number of concurrent long runs.
 const LONG_RUNS_AHEAD: usize = 2;
-/// Stripes of a run at most, for the smallest blocks.
+/// Maximum stripes per run, which matters only for the smallest blocks.
 const RUN_STRIPES_MAX: u64 = 128;
 
-/// The read-ahead of a far read until its reader proves to be faster.
+/// Initial read-ahead from far drives, until the reader proves to need more.
 pub(super) const INITIAL_FAR_BYTES: u64 = 4 << 20;
-/// The same on a fast link while few downloads begin. New connections take six round trips, so they must open early.
+/// Initial read-ahead on a fast link while few downloads are starting. New connections take six
+/// round trips, so they must open early.
 const GENEROUS_FAR_BYTES: u64 = 16 << 20;
-/// The same for the store's own reads: a part of the usual size takes one round of calls.
+/// Initial read-ahead of internal reads from far drives. It fetches a part of the usual size in one
+/// round of calls.
 pub(super) const INITIAL_OWN_FAR_BYTES: u64 = 8 << 20;
-/// The longest read-ahead: 10 Gbit/s at 200 ms.
+/// Maximum read-ahead, enough for 10 Gbit/s at a round trip of 200 ms.
 const MAX_FAR_BYTES: u64 = 256 << 20;
-/// While the reader waits for one call that has lost a packet, the later ones must keep the route's window full.
+/// Maximum read-ahead in route windows. While the reader waits for a call that lost a packet, later
+/// calls must keep the window full.
 const WINDOWS_AHEAD: u64 = 8;
 const MAX_FAR_RUNS: usize = 512;
-/// The longest call to a far drive. Shorter ones need more connections, each with its own slow start. Longer ones would
-/// outlast the horizon: at a loss of 0.01 % a TCP connection carries about 200 KB in a round trip.
+/// Maximum bytes per call to a far drive. Shorter calls need more connections, each with its own
+/// slow start. Longer calls would outlast the route's horizon, because at 0.01 % packet loss a TCP
+/// connection carries about 200 KB per round trip.
 const MAX_FAR_CALL_BYTES: u64 = 1 << 20;
-/// Runs that share the bytes in flight on a route. Calls then grow as TCP's windows do: a long call on a new connection
-/// would take six round trips, and the reader would wait for it.
+/// Number of runs among which a route's bytes in flight are divided. Calls then grow along with
+/// TCP's windows. A long call on a new connection would take six round trips, and the reader would
+/// wait for it.
 const FAR_RUNS_AT_ONCE: u64 = 32;
-/// A reader that needs less is served in time by one block after the other.
+/// A reader that needs less read-ahead than this is served fast enough by reading one block at a
+/// time.
 const MIN_FAR_BYTES: u64 = 3 * Layout::DEFAULT_BLOCK_LEN as u64 / 2;
 
-/// The runs that a reader has not finished, and their remaining bytes.
+/// The number of runs that a reader has not finished, and their remaining bytes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Ahead {
     pub(super) runs: usize,
     pub(super) bytes: u64,
 }
 
-/// How much is read together, and how far ahead.
+/// The length of a run and the limits on read-ahead.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReadAhead {
     pub(super) run_stripes: u64,
-    /// No run starts while so many runs, or so many bytes, are ahead.
+    /// No run starts while `runs` runs or `data_bytes` bytes are already ahead of the reader.
     pub(super) runs: usize,
     pub(super) data_bytes: u64,
 }
@@ -78,7 +86,7 @@ impl ReadAhead {
         )
     }
 
-    /// For a fast client of storage nodes.
+    /// Returns the read-ahead for a fast client when the drives are on storage nodes.
     pub(super) fn longest(layout: Layout) -> Self {
         Self::of(
             LONG_RUNS_AHEAD,
@@ -87,8 +95,9 @@ impl ReadAhead {
         )
     }
 
-    /// As far as the reader's speed needs, or `least_bytes`, but at most [`WINDOWS_AHEAD`]. `None` if the blocks
-    /// don't come from afar, or the reader needs no read-ahead.
+    /// Returns the read-ahead for far drives: as much as the reader's speed needs, at least
+    /// `least_bytes`, and at most [`WINDOWS_AHEAD`] windows. Returns `None` if no blocks come from
+    /// far drives, or the reader needs no read-ahead.
     pub(super) fn far(reading: &Reading, far_blocks: u64, least_bytes: u64) -> Option<Self> {
         let (flow, layout) = (
             &reading.far.as_ref()?.flow,
@@ -101,9 +110,10 @@ impl ReadAhead {
             return None;
         }
         let bytes = wanted_bytes.min(WINDOWS_AHEAD * window_bytes);
-        // A backlog needs throughput and no early first byte, so its calls are longer. That matters when busy processors
-        // have shrunk the window: calls of one block would load them further. Copies begin in bursts, and their calls
-        // count as requested only after a lookup in the spool, so the window stands in for them.
+        // Region copies need throughput and not an early first byte, so their calls are longer.
+        // That matters when busy CPUs have shrunk the window, because single-block calls would add
+        // to the CPU load. Copies begin in bursts, and their calls count as requested only after a
+        // lookup in the spool, so the window size serves as a lower bound on their load.
         let (load_bytes, runs_per_window) = match reading.is_region_copy {
             true => (
                 flow.route.requested_bytes().max(flow.route.window_bytes()),
@@ -122,12 +132,12 @@ impl ReadAhead {
         Some(Self {
             run_stripes,
             runs: MAX_FAR_RUNS,
-            // A run's blocks arrive together, so the next run must be on its way by then.
+            // A run's blocks arrive together, so the next run must already be in flight by then.
             data_bytes: bytes.max(layout.stripe_data_len() + 1),
         })
     }
 
-    /// Bytes that a read of `stripes` holds at most: all blocks of the runs that are read at once.
+    /// Returns the maximum bytes that a read of `stripes` holds: all blocks of its concurrent runs.
     pub(super) fn memory_needed(self, layout: Layout, blob_len: u64, stripes: &Range<u64>) -> u64 {
         let count = stripes.end.saturating_sub(stripes.start);
         let at_once = count.min(self.runs as u64 * self.run_stripes);
@@ -136,14 +146,14 @@ impl ReadAhead {
     }
 }
 
-/// The read-ahead of a new download while memory is plentiful.
+/// Returns the far read-ahead of a new download while memory is plentiful.
 pub(super) fn generous_far_bytes(reading: &Reading) -> u64 {
     let far = reading.far.as_ref();
     let window_bytes = far.map_or(0, |it| it.flow.route.window_bytes());
     (4 * window_bytes).clamp(INITIAL_FAR_BYTES, GENEROUS_FAR_BYTES)
 }
 
-/// How many blocks of each stripe come from far drives.
+/// Returns the number of blocks per stripe that come from far drives.
 pub(super) fn far_blocks(reading: &Reading) -> u64 {
     let Some(far) = &reading.far else { return 0 };
     let placement = &reading.location.placement;
@@ -153,7 +163,7 @@ pub(super) fn far_blocks(reading: &Reading) -> u64 {
     read.intersection(far.fragments).len() as u64
 }
 
-/// The stripes that hold a range of bytes.
+/// Returns the stripes that contain a range of bytes.
 pub(super) fn stripes_with(range: &Range<u64>, layout: Layout) -> Range<u64> {
     let first = range.start / layout.stripe_data_len();
     match range.is_empty() {
@@ -162,7 +172,8 @@ pub(super) fn stripes_with(range: &Range<u64>, layout: Layout) -> Range<u64> {
     }
 }
 
-/// Bytes that one run over `range` holds at most: any block of its stripes may be needed for a rebuild.
+/// Returns the maximum bytes that one run over `range` holds. A rebuild may need any block of its
+/// stripes.
 pub(super) fn memory_of_range(location: &BlobLocation, range: &Range<u64>) -> u64 {
     let layout = location.placement.layout;
     let stripes = stripes_with(range, layout);
@@ -173,12 +184,12 @@ pub(super) fn memory_of_range(location: &BlobLocation, range: &Range<u64>) -> u6
     )
 }
 
-/// How many stripes are read together.
+/// Returns the number of stripes in a run of the usual length.
 pub(crate) fn run_stripes(layout: Layout) -> u64 {
     stripes_of(RUN_DATA_BYTES, layout)
 }
 
-/// Bytes that one run of so many stripes holds at most.
+/// Returns the maximum bytes that a run of `run_stripes` stripes holds.
 pub(crate) fn memory_of_run(location: &BlobLocation, run_stripes: u64) -> u64 {
     let (layout, len) = (location.placement.layout, location.len);
     ReadAhead::of(1, run_stripes, layout).memory_needed(layout, len, &(0..layout.stripes(len)))
@@ -188,7 +199,7 @@ pub(crate) fn stripes_of(data_bytes: u64, layout: Layout) -> u64 {
     (data_bytes / layout.stripe_data_len()).clamp(1, RUN_STRIPES_MAX)
 }
 
-/// Bytes that a read of `stripes` holds at most with the usual read-ahead.
+/// Returns the maximum bytes that a read of `stripes` holds with the usual read-ahead.
 pub(crate) fn memory_needed(layout: Layout, blob_len: u64, stripes: &Range<u64>) -> u64 {
     ReadAhead::usual(layout).memory_needed(layout, blob_len, stripes)
 }

@@ -1,4 +1,5 @@
-//! A run that is read in a task of its own, so that reading continues while the client is being sent to.
+//! Reads a run of stripes in its own task, so that reading continues while data is sent to the
+//! client.
 
 use std::ops::Range;
 use std::pin::pin;
@@ -27,24 +28,27 @@ const CACHED_READ_TIME: Duration = Duration::from_millis(20);
 
 /// Where the memory of a run comes from.
 pub(super) enum RunMemory {
-    /// The read has reserved it for all its runs.
+    /// The get has reserved memory for all its runs.
     Reserved,
-    /// It is spare, and held until the run's last block is taken or the client turns out to be slow.
+    /// Spare memory, held until the run's last block is consumed or the client turns out to be
+    /// slow.
     Spare {
         spare: Spare,
-        /// Held only while the run is read. Far runs have the window of their route instead.
+        /// Held only while the run is being read. Far runs are limited by their route's window
+        /// instead.
         in_flight: Option<Share>,
         watch: Watch,
     },
-    /// It is spare, and held until the run's last block is taken.
+    /// Spare memory, held until the run's last block is consumed.
     Extra(Spare),
-    /// The task waits for it, and returns it when the blocks are read. They are then the client's own memory.
+    /// The task waits for the memory and releases it once the blocks are read. The blocks then no
+    /// longer count against the budget.
     Awaited(Sharer, Pace),
 }
 
-/// A task that reads one run. Dropped, it stops.
+/// A task that reads one run. Dropping it aborts the task.
 pub(super) struct RunTask {
-    /// Where the run ends in the blob.
+    /// The blob offset at which the run ends.
     pub(super) end: u64,
     blocks: mpsc::Receiver<Result<Bytes, GetError>>,
     work: JoinHandle<()>,
@@ -62,7 +66,7 @@ impl RunTask {
     ) -> Self {
         let (layout, len) = (reading.location.placement.layout, reading.location.len);
         let parts: Vec<_> = layout.blocks(range.clone(), len).collect();
-        // Room for all: the drives are done with a run however slowly its blocks are taken.
+        // The channel holds all blocks, so a slow consumer never delays the drive reads.
         let (sender, blocks) = mpsc::channel(parts.len().max(1));
         let (spare, ahead, waiter) = match memory {
             RunMemory::Reserved => (None, None, None),
@@ -75,7 +79,7 @@ impl RunTask {
             RunMemory::Awaited(sharer, pace) => (None, None, Some((sharer, pace))),
         };
         let end = range.end;
-        // Tasks start in any order, but far calls must queue in the order of their bytes.
+        // Tasks start in any order, but calls to far drives must be queued in byte order.
         let spooled = SpooledRun::of(&reading);
         let is_queued_now = reading.far.is_some() && waiter.is_none() && spooled.is_none();
         let run = is_queued_now.then(|| start_run(&reading, &range, &parts, begun));
@@ -118,7 +122,7 @@ impl RunTask {
         }
     }
 
-    /// The next block. Must not be called after the last one, or after an error.
+    /// Returns the next block. Must not be called after the last block or after an error.
     pub(super) async fn next(&mut self) -> Result<Bytes, GetError> {
         if let Some(block) = self.blocks.recv().await {
             return block;
@@ -127,7 +131,7 @@ impl RunTask {
         let error = error.expect_err("a run gives all its blocks, or an error");
         match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            // The runtime is going away, and this read with it.
+            // The runtime is shutting down and will drop this read.
             Err(_) => std::future::pending().await,
         }
     }
@@ -139,7 +143,8 @@ impl Drop for RunTask {
     }
 }
 
-/// Returns a slow client's turn, and the shares that the read of a piece holds to its end.
+/// Waits for the memory of a piece. Returns the CPU turn of a slow client, and the shares that are
+/// held until the read ends.
 async fn await_memory(
     reading: &Reading,
     range: &Range<u64>,
@@ -191,7 +196,8 @@ async fn send_blocks(
     Ok(())
 }
 
-/// Reads a range within one block. With nothing to read ahead, a task would only cost a hand-over.
+/// Reads a range within one block without spawning a task, which would be pure overhead when there
+/// is no read-ahead.
 pub(super) async fn read_in_place(
     reading: Arc<Reading>,
     part: &Block,
@@ -216,7 +222,7 @@ pub(super) fn wanted(part: &Block) -> Wanted {
     }
 }
 
-/// What `range` has of the run's next block, which is `part`.
+/// Reads the run's next block, which is `part`, and returns the bytes that lie within `range`.
 async fn next_part(run: &mut Run, part: &Block, range: &Range<u64>) -> Result<Bytes, GetError> {
     let (_, block) = run
         .next()

@@ -1,8 +1,9 @@
-//! How fast a client takes a download, which decides how far it is read ahead.
+//! Measures how fast a client consumes a download, which determines its read-ahead.
 //!
-//! Only the time between handing out a block and the request for the next one counts: slow drives do not make a slow
-//! client. That time fills a leaky bucket, which the bytes drain at [`FAST_BYTES_PER_SEC`]. A client is slow from when
-//! the bucket is full until it is empty again. So it takes at least 2 MiB between two losses of its read-ahead.
+//! Only the time between returning a block and the request for the next one counts, so slow drives
+//! don't make a client look slow. That time fills a leaky bucket, and consumed bytes drain it at
+//! [`FAST_BYTES_PER_SEC`]. A client is slow from when the bucket is full until it is empty again. A
+//! client therefore consumes at least 2 MiB between two losses of its read-ahead.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 const FAST_BYTES_PER_SEC: u64 = 4 << 20;
 /// The size of the bucket: how far a client may fall behind that rate, or pause.
 pub(super) const MAX_LAG: Duration = Duration::from_millis(500);
-/// A client that has taken so much without lagging is fast. Socket buffers alone take less.
+/// A client that has consumed this much without lagging is fast. Socket buffers alone absorb less.
 const PROOF_BYTES: u64 = 4 << 20;
 /// How long a download is [`Pace::New`] after its first block.
 const TRIAL_TIME: Duration = Duration::from_secs(2);
@@ -21,13 +22,14 @@ const TRIAL_TIME: Duration = Duration::from_secs(2);
 /// A client's speed, in the classes that decide its read-ahead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Pace {
-    /// It has just begun, and has taken too little to tell.
+    /// The download has just begun, and the client has consumed too little to be classified.
     #[default]
     New,
-    /// The same after [`TRIAL_TIME`]. An overloaded server can't tell slow clients from fast ones, because all wait for it.
+    /// Still unclassified after [`TRIAL_TIME`]. An overloaded server can't tell slow clients from
+    /// fast ones, because all of them wait for the server.
     Unknown,
     Slow,
-    /// It was slow, and has caught up.
+    /// The client was slow and has caught up.
     Recovering,
     Fast,
 }
@@ -40,22 +42,23 @@ pub(crate) struct Speed(Mutex<Meter>);
 struct Meter {
     pace: Pace,
     lag: Duration,
-    /// Since the client was last slow.
+    /// Bytes consumed since the client was last slow.
     taken_bytes: u64,
-    /// When the last block was handed out, and its length. `None` while the client waits for us.
+    /// When the last block was returned, and its length. `None` while the client waits for the
+    /// server.
     handed: Option<(Instant, u64)>,
     first_handed_at: Option<Instant>,
 }
 
 impl Speed {
-    /// The client was given a block.
+    /// Records that the client was given a block.
     pub(super) fn handed(&self, bytes: usize) {
         let (mut meter, now) = (self.0.lock(), Instant::now());
         meter.handed = Some((now, bytes as u64));
         meter.first_handed_at.get_or_insert(now);
     }
 
-    /// The client asks for the next block.
+    /// Records that the client requested the next block.
     pub(super) fn asked(&self) {
         let mut meter = self.0.lock();
         let lag = meter.current_lag();
@@ -81,7 +84,7 @@ impl Speed {
         }
     }
 
-    /// The pace now, also in the middle of a pause.
+    /// Returns the current speed class, taking an ongoing pause into account.
     pub(super) fn pace(&self) -> Pace {
         let meter = self.0.lock();
         match meter.current_lag() >= MAX_LAG {
@@ -107,7 +110,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes blocks of 128 KiB, each in so many milliseconds.
+    /// Simulates a client that consumes blocks of 128 KiB in `each_ms` milliseconds each.
     async fn take(speed: &Speed, blocks: usize, each_ms: u64) -> Pace {
         for _ in 0..blocks {
             speed.handed(128 << 10);

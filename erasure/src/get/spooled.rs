@@ -1,8 +1,10 @@
-//! A run of another region's blob, read through this region's [spool](holdfast_types::spool).
+//! Reads a run of another region's blob through this region's block cache, the
+//! [spool](holdfast_types::spool).
 //!
-//! Each block comes from the spool, or is claimed and read from its drives, or is awaited from another claimant. Claimed
-//! blocks are fetched whatever else the run waits for, so two readers never wait for each other. Without an answer of the
-//! spool, the blocks are read from their drives.
+//! A cached block is served from the spool. Otherwise the run claims the block and reads it from
+//! its drives, or waits for the reader that has already claimed it. A run fetches its claimed
+//! blocks even while it waits for others, so two readers can't deadlock. If the spool does not
+//! respond, the blocks are read from their drives.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,8 +26,9 @@ use crate::blobs::Blobs;
 use crate::reading::{Reading, Unavailable};
 use crate::run::{Begun, Run};
 
-/// How often a run asks for its pending blocks while earlier runs of its reader are unfinished. Only the first run keeps
-/// a request open, so that a long read-ahead does not take a connection for each.
+/// Interval at which a run polls for its pending blocks while earlier runs of its reader are
+/// unfinished. Only the first run keeps a request open, so that a long read-ahead does not use one
+/// connection per run.
 const POLL: Duration = Duration::from_millis(500);
 
 /// How long a run waits for claimants that renew their claims but deliver nothing.
@@ -34,7 +37,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The state that the gets of one reader share.
 #[derive(Default)]
 pub(crate) struct SpoolReader {
-    /// Of its newest run: `true` once that has queued its calls, and closed once it has ended.
+    /// The state of the reader's newest run: `true` once it has queued its calls, and closed once
+    /// it has ended.
     last_run: Mutex<Option<watch::Receiver<bool>>>,
     hit_bytes: AtomicU64,
 }
@@ -46,8 +50,8 @@ pub(crate) struct Spooling {
 }
 
 impl Blobs {
-    /// A clone for one reader, whose gets share the blocks of other regions with this region's other readers. Checks of
-    /// stored bytes must not use it.
+    /// Returns a clone for one reader, whose gets share blocks from other regions with this
+    /// region's other readers. Code that verifies stored bytes must not use it.
     #[must_use]
     pub fn through_spool(&self) -> Self {
         Self {
@@ -56,7 +60,8 @@ impl Blobs {
         }
     }
 
-    /// Subtracts from `bytes` those that this reader got from the spool, and that no earlier call has subtracted.
+    /// Returns `bytes` minus the bytes that this reader got from the spool. Each hit is subtracted
+    /// only once across calls.
     #[must_use]
     pub fn without_spool_hits(&self, bytes: u64) -> u64 {
         let Some(reader) = &self.spool_reader else {
@@ -67,14 +72,15 @@ impl Blobs {
         bytes - hits
     }
 
-    /// Has the spool free a blob that this region is about to have.
+    /// Tells the spool to free a blob's blocks, because this region is about to have its own copy.
     pub fn release_spooled(&self, source: &BlobLocation) {
         if let Some(spool) = self.shared.store.spool_for(&source.placement.region) {
             spool.release(source.blob, source.len);
         }
     }
 
-    /// A blob whose region is offline is not served from the spool: a response must not depend on what is left there.
+    /// Returns the spool to use for a blob, if any. A blob whose region is offline is not served
+    /// from the spool, because a response must not depend on what happens to be cached.
     pub(super) fn spooling(&self, location: &BlobLocation) -> Option<Spooling> {
         let spool = self.shared.store.spool_for(&location.placement.region)?;
         let reader = Arc::clone(self.spool_reader.as_ref()?);
@@ -92,7 +98,7 @@ pub(super) struct SpooledRun {
     is_queued: watch::Sender<bool>,
 }
 
-/// Blocks of the run, by their numbers in it.
+/// Indices of blocks within the run.
 type Numbers = Vec<usize>;
 
 enum Event {
@@ -120,7 +126,7 @@ impl Fetch {
 }
 
 impl SpooledRun {
-    /// Takes its place behind the reader's earlier runs. `None` if the get has no spool.
+    /// Queues a run behind the reader's earlier runs. Returns `None` if the get has no spool.
     pub(super) fn of(reading: &Arc<Reading>) -> Option<Self> {
         let Spooling { spool, reader } = reading.spooling.as_ref()?;
         let (is_queued, own) = watch::channel(false);
@@ -133,7 +139,7 @@ impl SpooledRun {
         })
     }
 
-    /// Gives each block to `take`, in order.
+    /// Passes each block to `take`, in order.
     pub(super) async fn read(
         self,
         parts: &[Block],
@@ -143,7 +149,7 @@ impl SpooledRun {
         let all = Vec::from_iter(0..parts.len());
         let chunks = all.chunk_by(|a, b| extent(&parts[*a]).chunk() == extent(&parts[*b]).chunk());
         let first = join_all(chunks.map(|it| self.look_up(parts, it.to_vec(), Wait::No))).await;
-        // Far calls must queue in the order of their bytes.
+        // Calls to far drives must be queued in byte order.
         if let Some(mut earlier) = self.earlier.clone() {
             let _late_or_ended = timeout(POLL, earlier.wait_for(|is_queued| *is_queued))
                 .await

@@ -1,4 +1,4 @@
-//! The chunk format: what is sealed opens again, in every part; what was changed never does.
+//! Tests of the chunk format: every range decrypts correctly, and altered ciphertext is rejected.
 
 use std::assert_matches;
 
@@ -14,7 +14,7 @@ use crate::span::{CHUNK_LEN, sealed_len};
 const CHUNK: usize = CHUNK_LEN as usize;
 const SEALED: usize = CHUNK + TAG_LEN as usize;
 
-/// Bytes in which every position is different enough to be missed.
+/// Returns test bytes that vary by position, so that a misplaced byte is detected.
 fn content(len: usize) -> Vec<u8> {
     (0..len as u64)
         .map(|i| (i.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 56) as u8)
@@ -36,7 +36,7 @@ fn seal(bytes: &[u8], key: &DataKey, piece: usize) -> Vec<u8> {
         .collect()
 }
 
-/// What a reader of `range` gets out of a sealed blob, and how it ends.
+/// Reads `range` from a sealed blob. Returns the bytes received and the stream's final result.
 fn read(
     sealed: &[u8],
     key: &DataKey,
@@ -95,7 +95,7 @@ fn a_flipped_bit_a_swapped_chunk_and_another_end_are_errors() {
         assert!(bytes.starts_with(&got) && got.len() < len, "{what}");
         assert_eq!(got.len() % CHUNK, 0, "only whole, right chunks: {what}");
     };
-    // The ends and the middle of each chunk's content and tag.
+    // Flip bits at both ends and in the interior of each chunk's content, and in its tag.
     for chunk in 0..4 {
         let (from, to) = (chunk * SEALED, ((chunk + 1) * SEALED).min(sealed.len()));
         for at in [from, from + 17, to - 17, to - 16, to - 1] {
@@ -113,7 +113,8 @@ fn a_flipped_bit_a_swapped_chunk_and_another_end_are_errors() {
     fails(&repeated, all.end, "a chunk repeated");
     fails(&sealed[..sealed.len() - 1], all.end, "a byte cut off");
     fails(&sealed[..3 * SEALED], all.end, "the last chunk cut off");
-    // Whoever also changes the length that the metadata knows makes another chunk the last one.
+    // If an attacker also changes the length in the metadata, a different chunk counts as the last
+    // one.
     fails(
         &sealed[..3 * SEALED],
         3 * CHUNK as u64,
@@ -177,8 +178,8 @@ fn a_source_that_fails_ends_the_read() {
     assert_matches!(got[1], Err(OpenError::Source("a drive")));
 }
 
-/// What was once written must stay readable: the format never changes. Another implementation of
-/// AES-GCM (Python's `cryptography`) made these bytes.
+/// The format must never change, so that stored data stays readable. The expected bytes come from
+/// an independent implementation of AES-GCM (Python's `cryptography`).
 #[test]
 fn the_golden_blob_opens() {
     let key = DataKey::fixed(7);

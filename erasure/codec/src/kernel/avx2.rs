@@ -1,4 +1,4 @@
-//! AVX2: 32 products at a time, by shuffles.
+//! The AVX2 kernel, which computes 32 products at a time with byte shuffles.
 
 #![expect(unsafe_code, reason = "the compiler does not know the processor")]
 
@@ -54,7 +54,7 @@ unsafe impl Simd for Avx2 {
     }
 }
 
-/// The table in both halves of a register, since a shuffle looks up in each half apart.
+/// Copies the table into both halves of a register, because a shuffle treats each half separately.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn broadcast(table: &[u8; 16]) -> __m256i {

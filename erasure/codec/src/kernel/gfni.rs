@@ -1,7 +1,7 @@
-//! GFNI: 32 or 64 products in one instruction.
+//! The GFNI kernels, which compute 32 or 64 products in one instruction.
 //!
-//! GFNI's own multiplication is modulo 0x11B, not our 0x11D. But multiplying by a constant is linear over the bits of a
-//! byte, and its affine transformation applies any 8 x 8 matrix of bits.
+//! GFNI's multiplication is modulo 0x11B, not our 0x11D. However, multiplying by a constant is
+//! linear over the bits of a byte, and GFNI's affine transformation applies any 8 x 8 bit matrix.
 
 #![expect(unsafe_code, reason = "the compiler does not know the processor")]
 
@@ -94,7 +94,8 @@ unsafe impl Simd for Avx2Gfni {
     }
 }
 
-/// Byte `i` from the top selects the bits of an input whose parity is bit `i` of the product.
+/// Returns the bit matrix that multiplies by `coefficient`. Byte `i`, counted from the most
+/// significant, selects the input bits whose parity is bit `i` of the product.
 fn matrix(coefficient: u8) -> i64 {
     i64::from_be_bytes(std::array::from_fn(|output_bit| {
         let selects = |bit: u8| (mul(coefficient, 1 << bit) >> output_bit & 1) << bit;
@@ -106,7 +107,8 @@ fn matrix(coefficient: u8) -> i64 {
 mod tests {
     use super::{matrix, mul};
 
-    /// GF2P8AFFINEQB on one byte, as Intel's manual defines it: for machines without the instruction.
+    /// Emulates GF2P8AFFINEQB on one byte, as Intel's manual defines it, so that the test runs on
+    /// any machine.
     fn affine(matrix: i64, byte: u8) -> u8 {
         let parity = |bit: usize| (matrix.to_le_bytes()[7 - bit] & byte).count_ones() as u8 & 1;
         (0..8).map(|bit| parity(bit) << bit).sum()

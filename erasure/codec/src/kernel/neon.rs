@@ -1,4 +1,4 @@
-//! NEON: 16 products at a time, by table lookups.
+//! The NEON kernel, which computes 16 products at a time with table lookups.
 
 #![expect(unsafe_code, reason = "the compiler does not know the processor")]
 

@@ -1,11 +1,12 @@
-//! Plain Rust that the compiler vectorises for any target: doublings and sums, no table.
+//! A kernel in plain Rust that the compiler can vectorise for any target.
 //!
-//! A row of coefficients is evaluated by Horner's rule over their bits: double the sum, add the
-//! inputs whose coefficient has the next bit. A table lookup for each byte can't be vectorised.
+//! It uses only doubling and addition, because a table lookup per byte can't be vectorised. A row
+//! of coefficients is evaluated by Horner's rule over their bits: double the sum, then add the
+//! inputs whose coefficient has the next bit set.
 
 use super::{CHUNK_BYTES, Chunk, Kernel};
 
-/// Needs no special instruction.
+/// A kernel that needs no special instructions.
 #[derive(Debug)]
 pub(super) struct Portable;
 
@@ -25,7 +26,7 @@ impl Kernel for Portable {
     }
 }
 
-/// The combination of the inputs' chunks at `start`.
+/// Returns the linear combination of the inputs' chunks at offset `start`.
 fn sum(row: &[u8], inputs: &[&[u8]], start: usize) -> Chunk {
     let mut sum = [0; CHUNK_BYTES];
     for bit in (0..8).rev() {
@@ -41,7 +42,7 @@ fn sum(row: &[u8], inputs: &[&[u8]], start: usize) -> Chunk {
     sum
 }
 
-/// Times x, modulo x^8 + x^4 + x^3 + x^2 + 1 (0x11D).
+/// Multiplies each byte by x, modulo x^8 + x^4 + x^3 + x^2 + 1 (0x11D).
 fn double(chunk: &mut Chunk) {
     for byte in chunk {
         let carry = (byte.cast_signed() >> 7).cast_unsigned();

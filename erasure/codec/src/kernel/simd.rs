@@ -1,4 +1,5 @@
-//! The loop that all vector kernels share. An instruction set adds only how a chunk is multiplied.
+//! The loop shared by all vector kernels. Each instruction set supplies only the multiplication of
+//! a chunk.
 
 #![expect(unsafe_code, reason = "loads and stores without a bounds check each")]
 
@@ -10,15 +11,16 @@ use reed_solomon_erasure::galois_8::mul;
 use super::tile::{MAX_OUTPUTS, in_tile_order, tiles};
 use super::{CHUNK_BYTES, Kernel};
 
-/// One instruction set.
+/// The vector operations of one instruction set.
 ///
 /// # Safety
-/// Any bytes are a valid `Vectors`, and the methods need no more than `is_available` checks.
+/// Every bit pattern must be a valid `Vectors`. The methods must use only CPU features that
+/// `is_available` checks.
 pub(super) unsafe trait Simd: Debug + Sized + 'static {
     const NAME: &'static str;
     /// A chunk in registers.
     type Vectors: Copy;
-    /// What multiplying by one coefficient takes.
+    /// The precomputed data for multiplying by one coefficient.
     type Factor: Copy + Debug + Send + Sync;
 
     fn is_available() -> bool;
@@ -42,21 +44,22 @@ pub(super) unsafe trait Simd: Debug + Sized + 'static {
     unsafe fn run<const N: usize>(work: TileWork<'_, '_, Self>);
 }
 
-/// The kernel for `S`, if this processor can run it.
+/// Returns the kernel for `S`, if this processor can run it.
 pub(super) fn detect<S: Simd>() -> Option<Box<dyn Kernel>> {
     let factors = S::is_available().then(|| (0..=255).map(S::factor).collect())?;
     Some(Box::new(SimdKernel::<S> { factors }))
 }
 
-/// A coefficient times 0 to 15, and times 0, 16 to 240.
+/// Returns two tables: the coefficient times each low nibble (0 to 15), and times each high nibble
+/// (0, 16, ..., 240).
 ///
-/// Multiplication distributes over XOR, so a byte's product is the sum of those of its low and its high half, and a
-/// shuffle is a lookup among 16.
+/// Multiplication distributes over XOR, so a byte's product is the sum of the products of its two
+/// nibbles. A shuffle instruction performs a lookup in such a 16-entry table.
 pub(super) fn half_products(coefficient: u8) -> [[u8; 16]; 2] {
     [0, 4].map(|shift| std::array::from_fn(|half| mul(coefficient, (half as u8) << shift)))
 }
 
-/// Exists only where `S` is available.
+/// The kernel for `S`. It is constructed only if `S` is available.
 #[derive(Debug)]
 struct SimdKernel<S: Simd> {
     factors: Vec<S::Factor>,
@@ -97,7 +100,7 @@ pub(super) struct TileWork<'a, 'b, S: Simd> {
     inputs: &'a [&'a [u8]],
     outputs: &'a mut [&'b mut [u8]],
     bytes: Range<usize>,
-    /// Whether the outputs are set, rather than added to.
+    /// Whether the outputs are overwritten instead of added to.
     is_first: bool,
 }
 
@@ -118,16 +121,19 @@ impl<S: Simd> TileWork<'_, '_, S> {
         } = self;
         let (factors, _) = factors.as_chunks::<N>();
         let outputs: &mut [&mut [u8]; N] = outputs.try_into().expect("the caller counted them");
-        // Once for the tile: with a check for each load, rebuilding one block took 1.4 times as long.
+        // Check bounds once per tile. With a check per load, rebuilding one block takes 1.4 times
+        // as long.
         assert!(bytes.len().is_multiple_of(CHUNK_BYTES));
         assert!(inputs.iter().all(|input| bytes.end <= input.len()));
         assert!(outputs.iter().all(|output| bytes.end <= output.len()));
         let outputs = outputs.each_mut().map(|output| output.as_mut_ptr());
         for start in bytes.step_by(CHUNK_BYTES) {
-            // SAFETY: `start` is a chunk or more before `bytes.end`, which no block ends before. Any bytes are valid
-            // vectors, and the caller has checked the instruction set.
+            // SAFETY: `start` is at least one chunk before `bytes.end`, and every block is at least
+            // `bytes.end` long. Every bit pattern is a valid vector, and the caller has checked the
+            // instruction set.
             unsafe {
-                // Indexed by `output`: with iterators the compiler keeps the sums of four in memory.
+                // Use indices, because with iterators the compiler keeps the sums of four outputs
+                // in memory.
                 let mut sums: [S::Vectors; N] = std::mem::zeroed();
                 if !is_first {
                     for output in 0..N {

@@ -1,4 +1,4 @@
-//! The answer that every other kernel must give: the lookup tables of `reed-solomon-erasure`.
+//! The kernel that all others must match. It uses the lookup tables of `reed-solomon-erasure`.
 
 use reed_solomon_erasure::galois_8::{mul_slice, mul_slice_xor};
 

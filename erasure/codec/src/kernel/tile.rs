@@ -1,20 +1,21 @@
-//! The order in which a kernel that keeps its sums in registers goes through the blocks.
+//! Divides the blocks into tiles, for kernels that keep their sums in registers.
 //!
-//! A [`Tile`] is so small that its inputs are still in the cache for the next outputs, and reads so
-//! few inputs at a time that the processor's prefetcher follows them all: with 17 at once, blocks
-//! that no cache holds took 1.8 times as long.
+//! A [`Tile`] is small enough that its inputs are still cached for the next group of outputs. It
+//! also reads few enough inputs at once for the processor's prefetcher to follow them all. With 17
+//! inputs at once, uncached blocks take 1.8 times as long.
 
 use std::ops::Range;
 
 use super::CHUNK_BYTES;
 
-/// Bytes of each block.
+/// Bytes of each block that one tile covers.
 const TILE_BYTES: usize = 8 << 10;
 const MAX_INPUTS: usize = 8;
-/// Outputs whose sums fit in 16 registers, two registers a sum, with little spilled.
+/// Number of outputs whose sums fit in 16 registers, at two registers per sum, with little
+/// spilling.
 pub(super) const MAX_OUTPUTS: usize = 4;
 
-/// What some inputs add to some outputs, over a range of bytes.
+/// The contribution of a group of inputs to a group of outputs, over a range of bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Tile {
     pub(super) inputs: Range<usize>,
@@ -24,24 +25,25 @@ pub(super) struct Tile {
 }
 
 impl Tile {
-    /// Whether the outputs hold nothing yet that the inputs' share must be added to.
+    /// Returns whether this is the first tile for its outputs, so that they hold no partial sums
+    /// yet.
     pub(super) fn is_first(&self) -> bool {
         self.inputs.start == 0
     }
 
-    /// The tile's part of what [`in_tile_order`] made for `k` inputs.
+    /// Returns this tile's slice of the tables that [`in_tile_order`] built for `k` inputs.
     pub(super) fn part<'a, T>(&self, k: usize, tables: &'a [T]) -> &'a [T] {
         let start = self.outputs.start * k + self.inputs.start * self.outputs.len();
         &tables[start..][..self.inputs.len() * self.outputs.len()]
     }
 }
 
-/// All tiles of `k` inputs and `m` outputs of `len` bytes, in order.
+/// Returns the tiles for `k` inputs and `m` outputs of `len` bytes, in processing order.
 pub(super) fn tiles(k: usize, m: usize, len: usize) -> impl Iterator<Item = Tile> {
     let whole = len - len % CHUNK_BYTES;
     let at_a_time = k.div_ceil(k.div_ceil(MAX_INPUTS));
     let body = pieces(whole, TILE_BYTES).flat_map(move |bytes| tile_row(k, at_a_time, m, bytes));
-    // The last chunk overlaps: its outputs must be written once, not added to.
+    // The last chunk overlaps the previous one, so its outputs must be written once, not added to.
     let rest = (whole < len).then(|| tile_row(k, k, m, len - CHUNK_BYTES..len));
     body.chain(rest.into_iter().flatten())
 }
@@ -68,8 +70,8 @@ fn pieces(len: usize, size: usize) -> impl Iterator<Item = Range<usize>> {
         .map(move |start| start..len.min(start + size))
 }
 
-/// What a kernel needs of each coefficient, so that a tile reads it from front to back: for each
-/// group of outputs and each input, one after the other for each output of the group.
+/// Converts each coefficient with `table`, and orders the results so that a tile reads them
+/// sequentially: by group of outputs, then by input, then by output within the group.
 pub(super) fn in_tile_order<T>(k: usize, coefficients: &[u8], table: impl Fn(u8) -> T) -> Vec<T> {
     let mut tables = Vec::with_capacity(coefficients.len());
     for rows in coefficients.chunks(MAX_OUTPUTS * k) {
