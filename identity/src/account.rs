@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The canonical id of the first account: the owner id of releases without accounts.
+/// The canonical id of the first account. It equals the owner id that releases without accounts
+/// report.
 pub const FIRST_CANONICAL_ID: &str =
     "d1580d2df7f24b6f5e2a861eba2918755c3a7246b7068817e349d8adc66a8566";
 /// The display name of the first account.
@@ -29,14 +30,14 @@ impl AccountId {
         }
     }
 
-    /// Accepts exactly 12 digits.
+    /// Parses an id of exactly 12 digits.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let is_valid = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
         text.parse().ok().filter(|_| is_valid).map(Self)
     }
 
-    /// The id as a number.
+    /// Returns the id as a number.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
@@ -81,7 +82,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// The account with the id [`AccountId::FIRST`].
+    /// Returns the account with the id [`AccountId::FIRST`].
     #[must_use]
     pub fn first() -> Self {
         Self {
@@ -92,16 +93,17 @@ impl Account {
     }
 }
 
-/// A principal that has only the rights of its policies, with the attributes that policies can refer to.
+/// A principal that has only the permissions of its policies, with the attributes that policies can
+/// refer to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
-    /// Which record `id` and `name` belong to.
+    /// The kind of record that `id` and `name` belong to.
     pub kind: UserKind,
     /// The id of the IAM user, the role or the provider.
     pub id: String,
     /// The name of the IAM user or the role. For a federated user, a name to display.
     pub name: String,
-    /// Begins and ends with `/`.
+    /// The IAM path, which begins and ends with `/`.
     pub path: String,
     /// Keys and values for `aws:PrincipalTag/KEY`.
     pub tags: Vec<(String, String)>,
@@ -114,7 +116,7 @@ pub enum UserKind {
     Iam,
     /// A role that was assumed.
     Role {
-        /// Chosen by the client that assumed it.
+        /// The session name that the client chose.
         session_name: String,
     },
     /// The groups of a person who signed in to the console through an OpenID Connect provider.

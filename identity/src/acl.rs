@@ -14,7 +14,7 @@ macro_rules! named_enum {
         }
 
         impl $name {
-            /// Accepts AWS's spelling.
+            /// Parses AWS's spelling.
             #[must_use]
             pub fn parse(text: &str) -> Option<Self> {
                 match text {
@@ -23,7 +23,7 @@ macro_rules! named_enum {
                 }
             }
 
-            /// AWS's spelling.
+            /// Returns AWS's spelling.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
@@ -44,7 +44,7 @@ pub(crate) use named_enum;
 /// The grants on a bucket or on one version of an object. The list may be empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acl {
-    /// In the order in which they were given.
+    /// The grants, in the order in which they were given.
     pub grants: Vec<Grant>,
 }
 
@@ -97,7 +97,7 @@ named_enum! {
 }
 
 impl Acl {
-    /// Full control for the owner, and no other grant.
+    /// Returns an ACL with full control for the owner and no other grant.
     #[must_use]
     pub fn private(owner: &Account) -> Self {
         let grant = Grant {
@@ -128,7 +128,7 @@ impl Acl {
         !self.grants.iter().all(|it| it.grantee.is_account(owner))
     }
 
-    /// The grants in the order of a response: groups first, then accounts.
+    /// Returns the grants in response order: groups first, then accounts.
     #[must_use]
     pub fn listed(&self) -> Vec<&Grant> {
         let mut grants: Vec<&Grant> = self.grants.iter().collect();
@@ -138,7 +138,7 @@ impl Acl {
 }
 
 impl Grantee {
-    /// The group with this URI.
+    /// Returns the group with this URI.
     #[must_use]
     pub fn from_uri(uri: &str) -> Option<Self> {
         [Self::AllUsers, Self::AuthenticatedUsers, Self::LogDelivery]
@@ -146,7 +146,7 @@ impl Grantee {
             .find(|group| group.uri() == Some(uri))
     }
 
-    /// The URI of a group.
+    /// Returns the URI of a group, or `None` for an account.
     #[must_use]
     pub const fn uri(&self) -> Option<&'static str> {
         match self {
@@ -177,7 +177,7 @@ impl Permission {
 }
 
 impl CannedAcl {
-    /// The grants that it stands for. For the ACL of a bucket, pass its owner twice.
+    /// Expands the canned ACL to its grants. For the ACL of a bucket, pass its owner twice.
     #[must_use]
     pub fn acl(self, owner: &Account, bucket_owner: &Account) -> Acl {
         use Permission::{FullControl, Read, ReadAcp, Write};

@@ -57,13 +57,13 @@ pub fn policy(account: AccountId, path: &str, name: &str) -> String {
     format!("{IAM_PREFIX}{account}:policy{path}{name}")
 }
 
-/// The account that an ARN names. Buckets, objects and built-in policies name none.
+/// Returns the account in an ARN. The ARNs of buckets, objects and built-in policies have none.
 #[must_use]
 pub fn account_of(arn: &str) -> Option<AccountId> {
     AccountId::parse(arn.strip_prefix("arn:")?.split(':').nth(3)?)
 }
 
-/// Whether two ARNs have the same user or role, whatever their paths and letter case.
+/// Whether two ARNs name the same user or role, ignoring paths and letter case.
 #[must_use]
 pub fn is_same_entity(one: &str, other: &str) -> bool {
     fn ends(arn: &str) -> Option<(&str, &str)> {
@@ -74,7 +74,7 @@ pub fn is_same_entity(one: &str, other: &str) -> bool {
     both.is_some_and(|(one, other)| one.0 == other.0 && one.1.eq_ignore_ascii_case(other.1))
 }
 
-/// The name of the provider with this issuer, name or ARN.
+/// Returns a provider's name, given its issuer, name or ARN.
 #[must_use]
 pub fn provider_name(text: &str) -> &str {
     let name = match text.split_once(":oidc-provider/") {

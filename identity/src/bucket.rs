@@ -67,25 +67,25 @@ pub struct BucketAccess {
     pub ownership: ObjectOwnership,
     /// The public access block.
     pub block: PublicAccessBlock,
-    /// For a fork: the buckets whose Denies on reading also hold here, nearest first.
+    /// For a fork: the base buckets whose Denies on reading also apply here, nearest first.
     pub bases: Vec<BaseBucket>,
     /// Whether the audit log was written to the bucket, and the bucket has not been released since.
     pub holds_audit_log: bool,
 }
 
-/// A bucket that a fork got its objects from.
+/// A bucket from which a fork inherits objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BaseBucket {
-    /// The name that policies use for it.
+    /// The bucket's name, as used in policies.
     pub name: String,
-    /// Its tags, which conditions can test.
+    /// The bucket's tags, which conditions can test.
     pub tags: BTreeMap<String, String>,
-    /// Its bucket policy. Only the Denies count.
+    /// The bucket policy. Only its Denies apply.
     pub policy: Option<Arc<AccessPolicy>>,
 }
 
 impl BucketAccess {
-    /// The default settings: no policy, ACLs off, public access blocked.
+    /// Returns the default settings: no policy, ACLs disabled, public access blocked.
     #[must_use]
     pub fn private(owner: Account) -> Self {
         Self {
@@ -107,8 +107,8 @@ impl BucketAccess {
         by_policy || by_acl
     }
 
-    /// Whether a bucket that is not public can still serve anonymous requests: by the ACLs of single
-    /// objects, or by a policy for some networks.
+    /// Whether a bucket that is not public can still serve anonymous requests, through object ACLs
+    /// or through a policy for certain networks.
     #[must_use]
     pub fn is_conditionally_public(&self) -> bool {
         let policy = self.policy.as_deref();
@@ -117,8 +117,8 @@ impl BucketAccess {
         !self.is_public() && (by_policy || by_object_acls)
     }
 
-    /// The owner of a new object. An anonymous upload (`writer` is `None`) belongs to the bucket's
-    /// owner.
+    /// Returns the owner of a new object. An anonymous upload (`writer` is `None`) belongs to the
+    /// bucket's owner.
     #[must_use]
     pub fn object_owner<'a>(
         &'a self,
@@ -153,7 +153,7 @@ pub struct ObjectAccess {
 }
 
 impl ObjectAccess {
-    /// An object with the ACL `private`.
+    /// Returns the access settings of an object with the ACL `private`.
     #[must_use]
     pub fn private(owner: Account) -> Self {
         Self {

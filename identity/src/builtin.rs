@@ -14,7 +14,7 @@ pub struct Builtin {
     pub short_name: Option<&'static str>,
     /// The `PolicyId` in the IAM API.
     pub id: &'static str,
-    /// One sentence.
+    /// A one-sentence description.
     pub description: &'static str,
     /// `arn:aws:iam::aws:policy/NAME`
     pub arn: String,
@@ -24,7 +24,7 @@ pub struct Builtin {
     pub document: Arc<AccessPolicy>,
 }
 
-/// All built-in policies, sorted by name.
+/// Returns all built-in policies, sorted by name.
 #[must_use]
 pub fn all() -> &'static [Builtin] {
     &*ALL

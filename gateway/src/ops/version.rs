@@ -33,7 +33,7 @@ pub(super) struct Found {
     pub(super) version: Version,
     /// The slice that contains the first requested byte, if a byte was requested.
     pub(super) first: Option<LocatedSlice>,
-    /// The state of replication to other regions. Set only for lookups that request no byte.
+    /// The state of replication to other regions, if any applies and the lookup requested it.
     pub(super) replication: Option<Replication>,
     /// The regions that have all the version's data, if the lookup requested them.
     durable_in: Vec<Region>,

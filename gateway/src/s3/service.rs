@@ -1,4 +1,4 @@
-//! The seam between the protocol and a store: one method an operation.
+//! The interface between the S3 protocol and a store, with one method per operation.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::request::Request;
 /// The authorized request that an operation runs for.
 pub type RequestContext = Arc<Request>;
 
-/// Makes the trait from the list of operations.
+/// Generates the trait from the list of operations.
 macro_rules! declare {
     (
         store { $(
@@ -29,10 +29,11 @@ macro_rules! declare {
         )* }
         dispatch $others:tt
     ) => {
-        /// A store, as S3 sees it. Errors are AWS's codes; the edge adds resource and ids.
+        /// A store that implements the S3 operations. Errors use AWS's codes, and the pipeline adds
+        /// the resource and request ids.
         ///
-        /// A future may be dropped at any await (the client left): a commit that has begun must end
-        /// nevertheless, in a task of its own.
+        /// A future may be dropped at any await point if the client disconnects. A commit that has
+        /// begun must still finish, in its own task.
         #[async_trait]
         #[allow(unused_parens, reason = "an entry that answers nothing leaves `()`")]
         pub trait S3Service: Send + Sync + 'static {
@@ -49,13 +50,14 @@ macro_rules! declare {
                 }
             )*
 
-            /// What is answered to an operation whose method a store leaves out.
+            /// Returns the error for an operation that the store does not implement.
             fn lacks(&self, operation: Operation) -> S3Error {
                 S3Error::not_implemented("The requested operation is not implemented")
                     .with("Operation", operation.kind().name())
             }
 
-            /// Writes an object that a form brought: as `put_object`, but for what is logged of it.
+            /// Writes an object from a form upload. It differs from `put_object` only in what is
+            /// logged.
             async fn post_object(
                 &self,
                 context: &RequestContext,
@@ -65,26 +67,27 @@ macro_rules! declare {
                 self.put_object(context, input, body).await
             }
 
-            /// Reads what locks a version, in a bucket whose versions can be locked.
+            /// Returns a version's retention and legal hold. The bucket must have Object Lock.
             async fn get_object_lock(
                 &self,
                 context: &RequestContext,
                 input: ObjectLockInput,
             ) -> Result<ObjectLock, S3Error>;
 
-            /// The caller and the bucket of a request, from one state of the metadata.
+            /// Loads the caller and the bucket of a request from one consistent state of the
+            /// metadata.
             async fn context(
                 &self,
                 access_key: Option<&str>,
                 bucket: Option<&BucketName>,
             ) -> Result<Context, S3Error>;
 
-            /// Whether a bucket is there, for the edge itself, which asks where a host's name may be
-            /// one.
+            /// Whether a bucket exists. The pipeline calls this if a host name may contain a bucket
+            /// name.
             async fn has_bucket(&self, bucket: &BucketName) -> Result<bool, S3Error>;
 
-            /// A bucket's cross-origin rules, for the edge itself, which asks on behalf of browsers
-            /// that have not signed anything. `None` for a bucket that is not there, too.
+            /// Returns a bucket's CORS rules, or `None` if it has none or does not exist. The
+            /// pipeline calls this for unsigned browser requests.
             async fn cors_rules(
                 &self,
                 bucket: &BucketName,

@@ -1,7 +1,9 @@
-//! What a request costs, in counts that a busy machine does not change. A count that grows by more than a tenth fails.
+//! Measures the cost of requests with counts that don't depend on machine load. The test fails if a
+//! count grows by more than a tenth.
 //!
-//! Signed requests go through the whole gateway, without a socket, to SQLite with its journal and six real folders.
-//! After a change that is worth its cost, or one that saves, copy the table that `--nocapture` prints into `recorded.txt`.
+//! Signed requests go through the whole gateway, without a socket, to SQLite with its journal and
+//! six real folders. After a justified increase or a saving, copy the table that `--nocapture`
+//! prints into `recorded.txt`.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -23,11 +25,12 @@ use crate::store::{Store, signed};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Tasks are spawned futures and jobs for blocking threads: each is a hand-over. Disk calls are those of the drives.
+/// The measured counts. Tasks are spawned futures and jobs for blocking threads, each of which is a
+/// handoff. Disk calls are counted on the drives.
 const COUNTS: [&str; 4] = ["allocations", "tasks", "statements", "disk-calls"];
 type Counts = [u64; COUNTS.len()];
 
-/// Timers and cold caches only ever add, so the least of several rounds counts.
+/// Number of rounds. The minimum is used, because timers and cold caches only add to a count.
 const ROUNDS: usize = 9;
 
 async fn counts(store: &Store) -> Counts {
@@ -42,7 +45,7 @@ async fn counts(store: &Store) -> Counts {
     ]
 }
 
-/// The cost of the futures that `prepare` makes, one for each round.
+/// Measures the cost of the futures that `prepare` creates, one per round.
 async fn cost<F: Future>(store: &Store, mut prepare: impl FnMut(usize) -> F) -> Counts {
     let mut least = [u64::MAX; _];
     for round in 0..ROUNDS {
@@ -57,8 +60,9 @@ async fn cost<F: Future>(store: &Store, mut prepare: impl FnMut(usize) -> F) -> 
     least
 }
 
-/// The store adapts to how long reads take: slow ones share no thread, and are prefetched and hedged. With Tokio's clock
-/// stopped, every read takes no time, however busy the machine is.
+/// Runs `work` with Tokio's clock paused, so that every read takes zero time however busy the
+/// machine is. The store adapts to read latency: slow reads share no thread, and are prefetched and
+/// hedged.
 async fn with_stopped_clock<T>(work: impl Future<Output = T>) -> T {
     let (_running, ended) = mpsc::channel::<()>();
     // Without a blocking job, an idle runtime would advance its paused clock to the next timer. The timeout ends a hang.
@@ -69,7 +73,8 @@ async fn with_stopped_clock<T>(work: impl Future<Output = T>) -> T {
     done
 }
 
-/// A drive's first 16 reads are prefetched whatever their speed, and placements are random. So this counts later reads of one object.
+/// Measures later reads of one object. A drive's first 16 reads are prefetched whatever their
+/// speed, and placements are random.
 async fn of_repeated_get<F: Future>(store: &Store, get: impl Fn() -> F) -> Counts {
     for _ in 0..16 {
         get().await;
@@ -105,7 +110,8 @@ async fn of_codec(store: &Store) -> Counts {
 
 async fn measure(store: &Store) -> Vec<(String, Counts)> {
     let mut costs = vec![("codec".to_owned(), of_codec(store).await)];
-    // An upload that is alone is hashed on another thread, as often as it happens to get ahead.
+    // A sole upload is hashed on another thread, with a number of handoffs that depends on timing.
+    // A second upload prevents that.
     let mut other_upload = Md5Stream::new();
     other_upload.update(vec![0; 64 << 10].into()).await;
     for (size, len) in [("4KiB", 4 << 10), ("1MiB", 1 << 20), ("16MiB", 16 << 20)] {
@@ -127,7 +133,7 @@ async fn measure(store: &Store) -> Vec<(String, Counts)> {
     costs
 }
 
-// One test, since the counters are the process's.
+// This is a single test, because the counters are process-wide.
 #[tokio::test]
 async fn no_count_grows_by_more_than_a_tenth() {
     let store = Store::new().await;

@@ -63,7 +63,7 @@ impl StatementHook for Statements {
 
 impl Store {
     pub(crate) async fn new() -> Self {
-        // In memory where there is room, so that no slow disk causes a hedged read.
+        // Use tmpfs if it has enough free space, so that no slow disk causes a hedged read.
         let has_room =
             rustix::fs::statvfs("/dev/shm").is_ok_and(|it| it.f_bavail * it.f_frsize > 1 << 30);
         let folder = if has_room {
@@ -85,7 +85,7 @@ impl Store {
         }
     }
 
-    /// Sends a request that must succeed, and reads its answer to the end.
+    /// Sends a request that must succeed, and reads its whole response.
     pub(crate) async fn send(&self, request: Request<BoxBody<Bytes, BodyError>>) {
         let response = self.pipeline.serve(request).await;
         assert_eq!(response.status(), 200);
@@ -95,7 +95,8 @@ impl Store {
         }
     }
 
-    /// After a stall, up to 200 lookups are handed to other threads. And the settings cache is emptied every second.
+    /// Warms the caches before a round. After a stall, up to 200 lookups run on other threads, and
+    /// the settings cache is emptied every second.
     pub(crate) async fn warm_up(&self) {
         for _ in 0..200 {
             self.metadata.key("UNKNOWN").await.unwrap();
@@ -151,7 +152,8 @@ async fn open_drives(folder: &Path) -> Arc<LocalStore> {
     )
 }
 
-/// A drive makes each of its 256 folders for the first fragment in it, and a blob's folder is random.
+/// Creates all 256 fragment folders of each drive in advance. A drive creates them on first use,
+/// and a blob's folder is random.
 async fn make_fragment_folders(drives: &LocalStore) {
     let mut sample = Sample::new("copies:2", StoreConfig::PACKED_BYTES.1 + 1, 0);
     for last_byte in 0..=u8::MAX {
@@ -231,7 +233,7 @@ fn pipeline(metadata: &Metadata, drives: Arc<LocalStore>) -> Pipeline {
     pipeline.with_read_modes(gateway)
 }
 
-/// A request whose body arrives in pieces of 256 KiB.
+/// Builds a signed request whose body arrives in chunks of 256 KiB.
 pub(crate) fn signed(
     method: &str,
     target: &str,
@@ -259,7 +261,8 @@ pub(crate) fn signed(
         .chunks(256 << 10)
         .map(|it| Ok(Frame::data(body.slice_ref(it))))
         .collect();
-    // Slower than the drives: a block that has to wait for its drive gets a task.
+    // Send more slowly than the drives write, because a block that has to wait for its drive spawns
+    // a task.
     let frames = futures::StreamExt::then(futures::stream::iter(frames), async |frame| {
         tokio::time::sleep(Duration::from_millis(2)).await;
         frame

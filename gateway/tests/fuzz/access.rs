@@ -1,4 +1,4 @@
-//! The parsers of access control: policies, IAM forms, ACLs and website configurations.
+//! Fuzzes the access control parsers: policies, IAM forms, ACLs and website configurations.
 
 use holdfast_gateway::iam_api::Form;
 use holdfast_identity::{
@@ -61,8 +61,8 @@ fn seeds(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
 }
 
-/// Whatever parses can be evaluated. No policy lets an anonymous client through a public access
-/// block unless it names a condition that excludes the public.
+/// Every policy that parses can be evaluated. No policy lets an anonymous client through a public
+/// access block unless it has a condition that excludes the public.
 #[test]
 fn policy_documents() {
     let conditions = ConditionValues::default()

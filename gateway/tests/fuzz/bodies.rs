@@ -1,4 +1,4 @@
-//! Framed bodies: signed chunks, trailers, in pieces of any size.
+//! Fuzzes framed bodies with signed chunks and trailers, delivered in pieces of any size.
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -61,7 +61,7 @@ impl Framed {
         }
     }
 
-    /// The body, framed rightly.
+    /// Returns the correctly framed body.
     fn frame(&self, signs: bool, trailer: Option<&str>) -> Vec<u8> {
         let mut previous = self.authenticated.signing.clone().unwrap().seed_signature;
         let mut sign = |kind: &str, hashes: &str| {
@@ -98,9 +98,9 @@ impl Framed {
         framed
     }
 
-    /// What comes out, if it is found good.
+    /// Decodes `input`, and returns the data if it passes verification.
     fn read(&self, input: &[u8]) -> Option<Vec<u8>> {
-        // As the network cuts it: the input itself says where.
+        // Split the input as a network would. Its length determines the piece size.
         let piece_len = 1 + input.len() % 97;
         let pieces: Vec<Result<Frame<Bytes>, BodyError>> = input
             .chunks(piece_len)
@@ -109,7 +109,7 @@ impl Framed {
         let claims = parse::body_claims(&self.headers).unwrap();
         let raw = StreamBody::new(stream::iter(pieces));
         let body = object_body(&self.head, &self.authenticated, claims, raw).ok()?;
-        // Its MD5 may be computed in another test's thread.
+        // The body's MD5 may be computed in another test's thread.
         let pieces: Vec<_> = futures::executor::block_on(body.stream.collect());
         let mut all = Vec::new();
         for piece in pieces {
@@ -119,7 +119,7 @@ impl Framed {
     }
 }
 
-/// Whatever is done to the frame, what is taken for verified is what was sent.
+/// Checks that any mutated body that passes verification contains the original data.
 fn fuzz_framed(name: &str, mode: &str, trailer: Option<Trailer>) {
     let signs = !mode.contains("UNSIGNED");
     let filling = if signs { SIGNED_CHUNK_LEN } else { 0 };
@@ -136,7 +136,7 @@ fn fuzz_framed(name: &str, mode: &str, trailer: Option<Trailer>) {
     });
 }
 
-/// The body ends with a checksum.
+/// Marks a body that ends with a checksum trailer.
 #[derive(Clone, Copy)]
 struct Trailer;
 

@@ -1,4 +1,4 @@
-//! Documents: for every operation that takes one, whether it comes to mind here or not.
+//! Fuzzes the request documents of every operation that takes one, as found in the operation table.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ const WORDS: [&str; 24] = [
     "<Status>Enabled</Status>",
 ];
 
-/// A document of each kind that parses. A kind without one is fed all of them.
+/// A valid document of each kind. An operation without its own is given all of them.
 const DOCUMENTS: [&str; 11] = [
     "<WebsiteConfiguration><IndexDocument><Suffix>i</Suffix></IndexDocument><RoutingRules><RoutingRule><Condition><HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals></Condition><Redirect><HostName>h</HostName><HttpRedirectCode>302</HttpRedirectCode></Redirect></RoutingRule></RoutingRules></WebsiteConfiguration>",
     "<GetObjects><Object><Key>a</Key><Range>bytes=0-9</Range></Object></GetObjects>",
@@ -53,7 +53,7 @@ const DOCUMENTS: [&str; 11] = [
     "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault><BlockedEncryptionTypes><EncryptionType>SSE-C</EncryptionType></BlockedEncryptionTypes></Rule></ServerSideEncryptionConfiguration>",
 ];
 
-/// Requests for all operations that take a document.
+/// Returns a request for each operation that takes a document.
 fn takers() -> BTreeMap<OperationKind, (Route, Headers)> {
     OPERATIONS.iter().filter_map(taker).collect()
 }
@@ -85,14 +85,14 @@ fn taker(entry: &Entry) -> Option<(OperationKind, (Route, Headers))> {
 fn documents() {
     let takers = takers();
     assert!(takers.len() >= 4, "{:?}", takers.keys());
-    // All of them see it: none may stumble over what is meant for another.
+    // Every parser gets the document, and must cope with one meant for another operation.
     let takers_of = |document: &[u8]| {
         takers
             .values()
             .filter(|(route, headers)| parse::operation(route, headers, document).is_ok())
             .count()
     };
-    // Some requests have a body that nothing is read from.
+    // Some operations ignore their body.
     let indifferent = takers_of(b"\xFF no document");
     let parses = |document: &[u8]| takers_of(document) > indifferent;
     let seeds: Vec<Vec<u8>> = DOCUMENTS

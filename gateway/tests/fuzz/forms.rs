@@ -1,5 +1,5 @@
-//! Browser uploads: the form's frame however the network cuts it, its policy, and fields that the
-//! policy's signer did not foresee.
+//! Fuzzes browser uploads: the form's framing in pieces of any size, its policy, and fields that
+//! the policy does not cover.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -36,7 +36,7 @@ const FRAME_WORDS: [&str; 16] = [
     "--",
 ];
 
-/// Everything that was read of a form, or that it is none.
+/// The parsed contents of a form.
 #[derive(Debug, PartialEq, Eq)]
 struct Read {
     fields: Vec<(String, String)>,
@@ -160,7 +160,7 @@ const POLICY_WORDS: [&str; 20] = [
     "\"",
 ];
 
-/// When the form is looked at.
+/// The time at which forms are validated.
 fn now() -> Timestamp {
     Timestamp::from_iso8601("2026-11-20T08:00:00.000Z").unwrap()
 }
@@ -219,7 +219,7 @@ const FIELD_WORDS: [&str; 22] = [
     "user/eric/",
 ];
 
-/// Whatever the fields are: what is put is what the policy foresaw.
+/// For any set of fields, an accepted upload satisfies the policy.
 #[test]
 fn fields() {
     let seeds: Vec<Vec<u8>> = [

@@ -1,4 +1,4 @@
-//! Heads: who signed them, what they ask for, and what their headers say.
+//! Fuzzes request heads: signatures, routes and header values.
 
 use holdfast_s3::address::{Addressing, Target};
 use holdfast_s3::head::Headers;
@@ -30,7 +30,7 @@ const SIGNATURE_WORDS: [&str; 16] = [
     "&",
 ];
 
-/// What was signed, in the form in which it counts.
+/// The signed parts of a request, in canonical form.
 #[derive(PartialEq, Eq)]
 struct Signed {
     method: Method,
@@ -42,7 +42,7 @@ struct Signed {
 impl Signed {
     fn of(head: &Parts) -> Option<Self> {
         let mut query = decode_query(head.uri.query().unwrap_or_default());
-        // Of the same request, in another order.
+        // Empty parameters and the order of parameters don't change the request.
         query.retain(|(name, value)| !(name.is_empty() && value.is_empty()));
         query.sort();
         let mut amz_headers: Vec<_> = head
@@ -61,7 +61,7 @@ impl Signed {
     }
 }
 
-/// Without outer spaces, and with inner runs of them as one: so a header's value is signed.
+/// Normalizes a header value as for signing: trims outer spaces and collapses inner runs.
 fn folded(value: &[u8]) -> Vec<u8> {
     let words: Vec<&[u8]> = value
         .split(|byte| matches!(byte, b' ' | b'\t'))
@@ -107,7 +107,7 @@ fn signatures() {
         if authenticate(&verifier, &head).is_err() {
             return false;
         }
-        // What is signed is one of those requests, and nothing was added to it.
+        // An authenticated request must equal one of the originals, with nothing added.
         let found = Signed::of(&head);
         assert!(
             found.is_some_and(|found| originals.contains(&found)),

@@ -1,4 +1,5 @@
-//! Lifecycle rules: whatever is accepted is read back as it was written, and can be followed.
+//! Fuzzes lifecycle rules. Every accepted configuration must survive a round trip through XML and
+//! JSON.
 
 use holdfast_s3::op::TransitionMinimum;
 use holdfast_s3::xml::lifecycle::{lifecycle_configuration, lifecycle_document};
@@ -62,7 +63,7 @@ fn lifecycles() {
         };
         let written = lifecycle_document(&read);
         let again = lifecycle_configuration(written.as_bytes(), minimum);
-        // XML has no way to write most control characters, which keys may have.
+        // XML can't represent most control characters, which keys may contain.
         if !written.contains('\u{FFFD}') {
             assert_eq!(again.as_ref().ok(), Some(&read), "{written}");
         }

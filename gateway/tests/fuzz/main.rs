@@ -1,14 +1,15 @@
-//! Mutated input for every parser that a client reaches: signatures in header and query, routes and
-//! headers, documents, framed bodies, browser forms and their policies, preflights, access policies, ACLs,
-//! IAM forms and website configurations.
+//! Fuzzes every parser that a client can reach: signatures in headers and queries, routes and
+//! headers, documents, framed bodies, browser forms and their policies, preflights, access
+//! policies, ACLs, IAM forms and website configurations.
 //!
-//! Valid requests are bent, cut, spliced and stuffed with words that parsers trip over, by a random
-//! number generator whose seed is told: a failure names target, seed and input, and comes again.
-//! Beyond "no panic, soon done", each target knows what may never be accepted: an altered request
-//! as signed, altered bytes as verified.
+//! A seeded random generator mutates, truncates and splices valid requests, and inserts tokens that
+//! often break parsers. A failure prints the target, seed and input, and is reproducible. No input
+//! may cause a panic or take long. Each target also checks its own invariant, such as that an
+//! altered request or body never passes verification.
 //!
-//! `HOLDFAST_FUZZ_SECONDS` (20, for all targets together) and `HOLDFAST_FUZZ_SEED` (1) say how long
-//! and where it begins. Coverage does not guide it, so that it needs no other compiler than the rest.
+//! `HOLDFAST_FUZZ_SECONDS` (default 20, for all targets together) sets the duration, and
+//! `HOLDFAST_FUZZ_SEED` (default 1) sets the seed. The fuzzer is not coverage-guided, so it needs
+//! no special toolchain.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
@@ -29,19 +30,20 @@ use std::time::{Duration, Instant};
 use mutate::Mutator;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Targets that share the time.
+/// Number of targets that share the time budget.
 const TARGETS: u32 = 16;
-/// The CPU time beyond which an input shows a parser that is not linear. Linear ones need milliseconds.
+/// CPU time limit per input. Exceeding it indicates a superlinear parser, since linear ones need
+/// milliseconds.
 const SLOWEST: Duration = Duration::from_secs(2);
 const MAX_INPUT_LEN: usize = 64 << 10;
 
-/// Unlike the wall clock, it does not depend on what else the machine runs.
+/// Returns the thread's CPU time, which does not depend on machine load.
 fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
 }
 
-/// Feeds a target until its time is over. `accepted` counts input that parsed: were it 0, the
-/// target would see nothing but its first check.
+/// Runs a target until its time is used up. `accepted` counts the inputs that parsed. If it were 0,
+/// only the target's first check would have been tested.
 fn fuzz(name: &str, seeds: &[Vec<u8>], words: &[&str], mut target: impl FnMut(&[u8]) -> bool) {
     let number = |name: &str, default: u64| {
         std::env::var(name).map_or(default, |text| text.parse().expect("a number"))

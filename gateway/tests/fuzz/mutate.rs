@@ -1,9 +1,9 @@
-//! Bends valid input.
+//! Mutates valid inputs.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// Makes inputs from valid ones.
+/// Generates inputs from valid seeds.
 pub(crate) struct Mutator {
     random: StdRng,
     seeds: Vec<Vec<u8>>,
@@ -11,7 +11,7 @@ pub(crate) struct Mutator {
     max_len: usize,
 }
 
-/// What parsers of text and numbers trip over.
+/// Tokens that often break parsers of text and numbers.
 const WORDS: [&str; 34] = [
     "",
     "0",
@@ -63,10 +63,10 @@ impl Mutator {
         }
     }
 
-    /// One to eight changes to a valid input.
+    /// Returns a seed with one to eight mutations.
     pub(crate) fn input(&mut self) -> Vec<u8> {
         let mut input = self.pick(|m| &m.seeds);
-        // Few changes reach deep, many reach far.
+        // Inputs with few mutations get deep into a parser, and those with many cover more variety.
         let changes = 1 << self.random.random_range(0..4);
         for _ in 0..self.random.random_range(1..=changes) {
             self.change(&mut input);
@@ -118,7 +118,7 @@ impl Mutator {
         from(self)[at].clone()
     }
 
-    /// A range, mostly a short one.
+    /// Returns a random range, usually a short one.
     fn range(&mut self, len: usize) -> (usize, usize) {
         let from = self.random.random_range(0..=len);
         let most = if self.random.random_range(0..8) == 0 {

@@ -1,4 +1,4 @@
-//! Preflights: whoever asks, only what a rule allows is allowed.
+//! Fuzzes CORS preflights. A request may be allowed only if a rule allows it.
 
 use holdfast_s3::address::{Addressing, Target};
 use holdfast_s3::cors::Preflight;

@@ -1,5 +1,5 @@
-//! A key, a verifier that knows it, and requests that are signed with it: as text, so that they can
-//! be bent.
+//! A test key, a verifier for it, and signed requests. The requests are text, so that they can be
+//! mutated.
 
 use std::sync::Arc;
 
@@ -76,8 +76,8 @@ fn signature(canonical: &str) -> String {
     key().sign(&format!("AWS4-HMAC-SHA256\n{DATE}\n{}\n{hash}", scope()))
 }
 
-/// `METHOD target`, and a line for each header; signed in its header. `query` as it is canonical,
-/// `headers` in the order of their names.
+/// Returns a request signed in its headers, as `METHOD target` and one line per header. `query`
+/// must be canonical, and `headers` sorted by name.
 pub(crate) fn signed(
     method: &str,
     path: &str,
@@ -108,7 +108,7 @@ pub(crate) fn signed(
     )
 }
 
-/// As `signed`, but in the query.
+/// Like `signed`, with the signature in the query.
 pub(crate) fn presigned(method: &str, path: &str) -> String {
     let credential = format!("{ACCESS_KEY}/{}", scope());
     let query = format!(
@@ -129,7 +129,7 @@ fn target(path: &str, query: &str) -> String {
     }
 }
 
-/// A head from such a text; `None` where HTTP itself would refuse it.
+/// Parses such a text into a request head. Returns `None` if it is not valid HTTP.
 pub(crate) fn head(text: &[u8]) -> Option<Parts> {
     let mut lines = text.split(|&byte| byte == b'\n');
     let first = std::str::from_utf8(lines.next()?).ok()?;

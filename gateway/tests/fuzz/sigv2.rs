@@ -1,4 +1,5 @@
-//! Signature Version 2: a changed request that is accepted still means what was signed.
+//! Fuzzes Signature Version 2. An accepted mutation must have the same meaning as the signed
+//! request.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Decisions that need the stored state: an object's tags, a missing key, a bucket's id.
+//! Tests access decisions that depend on stored state: an object's tags, a missing key, a bucket's
+//! id.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Buckets: made, found, listed, removed.
+//! Tests creating, finding, listing and deleting buckets.
 
 use holdfast_gateway::s3::service::S3Service;
 use holdfast_s3::error::ErrorCode;
@@ -21,7 +21,7 @@ fn list(prefix: Option<&str>, after: Option<&str>, max: Option<u32>) -> ListBuck
 #[tokio::test]
 async fn a_bucket_is_made_once() {
     let lab = Lab::new().await;
-    // As in AWS's first region, where nothing else is asked for.
+    // As in AWS's us-east-1, creating it again with the same settings succeeds.
     let before = lab.metadata.bucket("films").await.unwrap();
     lab.make_bucket("films", None).await.unwrap();
     assert_eq!(lab.metadata.bucket("films").await.unwrap(), before);

@@ -1,4 +1,4 @@
-//! UploadPartCopy: parts of bytes that are there already.
+//! Tests UploadPartCopy.
 
 use holdfast_gateway::s3::service::S3Service;
 use holdfast_s3::error::ErrorCode;
@@ -105,7 +105,7 @@ async fn a_part_has_the_checksum_of_its_upload() {
         assert_eq!(copied.etag, etag_of(&bytes));
         assert_eq!(copied.checksum, Some(checksum(algorithm, &bytes)));
     }
-    // One of parts has no MD5 for a tag: its bytes are read.
+    // A multipart object's ETag is not an MD5, so its data is read.
     let upload = lab.begin("parts", None).await;
     let part = lab.put_part("parts", &upload, 1, &bytes).await.unwrap();
     let complete = complete_input("parts", &upload, &[(1, &part)]);

@@ -1,4 +1,4 @@
-//! CopyObject: no byte moves, and the copy stands on its own.
+//! Tests that CopyObject rewrites no data, and that the copy is independent of its source.
 
 use holdfast_gateway::s3::service::S3Service;
 use holdfast_s3::error::ErrorCode;

@@ -1,4 +1,4 @@
-//! DeleteObject and DeleteObjects, in buckets of each kind.
+//! Tests DeleteObject and DeleteObjects in each versioning state.
 
 use holdfast_gateway::s3::service::S3Service;
 use holdfast_s3::error::ErrorCode;

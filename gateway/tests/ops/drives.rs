@@ -1,9 +1,9 @@
-//! Drives in memory, by their place in a row: they can be taken away, spoilt and wiped.
+//! In-memory drives, addressed by index, that tests can take offline, corrupt and wipe.
 
 use holdfast_storage_node::memory::{MemoryFault, MemoryStore};
 use holdfast_types::{Drive, DriveClass, DriveId, DriveState, FragmentStore as _, Region};
 
-/// The drives. Clones are the same drives.
+/// The drives. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Drives(pub(crate) MemoryStore);
 
@@ -29,32 +29,32 @@ impl Drives {
         self.0.drives()[at].id
     }
 
-    /// Takes the drive at this place away, or brings it back.
+    /// Takes the drive at this index offline, or brings it back.
     pub(crate) fn set_state(&self, at: usize, state: DriveState) {
         self.0.set_state(self.id(at), state, "taken away");
     }
 
-    /// Makes every block on the drive at this place rotten.
+    /// Corrupts every block on the drive at this index.
     pub(crate) fn rot(&self, at: usize) {
         self.0.fault(self.id(at), MemoryFault::Rot);
     }
 
-    /// Wipes the drive at this place.
+    /// Wipes the drive at this index.
     pub(crate) fn wipe(&self, at: usize) {
         self.0.wipe(self.id(at));
     }
 
-    /// The fragments on all drives.
+    /// Returns the number of fragments on all drives.
     pub(crate) fn fragment_count(&self) -> usize {
         self.0.fragment_count()
     }
 
-    /// Whether these bytes lie in a block of any drive.
+    /// Whether a block on any drive contains these bytes.
     pub(crate) fn hold(&self, bytes: &[u8]) -> bool {
         self.0.holds(bytes)
     }
 
-    /// How many blocks were read since the last time.
+    /// Returns the number of blocks read since the previous call.
     pub(crate) fn take_blocks_read(&self) -> u64 {
         self.0.take_reads().iter().map(|read| read.count).sum()
     }

@@ -1,4 +1,4 @@
-//! Encryption: what lies on the drives, who can read it, and what copies and parts do with keys.
+//! Tests encryption: the data on the drives, access to it, and the keys of copies and parts.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn by_customer(byte: u8) -> WriteEncryption {
     WriteEncryption::CustomerKey(customer(byte))
 }
 
-/// Bytes that would be known again on any drive.
+/// Returns plaintext that is easy to recognize on a drive.
 fn canaries(len: usize) -> Vec<u8> {
     CANARY.iter().copied().cycle().take(len).collect()
 }
@@ -54,7 +54,7 @@ fn shown(byte: u8) -> Option<AppliedEncryption> {
     Some(AppliedEncryption::by_customer(&customer(byte)))
 }
 
-/// Ranges that begin and end around every chunk's boundary.
+/// Returns ranges that begin and end around every chunk boundary.
 fn boundary_ranges(len: usize) -> Vec<std::ops::Range<usize>> {
     let mut places = vec![0, 1, len - 1, len];
     for chunk in 1..=len / CHUNK {
@@ -109,7 +109,7 @@ async fn what_is_encrypted_is_nowhere_in_the_clear_and_comes_back() {
         assert_eq!(lab.read(input).await.unwrap(), bytes, "{key}");
     }
     assert!(!lab.drives.hold(CANARY), "a drive has it in the clear");
-    // And the search finds what is there to be found.
+    // Control: the search does find unencrypted data.
     lab.put("plain", &canaries(CHUNK)).await.unwrap();
     assert!(lab.drives.hold(CANARY));
 }
@@ -126,7 +126,7 @@ async fn ranges_open_the_chunks_they_need() {
         let got = lab.read(get_range("k", &text)).await.unwrap();
         assert!(got == bytes[range], "{text}");
     }
-    // Blocks of 4 KiB: one chunk with its tag lies in at most 18 of them.
+    // With blocks of 4 KiB, one chunk and its tag span at most 18 blocks.
     for at in [0, 2 * CHUNK + 5, bytes.len() - 1] {
         lab.drives.take_blocks_read();
         let got = lab.read(get_range("k", &format!("bytes={at}-{at}"))).await;
@@ -214,7 +214,7 @@ async fn copies_share_what_may_be_shared_and_change_the_rest() {
                 ..copy_input(&name, &copy)
             };
             let output = lab.gateway.copy_object(&lab.context, input).await.unwrap();
-            // Without a named encryption, an encrypted source gives SSE-S3.
+            // If no encryption is requested, an encrypted source gives SSE-S3.
             let shares = matches!((from, to), (0, 0) | (1, 0 | 1));
             assert_eq!(output.encryption.is_some(), from + to > 0);
             let moved = lab.drives.fragment_count() - fragments;
@@ -231,7 +231,7 @@ async fn copies_share_what_may_be_shared_and_change_the_rest() {
             assert_eq!(head.checksum, Some(ObjectChecksum::full_object(crc)));
             assert_eq!(lab.read(input).await.unwrap(), bytes);
         }
-        // The copies hold on to what they share.
+        // The copies keep the shared blobs alive.
         lab.delete(&name, None).await.unwrap();
         let first = format!("copy-{from}-1");
         assert_eq!(lab.get(&first).await.unwrap(), bytes);
@@ -257,7 +257,7 @@ async fn a_copy_onto_itself_encrypts_what_is_older_than_the_default() {
     assert_eq!(code(copy().await), ErrorCode::InvalidRequest);
     let head = lab.head(get_input("k")).await.unwrap().head;
     assert_eq!(head.encryption, Some(AppliedEncryption::ServerKey));
-    // Nor does a change of its metadata write it in the clear.
+    // Replacing the metadata does not remove the encryption either.
     let input = CopyObjectInput {
         metadata: MetadataDirective::Replace(Box::default()),
         ..copy_input("k", "k")
@@ -456,7 +456,7 @@ async fn parts_follow_their_upload_and_each_has_a_key_of_its_own() {
         let crc = checksum(ChecksumAlgorithm::Crc64Nvme, &whole);
         assert_eq!(head.checksum, Some(ObjectChecksum::full_object(crc)));
         assert!(lab.read(input).await.unwrap() == whole);
-        // Around the seam of the two blobs, and by part.
+        // Read around the boundary between the two blobs, and by part.
         for (text, expected) in [
             ("bytes=6291455-6291456", &whole[(6 << 20) - 1..=6 << 20]),
             ("bytes=6291456-6356991", &whole[6 << 20..(6 << 20) + CHUNK]),
@@ -682,7 +682,7 @@ async fn master_keys_change_while_objects_are_read_and_written() {
     let old = lab.keyring.wrapping().unwrap().id().clone();
     lab.keyring.add(MasterKey::random(2));
     let new = lab.keyring.wrapping().unwrap().id().clone();
-    // Not known to the metadata yet: nothing may be wrapped by it.
+    // The new key is not registered in the metadata yet, so it must not wrap anything.
     let input = put_by("early", WriteEncryption::ServerKey);
     let refused = lab.put_as(input, body(b"x")).await;
     assert_eq!(code(refused), ErrorCode::ServiceUnavailable);

@@ -1,4 +1,4 @@
-//! GetObjects: order, authorization of each key, damage, and how far it reads ahead.
+//! Tests GetObjects: order, authorization of each key, damaged data and the read-ahead limit.
 
 use std::sync::Arc;
 

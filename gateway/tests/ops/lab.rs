@@ -1,4 +1,4 @@
-//! A gateway over SQLite and drives in memory, and short words for what stories do with it.
+//! A test fixture with a gateway over SQLite and in-memory drives, and helpers for common requests.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ use crate::script::Script;
 
 pub(crate) type Outcome<T> = Result<T, S3Error>;
 
-/// What stories play in: one bucket `films` at 4+2 with blocks of 4 KiB, over six drives.
+/// The fixture: one bucket `films` with layout 4+2 and blocks of 4 KiB, on six drives.
 pub(crate) struct Lab {
     pub(crate) gateway: Gateway,
     pub(crate) metadata: Metadata,
@@ -49,7 +49,7 @@ pub(crate) struct Lab {
     _folder: TempDir,
 }
 
-/// Bytes of one full stripe in the lab.
+/// Data bytes in one full stripe.
 pub(crate) const STRIPE: usize = 4 * 4096;
 
 impl Lab {
@@ -262,7 +262,7 @@ impl Lab {
             .await
     }
 
-    /// Which drive has each fragment of an object's first blob.
+    /// Returns the drive index of each fragment of an object's first blob.
     pub(crate) async fn places(&self, key: &str) -> Vec<usize> {
         let bucket = self.metadata.bucket("films").await.unwrap().id;
         let current = VersionSelector::Current;
@@ -407,7 +407,7 @@ pub(crate) fn filter(prefix: &str, delimiter: Option<&str>, max_keys: u32) -> Li
     }
 }
 
-/// Bytes that differ by seed, and nowhere repeat in a block's length.
+/// Returns pseudorandom bytes that depend on the seed and contain no repeated blocks.
 pub(crate) fn noise(seed: u64, len: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
     let mut next = || {
@@ -424,7 +424,7 @@ pub(crate) fn noise(seed: u64, len: usize) -> Vec<u8> {
     bytes
 }
 
-/// A body as the edge hands it over, in pieces of odd lengths.
+/// Builds a body as the pipeline would pass it, in chunks of an unaligned length.
 pub(crate) fn body(bytes: &[u8]) -> ObjectBody {
     body_by(bytes, None)
 }
@@ -437,7 +437,7 @@ pub(crate) fn body_by(bytes: &[u8], algorithm: Option<ChecksumAlgorithm>) -> Obj
     body_of(bytes, algorithm, pieces)
 }
 
-/// A form's file: zeros stand behind it, up to the length that was announced.
+/// Builds the body of a form's file, padded with zeros to the announced length.
 pub(crate) fn padded_body(bytes: &[u8], padding: usize) -> ObjectBody {
     let mut body = body(bytes);
     body.len += padding as u64;
@@ -446,7 +446,7 @@ pub(crate) fn padded_body(bytes: &[u8], padding: usize) -> ObjectBody {
     body
 }
 
-/// A body of which the last thing heard is that it is not what the client said.
+/// Builds a body that fails with `BadDigest` at its end.
 pub(crate) fn spoilt_body(bytes: &[u8]) -> ObjectBody {
     let mut body = body(bytes);
     let bad = stream::once(async { Err(S3Error::new(ErrorCode::BadDigest)) });
@@ -495,7 +495,7 @@ pub(crate) async fn bytes_of(output: GetObjectOutput) -> Outcome<Vec<u8>> {
     Ok(pieces.concat())
 }
 
-/// The code of what failed.
+/// Returns the error code of a failed result.
 pub(crate) fn code<T: std::fmt::Debug>(outcome: Outcome<T>) -> ErrorCode {
     outcome.unwrap_err().code()
 }

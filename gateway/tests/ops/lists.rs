@@ -1,4 +1,4 @@
-//! Listings of objects, versions and uploads, page by page.
+//! Tests paginated listings of objects, versions and uploads.
 
 use holdfast_gateway::s3::service::S3Service;
 use holdfast_s3::error::ErrorCode;
@@ -29,7 +29,7 @@ const KEYS: [&str; 9] = [
     "../up/\u{1F600}",
 ];
 
-/// Keys and common prefixes of all pages, and where the pages ended.
+/// Lists all pages with ListObjects, and returns the keys and common prefixes of each page.
 async fn all_v1(lab: &Lab, prefix: &str, delimiter: Option<&str>, max: u32) -> Vec<Vec<String>> {
     let (mut pages, mut marker) = (Vec::new(), String::new());
     loop {

@@ -1,4 +1,4 @@
-//! Stories about S3's operations, told to the gateway over SQLite and six drives in memory.
+//! Tests the S3 operations against a gateway with SQLite and six in-memory drives.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 

@@ -1,4 +1,4 @@
-//! Requests that meet at one exact statement, and commits whose replies are lost.
+//! Tests requests that interleave at an exact SQL statement, and commits whose replies are lost.
 
 use holdfast_gateway::s3::service::S3Service;
 use holdfast_s3::error::ErrorCode;
@@ -14,16 +14,16 @@ use crate::lab::{
 };
 use crate::script::Loss;
 
-/// A part of the statement that finds a version for a read.
+/// A substring of the statement that finds a version for a read.
 const FINDS_TO_READ: &str = "FROM buckets LEFT JOIN versions";
-/// A part of the statement that finds a version, by key alone.
+/// A substring of the statement that finds a version by key only.
 const FINDS_CURRENT: &str = "FROM versions WHERE bucket_id = $1 AND key = $2";
-/// A part of the statement that finds an upload.
+/// A substring of the statement that finds an upload.
 const FINDS_UPLOAD: &str = "FROM uploads WHERE upload_id = $1";
-/// A part of the statement that reads parts.
+/// A substring of the statement that reads parts.
 const READS_PARTS: &str = "FROM parts WHERE upload_id = $1";
 
-/// Makes an object of parts; its version's id, where it has one.
+/// Creates a multipart object, and returns its version id if it has one.
 async fn put_parts(lab: &Lab, key: &str, parts: &[&[u8]]) -> Option<VersionId> {
     let upload = lab.begin(key, None).await;
     let mut made = Vec::new();
@@ -64,8 +64,8 @@ async fn a_version_that_goes_away_under_a_read_is_looked_up_again() {
     assert_eq!(code(read), ErrorCode::NoSuchKey);
 }
 
-/// The sweeper takes nothing from a read that began before the removal: so it begins before it knows
-/// where its bytes are.
+/// The sweep spares data for reads that began before its deletion. A read must therefore register
+/// before it looks up where its data is.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_that_was_found_with_its_bytes_is_read_though_it_is_replaced() {
     let lab = Lab::new().await;
@@ -200,7 +200,7 @@ async fn a_part_that_is_replaced_under_a_complete_is_seen() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_condition_that_is_overtaken_is_decided_by_the_commit() {
     let lab = Lab::new().await;
-    // The look before the body sees nothing; the commit sees the other's object.
+    // The early check finds no object, but the commit finds the other request's.
     let held = lab.script.hold(FINDS_CURRENT);
     let meddle = async {
         held.reached().await;

@@ -1,4 +1,4 @@
-//! Which region serves a read, and what the answer says of regions.
+//! Tests which region serves a read, and the regions that the response reports.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ async fn a_read_goes_to_the_nearest_region_in_reach_and_says_so() {
     assert_eq!(read().await, ["us-east-1", "far,near,us-east-1"]);
     lose("us-east-1");
     assert_eq!(read().await, ["near", "far,near,us-east-1"]);
-    // Now there is no placement here to begin with.
+    // Now the blob has no placement in this region at all.
     let own = lab.metadata.region().clone();
     lab.metadata.forget_region(own, None).await.unwrap();
     assert_eq!(read().await, ["near", "far,near"]);

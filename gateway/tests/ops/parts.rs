@@ -1,4 +1,4 @@
-//! Multipart uploads: parts, what becomes of them, and what is refused.
+//! Tests multipart uploads: parts, completion, aborts and invalid requests.
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -255,7 +255,7 @@ async fn checksums_follow_what_the_upload_was_begun_with() {
             lab.head(get_input("a")).await.unwrap().head.checksum,
             Some(expected)
         );
-        // Of a part its own is sent, where the object's is over theirs.
+        // If the object's checksum is composite, a read of a part returns the part's own checksum.
         let second = GetObjectInput {
             select: Select::Part(PartNumber::new(2).unwrap()),
             ..get_input("a")
@@ -267,7 +267,7 @@ async fn checksums_follow_what_the_upload_was_begun_with() {
             parts: None,
         });
         assert_eq!(found, of_part);
-        // A copy has one over all bytes where that follows.
+        // A copy gets a full-object checksum if one can be derived.
         let copy = lab
             .gateway
             .copy_object(&lab.context, copy_input("a", "b"))
@@ -474,7 +474,8 @@ async fn a_copy_of_an_object_of_parts_has_its_parts() {
     assert_eq!(lab.get("b").await.unwrap(), bytes);
 }
 
-/// Parts of 64 bytes, put past the edge: S3 has no way to make such an object quickly.
+/// Creates an object of 64-byte parts directly in the metadata. S3 has no fast way to create so
+/// many parts.
 async fn object_of_many_parts(lab: &Lab, key: &str, count: u32) -> Vec<u8> {
     let bytes = noise(9, 64 * count as usize);
     let upload = lab

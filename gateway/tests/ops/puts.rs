@@ -1,4 +1,4 @@
-//! PutObject: what is kept, when it is refused, and what is left of what was refused.
+//! Tests PutObject: stored data, rejected requests, and clean-up after a rejection.
 
 use holdfast_gateway::s3::service::S3Service;
 use holdfast_s3::error::ErrorCode;
@@ -177,7 +177,7 @@ async fn conditions_are_decided_against_what_is_there() {
 #[tokio::test]
 async fn a_refused_commit_leaves_no_bytes() {
     let lab = Lab::new().await;
-    // Both look before their bodies are read, and both see nothing: the commit decides.
+    // The attempts all pass the early check before their bodies are read, so the commit decides.
     let attempts = (0..8_u64).map(|n| {
         let input = PutObjectInput {
             condition: WriteCondition::IfAbsent,
@@ -264,7 +264,7 @@ async fn an_internal_write_outlives_its_caller() {
         gateway.put_object(&context, put_input("a"), whole).await
     };
     let mut request = Box::pin(request);
-    // Polled once, it has begun; then nobody waits for it any more.
+    // Poll the request once to start it, then drop it.
     assert!(futures::poll!(&mut request).is_pending());
     drop(request);
     lab.gateway.drain().await;

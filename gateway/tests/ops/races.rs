@@ -1,4 +1,4 @@
-//! Requests that meet each other, as they do in life: exactly one wins, and the store agrees.
+//! Tests concurrent requests: exactly one wins, and the stored state matches the winner.
 
 use holdfast_gateway::s3::service::S3Service;
 use holdfast_s3::error::ErrorCode;
@@ -82,7 +82,7 @@ async fn a_replaced_part_is_never_mixed_into_an_object() {
         let replace = lab.put_part(&key, &upload, 1, &new);
         let (completed, replaced) = tokio::join!(lab.complete(input), replace);
         match completed {
-            // The list named the old part, so it is the old part or nothing.
+            // The list named the old part, so the object must contain the old part or not exist.
             Ok(_) => assert_eq!(lab.get(&key).await.unwrap(), old),
             Err(error) => {
                 assert_eq!(error.code(), ErrorCode::InvalidPart);

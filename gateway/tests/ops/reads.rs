@@ -1,4 +1,4 @@
-//! GetObject and HeadObject: ranges, conditions, versions, and drives that are not there.
+//! Tests GetObject and HeadObject: ranges, conditions, versions and offline drives.
 
 use std::time::Duration;
 

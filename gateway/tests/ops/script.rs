@@ -1,5 +1,5 @@
-//! Stands between the metadata's statements: holds one until the story has gone on, counts rows,
-//! loses the reply of a COMMIT.
+//! Intercepts the metadata's SQL statements. It can pause a statement until the test releases it,
+//! count rows, and drop a COMMIT or its reply.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use holdfast_metadata::StatementHook;
 use tokio::sync::Notify;
 
-/// What is to happen with statements. Clones are the same script.
+/// Controls the interception. Clones share their state.
 #[derive(Clone, Default)]
 pub(crate) struct Script(Arc<Inner>);
 
@@ -19,12 +19,12 @@ struct Inner {
     rows: AtomicU64,
 }
 
-/// What is lost of the next COMMIT.
+/// The message of the next COMMIT that is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Loss {
-    /// It never arrives.
+    /// The COMMIT never reaches the database.
     Request,
-    /// It happens, and its reply is lost.
+    /// The COMMIT succeeds, but its reply is lost.
     Reply,
 }
 
@@ -35,23 +35,23 @@ struct Hold {
     go: Arc<Notify>,
 }
 
-/// A statement that is held.
+/// A paused statement.
 pub(crate) struct Held(Hold);
 
 impl Held {
-    /// Waits until it has been sent and answered, and its answer is held.
+    /// Waits until the statement has run and its result is being held back.
     pub(crate) async fn reached(&self) {
         self.0.reached.notified().await;
     }
 
-    /// Lets its answer through.
+    /// Releases the statement's result.
     pub(crate) fn let_go(&self) {
         self.0.go.notify_one();
     }
 }
 
 impl Script {
-    /// Holds the answer of the next statement that has this in it.
+    /// Holds back the result of the next statement that contains `text`.
     pub(crate) fn hold(&self, text: &'static str) -> Held {
         let (reached, go) = (Arc::default(), Arc::default());
         let hold = Hold { text, reached, go };
@@ -59,12 +59,12 @@ impl Script {
         Held(hold)
     }
 
-    /// Loses the next COMMIT.
+    /// Drops the next COMMIT or its reply.
     pub(crate) fn lose_commit(&self, loss: Loss) {
         *self.0.commit.lock().unwrap() = Some(loss);
     }
 
-    /// The rows that were read or changed since the last time.
+    /// Returns the number of rows read or changed since the previous call.
     pub(crate) fn take_rows(&self) -> u64 {
         self.0.rows.swap(0, Ordering::SeqCst)
     }

@@ -1,4 +1,4 @@
-//! Objects of streams whose length nobody knows beforehand.
+//! Tests writing objects from streams of unknown length.
 
 use bytes::Bytes;
 use futures::stream;
@@ -16,7 +16,7 @@ fn film(key: &str) -> NewObject {
     }
 }
 
-/// In pieces of a length that fits no part.
+/// Splits the data into chunks that don't align with the part size.
 fn pieces(bytes: &[u8]) -> Vec<Outcome<Bytes>> {
     let pieces = bytes.chunks(700_001);
     pieces

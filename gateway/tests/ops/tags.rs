@@ -1,4 +1,4 @@
-//! Tags of objects and buckets, ownership, and what GetObjectAttributes says.
+//! Tests object and bucket tags, ownership and GetObjectAttributes.
 
 use holdfast_gateway::s3::service::S3Service;
 use holdfast_s3::error::ErrorCode;

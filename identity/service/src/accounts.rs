@@ -15,8 +15,8 @@ use super::names::{self, MAX_USER_NAME_LEN};
 use super::{NewKey, Page, PageRequest, Session};
 
 impl Session {
-    /// The session for calls in `account`, a name or an id. In another account than its own the
-    /// caller acts as that account's root, so it must have every right.
+    /// Returns a session for calls in `account`, given by name or id. In another account the caller
+    /// acts as that account's root, so it must have full permissions.
     #[boxed]
     pub async fn in_account(&self, account: &str) -> Result<Self> {
         let own = &self.caller.account;
@@ -59,14 +59,14 @@ impl Session {
         .await
     }
 
-    /// One account, by name or id.
+    /// Returns an account, given its name or id.
     #[boxed]
     pub async fn get_account(&self, account: &str) -> Result<AccountRecord> {
         self.authorize_admin_action("admin:GetAccount")?;
         self.account_named(account).await
     }
 
-    /// The accounts, by name.
+    /// Lists the accounts, ordered by name.
     #[boxed]
     pub async fn list_accounts(&self, page: &PageRequest) -> Result<Page<AccountRecord>> {
         self.authorize_admin_action("admin:ListAccounts")?;
@@ -152,7 +152,8 @@ impl Session {
         }
     }
 
-    /// Ids are random, so that a new account does not inherit the grants to a deleted one.
+    /// Generates an account id. Ids are random, so that a new account does not inherit the grants
+    /// to a deleted one.
     async fn unused_account_id(&self) -> Result<AccountId> {
         loop {
             let digits = rand::rng().random_range(200_000_000_000_u64..=999_999_999_999);

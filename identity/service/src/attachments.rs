@@ -18,7 +18,7 @@ pub enum PolicyHolder {
 }
 
 impl PolicyHolder {
-    /// The word for its kind in the API, its name and its id.
+    /// Returns the API's name for the holder's kind, and the holder's name and id.
     pub fn parts(&self) -> (&'static str, &str, &str) {
         match self {
             Self::Group(group) => ("Group", &group.name, &group.id),
@@ -42,7 +42,7 @@ impl PolicyHolder {
 }
 
 impl Session {
-    /// Attaches a policy, unless it is attached.
+    /// Attaches a policy. Does nothing if it is already attached.
     #[boxed]
     pub async fn attach_policy<'a>(&'a self, holder: Holder<'a>, arn: &str) -> Result<()> {
         let action = format!("iam:Attach{}Policy", holder.noun());
@@ -93,7 +93,7 @@ impl Session {
         .await
     }
 
-    /// The ARNs of the policies that are attached to a user or group.
+    /// Lists the ARNs of the policies that are attached to a user, group or role.
     #[boxed]
     pub async fn list_attached_policies<'a>(
         &'a self,
@@ -107,7 +107,7 @@ impl Session {
         page.select(arns, String::clone)
     }
 
-    /// The groups, the roles and then the users that a policy is attached to.
+    /// Lists the groups, then the roles and then the users that a policy is attached to.
     #[boxed]
     pub async fn list_entities_for_policy(
         &self,

@@ -1,8 +1,10 @@
-//! Finds the statements of bucket policies and trust policies that treat one user differently from another.
+//! Finds the statements of bucket policies and trust policies that treat one user differently from
+//! another.
 //!
 //! A key for another user, a new name or a new tag can gain such a statement's Allow or escape its
-//! Deny. The search compares text, so it may find more statements than apply, but not fewer. It
-//! reads the policy of each bucket and role of the account, and is skipped for callers that have every right.
+//! Deny. The search compares text, so it may find more statements than apply, but never fewer. It
+//! reads the policy of each bucket and role of the account, and is skipped for callers with full
+//! permissions.
 
 use holdfast_identity::{AccessPolicy, PolicyKind, arn, covers};
 use holdfast_metadata::identity::IamRole;
@@ -13,12 +15,12 @@ use super::{Session, limits};
 
 const BUCKETS_PER_READ: usize = 500;
 
-/// What differs between the principal before and after a change.
+/// The differences in a principal before and after a change.
 #[derive(Debug)]
 pub(super) struct Subject {
     /// ARNs and ids that name the principal after the change.
     pub(super) gained: Vec<String>,
-    /// ARNs and ids that no longer name it.
+    /// ARNs and ids that no longer name the principal.
     pub(super) shed: Vec<String>,
     /// Condition keys or prefixes of keys, in lower case, whose values change.
     pub(super) keys: Vec<String>,
@@ -30,7 +32,7 @@ impl Subject {
     }
 }
 
-/// Whether JSON in lower case has one of `names` as a string, with any path.
+/// Whether lower-case JSON contains one of `names` as a string, ignoring the path in ARNs.
 fn names_any(json: &str, names: &[String]) -> bool {
     names.iter().any(|it| {
         json.contains(&Value::from(it.to_lowercase()).to_string())
@@ -39,13 +41,14 @@ fn names_any(json: &str, names: &[String]) -> bool {
 }
 
 impl Session {
-    /// Refuses a change that escapes a Deny, or gains an Allow that the caller does not cover.
+    /// Rejects a change that escapes a Deny, or gains an Allow beyond the caller's own permissions.
     pub(super) async fn check_resource_policies(&self, subject: &Subject) -> Result<()> {
         self.check_bucket_policies(subject).await?;
         self.check_trust_policies(subject).await
     }
 
-    /// A role can lead to further roles, so no comparison of rights would be enough.
+    /// Rejects a change that affects any trust policy. A role can assume further roles, so
+    /// comparing permissions would not be enough.
     async fn check_trust_policies(&self, subject: &Subject) -> Result<()> {
         let roles =
             self.metadata()
@@ -129,7 +132,7 @@ impl Session {
         })
     }
 
-    /// Whether the caller has the rights that one statement of a bucket policy allows.
+    /// Whether the caller has the permissions that one statement of a bucket policy grants.
     fn covers_grant(&self, document: &Value, statement: &Value) -> bool {
         let mut statement = statement.clone();
         if let Some(fields) = statement.as_object_mut() {

@@ -15,21 +15,21 @@ use crate::limits::PROVIDERS_PER_ACCOUNT;
 /// Checks the policies of one account.
 #[derive(Debug, Clone, Copy)]
 pub struct PolicyChecker<'a> {
-    /// Has the providers and principals.
+    /// The metadata, for looking up providers and principals.
     pub metadata: &'a Metadata,
     /// The region that clients sign for.
     pub region: Option<&'a str>,
     /// The account that owns the policies.
     pub account: AccountId,
-    /// The caller who gets the warnings. They reveal only principals that it may list.
+    /// The caller who receives the warnings. They reveal only principals that this caller may list.
     pub reader: Option<&'a Identity>,
 }
 
 impl PolicyChecker<'_> {
-    /// The facts that the check of `policy` needs.
+    /// Loads the facts that are needed to check `policy`.
     ///
     /// # Errors
-    /// Failures of the metadata.
+    /// If the metadata fails.
     #[boxed]
     pub async fn facts(&self, policy: &AccessPolicy) -> Result<StoreFacts, MetadataError> {
         let mut facts = StoreFacts {
@@ -67,7 +67,7 @@ impl PolicyChecker<'_> {
         Ok(facts)
     }
 
-    /// The warnings about a document that has been saved. If the metadata fails, only the text is checked.
+    /// Returns the warnings for a saved document. If the metadata fails, only the text is checked.
     #[boxed]
     pub async fn saved(&self, document: &str, kind: PolicyKind) -> Vec<String> {
         let policy = AccessPolicy::parse_stored(document, kind);
@@ -91,7 +91,7 @@ impl PolicyChecker<'_> {
         })
     }
 
-    /// The ARN of the account, user or role that has the name in `named`.
+    /// Looks up the account, user or role by the name in `named`, and returns its actual ARN.
     async fn principal(
         &self,
         account: AccountId,

@@ -9,7 +9,7 @@ use crate::oidc::OidcError;
 /// Why an IAM call failed. The message goes to the client and never contains a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum IamError {
-    /// The caller lacks the call's action, or a right that the call would grant.
+    /// The caller may not perform the action, or lacks a permission that the call would grant.
     #[error("{0}")]
     AccessDenied(String),
     /// The account, user, group, policy, version or key does not exist.
@@ -24,7 +24,7 @@ pub enum IamError {
     /// A limit on a count or a size would be exceeded.
     #[error("{0}")]
     LimitExceeded(String),
-    /// A policy can't be parsed. The message has the place and the cause.
+    /// A policy can't be parsed. The message gives the location and the cause.
     #[error("{0}")]
     MalformedPolicyDocument(String),
     /// A parameter is missing, or has the wrong length or characters.
@@ -36,25 +36,25 @@ pub enum IamError {
     /// The server's root key and the first account can't be changed here.
     #[error("{0}")]
     UnmodifiableEntity(String),
-    /// Other changes won every attempt. The call may be repeated.
+    /// Every attempt conflicted with a concurrent change. The call can be retried.
     #[error("Other IAM changes were made at the same time. Repeat the request.")]
     ConcurrentModification,
     /// A token of an OpenID Connect provider was not accepted.
     #[error(transparent)]
     WebIdentity(#[from] OidcError),
-    /// The metadata store failed or refused.
+    /// The metadata store failed or rejected the change.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
 }
 
 impl IamError {
-    /// The error code of AWS IAM.
+    /// Returns the AWS IAM error code.
     #[must_use]
     pub const fn code(&self) -> &'static str {
         self.code_and_status().0
     }
 
-    /// The HTTP status that AWS sends with the code.
+    /// Returns the HTTP status that AWS sends with the code.
     #[must_use]
     pub const fn status(&self) -> StatusCode {
         self.code_and_status().1
@@ -86,7 +86,8 @@ impl IamError {
         }
     }
 
-    /// The message for the client, if the error's own text is only for the log because it can name hosts.
+    /// Returns a replacement message for the client if the error's own text can name hosts and so
+    /// is only for the log.
     #[must_use]
     pub fn public_message(&self) -> Option<String> {
         match self {

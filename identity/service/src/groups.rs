@@ -9,7 +9,7 @@ use super::pair::random_id;
 use super::{Page, PageRequest, Session, limits};
 
 impl Session {
-    /// Creates a group without members or rights.
+    /// Creates a group without members or policies.
     #[boxed]
     pub async fn create_group(&self, name: &str, path: Option<&str>) -> Result<IamGroup> {
         const ACTION: &str = "iam:CreateGroup";
@@ -31,7 +31,7 @@ impl Session {
         .await
     }
 
-    /// A group and a page of its members.
+    /// Returns a group and a page of its members.
     #[boxed]
     pub async fn get_group(
         &self,
@@ -49,7 +49,7 @@ impl Session {
         ))
     }
 
-    /// The groups, by name.
+    /// Lists the groups, ordered by name.
     #[boxed]
     pub async fn list_groups(&self, page: &PageRequest) -> Result<Page<IamGroup>> {
         self.list("iam:ListGroups", page).await
@@ -101,7 +101,7 @@ impl Session {
         .await
     }
 
-    /// Adds a user to a group, unless it is a member.
+    /// Adds a user to a group. Does nothing if the user is already a member.
     #[boxed]
     pub async fn add_user_to_group(&self, group: &str, user: &str) -> Result<()> {
         const ACTION: &str = "iam:AddUserToGroup";
@@ -138,7 +138,7 @@ impl Session {
         .await
     }
 
-    /// The groups that a user is in, by name.
+    /// Lists a user's groups, ordered by name.
     #[boxed]
     pub async fn list_groups_for_user(
         &self,
@@ -150,7 +150,7 @@ impl Session {
         page.select(groups, |group| group.name.to_ascii_lowercase())
     }
 
-    /// The id and the groups of a user.
+    /// Returns the id and the groups of a user.
     async fn memberships(&self, name: &str) -> Result<(String, Vec<IamGroup>)> {
         names::check_name("user", name, MAX_NAME_LEN)?;
         let user = self

@@ -18,7 +18,7 @@ pub enum Holder<'a> {
 }
 
 impl<'a> Holder<'a> {
-    /// The word for it in actions and parameters.
+    /// Returns the name of the kind, as used in actions and parameters.
     pub const fn noun(self) -> &'static str {
         match self {
             Self::User(_) => "User",
@@ -27,7 +27,7 @@ impl<'a> Holder<'a> {
         }
     }
 
-    /// Its name.
+    /// Returns the name of the user, group or role.
     pub const fn name(self) -> &'a str {
         match self {
             Self::User(name) | Self::Group(name) | Self::Role(name) => name,
@@ -63,7 +63,7 @@ impl Session {
         found.ok_or_else(|| IamError::not_found(T::KIND, name))
     }
 
-    /// Like [`Self::find`], and returns the id. `policy_arn` is the value of `iam:PolicyARN`.
+    /// Like [`Self::find`], but returns only the id. `policy_arn` is the value of `iam:PolicyARN`.
     pub(super) async fn holder_id(
         &self,
         action: &str,
@@ -113,7 +113,7 @@ impl Session {
         page.cut(items, |item| item.name().to_ascii_lowercase())
     }
 
-    /// The inline and attached policies of a user or group.
+    /// Returns the inline and attached policies of a user, group or role.
     pub(super) async fn documents_of(&self, holder_id: &str) -> Result<Vec<String>> {
         let inline = self.metadata().inline_policies(holder_id).await?;
         let mut documents: Vec<String> = inline.into_iter().map(|it| it.document).collect();
@@ -123,7 +123,7 @@ impl Session {
         Ok(documents)
     }
 
-    /// The policies of a role, or of a user and its groups.
+    /// Returns the policies of a role, or of a user and its groups.
     pub(super) async fn documents_with_groups(&self, id: &str) -> Result<Vec<String>> {
         let mut documents = self.documents_of(id).await?;
         for group in self.metadata().groups_of_user(id).await? {

@@ -1,4 +1,4 @@
-//! Inline policies of users and groups.
+//! Inline policies of users, groups and roles.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::PolicyKind;
@@ -40,7 +40,7 @@ impl Session {
         .await
     }
 
-    /// One inline policy, as it was given.
+    /// Returns an inline policy exactly as it was submitted.
     #[boxed]
     pub async fn get_inline_policy<'a>(
         &'a self,
@@ -65,7 +65,8 @@ impl Session {
         .await
     }
 
-    /// The inline policies of a user or group, by name. The right to list shows only names.
+    /// Lists the names of a holder's inline policies, in order. The list permission does not reveal
+    /// their documents.
     #[boxed]
     pub async fn list_inline_policies<'a>(
         &'a self,

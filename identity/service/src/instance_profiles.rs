@@ -1,5 +1,5 @@
-//! Instance profiles, as far as Ansible's `iam_role` uses them. A profile has the name and path of a role, can hold only
-//! that role, and is deleted with it.
+//! The subset of instance profiles that Ansible's `iam_role` uses. A profile has the name and path
+//! of a role, can hold only that role, and is deleted with it.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::identity::{IamChange, IamRole, InstanceProfile};
@@ -11,7 +11,7 @@ use super::names::{self, MAX_NAME_LEN};
 const KIND: &str = "instance profile";
 
 impl Session {
-    /// The role of the profile `name`.
+    /// Returns the role of the profile `name`.
     #[boxed]
     pub async fn get_instance_profile(&self, name: &str) -> Result<IamRole> {
         let role = self.role_of_profile("iam:GetInstanceProfile", name).await?;

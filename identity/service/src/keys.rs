@@ -1,8 +1,9 @@
 //! Access keys of users, and root keys of accounts.
 //!
-//! The caller receives the secret of a new key, so the key may neither exceed nor outlive the key
-//! that signed the call. The same holds for a key that is reactivated. For the session of a role, the key that assumed
-//! the role counts: otherwise no administrator who signs in could create a lasting key.
+//! The caller receives the secret of a new key, so that key may neither have more permissions nor
+//! expire later than the key that signed the call. The same applies to a reactivated key. For a
+//! role session, the expiry of the key that assumed the role applies. Otherwise an administrator
+//! who signs in could not create a long-lived key.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::{AccountId, PolicyKind, arn};
@@ -18,16 +19,16 @@ use super::{Page, PageRequest, Session, limits, rights};
 /// The end of the year 9999. Later dates can't be written as ISO 8601.
 const LATEST_EXPIRY_MS: u64 = 253_402_300_799_000;
 
-/// An access key to create. By default it is generated and has all the rights of its owner.
+/// An access key to create. By default it is generated and has all its owner's permissions.
 #[derive(Debug, Clone, Default)]
 pub struct NewKey {
     /// An existing pair to import.
     pub pair: Option<KeyPair>,
     /// The key's purpose, as free text.
     pub description: String,
-    /// When it expires; by default when the caller's key does.
+    /// The expiry time. Defaults to that of the caller's key.
     pub expires_ms: Option<u64>,
-    /// A policy that is an upper bound on its rights; by default that of the caller's key.
+    /// A policy that limits the key's permissions. Defaults to that of the caller's key.
     pub policy: Option<String>,
     /// Whether it starts inactive.
     pub disabled: bool,
@@ -36,7 +37,7 @@ pub struct NewKey {
 /// The expiry and policy that a new key inherits from its creator.
 #[derive(Debug, Clone, Default)]
 pub struct KeyBounds {
-    /// Its latest expiry.
+    /// The latest allowed expiry.
     pub expires_ms: Option<u64>,
     policy: Option<String>,
 }
@@ -44,28 +45,28 @@ pub struct KeyBounds {
 /// Whether a key is accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyStatus {
-    /// It is accepted until it expires.
+    /// The key is accepted until it expires.
     Active,
-    /// It is refused.
+    /// The key is rejected.
     Inactive,
 }
 
 /// An access key without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyInfo {
-    /// Its id.
+    /// The access key id.
     pub access_key: String,
-    /// The name of its user; `None` for a root key.
+    /// The name of the key's user, or `None` for a root key.
     pub user_name: Option<String>,
-    /// What it is for.
+    /// The key's purpose, as free text.
     pub description: String,
-    /// Whether it is accepted.
+    /// Whether the key is active.
     pub status: KeyStatus,
     /// When it was created.
     pub created_ms: u64,
     /// When it expires.
     pub expires_ms: Option<u64>,
-    /// The upper bound on its rights.
+    /// The policy that limits the key's permissions.
     pub policy: Option<String>,
 }
 
@@ -88,8 +89,8 @@ impl KeyInfo {
 }
 
 impl Session {
-    /// Creates a key for `user`. In all calls on keys, `None` means the caller: its user, or the
-    /// account if it acts as root.
+    /// Creates a key for `user`. In all key calls, `None` means the caller's user, or the account
+    /// if the caller acts as root.
     #[boxed]
     pub async fn create_access_key(&self, user: Option<&str>, new: &NewKey) -> Result<AccessKey> {
         const ACTION: &str = "iam:CreateAccessKey";
@@ -113,7 +114,7 @@ impl Session {
         Ok(key)
     }
 
-    /// The keys of `user`, by id.
+    /// Lists the keys of `user`, ordered by id.
     #[boxed]
     pub async fn list_access_keys(
         &self,
@@ -176,7 +177,7 @@ impl Session {
         .await
     }
 
-    /// A key of the account and its last recorded use.
+    /// Returns a key of the account and its last recorded use.
     #[boxed]
     pub async fn access_key_last_used(
         &self,
@@ -202,8 +203,8 @@ impl Session {
         Ok((KeyInfo::new(key, owner.as_ref()), used))
     }
 
-    /// The row of a new key, which inherits the expiry and the policy of the caller's key unless
-    /// `new` narrows them.
+    /// Builds the row of a new key. The key inherits the expiry and policy of the caller's key,
+    /// unless `new` narrows them.
     pub(super) async fn derive_key(
         &self,
         owner: Option<&IamUser>,
@@ -225,7 +226,7 @@ impl Session {
                 limits::KEY_LIMIT_CHARS,
             )?;
             rights::check_syntax(policy)?;
-            // An imported key is in use with this policy.
+            // An imported key is already in use with this policy.
             if new.pair.is_none() {
                 rights::check_denies(policy, None, PolicyKind::Identity)?;
             }
@@ -266,7 +267,8 @@ impl Session {
         self.check_may_hold(key, owner).await
     }
 
-    /// The bounds on keys that the caller creates. Fails if the caller's own key has been revoked.
+    /// Returns the bounds on keys that the caller creates. Fails if the caller's own key has been
+    /// revoked.
     #[boxed]
     pub async fn key_bounds(&self) -> Result<KeyBounds> {
         let mut bounds = KeyBounds::default();
@@ -294,7 +296,8 @@ impl Session {
         Ok(bounds)
     }
 
-    /// Authorizes `action` on the owner of keys. A user can never name the account's root.
+    /// Resolves the owner of keys and authorizes `action` on it. `None` is the account's root,
+    /// which a user can never select.
     #[boxed]
     pub async fn key_owner(&self, action: &str, user: Option<&str>) -> Result<Option<IamUser>> {
         let own = self

@@ -1,10 +1,11 @@
-//! Accounts, users, groups, roles, policies, access keys and sessions: one service behind the AWS IAM API and the
-//! admin API.
+//! Accounts, users, groups, roles, policies, access keys and sessions: one service behind the AWS
+//! IAM API and the admin API.
 //!
 //! A [`Session`] makes the calls of one caller. Each call validates its input, is authorized by its
-//! action and resource, and may not grant a right that the caller lacks. A change is computed from
-//! one state of the IAM records and commits only if they are still in that state, so limits,
-//! conflicts and rights also hold when gateways make changes at the same time.
+//! action and resource, and may not grant a permission that the caller lacks. A change is computed
+//! from one state of the IAM records, and commits only if they are still in that state. Limits,
+//! conflicts and permissions are therefore also enforced when several gateways make changes
+//! concurrently.
 
 mod accounts;
 mod attachments;
@@ -58,9 +59,11 @@ pub use self::sessions::{AssumeRole, ListedSession, SessionSelector, TemporaryCr
 pub use self::versions::{Activation, VersionInfo};
 use crate::oidc::Issuers;
 
-/// Each failed attempt means that another process has committed a change. Enough for dozens of busy gateways.
+/// Maximum number of attempts for a change, enough for dozens of busy gateways. Each failed attempt
+/// means that another process has committed a change.
 const MAX_ATTEMPTS: usize = 500;
-/// After this wait for its turn a change runs beside the one that hangs.
+/// Maximum wait for the change lock. After that, a change runs concurrently with the one that
+/// hangs.
 const MAX_TURN_WAIT: Duration = Duration::from_secs(20);
 
 /// The IAM service. Cheap to clone.
@@ -71,12 +74,13 @@ pub struct Iam {
     root_key: Option<Arc<str>>,
     region: Option<Region>,
     issuers: Arc<Issuers>,
-    /// Of any two concurrent changes one would have to start again, so they take turns.
+    /// Serializes this process's changes, because one of any two concurrent changes would have to
+    /// retry.
     changing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Iam {
-    /// The service over this metadata.
+    /// Creates the service.
     #[must_use]
     pub fn new(metadata: Metadata, clock: Arc<dyn Clock>) -> Self {
         Self {
@@ -96,27 +100,27 @@ impl Iam {
         self
     }
 
-    /// Sets the region that clients know the store by.
+    /// Sets the region name that clients see.
     #[must_use]
     pub fn with_region(mut self, region: Region) -> Self {
         self.region = Some(region);
         self
     }
 
-    /// Verifies tokens with these providers' keys.
+    /// Sets the cache of provider keys that verifies tokens.
     #[must_use]
     pub fn with_issuers(mut self, issuers: Arc<Issuers>) -> Self {
         self.issuers = issuers;
         self
     }
 
-    /// The clock by which keys and sessions expire.
+    /// Returns the clock by which keys and sessions expire.
     #[must_use]
     pub const fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
 
-    /// The calls of `caller` in its own account.
+    /// Returns a session for `caller` in its own account.
     #[must_use]
     pub fn session(&self, caller: Arc<Identity>, connection: Connection) -> Session {
         Session {
@@ -135,8 +139,8 @@ impl std::fmt::Debug for Iam {
     }
 }
 
-/// The calls of one caller in one account. It lasts for one request, because it holds the rights
-/// that the caller had when the request was authenticated. Methods fail with the errors of the AWS
+/// Makes IAM calls for one caller in one account. A session lasts for one request, because it holds
+/// the permissions that the caller had at authentication. Methods fail with the errors of the AWS
 /// calls that they are named after.
 #[derive(Debug, Clone)]
 pub struct Session {
@@ -145,31 +149,32 @@ pub struct Session {
     connection: Connection,
     /// Differs from the caller's account only after [`Session::in_account`].
     account: AccountId,
-    /// The tags that the call sets, and without a value those that it removes.
+    /// The tags that the call sets. A tag without a value is one that it removes.
     request_tags: Vec<(String, Option<String>)>,
 }
 
 impl Session {
-    /// Sets the tags that the call adds or, without a value, removes. Policies see them as condition keys.
+    /// Sets the tags that the call adds, or removes if they have no value. Policies see them as
+    /// condition keys.
     #[must_use]
     pub fn with_request_tags(mut self, tags: Vec<(String, Option<String>)>) -> Self {
         self.request_tags = tags;
         self
     }
 
-    /// The identity that makes the calls.
+    /// Returns the caller's identity.
     #[must_use]
     pub fn caller(&self) -> &Identity {
         &self.caller
     }
 
-    /// The account that the calls apply to.
+    /// Returns the account that the calls apply to.
     #[must_use]
     pub const fn account(&self) -> AccountId {
         self.account
     }
 
-    /// The checker for the account's policies.
+    /// Returns the checker for the account's policies.
     #[must_use]
     pub fn policy_checker(&self) -> PolicyChecker<'_> {
         PolicyChecker {
@@ -180,13 +185,13 @@ impl Session {
         }
     }
 
-    /// The metadata. Reads through it are not authorized.
+    /// Returns the metadata handle. Reads through it bypass authorization.
     #[must_use]
     pub const fn metadata(&self) -> &Metadata {
         &self.iam.metadata
     }
 
-    /// The time by the service's clock.
+    /// Returns the current time from the service's clock.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.iam.clock.now_ms()

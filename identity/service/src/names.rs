@@ -16,11 +16,11 @@ const MAX_PATH_LEN: usize = 512;
 
 /// A user, group, role, provider or managed policy.
 pub trait Entity: IamEntity + Sync + 'static {
-    /// Its name.
+    /// Returns the entity's name.
     fn name(&self) -> &str;
-    /// Its ARN, which includes its path.
+    /// Returns the entity's ARN, which includes its path.
     fn arn(&self) -> String;
-    /// Its tags. A group can't have any.
+    /// Returns the entity's tags, or `None` for a group, which can't have any.
     fn tags(&self) -> Option<&BTreeMap<String, String>> {
         None
     }
@@ -92,12 +92,12 @@ impl Entity for ManagedPolicy {
     }
 }
 
-/// The ARN of an IAM entity.
+/// Formats the ARN of an IAM entity.
 pub fn arn(account: AccountId, kind: &str, path: &str, name: &str) -> String {
     format!("arn:aws:iam::{account}:{kind}{path}{name}")
 }
 
-/// The name in an ARN.
+/// Returns the last segment of an ARN, which is the entity's name.
 pub fn name_in(arn: &str) -> &str {
     arn.rsplit('/').next().unwrap_or(arn)
 }
@@ -112,7 +112,8 @@ pub(super) fn check_name(kind: &str, name: &str, max_len: usize) -> Result<()> {
     )))
 }
 
-/// The path of a new entity. Unlike AWS it refuses wildcards, which no policy could name exactly.
+/// Validates the path of a new entity. Unlike AWS, this rejects wildcards, which no policy could
+/// match exactly.
 pub(super) fn checked_path(path: Option<&str>) -> Result<String> {
     let path = path.unwrap_or("/");
     let allowed = |byte: u8| byte.is_ascii_graphic() && !b"*?".contains(&byte);
@@ -129,12 +130,12 @@ pub(super) fn checked_path(path: Option<&str>) -> Result<String> {
     )))
 }
 
-/// Whether tag keys that differ only in case are the same key. They are for users.
+/// Whether tag keys are case-sensitive. Those of users are not.
 #[derive(Debug, Clone, Copy)]
 pub enum TagCase {
-    /// They are one key.
+    /// Keys that differ only in case are the same key.
     Ignored,
-    /// They are different keys.
+    /// Keys that differ in case are different keys.
     Significant,
 }
 
@@ -146,7 +147,8 @@ impl TagCase {
         }
     }
 
-    /// `tags` without the keys `removed` and with `added`, which replace tags of the same key.
+    /// Returns `tags` without the keys in `removed` and with the tags in `added`. An added tag
+    /// replaces one with the same key.
     pub fn edit(
         self,
         tags: &BTreeMap<String, String>,

@@ -1,18 +1,19 @@
-//! Pages of lists. A marker is the sort key of the last item, so it stays valid when items change.
+//! Pagination of lists. A marker is the sort key of the last item, so it stays valid when items
+//! change.
 
 use super::error::{IamError, Result};
 
 const DEFAULT_ITEMS: u32 = 100;
 const MAX_ITEMS: u32 = 1000;
 
-/// Which page of a list is wanted.
+/// The pagination parameters of a list call.
 #[derive(Debug, Clone, Default)]
 pub struct PageRequest {
     /// The marker of the previous page.
     pub marker: Option<String>,
-    /// From 1 to 1,000; 100 by default.
+    /// The page size, from 1 to 1,000. Defaults to 100.
     pub max_items: Option<u32>,
-    /// Lists of items that have a path show only those whose path begins with this.
+    /// If the items have paths, only those with this path prefix are listed.
     pub path_prefix: Option<String>,
 }
 
@@ -21,7 +22,7 @@ pub struct PageRequest {
 pub struct Page<T> {
     /// The items, in order.
     pub items: Vec<T>,
-    /// Where the next page begins, if there is one.
+    /// The marker for the next page, if there is one.
     pub marker: Option<String>,
 }
 
@@ -34,7 +35,7 @@ impl PageRequest {
         self.path_prefix.as_deref().unwrap_or("/")
     }
 
-    /// One more than the page holds, which shows whether another page follows.
+    /// Returns the page size plus one. The extra item shows whether another page follows.
     pub(super) fn fetch_limit(&self) -> Result<usize> {
         match self.max_items.unwrap_or(DEFAULT_ITEMS) {
             count @ 1..=MAX_ITEMS => Ok(count as usize + 1),
@@ -44,7 +45,7 @@ impl PageRequest {
         }
     }
 
-    /// The page of items that are sorted by `key` and begin after the marker.
+    /// Builds the page from items that are already sorted by `key` and begin after the marker.
     pub(super) fn cut<T>(&self, mut items: Vec<T>, key: impl Fn(&T) -> String) -> Result<Page<T>> {
         let len = self.fetch_limit()? - 1;
         let marker = items.get(len).and(items.get(len - 1)).map(key);
@@ -52,7 +53,7 @@ impl PageRequest {
         Ok(Page { items, marker })
     }
 
-    /// The page of a complete list in any order.
+    /// Selects the page from a complete, unsorted list.
     pub fn select<T>(&self, mut items: Vec<T>, key: impl Fn(&T) -> String) -> Result<Page<T>> {
         items.retain(|item| self.after().is_none_or(|after| key(item).as_str() > after));
         items.sort_by_cached_key(&key);

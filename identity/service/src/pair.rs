@@ -13,9 +13,9 @@ pub const ROOT_KEY_DESCRIPTION: &str = "root key";
 /// An access key and its secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyPair {
-    /// The public half.
+    /// The access key id.
     pub access_key: String,
-    /// The secret half.
+    /// The secret access key.
     pub secret_key: String,
 }
 
@@ -28,19 +28,19 @@ impl fmt::Debug for KeyPair {
     }
 }
 
-/// The rule that an imported key breaks.
+/// Why an imported key or a key description is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyRuleBroken {
-    /// The access key's rule.
+    /// The access key id is invalid.
     #[error("an access key is 3 to 128 letters, digits, `.`, `_` or `-`")]
     AccessKey,
-    /// The secret's rule.
+    /// The secret key is invalid.
     #[error("a secret key is 8 to 128 printable ASCII characters without spaces, quotes or `\\`")]
     SecretKey,
-    /// The rule of [`KeyPair::migrated`].
+    /// The pair fails the checks of [`KeyPair::migrated`].
     #[error(transparent)]
     Migrated(#[from] InvalidMigratedKey),
-    /// The description's rule.
+    /// The description is invalid.
     #[error(
         "a description is at most 200 characters without line breaks, and not `{ROOT_KEY_DESCRIPTION}`"
     )]
@@ -48,7 +48,8 @@ pub enum KeyRuleBroken {
 }
 
 impl KeyPair {
-    /// A new pair: `HF` and 18 characters; 40 characters of secret, which are 238 bits.
+    /// Generates a pair. The access key is `HF` and 18 characters, and the secret has 40 characters
+    /// (238 bits).
     #[must_use]
     pub fn generate() -> Self {
         Self {
@@ -57,10 +58,11 @@ impl KeyPair {
         }
     }
 
-    /// A user's pair from another store, where access keys are often e-mail addresses and secrets are passwords.
+    /// Accepts a user's pair from another store, where access keys are often e-mail addresses and
+    /// secrets are passwords.
     ///
     /// # Errors
-    /// If it could not sign a request.
+    /// If the pair could not sign a request.
     pub fn migrated(access_key: String, secret_key: String) -> Result<Self, KeyRuleBroken> {
         check_migrated_key(&access_key, &secret_key)?;
         Ok(Self {
@@ -69,11 +71,10 @@ impl KeyPair {
         })
     }
 
-    /// A pair that was made elsewhere.
+    /// Accepts a pair that was generated elsewhere.
     ///
     /// # Errors
-    /// If it could not be used everywhere that a pair is used: in headers, scopes, addresses and
-    /// shells.
+    /// If the pair is not safe to use in headers, credential scopes, URLs and shells.
     pub fn import(access_key: String, secret_key: String) -> Result<Self, KeyRuleBroken> {
         let access_good = (3..=128).contains(&access_key.len())
             && access_key
@@ -111,7 +112,7 @@ pub fn check_description(description: &str) -> Result<(), KeyRuleBroken> {
     }
 }
 
-/// `prefix` followed by `len` random letters and digits of five bits each.
+/// Returns `prefix` followed by `len` random letters and digits of five bits each.
 pub(super) fn random_id(prefix: &str, len: usize) -> String {
     let mut random = rand::rng();
     let letters =
@@ -119,7 +120,7 @@ pub(super) fn random_id(prefix: &str, len: usize) -> String {
     prefix.chars().chain(letters).collect()
 }
 
-/// Without the letters and digits that look alike.
+/// The alphabet for ids, without letters and digits that look alike.
 const ID_LETTERS: &[u8] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 
 #[cfg(test)]

@@ -14,21 +14,22 @@ use super::pair::random_id;
 use super::{Page, PageRequest, Session, limits, rights};
 
 const MAX_DESCRIPTION_CHARS: usize = 1000;
-/// Begins the sort keys of built-in policies. It sorts before every character of a name.
+/// Prefix of the sort keys of built-in policies. It sorts before every character that a name can
+/// have.
 const BUILT_IN_MARK: char = '!';
 
 /// A managed policy to create.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NewPolicy<'a> {
-    /// Its name.
+    /// The policy's name.
     pub name: &'a str,
-    /// Its path; `/` by default.
+    /// The policy's path. Defaults to `/`.
     pub path: Option<&'a str>,
-    /// What it is for.
+    /// The policy's description.
     pub description: &'a str,
     /// The document of version 1.
     pub document: &'a str,
-    /// Its tags. They also need `iam:TagPolicy`.
+    /// The policy's tags. Setting any also requires `iam:TagPolicy`.
     pub tags: &'a [(String, String)],
     /// Whether the policy comes from another store. Such a policy is accepted even if one of its Denies has no effect.
     pub is_imported: bool,
@@ -39,7 +40,7 @@ pub struct NewPolicy<'a> {
 pub struct PolicyInfo {
     /// The policy.
     pub policy: ManagedPolicy,
-    /// The number of users and groups in this account that it is attached to.
+    /// Number of attachments of the policy in this account.
     pub attachments: u64,
 }
 
@@ -55,9 +56,9 @@ pub enum PolicyScope {
 }
 
 impl Session {
-    /// The ARN for an ARN, a name or the short name of a built-in policy. A policy of the account
+    /// Resolves a policy's ARN, name or built-in short name to an ARN. A policy of the account
     /// takes precedence over a built-in one of the same name. An unknown name yields the ARN that
-    /// it would have, so that only an authorized call reports that it is missing.
+    /// it would have, so that only an authorized call reveals that it is missing.
     #[boxed]
     pub async fn resolve_policy(&self, name: &str) -> Result<String> {
         if name.starts_with("arn:") {
@@ -120,14 +121,14 @@ impl Session {
         })
     }
 
-    /// One policy.
+    /// Returns a policy.
     #[boxed]
     pub async fn get_policy(&self, arn: &str) -> Result<PolicyInfo> {
         self.policy_info(self.find_policy("iam:GetPolicy", arn).await?)
             .await
     }
 
-    /// The policies in `scope`, by name.
+    /// Lists the policies in `scope`, ordered by name.
     #[boxed]
     pub async fn list_policies(
         &self,
@@ -203,7 +204,7 @@ impl Session {
             .await
     }
 
-    /// The tags of a policy, by key.
+    /// Lists a policy's tags, ordered by key.
     #[boxed]
     pub async fn list_policy_tags(
         &self,
@@ -222,7 +223,7 @@ impl Session {
         found
     }
 
-    /// Like [`Self::find_policy`], for a change.
+    /// Like [`Self::find_policy`], but rejects built-in policies, which can't be changed.
     pub(super) async fn find_own_policy(&self, action: &str, arn: &str) -> Result<ManagedPolicy> {
         let policy = self.find_policy(action, arn).await?;
         if arn.starts_with(BUILTIN_PREFIX) {
@@ -233,7 +234,8 @@ impl Session {
         Ok(policy)
     }
 
-    /// The ARN must match exactly. Another spelling would get past a Deny that names the policy.
+    /// Looks up a policy. The ARN must match exactly, because another spelling would bypass a Deny
+    /// that names the policy.
     pub(super) async fn policy(&self, arn: &str) -> Result<ManagedPolicy> {
         check_arn(arn)?;
         let name = names::name_in(arn);

@@ -1,6 +1,7 @@
 //! OpenID Connect providers.
 //!
-//! A provider's settings decide whose tokens are trusted, so changing them needs every right in the account.
+//! A provider's settings decide whose tokens are trusted, so changing them requires full
+//! permissions in the account.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,7 @@ const MAX_TEXT_LEN: usize = 255;
 const MAX_CA_LEN: usize = 32 << 10;
 
 impl Session {
-    /// Creates a provider. `edit` sets what the settings don't have.
+    /// Creates a provider. `edit` sets the fields that are not part of `settings`.
     pub async fn create_provider(
         &self,
         settings: &OidcSettings,
@@ -60,20 +61,21 @@ impl Session {
         .await
     }
 
-    /// One provider, by its issuer, name or ARN.
+    /// Returns a provider, given its issuer, name or ARN.
     #[boxed]
     pub async fn get_provider(&self, name: &str) -> Result<OidcProvider> {
         self.find_provider("iam:GetOpenIDConnectProvider", name)
             .await
     }
 
-    /// The providers, by name.
+    /// Lists the providers, ordered by name.
     #[boxed]
     pub async fn list_providers(&self, page: &PageRequest) -> Result<Page<OidcProvider>> {
         self.list("iam:ListOpenIDConnectProviders", page).await
     }
 
-    /// Changes a provider as `action`. Sessions stay, and console users get the new policies of their groups at once.
+    /// Changes a provider, authorized as `action`. Sessions stay valid, and console users get their
+    /// groups' new policies immediately.
     pub async fn update_provider(
         &self,
         action: &str,
@@ -109,8 +111,8 @@ impl Session {
         Ok(())
     }
 
-    /// Contacts a provider that was just saved, and returns a warning if it can't be used. That is no error, because
-    /// deployments register providers that they start later.
+    /// Contacts a provider that was just saved, and returns a warning if it can't be used. This is
+    /// not an error, because deployments often register a provider before they start it.
     #[boxed]
     pub async fn test_provider(&self, provider: &OidcProvider) -> Option<String> {
         let error = self.iam.issuers.test(provider).await.err()?;
@@ -125,7 +127,8 @@ impl Session {
         ))
     }
 
-    /// Checks that a trust policy names subjects by claims that their providers' settings allow for that.
+    /// Checks that a trust policy identifies subjects only by claims that the provider's settings
+    /// allow for this purpose.
     pub(super) async fn check_subject_claims(&self, trust: &str) -> Result<()> {
         let providers = self
             .metadata()
@@ -148,7 +151,7 @@ impl Session {
             .map_err(|error| IamError::MalformedPolicyDocument(error.to_string()))
     }
 
-    /// A provider by its issuer, name or ARN, if the caller is allowed `action` on it.
+    /// Looks up a provider by its issuer, name or ARN, and authorizes `action` on it.
     #[boxed]
     pub async fn find_provider(&self, action: &str, text: &str) -> Result<OidcProvider> {
         let name = provider_name(text);

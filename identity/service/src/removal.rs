@@ -1,7 +1,9 @@
-//! Deletes a user or role with all that it has, in one transaction. AWS's own calls refuse that.
+//! Deletes a user or role together with its dependent records, in one transaction. AWS's own calls
+//! don't allow that.
 //!
-//! The caller needs the action of each single step, so that a Deny of one holds here too. It needs none of the
-//! rights that the removed policies deny, because their holder is deleted with them.
+//! The caller must be allowed the action of each individual step, so that a Deny of any step
+//! applies here too. It does not need the permissions that the removed policies deny, because their
+//! holder is deleted with them.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::identity::{IamChange, IamRole, IamUser};

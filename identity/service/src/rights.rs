@@ -1,4 +1,4 @@
-//! Authorizes calls, and refuses changes that would grant a right that the caller lacks.
+//! Authorizes calls, and rejects changes that would grant a permission that the caller lacks.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,13 +21,13 @@ use super::{AssumeRole, Entity, Iam, Session};
 
 /// Receives the facts about one call for the audit log.
 pub trait AuditNotes: std::fmt::Debug + Send + Sync {
-    /// A description of its change or result. Must not hold a secret.
+    /// Records a description of the call's change or result. It must not contain a secret.
     fn detail(&self, text: String);
-    /// The result of a policy evaluation.
+    /// Records the result of a policy evaluation.
     fn decision(&self, decision: &Decision<'_>);
-    /// A refusal by a rule other than a policy.
+    /// Records a denial by a rule other than a policy.
     fn refusal(&self, action: &str, resource: &str, reason: String);
-    /// The provider and the subject of its verified token.
+    /// Records the provider and subject of the call's verified token.
     fn web_identity(&self, provider: &str, subject: &str);
 }
 
@@ -36,7 +36,7 @@ pub trait AuditNotes: std::fmt::Debug + Send + Sync {
 pub struct Connection {
     /// `aws:SourceIp`, if it is known.
     pub source: Option<IpAddr>,
-    /// Set if a proxy is the reason why it is not.
+    /// Set if the address is unknown because of a proxy.
     pub unknown_client: Option<UnknownClient>,
     /// `aws:SecureTransport`.
     pub is_secure: bool,
@@ -44,12 +44,12 @@ pub struct Connection {
     pub user_agent: Option<String>,
     /// `aws:Referer`.
     pub referer: Option<String>,
-    /// Takes the decisions for the audit log.
+    /// Receives the decisions for the audit log.
     pub trail: Arc<dyn AuditNotes>,
 }
 
 impl Connection {
-    /// The condition keys of a call, with those of `own` that have a value.
+    /// Returns the condition keys of a call, including the entries of `own` that have a value.
     pub(super) fn conditions(&self, iam: &Iam, own: &[(&str, Option<&str>)]) -> ConditionValues {
         let now = Timestamp::from_ms(iam.clock.now_ms());
         let values = [
@@ -76,7 +76,7 @@ impl Connection {
         }
     }
 
-    /// The condition keys of a call that assumes `role`.
+    /// Returns the condition keys of a call that assumes `role`.
     pub(super) fn role_conditions(
         &self,
         iam: &Iam,
@@ -103,7 +103,7 @@ impl Connection {
         decision.is_allowed()
     }
 
-    /// The refusal that a decision causes.
+    /// Returns the `AccessDenied` error for a decision.
     pub(super) fn denied(&self, decision: &Decision<'_>, message: String) -> IamError {
         IamError::AccessDenied(decision.with_address_note(message, self.unknown_client))
     }
@@ -131,7 +131,8 @@ impl Session {
         self.authorize_tagged(action, &entity.arn(), entity.tags(), None)
     }
 
-    /// A caller in another account was found to have every right when it entered the account.
+    /// Authorizes an action on a tagged resource. A caller in another account always passes,
+    /// because entering that account required full permissions.
     pub(super) fn authorize_tagged(
         &self,
         action: &str,
@@ -159,7 +160,7 @@ impl Session {
         Err(self.connection.denied(&decision, decision.client_message()))
     }
 
-    /// For a call that needs no Allow.
+    /// Authorizes a call that needs no Allow. Only an explicit Deny rejects it.
     pub(super) fn obey_denies(&self, action: &str) -> Result<()> {
         let conditions = self.connection.conditions(&self.iam, &[]);
         let decision = evaluate_identity(&self.caller, action, "*", &conditions);
@@ -173,7 +174,7 @@ impl Session {
         self.authorize(action, "*")
     }
 
-    /// For calls that give all rights over another account.
+    /// Authorizes a call that gives full control of another account.
     pub(super) fn authorize_administrator(&self, action: &str) -> Result<()> {
         self.authorize_admin_action(action)?;
         if self.has_every_right() {
@@ -194,12 +195,12 @@ impl Session {
         everything.is_some_and(|it| covers(&self.caller, &it.document).is_ok())
     }
 
-    /// The caller must have the rights that the policy allows.
+    /// Checks that the caller has the permissions that the policy allows.
     pub(super) fn check_may_add(&self, document: &str) -> Result<()> {
         Ok(covers(&self.caller, &stored(document))?)
     }
 
-    /// The caller must have the rights that the policy denies.
+    /// Checks that the caller has the permissions that the policy denies.
     pub(super) fn check_may_remove(&self, document: &str) -> Result<()> {
         Ok(covers_removal(&self.caller, &stored(document))?)
     }
@@ -212,7 +213,7 @@ impl Session {
         )?)
     }
 
-    /// The caller must have every right that `key` would have.
+    /// Checks that the caller has every permission that `key` would have.
     pub(super) async fn check_may_hold(
         &self,
         key: &AccessKey,
@@ -232,7 +233,8 @@ impl Session {
         self.check_may_act_as(&target).await
     }
 
-    /// The caller must have every right of a user or role, including those that resources give to it by name.
+    /// Checks that the caller has every permission of a user or role, including those that resource
+    /// policies grant to it by name.
     pub(super) async fn check_may_act_as(&self, target: &Identity) -> Result<()> {
         if self.is_in_other_account() {
             return Ok(());
@@ -288,8 +290,9 @@ impl Session {
         self.check_resource_policies(&subject).await
     }
 
-    /// A new name, path or tag changes the meaning of the policies that refer to it. The caller
-    /// must have the rights that those policies allow or deny for any value.
+    /// Authorizes a change of name, path or tags, which changes the meaning of the policies that
+    /// refer to them. The caller must have the permissions that those policies allow or deny for
+    /// any value.
     pub(super) async fn check_may_relabel(&self, old: User, new: User) -> Result<()> {
         let arn = |user: &User| {
             let user = Some(user.clone());
@@ -346,7 +349,8 @@ pub(super) fn check_syntax_as(document: &str, kind: PolicyKind) -> Result<()> {
         .map_err(refused)
 }
 
-/// Refuses a valid document that has a Deny without effect, unless the document that it replaces has that Deny too.
+/// Rejects a valid document that has an ineffective Deny, unless the document that it replaces has
+/// the same Deny.
 pub(super) fn check_denies(document: &str, replaced: Option<&str>, kind: PolicyKind) -> Result<()> {
     let replaced = replaced.map(|it| AccessPolicy::parse_stored(it, kind));
     let policy = AccessPolicy::parse_stored(document, kind);
@@ -362,12 +366,13 @@ fn refused(error: PolicyError) -> IamError {
     }
 }
 
-/// A document as requests evaluate it: an unreadable one denies everything.
+/// Parses a stored document as request evaluation does: an unreadable one denies everything.
 fn stored(document: &str) -> AccessPolicy {
     AccessPolicy::parse_stored(document, PolicyKind::Identity)
 }
 
-/// The condition keys of names and tags, in lower case, whose values differ between two states of a user or role.
+/// Returns the lower-case condition keys for the name and tags that differ between two states of a
+/// user or role.
 fn changed_keys(old: &User, new: &User) -> Vec<String> {
     let tags = old.tags.iter().chain(&new.tags);
     let tags = tags.filter(|tag| !old.tags.contains(tag) || !new.tags.contains(tag));

@@ -1,6 +1,7 @@
 //! Roles, their trust policies and their tags.
 //!
-//! The author of a trust policy can name themselves in it. So writing one needs every right of its role.
+//! The author of a trust policy can name themselves in it, so writing one requires all the role's
+//! permissions.
 
 use std::collections::BTreeMap;
 
@@ -20,28 +21,28 @@ const MAX_DESCRIPTION_CHARS: usize = 1000;
 /// A role to create.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NewRole<'a> {
-    /// Its name.
+    /// The role's name.
     pub name: &'a str,
-    /// Its path; `/` by default.
+    /// The role's path. Defaults to `/`.
     pub path: Option<&'a str>,
-    /// Without a trust policy it gets [`account_trust`].
+    /// The role's settings. The trust policy defaults to [`account_trust`].
     pub settings: RoleUpdate<'a>,
-    /// Its tags.
+    /// The role's tags.
     pub tags: &'a [(String, String)],
 }
 
-/// The settings of a role that are to change.
+/// Changes to a role's settings. `None` leaves a setting unchanged.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RoleUpdate<'a> {
-    /// Its trust policy.
+    /// The trust policy.
     pub trust: Option<&'a str>,
-    /// Its description.
+    /// The description.
     pub description: Option<&'a str>,
-    /// The longest duration of its sessions.
+    /// The maximum session duration.
     pub max_session_seconds: Option<u32>,
 }
 
-/// The trust policy that leaves it to the account's own policies who may assume a role.
+/// Returns the trust policy that lets the account's identity policies decide who may assume a role.
 #[must_use]
 pub fn account_trust(account: AccountId) -> String {
     let statement = json!({"Effect": "Allow", "Principal": {"AWS": arn::root(account)}, "Action": "sts:AssumeRole"});
@@ -78,7 +79,7 @@ impl RoleUpdate<'_> {
 }
 
 impl Session {
-    /// Creates a role without rights. Tags also need `iam:TagRole`.
+    /// Creates a role without permissions. Setting tags also requires `iam:TagRole`.
     #[boxed]
     pub async fn create_role<'a>(&'a self, new: NewRole<'a>) -> Result<IamRole> {
         const ACTION: &str = "iam:CreateRole";
@@ -114,20 +115,20 @@ impl Session {
         .await
     }
 
-    /// One role.
+    /// Returns a role.
     #[boxed]
     pub async fn get_role(&self, name: &str) -> Result<IamRole> {
         self.find("iam:GetRole", name).await
     }
 
-    /// The roles, by name.
+    /// Lists the roles, ordered by name.
     #[boxed]
     pub async fn list_roles(&self, page: &PageRequest) -> Result<Page<IamRole>> {
         self.list("iam:ListRoles", page).await
     }
 
-    /// Changes a role. A trust policy needs `iam:UpdateAssumeRolePolicy`, and the other settings `iam:UpdateRole`.
-    /// Existing sessions stay.
+    /// Changes a role. The trust policy requires `iam:UpdateAssumeRolePolicy`, and the other
+    /// settings `iam:UpdateRole`. Existing sessions stay valid.
     #[boxed]
     pub async fn update_role<'a>(&'a self, name: &str, update: RoleUpdate<'a>) -> Result<IamRole> {
         const UPDATE: &str = "iam:UpdateRole";
@@ -165,7 +166,7 @@ impl Session {
         .await
     }
 
-    /// The tags of a role, by key.
+    /// Lists a role's tags, ordered by key.
     #[boxed]
     pub async fn list_role_tags(
         &self,
@@ -176,7 +177,7 @@ impl Session {
         page.select(role.tags.into_iter().collect(), |(key, _)| key.clone())
     }
 
-    /// Adds, replaces and removes tags, as `iam:TagRole` or `iam:UntagRole`.
+    /// Adds, replaces and removes tags. `action` is `iam:TagRole` or `iam:UntagRole`.
     #[boxed]
     pub async fn edit_role_tags(
         &self,

@@ -1,4 +1,5 @@
-//! The tags of a new session: from the parameters of AssumeRole, from a token, and from the session before it.
+//! The tags of a new session, which come from the parameters of AssumeRole, from a token, or from
+//! the parent session.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,14 +13,14 @@ use super::limits::TAGS_PER_ENTITY;
 use super::names::TagCase;
 use crate::oidc::{OidcError, TAGS_CLAIM};
 
-/// A session with tags needs this action beside the one that creates it.
+/// The additional action that creating a session with tags requires.
 pub(super) const TAG_SESSION: &str = "sts:TagSession";
 
-/// These two are for providers that can't nest claims.
+/// Flat forms of the tag claims, for providers that can't nest claims.
 const FLAT_TAG_PREFIX: &str = "https://aws.amazon.com/tags/principal_tags/";
 const FLAT_TRANSITIVE_CLAIM: &str = "https://aws.amazon.com/tags/transitive_tag_keys";
 
-/// The claims and transitive tags of `parent`, with more tags.
+/// Returns the claims and transitive tags of `parent`, with `tags` added.
 pub(super) fn inherit(
     mut parent: SessionAttributes,
     tags: &[(String, String)],
@@ -55,7 +56,8 @@ pub(super) fn inherit(
     Ok(parent)
 }
 
-/// The claims of a token with its tags. Unreadable tags refuse the token, because a Deny could depend on them.
+/// Returns the claims and tags of a token. A token with unreadable tags is rejected, because a Deny
+/// could depend on them.
 pub(super) fn of_token(claims: TokenClaims) -> Result<SessionAttributes> {
     let invalid = |cause: &str| {
         OidcError::Invalid(format!(
@@ -109,7 +111,7 @@ fn read_tags(claims: &TokenClaims) -> Option<(Tags, Vec<String>)> {
     ))
 }
 
-/// Providers write a single value with or without a list around it.
+/// Returns a claim's values. Providers write a single value with or without an enclosing list.
 fn items(value: Option<&Value>) -> &[Value] {
     match value {
         None | Some(Value::Null) => &[],

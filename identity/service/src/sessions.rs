@@ -1,7 +1,9 @@
-//! Temporary credentials for callers that have a key, and the listing and revocation of all sessions.
+//! Temporary credentials for callers that have a key, and the listing and revocation of all
+//! sessions.
 //!
-//! A session never outlives the key or session that it was obtained with. The rights of its role are read for each
-//! request, but its session policies are fixed when it is created, so nothing can widen those.
+//! A session never outlives the key or session that it was obtained with. Its role's permissions
+//! are loaded for each request. Its session policies are fixed at creation, so they can never be
+//! widened.
 
 use std::sync::Arc;
 
@@ -25,9 +27,9 @@ use super::session_tags::{self, SessionConditions, TAG_SESSION};
 use super::{Connection, Iam, Page, PageRequest, Session, limits, rights};
 
 pub(super) const HOUR_SECONDS: u32 = 3600;
-/// The default and the limit of GetSessionToken, as at AWS.
+/// The default and maximum duration for GetSessionToken, as on AWS.
 const OWN_SESSION_SECONDS: (u32, u32) = (12 * HOUR_SECONDS, 36 * HOUR_SECONDS);
-/// The limit of AssumeRole without a role, which is that of a presigned URL.
+/// The maximum duration for AssumeRole without a role, which equals that of a presigned URL.
 const WEEK_SECONDS: u32 = 7 * 24 * HOUR_SECONDS;
 
 /// The parameters that AssumeRole and AssumeRoleWithWebIdentity share.
@@ -35,17 +37,17 @@ const WEEK_SECONDS: u32 = 7 * 24 * HOUR_SECONDS;
 pub struct AssumeRole<'a> {
     /// The role.
     pub role_arn: &'a str,
-    /// Appears in the session's ARN.
+    /// The session name, which appears in the session's ARN.
     pub session_name: &'a str,
-    /// An hour by default.
+    /// The session's duration. Defaults to an hour.
     pub duration_seconds: Option<u32>,
     /// A session policy.
     pub policy: Option<&'a str>,
-    /// Managed policies of the role's account that are session policies too.
+    /// Managed policies of the role's account to use as additional session policies.
     pub policy_arns: Vec<String>,
     /// Session tags, for AssumeRole only.
     pub tags: Vec<(String, String)>,
-    /// The names of those that chained sessions inherit.
+    /// The keys of the tags that chained sessions inherit.
     pub transitive_tag_keys: Vec<String>,
 }
 
@@ -54,9 +56,9 @@ pub struct AssumeRole<'a> {
 pub struct TemporaryCredentials {
     /// The session.
     pub session: SessionRecord,
-    /// Its secret access key.
+    /// The session's secret access key.
     pub secret_key: String,
-    /// Its session token.
+    /// The session token.
     pub token: String,
 }
 
@@ -73,9 +75,9 @@ impl std::fmt::Debug for TemporaryCredentials {
 pub struct SessionSelector<'a> {
     /// The access key of a session, or the permanent key that sessions were obtained with.
     pub access_key: Option<&'a str>,
-    /// The name of their role.
+    /// The name of the sessions' role.
     pub role: Option<&'a str>,
-    /// The claim `sub` that they were obtained with.
+    /// The `sub` claim of the token that the sessions were obtained with.
     pub subject: Option<&'a str>,
 }
 
@@ -105,7 +107,7 @@ pub(super) struct Parent {
 }
 
 impl Iam {
-    /// The role with exactly this ARN, and its parsed trust policy.
+    /// Returns the role with exactly this ARN, and its parsed trust policy.
     pub(super) async fn role_by_arn(&self, text: &str) -> Result<Option<(IamRole, AccessPolicy)>> {
         let role = self
             .metadata
@@ -170,7 +172,7 @@ impl Iam {
         default.map(|it| it.document).ok_or_else(missing)
     }
 
-    /// Stores a session whose token is made from `random`, or else from new random bytes.
+    /// Stores a session. Its token is derived from `random`, or else from new random bytes.
     pub(super) async fn issue(
         &self,
         (new, parent): (NewSession, Parent),
@@ -179,7 +181,7 @@ impl Iam {
     ) -> Result<TemporaryCredentials> {
         let created_ms = self.clock.now_ms();
         let wanted_ms = (created_ms + u64::from(new.seconds) * 1000).next_multiple_of(1000);
-        // Tokens and responses have whole seconds.
+        // Tokens and responses have a resolution of one second.
         let expires_ms = wanted_ms.min(parent.expires_ms.unwrap_or(u64::MAX)) / 1000 * 1000;
         let token = session_token(
             expires_ms,
@@ -221,7 +223,8 @@ impl Iam {
 }
 
 impl Session {
-    /// A session of a role. A role that does not exist is refused like one that does not trust the caller.
+    /// Creates a role session. A missing role gives the same error as one that does not trust the
+    /// caller.
     #[boxed]
     pub async fn assume_role<'a>(
         &'a self,
@@ -289,7 +292,7 @@ impl Session {
             .await
     }
 
-    /// A session with the rights of the caller's permanent key. It needs no Allow.
+    /// Creates a session with the permissions of the caller's permanent key. Needs no Allow.
     #[boxed]
     pub async fn get_session_token(&self, seconds: Option<u32>) -> Result<TemporaryCredentials> {
         if self.caller.session.is_some() {
@@ -315,7 +318,8 @@ impl Session {
             .await
     }
 
-    /// MinIO's AssumeRole: a session with the rights of the caller's permanent key, within `policy`. It needs no Allow.
+    /// Implements MinIO's AssumeRole: creates a session with the permissions of the caller's
+    /// permanent key, limited by `policy`. Needs no Allow.
     #[boxed]
     pub async fn assume_own_rights(
         &self,
@@ -346,7 +350,8 @@ impl Session {
             .await
     }
 
-    /// The sessions that have not expired, by access key, and then the console's sign-ins and links.
+    /// Lists the unexpired sessions, ordered by access key, and then the console's sign-ins and
+    /// links.
     #[boxed]
     pub async fn list_sessions<'a>(
         &'a self,
@@ -385,7 +390,7 @@ impl Session {
         })
     }
 
-    /// Ends sessions and those that were obtained with them, and returns their number.
+    /// Revokes sessions and the sessions obtained with them. Returns how many were revoked.
     #[boxed]
     pub async fn revoke_sessions<'a>(&'a self, selector: SessionSelector<'a>) -> Result<u64> {
         let filter = self.session_filter("iam:RevokeSessions", selector).await?;
@@ -401,7 +406,7 @@ impl Session {
         Ok(count)
     }
 
-    /// The caller's own session, if it has temporary credentials.
+    /// Returns the caller's own session, if it uses temporary credentials.
     pub(super) async fn own_session(&self) -> Result<Option<SessionRecord>> {
         if self.caller.session.is_none() {
             return Ok(None);
@@ -410,7 +415,7 @@ impl Session {
         session.ok_or_else(IamError::revoked).map(Some)
     }
 
-    /// The rights of a role, for an explanation.
+    /// Returns a role's identity, for explaining an access decision.
     #[boxed]
     pub async fn role_identity(&self, name: &str) -> Result<Arc<Identity>> {
         let identity = self
@@ -464,7 +469,7 @@ pub(super) fn account_of_role(text: &str) -> Result<AccountId> {
     })
 }
 
-/// Unlike AWS it accepts less than 15 minutes.
+/// Validates a session duration. Unlike AWS, this accepts less than 15 minutes.
 fn duration(asked: Option<u32>, default: u32, max: u32) -> Result<u32> {
     let seconds = asked.unwrap_or(default);
     if (1..=max).contains(&seconds) {
@@ -487,13 +492,13 @@ fn inline_policy(policy: &str) -> Result<String> {
     Ok(compact(policy))
 }
 
-/// A valid document without its white space, of which it may have 128 KiB.
+/// Strips the white space from a valid document, which may have up to 128 KiB of it.
 fn compact(document: &str) -> String {
     let parsed = serde_json::from_str::<serde_json::Value>(document.trim_start_matches('\u{feff}'));
     parsed.map_or_else(|_| document.to_owned(), |it| it.to_string())
 }
 
-/// PostgreSQL refuses text with a NUL.
+/// Rejects control characters, because PostgreSQL does not accept NUL in text.
 fn printable(text: Option<&str>) -> Result<Option<String>> {
     if text.is_some_and(|it| it.contains(char::is_control)) {
         return Err(IamError::Validation(

@@ -1,4 +1,4 @@
-//! The service over an embedded metadata store.
+//! Tests the service against an embedded metadata store.
 
 mod entities;
 mod escalation;
@@ -51,7 +51,7 @@ impl Store {
         }
     }
 
-    /// A session with the rights that the key has now.
+    /// Returns a session with the key's current permissions.
     async fn session(&self, access_key: &str) -> Session {
         self.session_over(access_key, connection()).await
     }
@@ -140,7 +140,7 @@ fn tag(key: &str, value: &str) -> [(String, String); 1] {
     [(key.to_owned(), value.to_owned())]
 }
 
-/// The error code, or `ok`.
+/// Returns the error code, or `ok`.
 fn code<T>(result: Result<T, IamError>) -> &'static str {
     result.map_or_else(|error| error.code(), |_| "ok")
 }

@@ -11,7 +11,7 @@ use super::pair::random_id;
 use super::{Page, PageRequest, Session, limits};
 
 impl Session {
-    /// Creates a user without rights. Tags also need `iam:TagUser`.
+    /// Creates a user without permissions. Setting tags also requires `iam:TagUser`.
     #[boxed]
     pub async fn create_user(
         &self,
@@ -42,13 +42,13 @@ impl Session {
         .await
     }
 
-    /// One user.
+    /// Returns a user.
     #[boxed]
     pub async fn get_user(&self, name: &str) -> Result<IamUser> {
         self.find("iam:GetUser", name).await
     }
 
-    /// The users, by name.
+    /// Lists the users, ordered by name.
     #[boxed]
     pub async fn list_users(&self, page: &PageRequest) -> Result<Page<IamUser>> {
         self.list("iam:ListUsers", page).await
@@ -116,7 +116,7 @@ impl Session {
         self.edit_user_tags("iam:UntagUser", name, &[], keys).await
     }
 
-    /// The tags of a user, by key.
+    /// Lists a user's tags, ordered by key.
     #[boxed]
     pub async fn list_user_tags(
         &self,

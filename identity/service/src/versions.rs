@@ -1,4 +1,5 @@
-//! Versions of managed policies. Changing the default version changes the rights of all holders.
+//! Versions of managed policies. Changing the default version changes the permissions of every
+//! user, group and role that has the policy.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::PolicyKind;
@@ -11,18 +12,18 @@ use super::{Page, PageRequest, Session, limits, rights};
 /// Whether a new version takes effect at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Activation {
-    /// It becomes the default version.
+    /// The new version becomes the default.
     SetAsDefault,
-    /// It is only stored.
+    /// The new version is only stored.
     KeepDefault,
 }
 
 /// A version of a policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionInfo {
-    /// Its number, document and date.
+    /// The version's number, document and date.
     pub version: PolicyVersion,
-    /// Whether it is in force.
+    /// Whether this is the default version, which is the one in effect.
     pub is_default: bool,
 }
 
@@ -82,7 +83,7 @@ impl Session {
         .await
     }
 
-    /// One version with its document.
+    /// Returns a version with its document.
     #[boxed]
     pub async fn get_policy_version(&self, arn: &str, number: u32) -> Result<VersionInfo> {
         let policy = self.find_policy("iam:GetPolicyVersion", arn).await?;
@@ -92,7 +93,8 @@ impl Session {
         ))
     }
 
-    /// The versions, newest first. Their documents are empty: those need `iam:GetPolicyVersion`.
+    /// Lists the versions, newest first. Their documents are left empty, because reading those
+    /// requires `iam:GetPolicyVersion`.
     #[boxed]
     pub async fn list_policy_versions(
         &self,
@@ -120,7 +122,7 @@ impl Session {
         })
     }
 
-    /// Puts a stored version in force.
+    /// Makes a stored version the default.
     #[boxed]
     pub async fn set_default_policy_version(&self, arn: &str, number: u32) -> Result<()> {
         const ACTION: &str = "iam:SetDefaultPolicyVersion";
@@ -150,7 +152,7 @@ impl Session {
         .await
     }
 
-    /// The document of a policy that is in force.
+    /// Returns the document of a policy's default version.
     pub(super) async fn default_document(&self, arn: &str) -> Result<String> {
         let policy = self.policy(arn).await?;
         Ok(self
@@ -159,7 +161,8 @@ impl Session {
             .document)
     }
 
-    /// A policy without holders grants nothing. Its document is checked when it is attached.
+    /// Makes `new` the default version. An unattached policy grants nothing, so its document is
+    /// checked only when it is attached.
     async fn make_default(&self, policy: &mut ManagedPolicy, new: &PolicyVersion) -> Result<()> {
         if self
             .metadata()

@@ -18,11 +18,11 @@ use crate::oidc::{
 };
 
 impl Iam {
-    /// A session of a role for the bearer of `token`. Also returns the provider and the token's claims.
-    /// `access_token` is for the userinfo endpoint, which otherwise gets `token`.
+    /// Creates a role session for the bearer of `token`. Also returns the provider and the token's
+    /// claims. The userinfo endpoint is called with `access_token`, or else with `token`.
     ///
     /// # Errors
-    /// Those of AssumeRoleWithWebIdentity.
+    /// The errors of AssumeRoleWithWebIdentity.
     #[boxed]
     pub async fn assume_role_with_web_identity<'a>(
         &'a self,
@@ -98,7 +98,7 @@ impl Iam {
         Ok((credentials, provider, claims))
     }
 
-    /// The names of the providers that the console signs in through.
+    /// Returns the names of the providers that the console offers for sign-in.
     ///
     /// # Errors
     /// If the metadata fails.
@@ -127,8 +127,8 @@ impl Iam {
         Ok(self.issuers.authorization(&provider, redirect_uri).await?)
     }
 
-    /// Finishes a sign-in with a session that has the policies of the person's groups. Its token is made from
-    /// `random`, which must not be guessable.
+    /// Finishes a sign-in by creating a session with the policies of the person's groups. The
+    /// session token is derived from `random`, which must not be guessable.
     ///
     /// # Errors
     /// If the code or the ID token is not valid, or none of the person's groups has policies.
@@ -197,7 +197,8 @@ impl Iam {
             .await
     }
 
-    /// A sign-in has no trust policy, so the policies of the person's groups must allow its tags.
+    /// Authorizes the session tags of a sign-in. There is no trust policy, so the policies of the
+    /// person's groups must allow them.
     async fn authorize_sign_in_tags(
         &self,
         mut person: Identity,

@@ -1,4 +1,5 @@
-//! Requests that were written for MinIO: health checks, its admin API, and signatures of older releases of curl.
+//! Handles requests meant for MinIO: health checks, its admin API, and signatures from older
+//! releases of curl.
 
 use std::sync::Arc;
 
@@ -19,14 +20,15 @@ use http_body_util::{BodyExt, Full};
 
 use super::{InternalBody, Pipeline};
 
-/// The longest body that is read before its sender is authenticated.
+/// Maximum length of a body that is read before its sender is authenticated.
 const MAX_BUFFERED_LEN: u32 = 1 << 20;
 
-/// Returns the status of this path on the admin listener.
+/// Returns the HTTP status of the given path on the admin listener.
 pub type HealthProbe = Arc<dyn Fn(&'static str) -> BoxFuture<'static, StatusCode> + Send + Sync>;
 
 impl Pipeline {
-    /// Serves MinIO's health checks, and allows `origins`, or else all, on buckets that have no CORS rules.
+    /// Serves MinIO's health checks, and allows `origins` on buckets that have no CORS rules. An
+    /// empty list allows all origins.
     #[must_use]
     pub fn with_minio_compat(mut self, probe: HealthProbe, origins: &[String]) -> Self {
         (self.minio, self.minio_origins) = (Some(probe), origins.to_vec());
@@ -46,7 +48,8 @@ impl Pipeline {
             && (self.minio_origins.is_empty() || self.minio_origins.iter().any(matches))
     }
 
-    /// The response, if the request is a health check. Signed requests reach a bucket named `minio`.
+    /// Returns the response if the request is a health check. Signed requests go to a bucket named
+    /// `minio` instead.
     pub(super) fn minio_health(
         &self,
         head: &Parts,
@@ -77,7 +80,7 @@ impl Pipeline {
         }))
     }
 
-    /// The same request with a [`BufferedBody`].
+    /// Reads the body into memory, and returns the same request with a [`BufferedBody`].
     pub(super) async fn buffer_body(
         &self,
         head: &Parts,
@@ -115,7 +118,8 @@ impl Pipeline {
     }
 }
 
-/// curl 7.88 signs the hash of a `--data-binary` body, but does not send that hash.
+/// Whether the signature may cover an undeclared body hash. curl 7.88 signs the hash of a
+/// `--data-binary` body, but does not send that hash.
 pub(super) fn may_have_signed_body(head: &Parts, body: &InternalBody, error: &S3Error) -> bool {
     error.code() == ErrorCode::SignatureDoesNotMatch
         && !body.is_end_stream()
@@ -126,7 +130,8 @@ pub(super) fn may_have_signed_body(head: &Parts, body: &InternalBody, error: &S3
             .is_some_and(|it| it.as_bytes().starts_with(b"AWS4-"))
 }
 
-/// Names the equivalent of a request for MinIO's own APIs. S3 clients of a bucket named `minio` keep their errors.
+/// Replaces the error for a request to MinIO's own APIs with a pointer to Holdfast's equivalent. S3
+/// clients of a bucket named `minio` keep their errors.
 pub(super) fn with_hint(head: &Parts, error: S3Error) -> S3Error {
     let agent = head.headers.get(USER_AGENT).and_then(|it| it.to_str().ok());
     let is_admin_client =
@@ -158,7 +163,7 @@ pub(super) fn with_hint(head: &Parts, error: S3Error) -> S3Error {
     }
 }
 
-/// A part of the path in MinIO's admin API, and the equivalent command. The first match counts.
+/// Substrings of MinIO's admin API paths, with the equivalent commands. The first match is used.
 const COMMANDS: &[(&str, &str)] = &[
     (
         "add-user",

@@ -1,8 +1,9 @@
 //! Runs one S3 operation: load the context, authenticate, authorize, parse, dispatch.
 //!
-//! Rights are checked before header values are validated and before the body is read, so a refused
-//! client gets no `100 Continue`. A refused request uses up no rate limit: if its objects decide its
-//! rights, it is charged when one of them allows it.
+//! Permissions are checked before header values are validated and before the body is read, so a
+//! denied client gets no `100 Continue`. A denied request is not charged to any rate limit. If
+//! authorization depends on the objects, the request is charged once access to one of them is
+//! granted.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
@@ -49,10 +50,10 @@ use crate::request::Request;
 use crate::s3::dispatch::{Asked, dispatch};
 use crate::s3::service::RequestContext;
 
-/// A client that does not know a bucket's region signs GetBucketLocation for this one.
+/// The region for which a client signs GetBucketLocation when it does not know the bucket's region.
 const GLOBAL_REGION: &str = "us-east-1";
 
-/// Who sent a request, and what was loaded for it.
+/// The caller of a request, and the context that was loaded for it.
 struct Sender {
     principal: Principal,
     payload: Payload,
@@ -73,7 +74,7 @@ impl Pipeline {
             return self.preflight(head, addressing).await;
         }
         let mut route = match route {
-            // AccessDenied would send the owner of a public object to its policy.
+            // `AccessDenied` would mislead the owner of a public object into checking its policy.
             Err(error)
                 if error.code() == ErrorCode::NotImplemented
                     && self.is_anonymous_object_read(head) =>
@@ -174,7 +175,8 @@ impl Pipeline {
         Ok(metered(response.await?, meters))
     }
 
-    /// Excludes hosts below `localhost`, where the route would reveal whether the bucket exists.
+    /// Whether the request is an unsigned GET or HEAD of an object. Excludes `NAME.localhost`
+    /// hosts, where the route would reveal whether the bucket exists.
     fn is_anonymous_object_read(&self, head: &Parts) -> bool {
         matches!(head.method, http::Method::GET | http::Method::HEAD)
             && !is_signed(head)
@@ -210,7 +212,7 @@ impl Pipeline {
         }
         let access_key = claimed_access_key(head);
         if let Some(access_key) = &access_key {
-            // Also if the signature is wrong: operators search the log for it.
+            // Log the key even if the signature is wrong, because operators search the log for it.
             Span::current().record("access_key", access_key);
         }
         let context = self.load(access_key.as_deref(), bucket).await?;
@@ -242,7 +244,7 @@ impl Pipeline {
         })
     }
 
-    /// [`Self::sender`] for a signature that covers the body's hash without declaring it.
+    /// Like [`Self::sender`], for a signature that covers the body's hash without declaring it.
     async fn sender_of_body(
         &self,
         head: &Parts,
@@ -289,7 +291,7 @@ impl Pipeline {
         }
     }
 
-    /// An anonymous read of one object for a website, authorized as far as the bucket decides.
+    /// Builds an anonymous website read of one object, and runs the bucket-level authorization.
     pub(super) fn website_request(
         &self,
         head: &Parts,
@@ -307,7 +309,8 @@ impl Pipeline {
         Ok(Arc::new(request))
     }
 
-    /// Takes a browser's form. Its signature, if it has one, is in its fields and covers its policy.
+    /// Handles a browser form upload. The signature, if any, is in the form's fields and covers its
+    /// policy.
     async fn post(
         &self,
         head: &Parts,
@@ -404,8 +407,9 @@ impl Pipeline {
         })
     }
 
-    /// Refuses to create, delete or list a bucket that may be an object: the host begins with the
-    /// name of a bucket, and the server was not told that hosts name buckets.
+    /// Rejects creating, deleting or listing a bucket if the client may have meant an object. That
+    /// is the case if the host begins with a bucket's name, but the server is not configured for
+    /// virtual-hosted addressing on that domain.
     async fn refuse_hidden_bucket(
         &self,
         head: &Parts,
@@ -414,7 +418,7 @@ impl Pipeline {
     ) -> Result<(), S3Error> {
         let (host, buckets) = addressing.possible_buckets(head);
         for bucket in buckets {
-            // The message reveals the bucket, so it is only for keys of the account that owns it.
+            // The message reveals that the bucket exists, so only the owning account's keys get it.
             let Some(caller) = request.identity() else {
                 break;
             };
@@ -438,7 +442,8 @@ impl Pipeline {
     }
 }
 
-/// Applies the setting to the keys in headers and documents. Must run before they are authorized.
+/// Drops leading slashes from the keys in headers and documents. Must run before those keys are
+/// authorized.
 fn drop_leading_slashes(operation: &mut Operation) -> Result<(), S3Error> {
     match operation {
         Operation::CopyObject(it) => it.source.key.drop_leading_slashes(),
@@ -466,7 +471,7 @@ fn drop_leading_slashes(operation: &mut Operation) -> Result<(), S3Error> {
     Ok(())
 }
 
-/// Validates the `x-holdfast-*` headers and stores what they ask for.
+/// Validates the `x-holdfast-*` headers and stores their values in the request.
 fn read_own_headers(head: &Parts, request: &mut Request) -> Result<(), S3Error> {
     ReadHeaders::of(&head.headers)?;
     request.commit = CommitWish::of(&head.headers)?;
@@ -480,7 +485,7 @@ fn arrival_of(head: &Parts, kind: OperationKind) -> Option<&Arrival> {
         .filter(|_| kind == OperationKind::PutObject)
 }
 
-/// Parses the operation, its document read, and opens the body that the store will read.
+/// Reads any request document, parses the operation, and opens the object body for the store.
 async fn take(
     head: &Parts,
     facts: &Facts,
@@ -509,7 +514,8 @@ async fn take(
             let max_len = max_len as u64;
             let document =
                 Box::pin(read_small(&head.headers, payload, claims, body, max_len)).await?;
-            // These documents are settings. Tags can be as private as content.
+            // Record settings documents in the audit log. Object tags are excluded, because they
+            // can be as private as content.
             if head.method == http::Method::PUT
                 && route.kind != OperationKind::PutObjectTagging
                 && !document.is_empty()
@@ -528,7 +534,8 @@ async fn take(
     }
 }
 
-/// Refuses a body that may be only a part of the object, as that of `curl --continue-at`: RFC 9110 (14.5).
+/// Rejects a body that may be only part of the object, such as one from `curl --continue-at`. See
+/// RFC 9110 (14.5).
 fn check_content_range(head: &Parts, len: Option<u64>) -> Result<(), S3Error> {
     for value in head.headers.get_all(CONTENT_RANGE) {
         let value = String::from_utf8_lossy(value.as_bytes());
@@ -545,7 +552,8 @@ fn check_content_range(head: &Parts, len: Option<u64>) -> Result<(), S3Error> {
     Ok(())
 }
 
-/// Refuses a customer's key that came over a network unencrypted: whoever listens has it too.
+/// Rejects an SSE-C key that was sent over an unencrypted network connection, where an eavesdropper
+/// could read it.
 fn check_customer_key(head: &Parts, carries_one: bool) -> Result<(), S3Error> {
     let is_secure = head.extensions.get() == Some(&Scheme::Https);
     let client = head.extensions.get::<SocketAddr>().map(SocketAddr::ip);
@@ -559,7 +567,8 @@ fn check_customer_key(head: &Parts, carries_one: bool) -> Result<(), S3Error> {
     ))
 }
 
-/// Where the request's object is, as its client reached it.
+/// Returns the object's URL as the client addressed it, for the response of
+/// CompleteMultipartUpload.
 fn location(head: &Parts, route: &Route) -> String {
     if route.kind != OperationKind::CompleteMultipartUpload {
         return String::new();
@@ -572,13 +581,13 @@ fn location(head: &Parts, route: &Route) -> String {
     )
 }
 
-/// How the client reached it: a proxy in front may speak HTTPS for it.
+/// Returns the scheme that the client used, which may be HTTPS if a proxy terminates TLS.
 fn scheme(head: &Parts) -> &'static str {
     let scheme = head.extensions.get::<Scheme>();
     scheme.map_or("http", |scheme| scheme.as_str())
 }
 
-/// Where the object of a form that is sent to its bucket is.
+/// Returns the URL of the object that a form upload creates.
 fn location_of(head: &Parts, key: &ObjectKey) -> String {
     let encoded: Vec<String> = key
         .as_str()

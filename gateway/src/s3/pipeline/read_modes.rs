@@ -1,7 +1,9 @@
-//! Chooses between the leader and the region's own database server for a request, and says so in the answer.
+//! Chooses between the database leader and the region's own server for a request, and reports the
+//! choice in the response.
 //!
-//! The choice comes before authentication, because a local read takes the access key from the local server
-//! too. It then runs through a copy of the pipeline whose store queries only that server.
+//! The choice is made before authentication, because a local read also loads the access key from
+//! the local server. A local read runs through a copy of the pipeline whose store queries only that
+//! server.
 
 use std::sync::Arc;
 
@@ -29,25 +31,27 @@ use crate::outcomes::Provoked;
 use crate::rate::Meters;
 use crate::s3::service::S3Service;
 
-/// A store that can be read through another metadata handle than its own.
+/// A store that can also be read through another metadata handle.
 pub trait LocalStore: Send + Sync + 'static {
-    /// The handle that asks the leader.
+    /// Returns the handle that queries the leader.
     fn leader(&self) -> &Metadata;
 
-    /// The same store over `metadata`.
+    /// Returns a copy of the store that uses `metadata`.
     fn reading_from(&self, metadata: Metadata) -> Arc<dyn S3Service>;
 }
 
 /// How one request is served. The default is a strong request outside a session.
 #[derive(Default)]
 pub(super) struct ReadPlan {
-    /// What the request or its bucket asks for. `None` for writes.
+    /// The read mode of the request or its bucket. `None` for writes.
     mode: Option<ReadMode>,
     session: Option<(SessionToken, Metadata)>,
     local: Option<Arc<(LocalView, Pipeline)>>,
-    /// It has a body, and continues to read after the head of its response.
+    /// Whether the request is GetObjects, which has a body and continues to read after the response
+    /// head is sent.
     is_get_objects: bool,
-    /// Until then the answer says nothing of modes and sessions.
+    /// Whether the request has been authorized. Until then, the response has no read mode or
+    /// session headers.
     is_authorized: bool,
     /// The request's bucket once it is loaded, for the CORS headers of the response.
     pub(super) bucket: Option<Arc<BucketContext>>,
@@ -56,14 +60,16 @@ pub(super) struct ReadPlan {
 }
 
 impl Pipeline {
-    /// Lets reads that need not be strong be served from the region's own database server.
+    /// Allows reads that need not be strongly consistent to be served from the region's own
+    /// database server.
     #[must_use]
     pub fn with_read_modes(mut self, store: Arc<dyn LocalStore>) -> Self {
         self.local_store = Some(store);
         self
     }
 
-    /// Invalid headers count as absent here: they are refused after authentication.
+    /// Decides how to serve a request. Invalid headers count as absent here, and are rejected after
+    /// authentication.
     pub(super) async fn plan(&self, head: &Parts, addressing: &Addressing) -> ReadPlan {
         let (Some(store), Ok(asked)) = (&self.local_store, ReadHeaders::of(&head.headers)) else {
             return ReadPlan::default();
@@ -82,7 +88,7 @@ impl Pipeline {
         let token = asked.session.or(starts_session);
         let mode = mode.or(token.map(|_| ReadMode::Strong)).filter(|_| is_read);
         let mut view = match mode {
-            // The leader's path refuses the request.
+            // Use the leader's path, which rejects the request.
             Some(_)
                 if matches!(
                     leader.hold(),
@@ -118,13 +124,14 @@ impl Pipeline {
 }
 
 impl ReadPlan {
-    /// The pipeline over the local server, if the request is served there.
+    /// Returns the pipeline for the local server, if the request is served there.
     pub(super) fn local_pipeline(&self) -> Option<&Pipeline> {
         self.local.as_deref().map(|(_, pipeline)| pipeline)
     }
 
-    /// The local server's answer, or `None` if the leader is to be asked. That includes local failures: the
-    /// server may have gone, a stale row may name bytes that were moved or swept, or a new session may not have arrived.
+    /// Serves the request from the local server. Returns `None` if the leader must serve it
+    /// instead. That includes local failures: the server may be down, a stale row may refer to data
+    /// that was moved or deleted, or a new session may not have replicated yet.
     pub(super) async fn answer_locally(
         &mut self,
         head: &Parts,
@@ -168,14 +175,15 @@ impl ReadPlan {
         }
     }
 
-    /// Discards what an attempt on an unconfirmed context has decided.
+    /// Discards the authorization from an attempt on an unconfirmed context.
     pub(super) fn forget_authorization(&mut self) {
         (self.is_authorized, self.bucket) = (false, None);
     }
 
-    /// To be called when the request is authorized, before its operation runs.
+    /// Waits for the leader to catch up with the session, if necessary. Call this after
+    /// authorization and before the operation runs.
     pub(super) async fn begin(&mut self) -> Result<(), S3Error> {
-        // A write reads too: its condition, or the source of its copy.
+        // Writes also read: their condition, or the source of a copy.
         if let (Some((token, leader)), None) = (&mut self.session, &self.local)
             && (self.mode.is_some() || token.may_be_ahead())
         {
@@ -191,7 +199,8 @@ impl ReadPlan {
         Ok(())
     }
 
-    /// Adds the session's next token, and how the read was served. A 404 or 412 is an observation too.
+    /// Adds the headers for the session's next token and for how the read was served. A 404 or 412
+    /// also counts as an observed state.
     pub(super) async fn finish(&self, response: &mut Response<ResponseBody>) {
         if !self.is_authorized {
             return;
@@ -201,9 +210,9 @@ impl ReadPlan {
         let token = match &self.session {
             None => None,
             Some(_) if has_failed && self.mode.is_some() => None,
-            // The write may have happened all the same.
+            // The write may have committed anyway.
             Some((token, _)) if has_failed => Some(token.leader_only()),
-            // No position covers the objects that it has yet to read.
+            // No position can cover the objects that the request has yet to read.
             Some((token, _)) if self.is_get_objects => Some(SessionToken {
                 position: None,
                 xid_horizon: view.map_or(token.xid_horizon, |_| u64::MAX),
@@ -231,7 +240,7 @@ impl ReadPlan {
     }
 }
 
-/// The request's bucket and its default mode, if that applies and is not strong.
+/// Returns the request's bucket and its default read mode, if that mode applies and is not strong.
 fn bucket_default(
     metadata: &Metadata,
     head: &Parts,
@@ -249,7 +258,8 @@ fn bucket_default(
     applies.then(|| (bucket.to_owned(), mode))
 }
 
-/// Not a bucket's configuration or open uploads: tools read those in order to write them back.
+/// Whether an operation uses the bucket's default read mode. Reads of a bucket's configuration or
+/// open uploads don't, because tools read those in order to write them back.
 const fn follows_default(kind: OperationKind) -> bool {
     matches!(
         kind,

@@ -9,10 +9,10 @@ use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 
-/// Keeps a copy of what is read from a body.
+/// Keeps a copy of the data that is read from a body.
 pub(super) struct Recorder<B>(Arc<Mutex<Option<Replay<B>>>>);
 
-/// The body as the first attempt reads it. It ends early once its [`Recorder`] has taken it back.
+/// The body for the first attempt. It ends early once its [`Recorder`] has been rewound.
 pub(super) struct Recording<B> {
     shared: Arc<Mutex<Option<Replay<B>>>>,
     max_len: usize,
@@ -51,7 +51,8 @@ impl<B> Recorder<B> {
         (Self(shared), recording)
     }
 
-    /// The body from its start. `None` if it failed, or if a part that was read has no copy.
+    /// Returns the body from its start. Returns `None` if the body failed, or if some of the data
+    /// read so far was not copied.
     pub(super) fn rewind(self) -> Option<Replay<B>> {
         self.0.lock().take().filter(|replay| replay.is_complete)
     }
@@ -93,7 +94,8 @@ impl<B: Body<Data = Bytes>> Body for Recording<B> {
 }
 
 impl<B> Replay<B> {
-    /// Copies, because a reference to a small frame would keep the connection's whole buffer alive.
+    /// Copies a frame's data, because a reference to a small frame would keep the connection's
+    /// whole buffer alive.
     fn copy(&mut self, frame: &Frame<Bytes>, max_len: usize) {
         match frame.data_ref() {
             Some(data) if self.data.len() + data.len() > max_len => self.is_complete = false,

@@ -1,7 +1,9 @@
-//! Runs a PutObject of unknown length in a task of its own, so that it is stored although its client has left.
+//! Runs a PutObject of unknown length in its own task, so that it is stored even if the client
+//! disconnects.
 //!
-//! Encoders such as ffmpeg close the connection after the last chunk, and send the next version of a playlist at once. So
-//! each such upload is stored only if no write of its key that began later has been.
+//! Video encoders such as ffmpeg close the connection after the last chunk, and immediately send
+//! the next version of a playlist. To keep these versions in order, an upload is stored only if no
+//! write of its key that began later has been stored.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -27,14 +29,16 @@ use tracing::Instrument as _;
 use super::Pipeline;
 use crate::ops::may_have_taken_effect;
 
-/// A request that follows the accept of its connection within this time began with it.
+/// A request that arrives within this time after its connection was accepted counts as having begun
+/// at the accept.
 const MAX_REORDERING: Duration = Duration::from_secs(5);
 
-/// Uploads that run at once. The others wait with their connections, because an encoder would not notice a refusal.
+/// Maximum number of concurrent uploads. Others wait on their open connections, because an encoder
+/// would not notice a rejection.
 const MAX_RUNNING: usize = 256;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The keys that have such uploads in progress.
+/// The keys that have streamed uploads in progress.
 #[derive(Debug)]
 pub(super) struct Arrivals {
     keys: Mutex<HashMap<String, Weak<KeyOrder>>>,
@@ -55,14 +59,14 @@ impl Default for Arrivals {
     }
 }
 
-/// Any other write that began while streamed uploads were in progress.
+/// A write that is not streamed, but began while streamed uploads were in progress.
 #[derive(Debug, Clone)]
 pub(crate) struct OtherWrite {
     began: Instant,
     arrivals: Arc<Arrivals>,
 }
 
-/// An upload's place among those of its key.
+/// An upload's position in the order of writes to its key.
 #[derive(Debug, Clone)]
 pub(crate) struct Arrival {
     began: Instant,
@@ -73,16 +77,18 @@ pub(crate) struct Arrival {
 struct KeyOrder {
     /// Exclusive for a streamed upload, and shared by other writes.
     storing: RwLock<()>,
-    /// When the last write began that was stored, or may have been.
+    /// The start time of the latest write that was, or may have been, stored.
     last_stored: Mutex<Option<Instant>>,
-    /// An upload that arrives after a success was reported began after it, however old its connection is.
+    /// When a success was last reported. An upload that arrives later counts as having begun after
+    /// it, however old its connection is.
     last_answered: Mutex<Option<Instant>>,
     key: String,
     arrivals: Arc<Arrivals>,
 }
 
 impl Pipeline {
-    /// The key of a streamed upload. Only over HTTP/1.1: hyper reports a cancelled HTTP/2 stream as a body's end.
+    /// Returns the key if the request is a streamed upload. This requires HTTP/1.1, because hyper
+    /// reports a cancelled HTTP/2 stream as the normal end of a body.
     pub(super) fn streamed_key(&self, head: &Parts) -> Option<String> {
         let has = |name: &str| head.headers.contains_key(name);
         if head.method != Method::PUT
@@ -212,7 +218,7 @@ impl Arrival {
     /// Runs `store` while no other write of the key is being stored.
     ///
     /// # Errors
-    /// `OperationAborted` if a later write has been stored; those of `store`.
+    /// `OperationAborted` if a later write has been stored, and the errors of `store`.
     pub(crate) async fn store_in_order<T>(
         &self,
         store: impl Future<Output = Result<T, S3Error>>,
@@ -230,7 +236,8 @@ impl Arrival {
         stored
     }
 
-    /// Runs the commit of another write. If that `has_effect`, no earlier upload of the key is stored afterwards.
+    /// Runs the commit of a write that is not streamed. If `has_effect` returns true, no earlier
+    /// upload of the key is stored afterwards.
     pub(crate) async fn overtake<T>(
         arrival: Option<Self>,
         commit: impl Future<Output = T>,
@@ -255,7 +262,7 @@ impl Arrival {
 }
 
 impl OtherWrite {
-    /// Its place among the uploads of a key, if there are any.
+    /// Returns this write's position among the streamed uploads of a key, if there are any.
     pub(crate) fn at(&self, bucket: &str, key: &[u8]) -> Option<Arrival> {
         let order = self
             .arrivals

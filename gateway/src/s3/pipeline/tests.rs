@@ -1,4 +1,4 @@
-//! Signed requests, whole, against a store that writes down what it is asked.
+//! Sends complete signed requests through the pipeline to a store that records the operations.
 
 mod access;
 mod addressing;
@@ -32,12 +32,13 @@ use super::*;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 const ACCESS_KEY: &str = "AKIAIOSFODNN7EXAMPLE";
-/// It has the same secret.
+/// A second access key with the same secret.
 const OTHER_KEY: &str = "AKIAI44QH8DHBEXAMPLE";
 const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 const HOST: &str = "localhost:9000";
 
-/// The pipeline takes keys from the store's context, and never from its verifier.
+/// An empty credential store. The pipeline takes keys from the request context, never from its
+/// verifier.
 struct NoKeys;
 
 #[async_trait]
@@ -106,7 +107,7 @@ impl Bench {
         }
     }
 
-    /// Signs in the header, and sends.
+    /// Sends a request with the signature in its headers.
     async fn ask(&self, method: &str, uri: &str, headers: &[(&str, &str)], body: &str) -> Answer {
         let location = SignatureLocation::Headers;
         self.send(signed(location, method, uri, headers, body.as_bytes()))
@@ -136,7 +137,7 @@ fn signed_by(
     signed_for(access_key, location, method, &uri, headers, body)
 }
 
-/// Signs for the host that the whole URI names.
+/// Signs a request for the host in its absolute URI.
 fn signed_for(
     access_key: &str,
     location: SignatureLocation,

@@ -1,7 +1,8 @@
 //! Measures how long a write has waited for the store, for [`holdfast_metadata::write_order`].
 //!
-//! A request can lie complete in the socket's buffers while nothing reads it. So the wait does not begin when the last
-//! byte is read. It begins with the request, and leaves out only the time in which the client was evidently sending.
+//! A complete request can sit unread in the socket's buffers. The wait therefore starts with the
+//! request, not when its last byte is read. Only time in which the client was evidently still
+//! sending is excluded.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -15,10 +16,10 @@ use tokio::time::Instant;
 
 use super::{Arrival, InternalBody};
 
-/// More than the buffers between a client and the gateway hold.
+/// An upper bound on the data buffered between a client and the gateway.
 const MAX_BUFFERED_BYTES: usize = 16 << 20;
 
-/// Gives a write its timer. The request must be served from the returned body.
+/// Attaches a timer to a write. The request must be served from the returned body.
 pub(super) fn start_timer(head: &mut Parts, body: InternalBody) -> InternalBody {
     if head.method.is_safe() {
         return body;
@@ -26,7 +27,8 @@ pub(super) fn start_timer(head: &mut Parts, body: InternalBody) -> InternalBody 
     let now = Instant::now();
     let streamed = head.extensions.get().map(Arrival::began);
     let unread = head.extensions.get::<ArrivedAt>().map(|it| it.0);
-    // A streamed upload's client would not notice a refusal, and the gateway orders it by its connection.
+    // A streamed upload's client would not notice a rejection, and the gateway orders such uploads
+    // by when their connections were accepted.
     let timer = RequestTimer::new(streamed.or(unread).unwrap_or(now));
     head.extensions.insert(timer.clone());
     if body.is_end_stream() {
@@ -43,9 +45,9 @@ pub(super) fn start_timer(head: &mut Parts, body: InternalBody) -> InternalBody 
 struct TimedBody {
     body: InternalBody,
     timer: RequestTimer,
-    /// Since when it has been waiting for the client.
+    /// When the body began waiting for the client.
     pending_since: Option<Instant>,
-    /// A time, and the bytes that were read since.
+    /// A point in time, and the number of bytes read since then.
     checkpoint: (Instant, usize),
 }
 

@@ -1,8 +1,10 @@
-//! Keeps a busy caller's backlog in a queue of its own, so that the requests of other callers pass it.
+//! Fair queueing between callers: a busy caller's backlog waits in its own queue, so that other
+//! callers' requests overtake it.
 //!
-//! The runtime, SQLite's readers and PostgreSQL's pool serve in order of arrival. So a caller may add only a little work
-//! to them at a time. No caller waits for another's permits. A request that waits for its client, a disk or a far region
-//! soon returns its permit, so the limits don't cap such requests' number.
+//! The runtime, SQLite's readers and PostgreSQL's pool serve in order of arrival, so each caller
+//! may submit only a little work to them at a time. No caller waits for another's permits. A
+//! request that waits for its client, a disk or a distant region soon releases its permit, so the
+//! limits don't cap the number of such requests.
 
 use std::num::NonZero;
 use std::pin::Pin;
@@ -17,22 +19,25 @@ use holdfast_types::caller::{Caller, PerCaller};
 use http::Method;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// For how long after a request of another caller a caller is not alone.
+/// How long the gateway counts as shared after a request from a different caller.
 const SHARED_MS: u64 = 10_000;
-/// A caller with no more requests in progress has no backlog.
+/// A caller with at most this many requests in progress has no backlog.
 const FEW_REQUESTS: usize = 4;
-/// A batch of up to so many keys, or a page of up to so many entries, counts as an ordinary request.
+/// A batch or listing page with at most this many keys counts as an ordinary request.
 pub(super) const FEW_KEYS: usize = 16;
-/// Listings, and batch deletes, of a caller that is alone. SQLite then still has free readers, and space in its queue.
+/// Limit on concurrent listings, and on concurrent batch deletes, of a sole caller. It leaves
+/// SQLite some free readers and queue space.
 const BULK_WHEN_ALONE: u32 = 12;
-/// Writes of a caller beside others. They fill the group commits without making them long.
+/// Limit on a caller's concurrent writes per core while others are active. It fills the group
+/// commits without making them slow.
 const WRITES_PER_CORE: u32 = 6;
-/// Beside other callers, a listing or write keeps its permit for so long. That is several times its CPU time.
+/// How long a listing or write keeps its permit while other callers are active. This is several
+/// times its CPU time.
 const TIME_SLICE: Duration = Duration::from_millis(25);
-/// Each limited request takes the fraction of these permits that the current limit gives it.
+/// Permits per semaphore. Each request takes `PERMITS / limit` of them, so the limit can vary.
 const PERMITS: u32 = 1 << 16;
 
-/// How much work a request gives the metadata.
+/// The kind of load that a request puts on the metadata.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Work {
     Read,
@@ -42,7 +47,7 @@ pub(super) enum Work {
 }
 
 impl Work {
-    /// `entries` is the size of the page that the request lists.
+    /// Classifies a request. `entries` is the page size if the request is a listing.
     pub(super) fn of(operation: &Operation, entries: usize, method: &Method) -> Self {
         match operation {
             Operation::DeleteObjects(it) if it.objects.len() > FEW_KEYS => Self::BatchDelete,
@@ -122,7 +127,8 @@ impl Turns {
             Work::Write if has_backlog => Some((&queues.writes, WRITES_PER_CORE * self.cores)),
             Work::Read | Work::Write => None,
             Work::Listing if is_alone => Some((&queues.listings, BULK_WHEN_ALONE.max(self.cores))),
-            // A listing blocks a thread of the runtime for milliseconds, so one is left to the others.
+            // A listing blocks a runtime thread for milliseconds, so leave one thread for other
+            // callers.
             Work::Listing => Some((&queues.listings, self.cores.max(2) - 1)),
             Work::BatchDelete if is_alone => Some((&queues.deletes, BULK_WHEN_ALONE)),
             // One batch is being committed while the next is prepared.
@@ -139,7 +145,8 @@ impl Turns {
             // The runtime checks its sockets only every few dozen polls, and these polls take milliseconds.
             tokio::task::yield_now().await;
         } else if has_backlog && !is_alone {
-            // Each start waits for the tasks that are ready, so the caller's requests start only as fast as they run.
+            // Each start queues behind the runnable tasks, so the caller's requests start only as
+            // fast as they run.
             let _start = queues.starts.acquire().await;
             go_to_end_of_run_queue().await;
         }
@@ -150,7 +157,7 @@ impl Turns {
         }
     }
 
-    /// Records the request, and returns whether the recent ones were all this caller's.
+    /// Records the request, and returns whether all recent requests came from this caller.
     fn is_alone(&self, caller: Caller, now_ms: u64) -> bool {
         let last = self.last_caller.load(Ordering::Relaxed);
         if last != caller.0 {
@@ -164,7 +171,8 @@ impl Turns {
     }
 }
 
-/// Unlike `yield_now`, it does not wait until the runtime is idle, which long transfers could prevent.
+/// Yields to the runnable tasks. Unlike `yield_now`, this does not wait until the runtime is idle,
+/// which long transfers could prevent.
 async fn go_to_end_of_run_queue() {
     let mut has_yielded = false;
     std::future::poll_fn(|context| {
@@ -188,7 +196,7 @@ mod tests {
     const BUSY: Caller = Caller(7);
     const QUIET: Caller = Caller(8);
 
-    /// The turns that `caller` gets without waiting for one to end.
+    /// Takes all the turns that `caller` can get without waiting for one to end.
     async fn take_all(turns: &Turns, caller: Caller, work: Work, now_ms: u64) -> Vec<Turn> {
         let mut taken = Vec::new();
         let wait = Duration::from_secs(1);
@@ -239,7 +247,8 @@ mod tests {
             turn
         };
         let callers = std::iter::repeat_n(BUSY, 20).chain([QUIET]);
-        // All 21 are in progress at the end, so slow clients don't hold up their own key either.
+        // All 21 are in progress at the end, so slow clients don't block other requests of their
+        // own key either.
         assert_eq!(join_all(callers.map(request)).await.len(), 21);
         let place = order.lock().iter().position(|it| *it == QUIET);
         assert_eq!(place, Some(FEW_REQUESTS));

@@ -30,10 +30,10 @@ use crate::audit::{AuditService, Trail};
 use crate::ops::{stored_cors_rules, stored_website};
 use crate::s3::dispatch::{Asked, dispatch};
 
-/// The operation of website requests in the log and the metrics.
+/// The operation name of website requests in the log and the metrics.
 const OPERATION: &str = "Website";
 
-/// The domains below which hosts are websites, in lower case.
+/// The domains whose subdomains serve websites, in lower case.
 pub(super) type Websites = Arc<[String]>;
 
 impl Pipeline {
@@ -45,7 +45,7 @@ impl Pipeline {
         self
     }
 
-    /// The response, if the request's host is a website.
+    /// Returns the response if the request's host is a website.
     pub(super) async fn website(&self, head: &Parts, id: &str) -> Option<Response<ResponseBody>> {
         let bucket = self
             .addressing
@@ -135,7 +135,7 @@ impl Site<'_> {
         response
     }
 
-    /// One request counts once against the rate limits, however many objects it reads.
+    /// Serves the request. It counts once against the rate limits, however many objects it reads.
     async fn serve(&self) -> Result<Response<ResponseBody>, S3Error> {
         let bucket = self.context.bucket.as_deref();
         let bucket = bucket.ok_or_else(|| S3Error::no_such_bucket(&self.bucket))?;
@@ -171,7 +171,7 @@ impl Site<'_> {
         }
     }
 
-    /// The request's range and conditions. A website ignores S3's own headers.
+    /// Returns the request's range and condition headers. A website ignores S3-specific headers.
     fn range_and_conditions(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
         for name in [

@@ -7,17 +7,18 @@ use serde_json::{Map, Value};
 
 use super::OidcError;
 
-/// As at AWS.
+/// Maximum token length, as on AWS.
 const MAX_TOKEN_LEN: usize = 20_000;
-/// By OpenID Connect Core, section 2.
+/// Maximum subject length, from OpenID Connect Core, section 2.
 const MAX_SUBJECT_LEN: usize = 255;
-/// Far below the depth at which a stored session could no longer be parsed.
+/// Maximum nesting of a claim, far below the depth at which a stored session could no longer be
+/// parsed.
 const MAX_DEPTH: usize = 16;
-/// Many providers let users enter any value for these, and confirm it in the claim `NAME_verified`. A client can
-/// also withhold them by its choice of scopes.
+/// Claims that are trusted only if `NAME_verified` confirms them, because many providers let users
+/// enter any value. A client can also withhold them by its choice of scopes.
 const SELF_DECLARED: [&str; 2] = ["email", "phone_number"];
 const GROUPS: &str = "groups";
-/// An object with `principal_tags` and `transitive_tag_keys`.
+/// The claim for session tags: an object with `principal_tags` and `transitive_tag_keys`.
 pub(crate) const TAGS_CLAIM: &str = "https://aws.amazon.com/tags";
 
 /// A token whose signature, issuer, audience and time were checked.
@@ -25,9 +26,9 @@ pub(crate) const TAGS_CLAIM: &str = "https://aws.amazon.com/tags";
 pub struct Claims {
     /// The claim `sub`.
     pub subject: String,
-    /// The accepted audience that it was issued for.
+    /// The accepted audience that the token was issued for.
     pub audience: String,
-    /// All its claims.
+    /// All the token's claims.
     pub all: TokenClaims,
 }
 
@@ -56,7 +57,8 @@ impl Claims {
             audiences,
         )?;
         let mut all = trusted(provider, payload);
-        // As at AWS, `oaud` is the token's own `aud`, and `aud` has the client that it was accepted for.
+        // As on AWS, `oaud` is the token's original `aud`, and `aud` includes the client that the
+        // token was accepted for.
         let client = Some(Value::from(audience)).filter(|it| !listed.contains(it));
         all.known.insert(
             "aud".to_owned(),
@@ -76,7 +78,8 @@ impl Claims {
         provider: &OidcProvider,
         mut response: Map<String, Value>,
     ) {
-        // Only a token has session tags, because its bearer could shed these with an invalid access token.
+        // Take session tags only from the token. Its bearer could drop userinfo claims by sending
+        // an invalid access token.
         response.retain(|name, _| !name.starts_with(TAGS_CLAIM));
         let (own, more) = (&mut self.all, trusted(provider, response));
         for (name, value) in more.known {
@@ -87,12 +90,13 @@ impl Claims {
     }
 }
 
-/// The name of the claim with a person's groups.
+/// Returns the name of the claim that lists a person's groups.
 pub(crate) fn groups_claim(provider: &OidcProvider) -> &str {
     provider.settings.groups_claim.as_deref().unwrap_or(GROUPS)
 }
 
-/// Keycloak names the client only in `azp`. Kubernetes lists several audiences without `azp`.
+/// Returns the accepted audience that matches the token's `aud` or `azp`. Keycloak names the client
+/// only in `azp`. Kubernetes lists several audiences without `azp`.
 fn accepted_audience<'a>(
     listed: &[Value],
     party: Option<&str>,
@@ -124,7 +128,7 @@ fn trusted(provider: &OidcProvider, mut known: Map<String, Value>) -> TokenClaim
     known.remove("_claim_sources");
     let elsewhere = known.get("_claim_names").and_then(Value::as_object);
     let mut unknown: Vec<String> = elsewhere.into_iter().flat_map(Map::keys).cloned().collect();
-    // Entra ID sends this in place of a long list.
+    // Entra ID sends this in place of a long list of groups.
     if is_true(known.get("hasgroups")) {
         unknown.push(GROUPS.to_owned());
     }
@@ -158,7 +162,7 @@ fn depth(value: &Value) -> usize {
     deepest.map_or(0, |it| it + 1)
 }
 
-/// The issuer that a token names, before anything is verified.
+/// Returns the issuer that a token names, without verifying anything.
 pub(crate) fn claimed_issuer(token: &str) -> Result<String, OidcError> {
     #[derive(Deserialize)]
     struct Issued {

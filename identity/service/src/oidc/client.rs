@@ -1,7 +1,7 @@
-//! Requests to a provider.
+//! HTTP requests to an OpenID Connect provider.
 //!
-//! An account's administrator chooses these addresses. So only providers of the first account may be on private
-//! networks or on this machine, and none may be link-local.
+//! An account's administrator chooses these addresses. Only providers of the first account may
+//! therefore be on private networks or on this machine, and none may be link-local.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ use super::OidcError;
 use super::health::Failures;
 
 const MAX_KEYS: usize = 64;
-/// Each session stores the claims.
+/// Size limit for a userinfo response, because each session stores its claims.
 const MAX_USERINFO_LEN: usize = 64 << 10;
 
 /// A provider's configuration and signing keys.
@@ -49,7 +49,7 @@ pub(super) struct Client<'a> {
     pub(super) failures: &'a Failures,
 }
 
-/// Why an address can't be that of a provider.
+/// Why a URL is not valid for a provider.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AddressError {
     #[error("`{0:.200}` can't be used: {1}")]
@@ -60,7 +60,7 @@ pub(crate) enum AddressError {
     Insecure(String),
 }
 
-/// An address of a provider: HTTPS, or HTTP on this machine.
+/// Parses a provider URL, which must use HTTPS unless it is on this machine.
 pub(crate) fn check_url(text: &str) -> Result<HttpUrl, AddressError> {
     let url =
         HttpUrl::parse(text).map_err(|error| AddressError::Invalid(text.to_owned(), error))?;
@@ -99,7 +99,7 @@ impl Client<'_> {
         Ok(found)
     }
 
-    /// The claims that the provider gives to the bearer of `access_token`, who must be `subject`.
+    /// Fetches the userinfo claims for `access_token`. Fails unless they describe `subject`.
     pub(super) async fn userinfo(
         &self,
         url: &str,
@@ -119,7 +119,7 @@ impl Client<'_> {
     }
 
     async fn get<T: DeserializeOwned>(&self, url: &str) -> Result<T, OidcError> {
-        // Kubernetes serves its keys only as the second type.
+        // Kubernetes serves its keys only as `application/jwk-set+json`.
         let mut request =
             Request::builder().header(ACCEPT, "application/json, application/jwk-set+json");
         if let Some(file) = &self.provider.settings.token_file {
@@ -179,7 +179,7 @@ impl Client<'_> {
         response.map_err(|error| failed(&error))
     }
 
-    /// Read for each use, because Kubernetes replaces its tokens.
+    /// Reads a secret file. It is read for each use, because Kubernetes rotates its tokens.
     pub(super) async fn secret(&self, name: &str) -> Result<String, OidcError> {
         let Some(folder) = self.secrets else {
             return Err(self.unreachable(format!(

@@ -25,9 +25,9 @@ const DEFAULT_SCOPES: [&str; 2] = ["profile", "email"];
 /// The start of a sign-in.
 #[derive(Serialize)]
 pub struct Authorization {
-    /// Where the browser goes.
+    /// The provider URL to which the browser is sent.
     pub url: String,
-    /// The provider sends this back, and the browser must compare it.
+    /// The provider returns this value, and the browser must check that it matches.
     pub state: String,
     /// The browser keeps this for the [`AuthorizationCode`].
     pub verifier: String,
@@ -36,11 +36,11 @@ pub struct Authorization {
 /// The values that the browser sends after its return from the provider.
 #[derive(Deserialize)]
 pub struct AuthorizationCode {
-    /// From the provider.
+    /// The authorization code from the provider.
     pub code: String,
-    /// From the [`Authorization`].
+    /// The verifier from the [`Authorization`].
     pub verifier: String,
-    /// As it was at the start.
+    /// The redirect URI with which the sign-in began.
     pub redirect_uri: String,
 }
 
@@ -54,7 +54,8 @@ struct TokenResponse {
 }
 
 impl Issuers {
-    /// The provider checks `redirect_uri` against those of its client.
+    /// Begins a sign-in. The provider validates `redirect_uri` against those registered for its
+    /// client.
     pub(crate) async fn authorization(
         &self,
         provider: &OidcProvider,
@@ -99,7 +100,7 @@ impl Issuers {
         })
     }
 
-    /// Exchanges a code for an ID token, and verifies that.
+    /// Exchanges a code for an ID token, and verifies the token.
     pub(crate) async fn redeem(
         &self,
         provider: &OidcProvider,

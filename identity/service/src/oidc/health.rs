@@ -1,7 +1,8 @@
-//! Tests providers, and remembers those that this process can't use.
+//! Tests providers, and records those that this process can't use.
 //!
-//! A failed test or a failed fetch of signing keys records a failure. It lasts until a test passes or the provider is
-//! deleted. While no provider fails, a gateway sends one database query in five minutes.
+//! A failed test or a failed fetch of signing keys records a failure, which lasts until a test
+//! passes or the provider is deleted. While no provider fails, a gateway sends one database query
+//! every five minutes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,23 +20,25 @@ use super::client::Client;
 use super::{Issuers, OidcError, REFRESH_AFTER, check_url};
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
-/// Also the delay of the first test, because a provider may start together with the store.
+/// Maximum interval between retests. The first test also waits this long, because a provider may
+/// start together with the store.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const CONCURRENT_TESTS: usize = 16;
-/// Each heartbeat carries them.
+/// Maximum number of reported failures. Each heartbeat includes them.
 const MAX_REPORTED: usize = 20;
 
 /// The providers that a process tests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Watched {
-    /// For a gateway.
+    /// All providers, for a gateway.
     #[default]
     All,
-    /// For a worker: those that were set through it, until the gateways have tested them too.
+    /// For a worker: the providers that were saved through it, until the gateways have tested them
+    /// too.
     RecentlySet,
 }
 
-/// By the provider's id, with the time at which each began.
+/// The current failures and their start times, by provider id.
 #[derive(Debug, Default)]
 pub(super) struct Failures(Mutex<BTreeMap<String, (Instant, ProviderFailure)>>);
 
@@ -57,7 +60,8 @@ impl Failures {
         all.insert(provider.id.clone(), (began, failure));
     }
 
-    /// The pause between tests grows with the age of the newest failure.
+    /// Whether failing providers should be tested again. The interval grows with the age of the
+    /// newest failure.
     fn is_retry_due(&self, last_test: Instant) -> bool {
         let age = self.lock().values().map(|it| it.0.elapsed()).min();
         age.is_some_and(|age| last_test.elapsed() >= LONGEST_PAUSE.min(age / 4))
@@ -65,7 +69,7 @@ impl Failures {
 }
 
 impl Issuers {
-    /// The providers that this process can't use, those of the first account first.
+    /// Returns the providers that this process can't use, starting with those of the first account.
     #[must_use]
     pub fn failures(&self) -> Vec<ProviderFailure> {
         let mut all = Vec::from_iter(self.failures.lock().values().map(|it| it.1.clone()));
@@ -88,7 +92,7 @@ impl Issuers {
         self.failures.lock().remove(provider_id);
     }
 
-    /// Keeps [`Self::failures`] current. It never returns.
+    /// Keeps [`Self::failures`] up to date. Never returns.
     #[boxed]
     pub async fn watch(self: Arc<Self>, metadata: Metadata) {
         let (mut last_test, mut next_round) = (Instant::now(), Instant::now() + LONGEST_PAUSE);
@@ -108,7 +112,7 @@ impl Issuers {
             }
             // Taken before the query, so that a provider that is added meanwhile does not count as deleted.
             let mut failing = self.failures.lock().clone();
-            // A failure of the database has a finding of its own.
+            // A database failure is reported as a separate finding.
             if let Ok(mut providers) = metadata.iam_of_all_accounts::<OidcProvider>().await {
                 providers.retain(|it| failing.remove(&it.id).is_some() || tests_all);
                 for deleted in failing.keys() {

@@ -30,22 +30,23 @@ pub use self::health::Watched;
 
 const REFRESH_AFTER: Duration = Duration::from_secs(300);
 const USABLE_FOR: Duration = Duration::from_secs(3600 + 300);
-/// Anyone can cause a fetch with a forged token.
+/// Minimum interval between key fetches, because anyone can trigger a fetch with a forged token.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(1);
-/// While known keys serve, a failed fetch is not repeated sooner.
+/// Delay before a failed fetch is retried, while the cached keys are still usable.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 const MAX_PROVIDERS: usize = 1000;
 
 /// Why a token was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OidcError {
-    /// The text is for the client.
+    /// The token is invalid. The message is for the client.
     #[error("{0}")]
     Invalid(String),
     /// The client must get a new token.
     #[error("The token has expired.")]
     Expired,
-    /// The text is for the log, because it can name internal addresses.
+    /// The provider can't be used. The message is only for the log, because it can name internal
+    /// addresses.
     #[error("{0}")]
     Unreachable(String),
 }
@@ -56,7 +57,7 @@ pub struct Issuers {
     secrets: Option<PathBuf>,
     watched: Watched,
     failures: Failures,
-    /// By the provider's id, with the settings that were used.
+    /// Cache entries by provider id, with the settings that they were fetched with.
     known: Mutex<HashMap<String, (OidcSettings, Arc<Slot>)>>,
 }
 
@@ -76,7 +77,8 @@ impl Slot {
             .map(|it| Arc::clone(&it.1))
     }
 
-    /// The result of a fetch that began after this call did. Callers that wait share one.
+    /// Returns the result of a fetch that began after this call. Concurrent callers share one
+    /// fetch.
     async fn fetch(&self, client: &Client<'_>) -> Result<Arc<Discovered>, OidcError> {
         let called = Instant::now();
         let mut attempt = self.attempt.lock().await;
@@ -88,7 +90,7 @@ impl Slot {
             }
         }
         let began = Instant::now();
-        // It counts even if the caller disconnects.
+        // Record the attempt first, so that it counts even if the caller disconnects.
         *attempt = Some((
             began,
             Some(OidcError::Unreachable(
@@ -121,7 +123,8 @@ impl Slot {
 }
 
 impl Issuers {
-    /// `secrets` is the folder in which providers' `token_file` and `client_secret_file` are.
+    /// Creates the cache. `secrets` is the folder that contains the providers' `token_file` and
+    /// `client_secret_file`.
     #[must_use]
     pub fn new(secrets: Option<PathBuf>, watched: Watched) -> Self {
         Self {

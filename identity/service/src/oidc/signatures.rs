@@ -1,7 +1,7 @@
-//! Verifies a token against a key set: `jsonwebtoken`, with ring for the arithmetic.
+//! Verifies a token against a key set, using `jsonwebtoken` with ring for the cryptography.
 //!
-//! Only asymmetric algorithms are accepted, and a key's own kind must fit the algorithm. So neither `none` nor an HMAC
-//! under a public key passes.
+//! Only asymmetric algorithms are accepted, and the key type must match the algorithm. This rules
+//! out both `none` and an HMAC keyed with a public key.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{Error, ErrorKind};
@@ -27,13 +27,14 @@ static RING: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// The payload, whose audience is not checked yet. `None` if no key verifies the signature.
+/// Verifies a token and returns its payload, without checking the audience. Returns `None` if no
+/// key verifies the signature.
 pub(super) fn verify(
     token: &str,
     keys: &[Jwk],
     issuer: &str,
 ) -> Result<Option<Map<String, Value>>, OidcError> {
-    // It fails if it was installed before.
+    // This fails only if a provider is already installed.
     let _ = RING.install_default();
     let header = decode_header(token)
         .ok()

@@ -1,4 +1,4 @@
-//! Names, limits, conflicts, pages and authorization.
+//! Tests names, limits, conflicts, pagination and authorization.
 
 use serde_json::json;
 

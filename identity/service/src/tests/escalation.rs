@@ -1,4 +1,4 @@
-//! Each route by which a caller with `iam:*` could grant a right that it lacks.
+//! Tests each way in which a caller with `iam:*` could grant a permission that it lacks.
 
 use holdfast_metadata::identity::BucketAccessChange;
 use holdfast_metadata::model::Policy;
@@ -12,7 +12,7 @@ const FILMS: &str = "arn:aws:s3:::films/*";
 const PAYROLL: &str = "arn:aws:s3:::payroll/*";
 const DENIED: &str = "AccessDenied";
 
-/// A user that may make every IAM call, but of S3 may use only the films.
+/// Returns a user that may make every IAM call, but may use S3 only on the bucket `films`.
 async fn lead(store: &Store) -> Session {
     let key = store
         .user("lead", &[allow("iam:*", "*"), allow("s3:*", FILMS)])

@@ -1,4 +1,4 @@
-//! Bucket policies and anonymous requests, as far as the pipeline decides them.
+//! Tests the pipeline's decisions on bucket policies and anonymous requests.
 
 use http::Request;
 
@@ -57,7 +57,7 @@ async fn an_anonymous_client_gets_only_the_granted_actions() {
             &[("x-amz-expected-bucket-owner", "100000000002")],
             403,
         ),
-        // Rights come before the validation of headers.
+        // Authorization comes before header validation.
         ("PUT /other/k", &[("x-amz-mfa", "1")], 403),
     ] {
         let answer = unsigned(&bench, line, headers, "").await;
@@ -87,7 +87,7 @@ async fn a_condition_on_request_tags_sees_the_document() {
     bench
         .store
         .set_policy(&statement("Deny", "s3:PutObjectTagging", is_red));
-    // 501: the request reached the store, which has no tags.
+    // 501 means that the request reached the test store, which does not implement tags.
     for (color, status) in [("red", 403), ("blue", 501)] {
         let document = format!(
             "<Tagging><TagSet><Tag><Key>color</Key><Value>{color}</Value></Tag></TagSet></Tagging>"

@@ -1,4 +1,4 @@
-//! Buckets in the host's name although no domain is configured, and headers in a signed query.
+//! Tests bucket names in the host when no domain is configured, and headers in a signed query.
 
 use std::assert_matches;
 
@@ -30,12 +30,12 @@ async fn a_bucket_that_is_there_is_found_below_localhost() {
     ask(&bench, "GET", &host, "/").await;
     assert_matches!(bench.store.last(), Operation::ListObjects(_));
 
-    // No such bucket: the host is a name of the server's, and the path names the bucket.
+    // No bucket has this name, so the host is the server's and the path names the bucket.
     ask(&bench, "DELETE", "s3.localhost:9000", "/archive").await;
     assert_matches!(bench.store.last(), Operation::DeleteBucket(_));
     ask(&bench, "GET", "s3.localhost:9000", "/").await;
     assert_matches!(bench.store.last(), Operation::ListBuckets(_));
-    // But for what can't be meant by a path.
+    // The exception is a request that makes no sense in path style.
     ask(&bench, "PUT", "new-one.localhost:9000", "/").await;
     let Operation::CreateBucket(input) = bench.store.last() else {
         panic!("{:?}", bench.store.last());

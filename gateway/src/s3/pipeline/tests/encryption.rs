@@ -1,4 +1,4 @@
-//! A customer's key: over what it may come, and how encryption reads in an operation.
+//! Tests which connections may carry an SSE-C key, and how encryption headers are parsed.
 
 use std::assert_matches;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Browser uploads: whole forms, their policies, and every way in which one is refused.
+//! Tests browser uploads: complete forms, their policies, and every cause of rejection.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -22,7 +22,7 @@ fn sign_policy(secret: &str, policy: &str) -> String {
     SigningKey::derive(&SecretKey::new(secret), &scope).sign(policy)
 }
 
-/// A form in the making.
+/// A builder for a form.
 pub(super) struct Draft {
     uri: &'static str,
     conditions: String,
@@ -30,18 +30,18 @@ pub(super) struct Draft {
     fields: Vec<(String, Vec<u8>)>,
     filename: &'static str,
     pub(super) file: Vec<u8>,
-    /// What stands behind the file.
+    /// The text that follows the file.
     end: String,
     pub(super) secret: &'static str,
     headers: Vec<(&'static str, &'static str)>,
     content_length: Option<usize>,
     /// Whether policy and signature are added.
     signs: bool,
-    /// How it came, as the server says.
+    /// The scheme that the server reports for the connection.
     scheme: Scheme,
 }
 
-/// A form that is accepted.
+/// Returns a valid form.
 pub(super) fn draft() -> Draft {
     let mut draft = Draft {
         uri: "/bucket",
@@ -86,7 +86,7 @@ impl Draft {
         self
     }
 
-    /// A field with a condition of its own.
+    /// Adds a field and a policy condition that allows it.
     fn covered(&mut self, name: &str, value: &str) -> &mut Self {
         self.field(name, value);
         self.condition(&format!("[\"eq\", \"${name}\", \"{value}\"]"))

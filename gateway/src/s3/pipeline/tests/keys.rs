@@ -1,4 +1,4 @@
-//! Keys that may not do everything.
+//! Tests access keys with limited permissions.
 
 use aws_sigv4::http_request::SignatureLocation;
 
@@ -7,9 +7,9 @@ use http::Request;
 use super::store::THERE;
 use super::{Answer, Bench, Operation, signed_by, signed_for};
 
-/// May only read.
+/// A read-only key.
 pub(super) const READER: &str = "AKIAREADEREXAMPLE";
-/// May do everything with the bucket `films`.
+/// A key with full access to the bucket `films`.
 pub(super) const OF_FILMS: &str = "AKIAFILMSEXAMPLE";
 
 async fn ask(bench: &Bench, key: &str, line: &str, headers: &[(&str, &str)]) -> Answer {

@@ -1,4 +1,4 @@
-//! Pages of other origins: preflights, and answers that their scripts may read.
+//! Tests CORS: preflight requests, and the headers that let scripts read responses.
 
 use super::*;
 
@@ -20,7 +20,7 @@ async fn with_rules() -> Bench {
     bench
 }
 
-/// Asks as a browser does: without a signature.
+/// Sends an unsigned preflight request, as a browser does.
 async fn preflight(bench: &Bench, uri: &str, headers: &[(&str, &str)]) -> Answer {
     let mut request = Request::builder()
         .method("OPTIONS")

@@ -1,4 +1,5 @@
-//! Rate limits, as requests meet them: what is let in, what is refused and when, and whom it costs.
+//! Tests rate limits in the pipeline: which requests are admitted or rejected, and which limits are
+//! charged.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,7 +39,7 @@ fn bench(limits: &[NamedRateLimit]) -> Bench {
     Bench::limited(all)
 }
 
-/// Sends what another key has signed.
+/// Sends a request signed with the second key.
 async fn ask_by_other(bench: &Bench, method: &str, uri: &str) -> Answer {
     let request = signed_by(OTHER_KEY, IN_HEADER, method, uri, &[], b"");
     bench.send(request).await
@@ -54,7 +55,7 @@ async fn pass_ms(ms: u64) {
     tokio::time::advance(Duration::from_millis(ms)).await;
 }
 
-/// A body that says whether anybody read of it.
+/// A body that records whether it was read.
 struct Watched(Arc<AtomicBool>);
 
 impl Body for Watched {
@@ -96,7 +97,7 @@ async fn a_buckets_limit_is_met_exactly_and_one_more_is_refused_before_its_body(
     assert_eq!(head.header("retry-after"), Some("1"));
     is_refused(&ask_by_other(&bench, "GET", "/bucket").await, "1");
     assert_eq!(bench.store.asked().len(), asked);
-    // Nobody else waits.
+    // Other buckets are not affected.
     for uri in ["/another/k", "/bucket-2/k", "/"] {
         assert_ne!(bench.ask("GET", uri, &[], "").await.status, 503, "{uri}");
     }
@@ -129,7 +130,8 @@ async fn a_keys_limit_holds_for_all_it_asks_and_for_no_other_key() {
     assert!(page.contains(line), "{page}");
 }
 
-/// Whoever can't sign as a key uses up nothing of it, nor of the bucket that it names.
+/// A request with an invalid signature is charged neither to the key nor to the bucket that it
+/// names.
 #[tokio::test(start_paused = true)]
 async fn without_a_good_signature_nobodys_limit_is_used_up() {
     let bench = bench(&[bucket("bucket", 3, 10), key(3, 10)]);
@@ -180,7 +182,7 @@ async fn presigned_requests_and_forms_are_held_to_the_limits_too() {
     let asked = bench.store.asked().len();
     let form = draft().send(&bench).await;
     is_refused(&form, "1");
-    // Its file was not read.
+    // The form's file was not read.
     assert_eq!(form.header("connection"), Some("close"));
     assert_eq!(bench.store.asked().len(), asked);
     pass_ms(500).await;
@@ -193,7 +195,8 @@ async fn a_body_is_never_cut_off_and_the_next_request_waits_its_debt_off() {
     let body = "x".repeat(45);
     let put = bench.ask("PUT", "/bucket/k", &[], &body).await;
     assert_eq!(put.status, 200, "{}", put.body);
-    // Of 45 bytes 10 were there: 35 are owed, and one must be there.
+    // The limit had 10 of the 45 bytes. The deficit is 35, and the next request needs one byte of
+    // credit.
     let refused = bench.ask("GET", "/bucket/k", &[], "").await;
     is_refused(&refused, "4");
     assert!(refused.body.contains("the bucket's limit of bytes"));
@@ -207,10 +210,10 @@ async fn a_body_is_never_cut_off_and_the_next_request_waits_its_debt_off() {
     let mut form = draft();
     form.file = vec![b'y'; 200];
     assert_eq!(form.send(&bench).await.status, 204);
-    // 200 bytes and the end of a line; fields and boundaries do not count.
+    // The file's 200 bytes and a line ending are charged. Fields and boundaries are not.
     is_refused(&bench.ask("GET", "/bucket/k", &[], "").await, "21");
     pass_ms(21_000).await;
-    // However much it is, two minutes are the longest wait.
+    // The wait is at most two minutes, however large the body was.
     let huge = "z".repeat(1 << 20);
     let put = bench.ask("PUT", "/bucket/k", &[], &huge).await;
     assert_eq!(put.status, 200, "{}", put.body);

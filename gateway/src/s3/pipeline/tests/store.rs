@@ -1,4 +1,4 @@
-//! A store that writes down what it is asked, and holds one object at a time.
+//! A test store that records its operations and holds one object at a time.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -29,10 +29,10 @@ use holdfast_s3::op::{
 use super::{ACCESS_KEY, OTHER_KEY, SECRET, keys};
 use crate::s3::service::{RequestContext, S3Service};
 
-/// The one bucket that is there, as far as the edge asks.
+/// The only bucket for which `has_bucket` returns true.
 pub(super) const THERE: &str = "photos";
 
-/// The one bucket for which no context is loaded.
+/// The only bucket for which no context is loaded.
 pub(super) const MISSING: &str = "missing";
 
 fn caller(key: &str) -> Option<Arc<Caller>> {
@@ -123,7 +123,7 @@ impl RecordingStore {
         self.asked.lock().unwrap().push(operation);
     }
 
-    /// The object that is read and which of its bytes.
+    /// Returns the headers and data of the requested object.
     fn read(&self, input: &GetObjectInput) -> Result<(ObjectHead, Bytes), S3Error> {
         let held = self.object.lock().unwrap().clone();
         match held {
@@ -140,7 +140,7 @@ impl RecordingStore {
 
 #[async_trait]
 impl S3Service for RecordingStore {
-    /// Most operations: no test here needs their answer.
+    /// Records the operation and fails. No test here needs the response of most operations.
     fn lacks(&self, operation: Operation) -> S3Error {
         self.record(operation);
         S3Error::not_implemented("not in this store")
