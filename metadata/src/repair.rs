@@ -1,10 +1,15 @@
-//! What a repair asks the metadata and tells it.
+//! Metadata requests and results for repair.
 //!
-//! The order that makes a repair safe against crashes, deletes and sweeps: *reserve* the drive
-//! (a stray row, committed before the first byte is written there), write, *settle* (one transaction
-//! that puts the drive into the placement, if that still says what the repair has read). What is
-//! left behind on the way, or on the drive that had the fragment before, is a stray: it is *doomed*
-//! under the same lock before it is deleted, and a doomed one can neither be reserved nor settled.
+//! This order of steps makes a repair safe against crashes, deletes and sweeps:
+//!
+//! 1. *Reserve* the target drive with a stray row, which commits before the first byte is written.
+//! 2. Write the fragment.
+//! 3. *Settle*: one transaction puts the drive into the placement, if the placement is unchanged
+//!    since the repair read it.
+//!
+//! A fragment left by a failed attempt, or on its previous drive, is a *stray*. A stray is *doomed*
+//! (marked for deletion) under the same lock before it is deleted. A doomed stray can be neither
+//! reserved nor settled.
 
 use holdfast_types::{
     BlobId, BlobLocation, DriveId, FragmentId, FragmentIndex, Generation, Region,
@@ -12,59 +17,59 @@ use holdfast_types::{
 
 use crate::model::DebtKind;
 
-/// A live blob with its debts.
+/// A live blob with its debts (pending repairs).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwedBlob {
-    /// Where it is.
+    /// The blob and its placement.
     pub blob: BlobLocation,
-    /// Its debts, by index.
+    /// Its debts, ordered by fragment index.
     pub owed: Vec<OwedFragment>,
 }
 
-/// A fragment that is owed.
+/// A fragment that needs repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OwedFragment {
-    /// Which.
+    /// The fragment's index.
     pub index: FragmentIndex,
-    /// The drive that was meant to have it; where the placement names none, it may be there.
+    /// The intended drive. If the placement names no drive, the fragment may still be on this one.
     pub meant: Option<DriveId>,
-    /// Why it is owed.
+    /// Why the fragment needs repair.
     pub kind: DebtKind,
-    /// Since when.
+    /// When the debt was recorded.
     pub created_ms: u64,
 }
 
-/// Asks for drives to write fragments of one placement to.
+/// A request to reserve target drives for fragments of one placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReserveTargets {
     /// The blob.
     pub blob: BlobId,
     /// The region of the placement.
     pub region: Region,
-    /// Its generation.
+    /// The generation of the placement.
     pub generation: Generation,
-    /// Which fragment shall go to which drive.
+    /// The target drive of each fragment.
     pub targets: Vec<(FragmentIndex, DriveId)>,
 }
 
-/// What became of a [`ReserveTargets`].
+/// The result of a [`ReserveTargets`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reservation {
-    /// For each target whether it may be written: a drive that has another fragment of the
-    /// placement, or an old one that is about to be deleted, may not.
+    /// Whether each target was reserved. A drive is rejected if it has another fragment of the
+    /// placement, or an old fragment that is about to be deleted.
     Made(Vec<bool>),
-    /// The blob or the placement is gone, and with it the debts.
+    /// The blob or the placement was deleted, together with its debts.
     Gone,
 }
 
-/// Says that fragments are durable where they should be.
+/// Records that repaired fragments are durable on their drives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettleDebts {
     /// The blob.
     pub blob: BlobId,
     /// The region of the placement.
     pub region: Region,
-    /// Its generation.
+    /// The generation of the placement.
     pub generation: Generation,
     /// The fragments.
     pub settled: Vec<Settled>,
@@ -73,25 +78,25 @@ pub struct SettleDebts {
 /// One fragment of a [`SettleDebts`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settled {
-    /// Which.
+    /// The fragment's index.
     pub index: FragmentIndex,
     /// The drive that the placement named when the repair began.
     pub from: Option<DriveId>,
-    /// The drive that has it now; another than `from` must have been reserved.
+    /// The drive that has the fragment now. If it differs from `from`, it must have been reserved.
     pub to: DriveId,
 }
 
-/// What became of a [`SettleDebts`].
+/// The result of a [`SettleDebts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Settlement {
-    /// For each fragment whether it was settled: not if the placement says something else by now,
-    /// or the reservation is gone.
+    /// Whether each fragment was settled. A fragment is rejected if the placement has changed or
+    /// the reservation is gone.
     Made(Vec<bool>),
-    /// The blob or the placement is gone, and with it the debts.
+    /// The blob or the placement was deleted, together with its debts.
     Gone,
 }
 
-/// A fragment that may lie on a drive although no placement says so.
+/// A fragment that may be on a drive although no placement refers to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stray {
     /// The drive.
@@ -100,12 +105,12 @@ pub struct Stray {
     pub fragment: FragmentId,
 }
 
-/// The next strays of one drive whose time has come, in order.
+/// A page of the strays on one drive that are due, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StrayPage {
-    /// Damaged rows are left out.
+    /// The strays. Corrupt rows are omitted.
     pub strays: Vec<DueStray>,
-    /// Whether no more follow.
+    /// Whether this is the last page.
     pub is_last: bool,
 }
 
@@ -114,7 +119,7 @@ pub struct StrayPage {
 pub struct DueStray {
     /// The fragment.
     pub fragment: FragmentId,
-    /// Whether its deletion was decided earlier, and not finished.
+    /// Whether the stray was already marked for deletion by a pass that did not finish.
     pub is_doomed: bool,
 }
 
@@ -128,7 +133,7 @@ impl StrayPage {
 /// Strays that a placement named until they were moved, re-encoded or dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OldCopies {
-    /// How many.
+    /// Number of fragments.
     pub fragments: u64,
     /// Their bytes on the drives.
     pub bytes: u64,
@@ -139,10 +144,10 @@ pub struct OldCopies {
 /// Whether a stray may be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StrayVerdict {
-    /// Yes, and it will never be taken into a placement: delete it, then say that it is gone.
+    /// The stray will never join a placement. The caller deletes it and then reports the deletion.
     Doomed,
-    /// No: it is where the placement wants it, and no stray any more.
+    /// The placement refers to the fragment on this drive, so it is no longer a stray.
     Placed,
-    /// Not yet: the fragment is still owed.
+    /// The stray is kept for now, because the fragment still needs repair.
     Kept,
 }

@@ -1,8 +1,9 @@
-//! Restore points: states of PostgreSQL that the database has lost, and that the journal on the drives still has.
+//! Restore points: states that PostgreSQL has lost but that the journal on the drives still has.
 //!
-//! A point names the last segment before a *break*: a rollback, a restore, a truncated table or a failed drill. While a point is kept, its
-//! journal files stay and no data is deleted. The database may go back again, so the drives record each point too, and
-//! the newer record wins. `docs/internals/adr/0028-a-journal-of-postgresql.md` has the reasons.
+//! A point identifies the last segment before a *break*: a rollback, a restore, a truncated table
+//! or a failed drill. While a point is kept, its journal files are retained and no data is deleted.
+//! The database may be rolled back again, so the drives also record each point, and the newer
+//! record wins. See `docs/internals/adr/0028-a-journal-of-postgresql.md` for the reasons.
 
 pub(crate) mod ledger;
 pub(crate) mod rows;
@@ -15,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use crate::marks::Claim;
 use crate::row_journal::{SegmentId, rfc3339};
 
-/// Begins the name of a point's file: a magic number and the version. Nodes accept only hexadecimal names.
+/// The prefix of a point's file name: a magic number and the version. Nodes accept only hexadecimal
+/// names.
 const FILE_PREFIX: &str = "ffff-1-";
 
 /// The last state before a break.
@@ -27,11 +29,12 @@ pub struct RestorePoint {
     pub cause: Cause,
     /// The point is the newest state that can be recovered up to this segment, from any region.
     pub last: SegmentId,
-    /// It has everything that was committed before this time.
+    /// The state contains everything that was committed before this time.
     pub taken_ms: u64,
-    /// The operator has not yet chosen between this state and the database. An open point does not expire.
+    /// Whether the operator has yet to choose between this state and the database. An open point
+    /// does not expire.
     pub is_open: bool,
-    /// When it ends, unless it is open.
+    /// When the point expires, unless it is open.
     pub expires_ms: u64,
     /// Orders the records of one point.
     pub(crate) changed_ms: u64,
@@ -41,9 +44,10 @@ pub struct RestorePoint {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
-    /// It went back by up to five minutes, as after a failover to a lagging standby.
+    /// The database was rolled back by up to five minutes, as after a failover to a lagging
+    /// standby.
     Rollback = 1,
-    /// It went back further, as after loading a dump.
+    /// The database was rolled back further, as after loading a dump.
     OldDatabase = 2,
     /// An operator chose another state with `restore` or `take-over`.
     Replaced = 3,
@@ -53,18 +57,18 @@ pub enum Cause {
     Drill = 5,
 }
 
-/// A database that is about to get the drives in a new epoch.
+/// A database that is about to claim the drives in a new epoch.
 #[derive(Debug, Clone, Copy)]
 pub struct NewEpoch {
-    /// Its epoch so far.
+    /// Its current epoch.
     pub epoch: Epoch,
-    /// Its claim so far.
+    /// Its current claim.
     pub claim: Claim,
     /// The number of the new epoch.
     pub number: u64,
-    /// It went back without a `restore` or `take-over`.
+    /// Whether the database was rolled back without a `restore` or `take-over`.
     pub is_rollback: bool,
-    /// The time of the last mark that it knows.
+    /// The time of the last mark that the database has recorded.
     pub marked_ms: u64,
 }
 
@@ -74,26 +78,30 @@ pub(crate) struct Truncation {
     pub(crate) table: String,
     /// The start of its transaction, which is the same for all regions.
     pub(crate) began_ms: u64,
-    /// The last segment before it.
+    /// The last segment before the truncation.
     pub(crate) last: SegmentId,
 }
 
 /// Why S3 requests are refused although the database works.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hold {
-    /// Listings and objects: the database has never had a drive. It may replace a lost one, and a mirroring client
-    /// that gets an empty listing erases its copy. A new cluster's buckets can be set up meanwhile.
+    /// Listings and object requests are refused, because the database has never had a drive. It may
+    /// be replacing a lost database, and a mirroring client that gets an empty listing erases its
+    /// copy. A new cluster's buckets can still be set up.
     NoDrives,
-    /// All requests: the database has never had a drive, and a node has used ones.
+    /// All requests are refused, because the database has never had a drive but a node has drives
+    /// that were already used.
     Empty,
-    /// Writes: they would be lost if the operator returns to the newer state on the drives.
+    /// Writes are refused, because they would be lost if the operator returns to the newer state on
+    /// the drives.
     Outdated,
-    /// All requests: the leader was an asynchronous standby, so any object may be missing or outdated.
+    /// All requests are refused, because the leader was an asynchronous standby and any object may
+    /// be missing or outdated.
     Promoted,
 }
 
 impl Hold {
-    /// For clients and operators.
+    /// Returns an explanation for clients and operators.
     #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
@@ -111,7 +119,7 @@ impl Hold {
 }
 
 impl Cause {
-    /// A clause for messages.
+    /// Returns a clause that describes the cause in messages.
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
@@ -136,7 +144,7 @@ impl Cause {
 }
 
 impl RestorePoint {
-    /// Such as `before-20270102-083501`, with the time of the break in UTC.
+    /// Returns a name such as `before-20270102-083501`, with the time of the break in UTC.
     #[must_use]
     pub fn name(&self) -> String {
         let time = rfc3339(self.break_seconds.saturating_mul(1000));
@@ -146,8 +154,9 @@ impl RestorePoint {
         )
     }
 
-    /// The last segment that a recovery may use. It can be after `last`, because an old database does not know the
-    /// drives that were added later, and the journal may have moved to them.
+    /// Returns the last segment that a recovery may use. It can be after `last`, because an old
+    /// database does not know the drives that were added later, and the journal may have moved to
+    /// them.
     #[must_use]
     pub const fn end(&self) -> SegmentId {
         match self.cause.ends_epoch() {
@@ -160,13 +169,13 @@ impl RestorePoint {
         }
     }
 
-    /// Whether it has neither expired nor been released.
+    /// Whether the point has neither expired nor been released.
     #[must_use]
     pub const fn is_kept(&self, now_ms: u64) -> bool {
         self.is_open || self.expires_ms > now_ms
     }
 
-    /// The name of the empty file that records it in the journal's folder.
+    /// Returns the name of the empty file that records the point in the journal's folder.
     #[must_use]
     pub fn file_name(&self) -> String {
         let fields = [
@@ -211,7 +220,7 @@ impl RestorePoint {
     }
 }
 
-/// The newest record of each point, oldest point first.
+/// Returns the newest record of each point, oldest point first.
 pub(crate) fn newest_records(records: impl Iterator<Item = RestorePoint>) -> Vec<RestorePoint> {
     let mut points = Vec::from_iter(records);
     points.sort_by_key(|it| (it.break_seconds, std::cmp::Reverse(it.changed_ms)));

@@ -1,12 +1,13 @@
-//! The asynchronous journal from which the drives can rebuild PostgreSQL.
+//! The asynchronous journal on the drives, from which the PostgreSQL database can be rebuilt.
 //!
-//! Triggers copy each changed row into a queue. A *segment* has the rows that were committed between two snapshots,
-//! and may have the next pages of a *walk* over all tables. It names the previous segment as its parent. So the *chain*
-//! from the start of a finished walk to any later segment gives the tables as they were in that segment's snapshot.
+//! Triggers copy each changed row into a queue. A *segment* contains the rows committed between two
+//! snapshots. It may also contain the next pages of a *walk*, an incremental copy of all tables.
+//! Each segment names the previous one as its parent. Replaying the *chain* from the start of a
+//! finished walk to any later segment gives the tables as of that segment's snapshot.
 //!
-//! Each region has its own chain. A segment is stored first, and then confirmed in the database if its parent is still
-//! the last one. An unconfirmed segment is a side branch, and its rows are sent again.
-//! `docs/internals/adr/0028-a-journal-of-postgresql.md` has the reasons.
+//! Each region has its own chain. A segment is stored first, and then confirmed in the database if
+//! its parent is still the last segment. An unconfirmed segment is a side branch, and its rows are
+//! sent again. See `docs/internals/adr/0028-a-journal-of-postgresql.md` for the reasons.
 
 pub(crate) mod catalog;
 mod conflicts;
@@ -34,13 +35,14 @@ pub use self::state::{Confirmation, RecoveryPoint, RegionJournal};
 pub use self::survey::{Plan, Survey};
 use crate::MetadataError;
 
-/// Running processes register again, so their table is not journalled.
+/// The table that is not journalled, because running processes register again.
 pub(crate) const LEFT_OUT: &str = "processes";
 
-/// The triggers drop older rows from the queue. That is about 3 GB, or a million PUTs.
+/// The queue length beyond which the triggers drop the oldest rows. That is about 3 GB, or a
+/// million PUTs.
 pub(crate) const QUEUE_LIMIT_ROWS: u64 = 10_000_000;
 
-/// The advisory lock of the transaction that deletes from the queue. Nobody waits for it.
+/// The advisory lock of the transaction that deletes from the queue. No transaction waits for it.
 pub(crate) const TRIM_LOCK: i64 = 7_524_248_894_083_756_001;
 
 /// Why the journal can't be written or read.
@@ -78,9 +80,9 @@ pub enum JournalError {
         complete = rfc3339(*.complete_ms)
     )]
     Gap {
-        /// The last state that can be recovered.
+        /// The time of the last state that can be recovered.
         complete_ms: u64,
-        /// The newest segment.
+        /// The time of the newest segment.
         newest_ms: u64,
     },
 }
@@ -91,7 +93,7 @@ impl From<crate::image::Malformed> for JournalError {
     }
 }
 
-/// A time with its milliseconds, so that `--until` finds the same segment again.
+/// Formats a time with milliseconds, so that `--until` finds the same segment again.
 #[must_use]
 pub fn rfc3339(ms: u64) -> String {
     let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok();

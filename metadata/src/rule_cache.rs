@@ -1,9 +1,8 @@
-//! Lifecycle rules that were read before, so that a write into a bucket with rules costs no
-//! statement more than one into a bucket without.
+//! A cache of lifecycle rules, so that a write to a bucket with rules needs no extra statement.
 //!
-//! A generation is a random number that is given to one set of rules and never to another, so what
-//! is remembered under it stays true for ever, even if the transaction it was read in is rolled
-//! back. Which generation a bucket has is read each time, under its lock.
+//! The cache key is the generation, a random number that identifies one set of rules and is never
+//! reused. An entry therefore stays valid forever, even if the transaction that read it is rolled
+//! back. A bucket's current generation is read each time, under the bucket's lock.
 
 use std::sync::Arc;
 
@@ -13,13 +12,14 @@ use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
 use crate::lifecycle::{LifecycleDay, LifecycleRule, LifecycleRules};
 
-/// Enough for 250 buckets with a thousand ordinary rules each. With more, the least used are read again.
+/// Enough for 250 buckets with a thousand typical rules each. Beyond that, the least used entries
+/// are evicted.
 const MAX_BYTES: usize = 64 << 20;
 const EXPECTED_GENERATIONS: usize = 1000;
-/// The memory of a tag beyond its text.
+/// Memory overhead of a tag in addition to its text.
 const TAG_BYTES: usize = 128;
 
-/// See the module.
+/// Lifecycle rules by generation.
 #[derive(Debug)]
 pub(crate) struct RuleCache {
     day: LifecycleDay,
@@ -43,7 +43,7 @@ impl Weighter<u64, Arc<LifecycleRules>> for ByMemory {
 }
 
 impl RuleCache {
-    /// Nothing remembered yet; a day is as long as `day`.
+    /// Creates an empty cache. `day` is the length of a lifecycle day.
     pub(crate) fn new(day: LifecycleDay) -> Self {
         // One shard, because an entry must fit into its shard.
         let options = OptionsBuilder::new()
@@ -59,17 +59,17 @@ impl RuleCache {
         }
     }
 
-    /// How long a day is.
+    /// Returns the length of a lifecycle day.
     pub(crate) const fn day(&self) -> LifecycleDay {
         self.day
     }
 
-    /// The rules of a generation, if they are remembered.
+    /// Returns the rules of a generation, if they are cached.
     pub(crate) fn get(&self, generation: u64) -> Option<Arc<LifecycleRules>> {
         self.by_generation.get(&generation)
     }
 
-    /// Remembers the rules of a generation.
+    /// Caches the rules of a generation.
     pub(crate) fn remember(&self, generation: u64, rules: LifecycleRules) -> Arc<LifecycleRules> {
         let rules = Arc::new(rules);
         self.by_generation.insert(generation, Arc::clone(&rules));

@@ -1,8 +1,8 @@
-//! Which writes are read again to see whether they are still what they were, and when.
+//! Read-back sampling: which writes are read again to verify them, and when.
 //!
-//! A share of all blobs is chosen by their own ids, which are random: whether one is chosen costs
-//! its write nothing, and the row of one that is chosen is written in the write's own transaction,
-//! so that none is forgotten. The idea is Dropbox's: production is asked to prove itself.
+//! A fraction of all blobs is selected by their random ids, so the selection costs a write nothing.
+//! A selected blob's row is inserted in the write's own transaction, so no sample is lost. The idea
+//! of verifying writes in production comes from Dropbox.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,25 +10,25 @@ use std::time::Duration;
 use holdfast_types::BlobId;
 use serde::{Deserialize, Serialize};
 
-/// A share of something, 0 to 1, in millionths.
+/// A fraction from 0 to 1, stored in millionths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "f64", into = "f64")]
 pub struct Share(u32);
 
-/// A share that is not between 0 and 1.
+/// Error for a fraction that is not between 0 and 1.
 #[derive(Debug, Clone, Copy, PartialEq, thiserror::Error)]
 #[error("{0} is not a fraction from 0 to 1, such as 0.01 for one in a hundred")]
 pub struct NoShare(f64);
 
 impl Share {
-    /// Nothing.
+    /// Selects no blob.
     pub const NONE: Self = Self(0);
-    /// One in a hundred.
+    /// Selects one blob in a hundred.
     pub const PERCENT: Self = Self(10_000);
-    /// Everything.
+    /// Selects every blob.
     pub const ALL: Self = Self(1_000_000);
 
-    /// Whether a blob is in this share. Of two shares the larger has all that the smaller has.
+    /// Whether a blob is selected. A larger share selects every blob that a smaller share does.
     #[must_use]
     pub fn has(self, blob: &BlobId) -> bool {
         let bytes = blob.as_bytes();
@@ -61,19 +61,19 @@ impl fmt::Display for Share {
     }
 }
 
-/// Which writes, and how long after them.
+/// Which writes are sampled, and when they are read back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct SampleRule {
-    /// How many of them.
+    /// The fraction of writes that is sampled.
     pub share: Share,
-    /// When each is read again, counted from the write, in rising order.
+    /// The delays from the write to each read-back, in ascending order.
     pub after_seconds: [u64; 3],
 }
 
 impl Default for SampleRule {
-    /// One in a hundred, after a minute, an hour and a day: what a cache, a restart and a slow
-    /// disaster take to show.
+    /// Samples one write in a hundred, after a minute, an hour and a day. These delays expose
+    /// faults hidden by a cache, faults after a restart, and slow corruption.
     fn default() -> Self {
         Self {
             share: Share::PERCENT,
@@ -83,7 +83,8 @@ impl Default for SampleRule {
 }
 
 impl SampleRule {
-    /// How long after the write look number `stage` (from 0) is due; `None` after the last.
+    /// Returns the delay from the write to read-back number `stage` (from 0), or `None` after the
+    /// last.
     #[must_use]
     pub fn after(&self, stage: u32) -> Option<Duration> {
         let seconds = self.after_seconds.get(usize::try_from(stage).ok()?)?;
@@ -94,13 +95,13 @@ impl SampleRule {
 /// A blob that is to be read again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sample {
-    /// Not before this time.
+    /// The earliest time for the read.
     pub due_ms: u64,
     /// The blob.
     pub blob: BlobId,
-    /// The how manieth look this is, from 0.
+    /// The number of this read-back, from 0.
     pub stage: u32,
-    /// When it was written.
+    /// When the blob was written.
     pub written_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! In which region each PostgreSQL server is, as the configuration says, and what a probe of the servers reports.
+//! The configured PostgreSQL servers with their regions, and the results of probing them.
 
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
@@ -21,10 +21,10 @@ pub struct DatabaseServer {
 }
 
 impl DatabaseServer {
-    /// Checks a list of servers, and that it describes each host of `url`.
+    /// Validates a list of servers, and checks that it describes each host of `url`.
     ///
     /// # Errors
-    /// What to correct, in words for an operator.
+    /// A message that tells the operator what to correct.
     pub fn check(servers: &[Self], url: Option<&PostgresUrl>) -> Result<(), String> {
         let hosts = url.and_then(|url| postgres_url::options(url.secret()));
         check(servers, &hosts.unwrap_or_default())
@@ -44,7 +44,8 @@ impl DatabaseServer {
             && port.is_none_or(|port| port == options.get_port())
     }
 
-    /// How to connect to it: as the URL says, or for a standby that is not in the URL, like its first host.
+    /// Returns the server's connection options from the URL. A standby that is not in the URL uses
+    /// the settings of the URL's first host.
     pub(crate) fn options(&self, hosts: &[PgConnectOptions]) -> Option<PgConnectOptions> {
         if let Some(named) = hosts.iter().find(|options| self.is_at(options)) {
             return Some(named.clone());
@@ -98,17 +99,17 @@ pub struct ServerProbe {
     pub address: String,
     /// Its configured region.
     pub region: Option<Region>,
-    /// Whether the URL names it. Other servers need not be reachable from every process.
+    /// Whether the URL names the server. Other servers need not be reachable from every process.
     pub is_in_url: bool,
-    /// What it reported.
+    /// The state that the server reported.
     pub state: ServerState,
     /// Its setting `holdfast.single_site`.
     pub single_site: Option<String>,
     /// The state of etcd, Patroni and the database machines' disks as `KEY=VALUE` words, if a monitor runs beside the server.
     pub monitor_report: Option<String>,
-    /// Why it is [unreachable](ServerState::Unreachable), if that is not because it is offline.
+    /// Why the server is [unreachable](ServerState::Unreachable), unless it is simply offline.
     pub failure: Option<ConnectFailure>,
-    /// Only of a leader, and only if it reported them in time.
+    /// The server's vitals, if it is a leader and reported them in time.
     pub vitals: Option<Vitals>,
 }
 
@@ -148,7 +149,7 @@ impl ConnectFailure {
         }
     }
 
-    /// A clause that names no host or role, so clients may see it.
+    /// Returns a clause for messages. It names no host or role, so clients may see it.
     #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! The rules by which restore points begin, change and end. They need no database.
+//! The rules that create, update and expire restore points. They do not access the database.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,12 @@ use crate::error::{MetadataError, Result};
 use crate::row_journal::{SegmentId, Survey, rfc3339};
 
 pub(super) const DAY_MS: u64 = 24 * 3_600_000;
-/// After the operator's choice. A weekly job that misses its data still has a day left.
+/// How long a point is kept after the operator's choice. If a weekly job finds its data missing, a
+/// day is left to recover it.
 const KEPT_MS: u64 = 8 * DAY_MS;
 /// An ended point is remembered this long, so that an older record on a returning drive does not revive it.
 const REMEMBERED_MS: u64 = 90 * DAY_MS;
-/// A database that is further behind is not a lagging standby.
+/// Maximum lag of a standby. A database that is further behind counts as an old database.
 const MAX_LAG_MS: u64 = 5 * 60_000;
 /// The regions' journals end within this time of each other.
 const SAME_STATE_MS: u64 = 5000;
@@ -23,7 +24,7 @@ const SAME_STATE_MS: u64 = 5000;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Ledger {
-    /// Oldest first, with those that have ended.
+    /// The points, oldest first, including those that have ended.
     pub(crate) points: Vec<RestorePoint>,
     pub(super) last_break: Option<Break>,
     /// Each region whose drives can't recover a kept point, with that point's name.
@@ -31,10 +32,11 @@ pub(crate) struct Ledger {
     /// Whether the database waits for `reconcile --confirm`.
     #[serde(skip)]
     pub(super) is_pending: bool,
-    /// The trusted time, by which points end.
+    /// The trusted time, against which points expire.
     #[serde(skip)]
     pub(super) now_ms: u64,
-    /// How far the clock is ahead of it. In an old dump the trusted time may stand still for days.
+    /// How far the clock is ahead of `now_ms`. After loading an old dump, the trusted time may
+    /// stand still for days.
     #[serde(skip)]
     pub(super) lead_ms: u64,
 }
@@ -53,7 +55,7 @@ pub(super) struct Break {
     pub(super) heads: Vec<SegmentId>,
 }
 
-/// What some drives know of restore points.
+/// The information on restore points that was found on some drives.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Evidence {
     pub(super) points: Vec<RestorePoint>,
@@ -78,7 +80,7 @@ impl Ledger {
         }
     }
 
-    /// Adds what the drives know, and applies the passing of time.
+    /// Merges the evidence from the drives and updates the points for the current time.
     pub(crate) fn update(&mut self, evidence: &Evidence) {
         let now_ms = self.now_ms;
         self.points = newest_records(self.points.iter().chain(&evidence.points).copied());
@@ -117,7 +119,8 @@ impl Ledger {
             .take_if(|it| !self.is_pending && it.seconds * 1000 + KEPT_MS < now_ms);
     }
 
-    /// Returns whether it is new: each region reports the same truncation.
+    /// Adds a point for a truncation, and returns whether it is new. Every region reports the same
+    /// truncation.
     pub(super) fn add_truncation(&mut self, truncation: &Truncation) -> bool {
         let (seconds, last) = (truncation.began_ms / 1000, truncation.last);
         let is_new = self.points.iter().all(|it| it.break_seconds != seconds);
@@ -128,7 +131,8 @@ impl Ledger {
         is_new
     }
 
-    /// Keeps the chain up to `head`. Returns false if an earlier drill's point is still open.
+    /// Adds a point that keeps the chain up to `head`. Returns false if an earlier drill's point is
+    /// still open.
     pub(super) fn add_drill(&mut self, head: SegmentId) -> bool {
         let is_new = !self
             .points
@@ -145,13 +149,13 @@ impl Ledger {
         is_new
     }
 
-    /// The present time, unless that already identifies a point.
+    /// Returns the current time, raised if necessary so that it identifies no existing point.
     pub(super) fn next_break_seconds(&self) -> u64 {
         let taken = self.points.iter().map(|it| it.break_seconds + 1);
         taken.fold((self.now_ms + self.lead_ms) / 1000, u64::max)
     }
 
-    /// Chooses the database. Returns the points that were open.
+    /// Confirms the database's state over the open points, and returns those points.
     pub(super) fn confirm(&mut self, named: &[String]) -> Result<Vec<RestorePoint>> {
         let open = Vec::from_iter(self.points.iter().copied().filter(|it| it.is_open));
         if let Some(unknown) = named
@@ -180,7 +184,7 @@ impl Ledger {
         Ok(open)
     }
 
-    /// Never shortens it.
+    /// Extends a point's lifetime. Never shortens it.
     pub(super) fn extend(&mut self, name: &str, keep_ms: u64) -> Result<RestorePoint> {
         let (now_ms, point) = (self.now_ms + self.lead_ms, self.kept_point(name)?);
         point.keep_until(point.expires_ms.max(now_ms.saturating_add(keep_ms)), now_ms);
@@ -194,7 +198,7 @@ impl Ledger {
                 "restore point {name} is kept until you restore it or confirm the database: `holdfast admin status` shows both ways"
             )));
         }
-        // In the past for every machine's clock.
+        // A day back is in the past on every machine's clock.
         point.keep_until(now_ms.saturating_sub(DAY_MS), now_ms);
         Ok(*point)
     }
@@ -207,7 +211,8 @@ impl Ledger {
             .collect()
     }
 
-    /// A later `restore` or `take-over` is a choice too, so only the last break counts.
+    /// Whether writes must be refused. Only the last break counts, because a later `restore` or
+    /// `take-over` is also the operator's choice.
     pub(super) fn holds_writes(&self) -> bool {
         let is_unchosen = self.last_break.as_ref().is_some_and(|it| it.is_rollback);
         is_unchosen

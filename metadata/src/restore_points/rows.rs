@@ -1,7 +1,8 @@
-//! Stores the [`Ledger`] as a row of `meta`, with the two rows that follow from it.
+//! Stores the [`Ledger`] as a row of `meta`, together with two rows derived from it.
 //!
-//! One is a row of `backups` from before all times, so older releases delete nothing either. A later time would be
-//! wrong: garbage of this database may be alive in a state that diverged from it. The other row holds writes.
+//! The first is a row of `backups` with the earliest possible time, so that older releases delete
+//! nothing either. A later time would be wrong, because this database's garbage may be live in a
+//! state that diverged from it. The second row blocks writes.
 
 use holdfast_types::Region;
 use uuid::Uuid;
@@ -21,7 +22,7 @@ pub(crate) const PIN: Uuid = Uuid::max();
 pub(crate) const RESTORED_ROW: &str = "restored_state_ms";
 /// The row of `meta` with the timeline that has only asynchronous standbys, or with [`PROMOTED`].
 pub(crate) const ASYNCHRONOUS_ROW: &str = "asynchronous_standby";
-/// Its value during [`super::Hold::Promoted`].
+/// The value of `ASYNCHRONOUS_ROW` during [`super::Hold::Promoted`].
 pub(crate) const PROMOTED: &str = "promoted";
 pub(crate) const LEDGER_ROW: &str = "restore_points";
 
@@ -88,7 +89,7 @@ pub(crate) async fn note_new_epoch(tx: &mut Tx<'_>, new: NewEpoch) -> Result<()>
     write(tx, &ledger).await
 }
 
-/// Returns whether it is new.
+/// Records a restore point for a truncation, and returns whether it is new.
 pub(crate) async fn note_truncation(tx: &mut Tx<'_>, truncation: Truncation) -> Result<bool> {
     let mut ledger = lock(tx).await?;
     let is_new = ledger.add_truncation(&truncation);
@@ -134,7 +135,8 @@ pub(crate) async fn update(tx: &mut Tx<'_>, evidence: Evidence) -> Result<Vec<Re
     Ok(ledger.points)
 }
 
-/// Returns the points that were open, or `None` if the database was not waiting.
+/// Confirms the database's state. Returns the points that were open, or `None` if no confirmation
+/// was pending.
 pub(crate) async fn confirm(
     tx: &mut Tx<'_>,
     named: Vec<String>,

@@ -16,7 +16,7 @@ const fn id(stamp: u64) -> SegmentId {
     }
 }
 
-/// One chain in epoch 1, from the time and the base of each segment.
+/// Builds a survey of one chain in epoch 1, from the time and the base of each segment.
 fn drives(segments: &[(u64, u64)]) -> Survey {
     let (mut survey, mut parent) = (Survey::default(), 0);
     for &(ms, base) in segments {
@@ -150,7 +150,7 @@ fn only_the_restore_of_a_point_closes_it() {
 
 #[test]
 fn files_stay_for_points_and_for_one_state_a_day() {
-    // A segment every four hours. Each second one begins a walk.
+    // A segment every four hours. Every second segment begins a walk.
     const STEP_MS: u64 = DAY_MS / 6;
     let segments = Vec::from_iter((2..26).map(|it| (it * STEP_MS, it / 2 * 2 * STEP_MS)));
     let (mut survey, mut ledger) = (drives(&segments), Ledger::default());

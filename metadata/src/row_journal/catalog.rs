@@ -1,4 +1,5 @@
-//! The statements of the journal that are generated from the schema, and the rows that PostgreSQL sends for them.
+//! Generates the journal's statements from the schema, and decodes the rows that PostgreSQL
+//! returns.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +37,7 @@ impl Catalog {
         Ok(Self { schema, defaults })
     }
 
-    /// The last values of the identity columns.
+    /// Returns the last values of the identity columns.
     pub(super) async fn counters(
         &self,
         connection: &mut PgConnection,
@@ -56,8 +57,9 @@ impl Catalog {
         Ok(used.collect())
     }
 
-    /// The next rows of a walk, with their tables. One statement covers all tables, because most are nearly empty and
-    /// the leader may be far away. PostgreSQL runs subqueries with a LIMIT in their order, never in parallel.
+    /// Returns the next rows of a walk, with their table names. One statement covers all tables,
+    /// because most are nearly empty and the leader may be far away. PostgreSQL runs subqueries
+    /// with a LIMIT in order, never in parallel.
     pub(super) async fn page(
         &self,
         connection: &mut PgConnection,
@@ -100,7 +102,7 @@ impl Catalog {
     }
 }
 
-/// A table of `schema`, which has them in the order of their names, and its position there.
+/// Finds a table and its position in `schema`, whose tables are sorted by name.
 pub(super) fn table_of<'s>(
     schema: &'s Schema,
     name: &[u8],
@@ -133,7 +135,8 @@ async fn evaluate(
     decode_record(&record).map_err(|error| sqlx::Error::Decode(error.into()))
 }
 
-/// Reads the result of `record_send`: the number of columns, then the type, length and value of each. All is big-endian.
+/// Decodes the output of `record_send`: the number of columns, then the type, length and value of
+/// each. All numbers are big-endian.
 pub(super) fn decode_record(record: &[u8]) -> Result<Vec<Cell>, Malformed> {
     let mut reader = CellReader(record);
     let int = |reader: &mut CellReader<'_>| reader.u32().map(|it| it.swap_bytes().cast_signed());

@@ -10,14 +10,15 @@ use super::JournalError;
 use super::file::{decode_cells, encode_cells};
 use crate::image::{Cell, Header, Table, checksum};
 
-/// A unique index: its table, its columns, and for a partial one the values that its rows have.
+/// A unique index: its table, its columns and, for a partial index, the column values of its
+/// condition.
 struct Unique(
     &'static str,
     &'static [&'static str],
     &'static [(&'static str, i64)],
 );
 
-/// All that don't include their table's primary key.
+/// All unique indexes that don't include their table's primary key.
 #[rustfmt::skip]
 const UNIQUE: &[Unique] = &[
     Unique("accounts", &["canonical_id"], &[]),
@@ -40,7 +41,7 @@ const BATCH: usize = 4 << 20;
 /// Further conflicts are only counted.
 const MAX_NAMED: usize = 100;
 
-/// Returns messages about the rows that it removed or changed.
+/// Resolves all conflicts, and returns messages about the rows that were removed or changed.
 pub(super) fn resolve(staging: &Connection, header: &Header) -> Result<Vec<String>, JournalError> {
     let mut messages = Vec::new();
     for (place, table) in (0_u32..).zip(&header.schema.tables) {
@@ -97,7 +98,7 @@ impl StagedTable<'_> {
         Ok(())
     }
 
-    /// The rows that share the hash of an index key with another, oldest first.
+    /// Returns the rows that share the hash of an index key with another row, oldest first.
     fn suspects(&self) -> Result<Vec<Staged>, JournalError> {
         let hashes = |row: &Staged| {
             self.index_keys(&row.3)
@@ -155,7 +156,8 @@ impl StagedTable<'_> {
         Ok(())
     }
 
-    /// The row's key in each index that it is part of, followed by the number of that index. NULL conflicts with nothing.
+    /// Returns the row's key in each index that covers it, followed by the number of that index. A
+    /// key with a NULL is omitted, because it can't conflict.
     fn index_keys(&self, row: &[Cell]) -> Vec<Vec<u8>> {
         let cell = |column: &str| {
             row.get(self.table.place(column)?)
@@ -178,7 +180,8 @@ impl StagedTable<'_> {
         (0..).zip(UNIQUE).filter_map(key).collect()
     }
 
-    /// In a versioned bucket, a replaced version is still wanted.
+    /// Converts a version's row to a noncurrent version, because a versioned bucket keeps replaced
+    /// versions.
     fn as_noncurrent(&self, row: &[Cell], since_ms: u64) -> Option<Vec<Cell>> {
         let mut row = row.to_vec();
         row[self.table.place("is_current")?] = Cell::Integer(0);

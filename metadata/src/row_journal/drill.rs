@@ -1,4 +1,4 @@
-//! PostgreSQL and one region's chain, as a [drill](crate::drill) reads them.
+//! Gives a [drill](crate::drill) access to PostgreSQL and to one region's journal chain.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) struct PostgresSource {
     catalog: Catalog,
     /// The chain before the first page was read.
     start: RegionJournal,
-    /// Its stamps since the last page was read.
+    /// The chain's stamps seen since the last page was read.
     later_stamps: Vec<u64>,
     replay: Option<(Survey, ChainReader, Arc<Trailer>)>,
 }
@@ -48,7 +48,7 @@ impl PostgresSource {
         })
     }
 
-    /// The chain now, if a recovery would still begin at the same walk.
+    /// Returns the chain's current state. Fails if a recovery would now begin at a different walk.
     async fn same_journal(&self) -> Result<RegionJournal, DrillError> {
         let journal = complete_journal(&self.metadata).await?;
         match journal.base == self.start.base {
@@ -59,7 +59,8 @@ impl PostgresSource {
         }
     }
 
-    /// A missing file fails the drill only if it is still needed, and no offline drive may have it.
+    /// Builds the error for a missing file. The drill fails only if the file is still needed and
+    /// can't be on an offline drive.
     async fn unreadable(&self, file: String) -> DrillError {
         if let Err(error) = self.same_journal().await {
             return error;
@@ -151,7 +152,7 @@ impl Source for PostgresSource {
         let Some(file) = file else {
             return Err(self.unreadable(format!("the journal file {name}")).await);
         };
-        // An entry that can't be decoded shows as a difference, if it matters.
+        // If an undecodable entry matters, it shows up as a difference.
         let (changes, _) = blocking(move || trailer.changes(&name, &file)).await?;
         let replayed = |change: Change| Replayed {
             is_recent: change.stamp > self.start.stamp && change.number != WALKED,

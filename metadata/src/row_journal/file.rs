@@ -1,4 +1,4 @@
-//! The names and the bytes of the journal's files. `docs/internals/formats.md` describes both.
+//! The names and contents of the journal's files. `docs/internals/formats.md` describes both.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +18,7 @@ const VERSION: u16 = 1;
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const TRAILER: u8 = 3;
-/// The number of a row that a walk has read.
+/// The change number given to rows that a walk has read.
 pub(crate) const WALKED: u64 = u64::MAX >> 1;
 
 /// Identifies a segment. Later segments compare as greater.
@@ -32,13 +32,13 @@ pub struct SegmentId {
     pub random: u64,
 }
 
-/// The name of one part of a segment. Names alone say which states can be recovered.
+/// The file name of one part of a segment. The names alone determine which states can be recovered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileName {
     /// Its segment.
     pub segment: SegmentId,
     pub(super) part: u64,
-    /// Whether it ends the segment.
+    /// Whether this is the segment's last part.
     pub is_last: bool,
     /// `random` of the parent; 0 at the start of a chain.
     pub(super) parent: u64,
@@ -49,12 +49,13 @@ pub struct FileName {
     pub(super) region: u64,
 }
 
-/// The end of a segment: what an image of its snapshot needs besides the rows.
+/// The end of a segment: the data, other than rows, that an image of its snapshot needs.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Trailer {
     pub(crate) header: Header,
     pub(super) counters: Vec<(String, i64)>,
-    /// By `table.column`, for rows that were journalled before the column was added.
+    /// Column defaults by `table.column`, for rows that were journalled before the column was
+    /// added.
     pub(super) defaults: BTreeMap<String, Cell>,
 }
 
@@ -149,7 +150,7 @@ impl fmt::Display for FileName {
     }
 }
 
-/// The entries of an intact file.
+/// Decompresses the entries of an intact file.
 pub(super) fn unpack(file: &[u8]) -> Result<Vec<u8>, JournalError> {
     let mut reader = CellReader(file);
     reader.take(MAGIC.len())?;

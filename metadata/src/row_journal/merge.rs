@@ -15,7 +15,7 @@ use super::staging::blocking;
 use super::{FileName, JournalError, SegmentId, Survey};
 use crate::image::CellReader;
 
-/// The last state of each such period stays, and with it the last of each day.
+/// The last state of each window of this length is kept, which includes the last state of each day.
 const WINDOW_MS: u64 = 5 * 60_000;
 
 /// Consecutive segments of one file each, oldest first.
@@ -29,13 +29,14 @@ pub struct MergedFile {
     pub name: FileName,
     /// Its bytes.
     pub content: Bytes,
-    /// They are obsolete once it is stored.
+    /// The files that are obsolete once this file is stored.
     pub replaces: Vec<FileName>,
 }
 
 impl Run {
-    /// The runs in the chain of `head`, in the windows that ended before `before_ms`. The states in `pinned` stay, as do
-    /// the starts of finished walks and the parents of other branches. No walk may be in progress.
+    /// Returns the runs in the chain of `head`, within the windows that ended before `before_ms`.
+    /// The states in `pinned`, the starts of finished walks and the parents of other branches are
+    /// preserved. No walk may be in progress.
     #[must_use]
     pub fn all(
         survey: &Survey,
@@ -70,7 +71,7 @@ impl Run {
             .collect()
     }
 
-    /// Its last segment, until that is merged.
+    /// Returns the run's last segment, or `None` once that has been merged.
     #[must_use]
     pub fn end(&self) -> Option<SegmentId> {
         self.0.last().map(|it| it.segment)
@@ -116,7 +117,8 @@ impl Run {
     }
 }
 
-/// All rows with the last trailer. They now share a stamp, so their numbers must order them across the segments.
+/// Concatenates all rows and appends the last trailer. The rows now share a stamp, so they are
+/// renumbered to keep their order across the segments.
 fn concatenate(segments: &[Vec<u8>]) -> Result<Vec<u8>, JournalError> {
     let (mut rows, mut trailer, mut merged) = (Vec::new(), None, Vec::new());
     for (position, entries) in segments.iter().enumerate() {

@@ -1,6 +1,7 @@
-//! Merges a chain into an image, which restores like a backup.
+//! Merges a chain into an image, which can be restored like a backup.
 //!
-//! A row that would fail the restore is left out and reported, so that it does not cost all the others.
+//! A row that would make the restore fail is omitted and reported, so that the other rows can still
+//! be restored.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -20,18 +21,18 @@ use super::staging::{self, blocking};
 use super::{FileName, JournalError, Plan, Survey, conflicts};
 use crate::image::ImageWriter;
 
-/// How far a [`rebuild`] is. It merges the files first, and then writes the rows.
+/// The progress of a [`rebuild`], which first merges the files and then writes the rows.
 #[derive(Debug, Default)]
 pub struct RebuildProgress {
-    /// Done and total.
+    /// Number of files merged, and their total.
     pub files: [AtomicU64; 2],
-    /// Done and total. The total is 0 until the files are merged.
+    /// Number of rows written, and their total. The total is 0 until the files are merged.
     pub rows: [AtomicU64; 2],
     warnings: Mutex<Vec<String>>,
 }
 
 impl RebuildProgress {
-    /// After the rebuild: messages about rows that were left out or changed.
+    /// Returns the finished rebuild's messages about rows that were omitted or changed.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.warnings.lock().clone()

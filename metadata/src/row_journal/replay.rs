@@ -13,21 +13,22 @@ use super::staging::Change;
 use super::{FileName, JournalError, Survey};
 use crate::image::{Cell, CellReader, Malformed};
 
-/// Files that are read at once.
+/// Number of files that are read concurrently.
 const READ_AHEAD: usize = 8;
 
-/// Returns a chain's files, oldest first. It follows files that are merged meanwhile.
+/// Reads a chain's files, oldest first. If files are merged in the meantime, it continues with the
+/// merged file.
 pub(crate) struct ChainReader {
-    /// The next one is last.
+    /// The remaining files, with the next one last.
     names: Vec<FileName>,
-    /// The contents of the next names.
+    /// Prefetched contents of the next files.
     ahead: VecDeque<Option<Bytes>>,
     /// Replaces the caller's survey after a file was missing.
     listed_again: Option<Survey>,
 }
 
 impl ChainReader {
-    /// `names` has the newest first.
+    /// Creates a reader. `names` must be ordered newest first.
     pub(crate) const fn new(names: Vec<FileName>) -> Self {
         Self {
             names,
@@ -40,7 +41,7 @@ impl ChainReader {
         self.names.len()
     }
 
-    /// The next file, without content if no drive has an intact copy.
+    /// Returns the next file. Its content is `None` if no drive has an intact copy.
     pub(crate) async fn next(
         &mut self,
         store: &dyn JournalStore,
@@ -76,7 +77,7 @@ impl ChainReader {
 }
 
 impl Trailer {
-    /// From the last file of a segment.
+    /// Reads the trailer from the last file of a segment.
     pub(crate) fn read(file: &[u8]) -> Result<Self, JournalError> {
         let entries = unpack(file)?;
         let mut reader = CellReader(&entries);
@@ -88,7 +89,8 @@ impl Trailer {
         }
     }
 
-    /// The rows of a file, with the columns of this trailer's schema. Also counts the rows that can't be decoded.
+    /// Decodes the rows of a file with the columns of this trailer's schema. Also returns the
+    /// number of undecodable rows.
     pub(crate) fn changes(
         &self,
         name: &FileName,

@@ -27,9 +27,10 @@ use crate::sql::{Row, Tx, values};
 const PAGE_ROWS: usize = 4000;
 /// A file is closed at this size before compression.
 pub(super) const PART_BYTES: usize = 4 << 20;
-/// The least space that a file takes on a drive.
+/// Minimum space that a file occupies on a drive.
 const BLOCK_BYTES: u64 = 4096;
-/// A segment takes no further page of a walk after this time, because the next changes wait for it.
+/// A segment stops adding pages of a walk after this time, because the next changes are waiting for
+/// it.
 const WALK_TIME: Duration = Duration::from_millis(500);
 
 /// Stores the files of a segment.
@@ -79,8 +80,9 @@ impl SegmentWriter {
         journal.progress.writer == self.id
     }
 
-    /// Stores the changes since the last confirmed segment, and up to `walk_rows` rows if a walk is due. `None` if it
-    /// had to begin a new chain instead, whose first segment the next call writes.
+    /// Stores the changes since the last confirmed segment, plus up to `walk_rows` rows if a walk
+    /// is due. Returns `None` if a new chain had to be started instead. The next call then writes
+    /// its first segment.
     ///
     /// # Errors
     /// The database or the sink failed.
@@ -177,7 +179,8 @@ impl SegmentWriter {
         Ok(self.metadata.note_truncation(trace.after(end)).await?)
     }
 
-    /// `journal_regions` may have been truncated too. Only the drives then know where the chain ends.
+    /// Handles the case that `journal_regions` was truncated too. Only the drives then record where
+    /// the chain ends.
     async fn keep_unrecorded_chain(
         &self,
         mut reader: Reader,
@@ -194,8 +197,10 @@ impl SegmentWriter {
         Ok(())
     }
 
-    /// A lost database may return empty, and be set up as a new cluster by the first process that starts. A running
-    /// worker reaches the drives until it next compares their marks, and a recovery would choose its newer, empty state.
+    /// Checks that the database belongs to this cluster. A lost database may come back empty and be
+    /// set up as a new cluster by the first process that starts. A running worker can still write
+    /// to the drives until it next compares their marks. A recovery would then choose the newer,
+    /// empty state.
     fn check_cluster(&self, moment: &Moment) -> Result<()> {
         #[derive(serde::Deserialize)]
         struct Setting {
@@ -225,12 +230,12 @@ impl SegmentWriter {
     }
 }
 
-/// The facts of the snapshot that a segment is read from.
+/// The properties of the snapshot that a segment is read from.
 struct Moment {
     snapshot: Snapshot,
-    /// By the server's clock, just after the snapshot: no later commit is in it.
+    /// The server's time just after the snapshot was taken. The snapshot contains no later commit.
     taken_ms: u64,
-    /// By the clock of the handle, which schedules the walks.
+    /// The time on the handle's clock, which schedules the walks.
     now_ms: u64,
     server: String,
     schema_version: u64,
@@ -293,9 +298,10 @@ struct Segment<'a> {
     reader: Reader,
     catalog: &'a Catalog,
     sink: &'a mut dyn FileSink,
-    /// Of the next file.
+    /// The name of the next file.
     name: FileName,
-    /// Takes only transactions whose changes all have lower numbers. None of those depends on one of the others.
+    /// If set, only transactions whose change numbers are all lower are included. None of them
+    /// depends on an excluded transaction.
     before: Option<u64>,
     entries: Vec<u8>,
     stored_bytes: u64,
@@ -352,7 +358,8 @@ impl Segment<'_> {
         })
     }
 
-    /// Neither transaction ids nor change numbers are in commit order, so only the last snapshot says which rows are new.
+    /// Adds the changes since the snapshot `last`. Neither transaction ids nor change numbers are
+    /// in commit order, so only that snapshot determines which rows are new.
     async fn add_changes(&mut self, last: &Snapshot) -> Result<(), JournalError> {
         macro_rules! page { () => { "(SELECT transaction_id, change_number, table_name, old_row, new_row FROM journal_queue \
             WHERE transaction_id = ANY (CAST($1 AS BIGINT[])) AND (transaction_id, change_number) > ($2, $3) ORDER BY 1, 2 LIMIT $6) \
@@ -420,7 +427,7 @@ impl Segment<'_> {
         Ok(())
     }
 
-    /// Returns whether the walk has reached its end.
+    /// Adds pages of the walk, and returns whether the walk has finished.
     async fn add_pages(
         &mut self,
         walk: &mut Walk,
@@ -438,7 +445,8 @@ impl Segment<'_> {
             );
             let rows = page.await?;
             for (table, record) in &rows {
-                // It is the row as of this snapshot, and so after all its changes in this segment.
+                // The row is as of this snapshot, so it sorts after all its changes in this
+                // segment.
                 self.add(table, WALKED, false, &decode_record(record)?);
                 self.store_if_full().await?;
             }

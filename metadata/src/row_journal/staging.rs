@@ -76,7 +76,8 @@ pub(crate) async fn blocking<T: Send + 'static>(
         .map_err(io::Error::from)?
 }
 
-/// Distinct keys of a table give distinct bytes, which sort almost as the keys do. The lengths come last for that.
+/// Encodes a key so that distinct keys of a table give distinct bytes. The lengths come last, so
+/// that the bytes sort almost like the keys.
 pub(crate) fn sort_key(key: &[Cell]) -> Vec<u8> {
     let (mut values, mut ends) = (Vec::with_capacity(64), Vec::new());
     for cell in key {

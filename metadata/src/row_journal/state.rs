@@ -1,4 +1,5 @@
-//! How far each region's chain is, and the commands that change that. All statements are for PostgreSQL.
+//! The progress of each region's chain, and the commands that update it. All statements are for
+//! PostgreSQL.
 
 use async_trait::async_trait;
 use holdfast_types::Region;
@@ -12,7 +13,8 @@ use crate::error::{MetadataError, Result};
 use crate::image::Cell;
 use crate::sql::{Row, Tx, values};
 
-/// Changes with a restore, a rollback, or a logical copy to another server. Each of them ends all chains.
+/// A value that changes with a restore, a rollback, or a logical copy to another server. Each of
+/// these ends all chains.
 macro_rules! source {
     () => {
         "(SELECT 'of ' || COALESCE(string_agg(value, ' ' ORDER BY name), '') FROM meta \
@@ -20,7 +22,7 @@ macro_rules! source {
     };
 }
 
-/// For a row of `journal_regions`: the age of the first transaction that it lacks, or NULL.
+/// The age of the first transaction that a row of `journal_regions` does not cover yet, or NULL.
 macro_rules! pending_ms {
     () => {
         "(SELECT CAST(date_part('epoch', now()) * 1000 AS BIGINT) - MIN(began_ms) FROM (\
@@ -31,9 +33,9 @@ macro_rules! pending_ms {
     };
 }
 
-/// Changes with a failover, a restart and a crash, after which the ids of aborted transactions may be given out again.
-/// The postmaster survives a backend's crash, but no session does. If the oldest session merely ends, one segment is
-/// written twice.
+/// A value that changes with a failover, a restart or a crash, after which the ids of aborted
+/// transactions may be reused. The postmaster survives a backend's crash, but no session does. If
+/// the oldest session merely ends, one segment is written twice.
 macro_rules! server_run {
     () => {
         "concat(pg_postmaster_start_time(), (SELECT MIN(backend_start) FROM pg_stat_get_activity(NULL)))"
@@ -44,9 +46,9 @@ pub(crate) use {pending_ms, server_run, source};
 /// A region that is further behind gets a new chain.
 pub(super) const MAX_LAG_ROWS: u64 = QUEUE_LIMIT_ROWS / 2;
 const HOUR_MS: u64 = 3_600_000;
-/// A small database is not walked again for fewer changes.
+/// Minimum bytes of changes that cause an early walk, even for a small database.
 const MIN_CHANGE_BYTES: u64 = 16 << 20;
-/// Rows that one transaction deletes from the queue.
+/// Number of rows that one transaction deletes from the queue.
 const TRIM_ROWS: u64 = 50_000;
 
 /// The newest state of the database that one region's drives can rebuild.
@@ -54,7 +56,8 @@ const TRIM_ROWS: u64 = 50_000;
 pub struct RecoveryPoint {
     /// The region.
     pub region: Region,
-    /// The age of the oldest change that they lack: 0 if they have all. `None` if they can't rebuild the database.
+    /// The age of the oldest change that the drives lack, or 0 if they have all changes. `None` if
+    /// they can't rebuild the database.
     pub age_ms: Option<u64>,
 }
 
@@ -65,7 +68,7 @@ pub struct RegionJournal {
     pub region: Region,
     /// Whether the chain can be continued.
     pub is_current: bool,
-    /// Rises with each segment and each new chain.
+    /// A counter that rises with each segment and each new chain.
     pub stamp: u64,
     /// The stamp of the first segment after missing files, or 0.
     pub gap: u64,
@@ -83,9 +86,9 @@ pub struct RegionJournal {
 #[derive(Debug, Clone)]
 pub(super) struct Snapshot {
     pub(super) next_transaction: u64,
-    /// Lower ids that had not ended, as an array literal.
+    /// The lower transaction ids that were still running, as an array literal.
     pub(super) running: String,
-    /// The last number that the queue had given out.
+    /// The last change number that had been allocated.
     pub(super) change_number: u64,
 }
 
@@ -102,7 +105,7 @@ pub(super) struct Progress {
     pub(super) previous_walk: SegmentId,
     pub(super) walked_ms: u64,
     pub(super) walk_bytes: u64,
-    /// Stored since the last walk ended.
+    /// Bytes of changes stored since the last walk ended.
     pub(super) change_bytes: u64,
 }
 
@@ -116,7 +119,8 @@ pub(super) struct Walk {
 }
 
 impl Progress {
-    /// Walks in quick succession, as after two mistaken TRUNCATEs, don't make the last hour's files obsolete.
+    /// Records a finished walk. Walks in quick succession, as after two mistaken TRUNCATEs, don't
+    /// make the last hour's files obsolete.
     pub(super) const fn finish_walk(&mut self, walk: &Walk, now_ms: u64) {
         (self.walk_bytes, self.change_bytes) = (walk.bytes, 0);
         if now_ms.abs_diff(self.walked_ms) >= HOUR_MS {
@@ -127,7 +131,7 @@ impl Progress {
 }
 
 impl RegionJournal {
-    /// What the region's drives can rebuild.
+    /// Returns the newest state that the region's drives can rebuild.
     #[must_use]
     pub fn recovery_point(&self) -> RecoveryPoint {
         RecoveryPoint {
@@ -156,7 +160,7 @@ impl RegionJournal {
         !self.is_complete() || progress.walk.is_some() || age_ms > period_ms
     }
 
-    /// The table that a walk has reached, and the bytes that it has stored.
+    /// Returns the table that the current walk has reached, and the bytes that it has stored.
     #[must_use]
     pub fn walk_position(&self) -> Option<(&str, u64)> {
         self.progress
@@ -165,13 +169,13 @@ impl RegionJournal {
             .map(|it| (it.table.as_str(), it.bytes))
     }
 
-    /// The last confirmed segment.
+    /// Returns the last confirmed segment.
     #[must_use]
     pub const fn head(&self) -> Option<SegmentId> {
         self.progress.head
     }
 
-    /// The stamp from which the chain must have no gap.
+    /// Returns the stamp from which the chain must have no gap.
     #[must_use]
     pub fn needed_from(&self) -> u64 {
         match &self.progress.walk {
@@ -180,7 +184,8 @@ impl RegionJournal {
         }
     }
 
-    /// Earlier segments are obsolete, because two walks have finished since.
+    /// Returns the oldest segment to keep. Earlier segments are obsolete, because two walks have
+    /// finished since.
     #[must_use]
     pub const fn kept_from(&self) -> SegmentId {
         self.progress.previous_walk
@@ -215,7 +220,7 @@ pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<RegionJournal>> {
 }
 
 impl Snapshot {
-    /// Covers no transaction.
+    /// Returns a snapshot that covers no transaction.
     pub(super) fn empty() -> Self {
         Self {
             next_transaction: 0,
@@ -224,7 +229,7 @@ impl Snapshot {
         }
     }
 
-    /// From the first three columns.
+    /// Reads a snapshot from the first three columns.
     pub(super) fn read(row: &Row) -> Result<Self> {
         Ok(Self {
             next_transaction: row.number(0)?,
@@ -234,7 +239,8 @@ impl Snapshot {
     }
 }
 
-/// Begins a chain, unless the region's record has changed since `seen`. From then on the queue keeps its rows for it.
+/// Begins a chain, unless the region's record has changed since `seen`. From then on, the queue
+/// keeps its rows for this chain.
 pub(crate) struct BeginChain {
     pub(super) region: Region,
     pub(super) writer: Uuid,
@@ -284,7 +290,7 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
-    /// The region's record once this is confirmed.
+    /// Returns the region's record as it will be once the segment is confirmed.
     #[must_use]
     pub const fn journal(&self) -> &RegionJournal {
         &self.next
@@ -328,9 +334,8 @@ impl Apply for Confirmation {
     }
 }
 
-/// Deletes rows that all regions have stored. It stops waiting for a region that is far behind, before the triggers'
-/// limit would end the chains of all regions.
-/// Returns whether more may be left.
+/// Deletes the rows that all regions have stored, and returns whether more may remain. Gives up on
+/// a region that is far behind, before the triggers' limit would end the chains of all regions.
 pub(crate) async fn trim_queue(tx: &mut Tx<'_>, floor: u64) -> Result<bool> {
     let give_up = "UPDATE journal_regions SET source = '' WHERE source <> '' \
                    AND change_number < (SELECT last_value FROM journal_numbers) - $1";

@@ -1,4 +1,4 @@
-//! Which journal files the drives have, and which states of the database they give.
+//! Lists the journal files on the drives, and determines which database states they can recover.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -13,7 +13,7 @@ use holdfast_types::{DriveId, JournalStore};
 use super::{FileName, JournalError, SegmentId};
 use crate::restore_points::{RestorePoint, newest_records};
 
-/// Drives that are listed at once.
+/// Number of drives that are listed concurrently.
 const AT_ONCE: usize = 16;
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -33,13 +33,14 @@ pub struct Survey {
 /// A state that can be recovered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// It has everything that was committed before this time.
+    /// The state contains everything that was committed before this time.
     pub taken_ms: u64,
-    /// The time of a newer segment that can't be used: of another region, or of a chain without a finished walk.
+    /// The time of a newer segment that can't be used, because it belongs to another region or to a
+    /// chain without a finished walk.
     pub unusable_ms: Option<u64>,
     /// The newest epoch in the journal. The drives refuse a restored database unless it begins a later one.
     pub epoch: u64,
-    /// Newest first.
+    /// The files to replay, newest first.
     pub files: Vec<FileName>,
 }
 
@@ -76,7 +77,7 @@ impl Survey {
         survey
     }
 
-    /// The first intact copy of a file.
+    /// Returns the first intact copy of a file.
     #[boxed]
     pub async fn read(&self, store: &dyn JournalStore, name: FileName) -> Option<Bytes> {
         for drive in self.files.get(&name)? {
@@ -89,7 +90,7 @@ impl Survey {
         None
     }
 
-    /// The files of `head` and of its ancestors up to the first gap, newest first.
+    /// Returns the files of `head` and of its ancestors up to the first gap, newest first.
     #[must_use]
     pub fn chain(&self, head: SegmentId) -> Vec<FileName> {
         let (whole, mut files) = (self.whole_segments(), Vec::new());
@@ -101,14 +102,15 @@ impl Survey {
         files
     }
 
-    /// The times of the oldest and of the newest state that can be recovered.
+    /// Returns the times of the oldest and the newest recoverable state.
     #[must_use]
     pub fn span_ms(&self) -> Option<(u64, u64)> {
         let points = self.recovery_points();
         Some((points.iter().min()?.taken_ms, points.iter().max()?.taken_ms))
     }
 
-    /// The time of the newest segment at or before `until_ms` that was a recovery point when it was written.
+    /// Returns the time of the newest segment at or before `until_ms` that was a recovery point
+    /// when it was written.
     #[must_use]
     pub fn newest_ms(&self, until_ms: u64) -> Option<u64> {
         self.files
@@ -154,7 +156,7 @@ impl Survey {
         })
     }
 
-    /// The restore points, oldest first. Some may have ended.
+    /// Returns the restore points, oldest first. Some may have ended.
     #[must_use]
     pub fn restore_points(&self) -> Vec<RestorePoint> {
         newest_records(self.point_records.iter().map(|it| it.1))
@@ -173,14 +175,15 @@ impl Survey {
         })
     }
 
-    /// Leaves out all later segments.
+    /// Removes all segments after `last` from the survey.
     pub fn end_at(&mut self, last: SegmentId) {
         self.hidden_epoch = self.newest_epoch();
         self.files.retain(|name, _| name.segment <= last);
     }
 
-    /// The files of one region that are needed for the `points`, and for the last state before each midnight (UTC) in
-    /// `daily_ms`. They are chosen by their names, so a gap from an offline drive makes no other file obsolete.
+    /// Returns the files of one region that are needed for `points`, and for the last state before
+    /// each midnight (UTC) in `daily_ms`. Files are chosen by name, so a gap caused by an offline
+    /// drive makes no other file obsolete.
     #[must_use]
     pub fn retained(&self, points: &[RestorePoint], daily_ms: Range<u64>) -> BTreeSet<FileName> {
         let mut files = BTreeSet::new();
@@ -197,7 +200,8 @@ impl Survey {
         files
     }
 
-    /// The last files of those states. If one has a gap, the last complete state before it stays too.
+    /// Returns the last file of each state that `retained` keeps. If a state has a gap, the last
+    /// complete state before it is kept too.
     #[must_use]
     pub fn retained_states(
         &self,
@@ -223,8 +227,8 @@ impl Survey {
         states
     }
 
-    /// The newest state before `epoch` that a database of the time `state_ms` lacks, and its time. The database has the
-    /// segments up to its `heads`.
+    /// Returns the newest state before `epoch` that a database from `state_ms` lacks, with its
+    /// time. The database has the segments up to its `heads`.
     pub(crate) fn lost_state(
         &self,
         epoch: u64,
@@ -243,12 +247,12 @@ impl Survey {
             .map(|it| (it.segment, it.taken_ms))
     }
 
-    /// The newest segment that could be recovered when it was written.
+    /// Returns the newest segment that was recoverable when it was written.
     pub(super) fn last_state(&self) -> Option<SegmentId> {
         self.states().next_back().map(|it| it.segment)
     }
 
-    /// The last files of the segments that could be recovered when they were written.
+    /// Returns the last files of the segments that were recoverable when they were written.
     fn states(&self) -> impl DoubleEndedIterator<Item = &FileName> {
         self.files.keys().filter(|it| it.base > 0)
     }
@@ -261,7 +265,7 @@ impl Survey {
         listed.max(self.hidden_epoch)
     }
 
-    /// The last files of the segments whose chains reach the start of a finished walk.
+    /// Returns the last files of the segments whose chains reach the start of a finished walk.
     fn recovery_points(&self) -> Vec<FileName> {
         let whole = self.whole_segments().into_values();
         whole
@@ -270,7 +274,7 @@ impl Survey {
             .collect()
     }
 
-    /// By their random ids.
+    /// Returns the segments whose parts are all listed, keyed by their random ids.
     fn whole_segments(&self) -> HashMap<u64, Whole> {
         let mut whole: HashMap<u64, Whole> = HashMap::new();
         for &last in self.files.keys().filter(|it| it.is_last) {
@@ -313,7 +317,7 @@ mod tests {
 
     use super::*;
 
-    /// A segment of one file, whose id and time are its stamp.
+    /// Builds a one-file segment whose id and time equal its stamp.
     fn segment(stamp: u64, parent: u64, base: u64) -> FileName {
         let segment = SegmentId {
             epoch: 1,

@@ -1,4 +1,5 @@
-//! Finds out whether a table was truncated. That is the only end of a chain at which the database loses rows.
+//! Detects truncated tables. A queue overflow also ends a chain, but only a truncation removes rows
+//! from the database.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -21,7 +22,7 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    /// The truncation, whose restore point ends with the segment `last`.
+    /// Converts the row into a truncation whose restore point ends with the segment `last`.
     pub(super) fn after(self, last: SegmentId) -> Truncation {
         Truncation {
             table: self.table,
@@ -35,8 +36,9 @@ impl Trace {
     }
 }
 
-/// The truncations that `last` does not cover. An overflow leaves the same row, but only after a change with a round
-/// number beyond the limit.
+/// Returns the truncations that the snapshot `last` does not cover. A queue overflow leaves the
+/// same kind of row, but only directly after a change whose number is a multiple of 1,000 and above
+/// the queue's limit.
 pub(super) async fn since(reader: &mut Reader, last: &Snapshot) -> Result<BTreeSet<Trace>> {
     let sql = "SELECT transaction_id, change_number, table_name, began_ms, place, CAST(CAST(is_blank \
         AND (transaction_id >= $3 OR transaction_id = ANY (CAST($4 AS BIGINT[]))) \
@@ -75,8 +77,9 @@ pub(super) async fn since(reader: &mut Reader, last: &Snapshot) -> Result<BTreeS
     Ok(traces)
 }
 
-/// A truncated table looks empty even to an older snapshot, so a walk would spoil the last state before the truncation.
-/// The catalog's column follows the snapshot, and the function does not.
+/// Fails if a table was truncated since the snapshot. Such a table looks empty even to an older
+/// snapshot, so a walk would corrupt the last state before the truncation. `relfilenode` is read as
+/// of the snapshot, while `pg_relation_filenode` returns the current value.
 pub(super) async fn refuse_since_snapshot(reader: &mut Reader) -> Result<()> {
     let sql = "SELECT 1 FROM pg_trigger JOIN pg_class ON pg_class.oid = tgrelid WHERE tgname = 'journal_truncate' \
                AND pg_table_is_visible(tgrelid) AND relfilenode <> pg_relation_filenode(tgrelid)";

@@ -1,7 +1,8 @@
-//! The two tokens of schema 13 in `meta`, and the triggers that replace `context_generation`.
+//! The two tokens that schema 13 adds to `meta`, and the triggers that replace
+//! `context_generation`.
 //!
-//! Triggers do it so that no command can forget it, and so that older binaries do it too. No table that object
-//! writes change may be watched: all writers would queue for one row.
+//! With triggers, no command can omit the update, and older binaries perform it too. Tables that
+//! object writes change must not be watched, because all writers would queue for one row.
 
 use super::Dialect;
 
@@ -34,7 +35,7 @@ const POSTGRES_FUNCTION: &str = "\
 
 /// The statements that create the tokens and the triggers.
 pub(super) fn statements(dialect: Dialect) -> String {
-    // A journal is replayed through this step, and must arrive at the same rows.
+    // A journal replay runs this migration again and must produce the same rows.
     let first = dialect.pick(
         "'00000000000000000000000000000000'",
         "replace(CAST(gen_random_uuid() AS TEXT), '-', '')",

@@ -1,6 +1,6 @@
-//! The triggers of schema 14 that tell the placement index which blobs have changed.
+//! The triggers of schema 14 that queue changed blobs for the placement index.
 //!
-//! Triggers do it so that no command can forget it, and so that older binaries do it too.
+//! With triggers, no command can omit the update, and older binaries perform it too.
 
 use super::Dialect;
 

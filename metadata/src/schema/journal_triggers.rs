@@ -1,6 +1,7 @@
 //! The triggers that copy each changed row of PostgreSQL into `journal_queue`.
 //!
-//! Triggers do it so that no command can forget it, and so that older binaries do it too.
+//! With triggers, no command can bypass the journal, and the changes of older binaries are captured
+//! too.
 
 use super::own_tables::{self, DERIVED};
 use crate::row_journal::{LEFT_OUT, QUEUE_LIMIT_ROWS, TRIM_LOCK};
@@ -40,8 +41,9 @@ pub(super) fn after_step(version: u64, only_adds: bool) -> String {
 const TRANSACTION: &str = "CAST(CAST(pg_current_xact_id() AS TEXT) AS BIGINT)";
 const BEGAN_MS: &str = "date_part('epoch', now()) * 1000";
 
-/// The sequence has no cache, so its numbers order the changes of one row. The function also bounds the queue,
-/// because no worker may be reading it, for example after a downgrade.
+/// Returns the SQL for the sequence and the trigger function. The sequence has no cache, so its
+/// numbers order the changes of one row. The function also bounds the queue, in case no worker is
+/// reading it, for example after a downgrade.
 fn function() -> String {
     format!(
         "CREATE SEQUENCE journal_numbers OWNED BY journal_queue.change_number;

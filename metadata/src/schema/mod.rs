@@ -1,8 +1,8 @@
-//! The schema and its steps: which version a database has, who may open it, how it gets newer.
+//! The schema and its migration steps, and the check of which binaries may open a database.
 //!
-//! Every step is one transaction together with the new version's number, so that a step is taken
-//! whole or not at all; on PostgreSQL an advisory lock lets one process at a time do it. A schema
-//! that is newer than this binary may still be opened if it says that this binary can.
+//! A step and the update of the version number run in one transaction, so a step is atomic. On
+//! PostgreSQL, an advisory lock allows only one process to migrate at a time. A schema that is
+//! newer than this binary can still be opened if its `oldest_binary` allows that.
 
 mod generation;
 mod index_triggers;
@@ -19,13 +19,13 @@ use crate::error::OpenError;
 use crate::image::schema_of_postgres;
 use crate::sql::Dialect;
 
-/// One step: from the version before to `version`.
+/// A migration step from the previous version to `version`.
 struct Step {
     version: u64,
     /// The oldest binary that can work with the schema after this step.
     oldest_binary: &'static str,
-    /// Whether processes that run go on through it: a cluster is upgraded one process at a time. Such a
-    /// step only adds tables, and columns that older binaries need not fill.
+    /// Whether running processes can continue during the step, which a rolling upgrade needs. Such
+    /// a step only adds tables, and columns that older binaries need not fill.
     only_adds: bool,
     sql: &'static str,
 }
@@ -174,7 +174,7 @@ const STEPS: &[Step] = &[
         only_adds: true,
         sql: include_str!("0022_upgrade.sql"),
     },
-    // What a later step may do, so that backups and journals from before it are tested.
+    // Examples of future steps, to test restoring backups and journals from an older schema.
     #[cfg(test)]
     Step {
         version: 23,
@@ -204,7 +204,7 @@ const REFUSE_OLDER: &str = "\
     CREATE TRIGGER refuse_older BEFORE INSERT ON processes FOR EACH ROW \
     WHEN (NEW.detail LIKE '%\"version\":\"0.23.0\"%') EXECUTE FUNCTION holdfast_refuse_older()";
 
-/// The lock under which PostgreSQL's schema is looked at and changed, by one start at a time.
+/// The PostgreSQL lock that lets only one starting process at a time check and migrate the schema.
 pub(crate) const ADVISORY_LOCK: &str = "SELECT pg_advisory_xact_lock(7524248894083756916)";
 
 const FOREIGN_META: &str = "its table `meta` belongs to another application: give Holdfast a database or \
@@ -215,19 +215,19 @@ const MIGRATION_ATTEMPTS: u32 = 10;
 /// PostgreSQL's code for `deadlock_detected`.
 const DEADLOCK: &str = "40P01";
 
-/// This binary's schema.
+/// The target version that stands for this binary's newest schema.
 pub(crate) const NEWEST: u64 = u64::MAX;
 
-/// Brings the database at `connection` to this binary's schema; safe to run any number of times and
-/// by any number of processes at once.
+/// Migrates the database to this binary's schema. Idempotent, and safe to run from several
+/// processes at once.
 pub(crate) async fn migrate_sqlite(
     connection: &mut sqlx::SqliteConnection,
 ) -> Result<(), OpenError> {
     migrate_sqlite_to(connection, NEWEST).await
 }
 
-/// The same, but no further than to version `to`: rows that were written under that version are put
-/// in before the steps after it, which change them.
+/// Migrates only up to version `to`. This lets a caller load rows that were written under that
+/// version before the later steps transform them.
 pub(crate) async fn migrate_sqlite_to(
     connection: &mut sqlx::SqliteConnection,
     to: u64,
@@ -261,7 +261,7 @@ pub(crate) async fn migrate_postgres(connection: &mut sqlx::PgConnection) -> Res
     try_migrate_postgres(connection).await
 }
 
-/// Begins the migration's transaction as soon as no vacuum is in its way.
+/// Begins the migration's transaction as soon as no vacuum blocks it.
 async fn begin_migration(connection: &mut sqlx::PgConnection) -> Result<(), OpenError> {
     let mut logged = String::new();
     loop {
@@ -270,7 +270,7 @@ async fn begin_migration(connection: &mut sqlx::PgConnection) -> Result<(), Open
             true => checked_version(connection).await?,
             false => 0,
         };
-        // At a stricter level the versions would be read as they were before the lock was waited for.
+        // A stricter level would read the versions as they were before the wait for the lock.
         sqlx::raw_sql("BEGIN ISOLATION LEVEL READ COMMITTED")
             .execute(&mut *connection)
             .await?;
@@ -300,8 +300,8 @@ async fn try_migrate_postgres(connection: &mut sqlx::PgConnection) -> Result<(),
     migrated
 }
 
-/// Makes empty tables as of version `version` instead of those that are there, which are empty too;
-/// in the transaction that `connection` is in.
+/// Replaces the existing tables, which must be empty, with empty tables of schema `version`. Runs
+/// in the current transaction of `connection`.
 pub(crate) async fn make_anew_postgres(
     connection: &mut sqlx::PgConnection,
     version: u64,
@@ -319,10 +319,11 @@ pub(crate) async fn make_anew_postgres(
     migrate_within_postgres(connection, version).await
 }
 
-// The two differ only in the type of the connection, which a macro says shorter than bounds do.
+// The two functions differ only in the connection type. A macro is shorter than the trait bounds
+// would be.
 macro_rules! migrate_within {
     ($name:ident, $connection:ty, $dialect:expr, $lock:expr, $make_way:path) => {
-        /// See [`migrate_sqlite_to`]; in the transaction that `connection` is in.
+        /// Like [`migrate_sqlite_to`], but runs in the current transaction of `connection`.
         pub(crate) async fn $name(connection: &mut $connection, to: u64) -> Result<(), OpenError> {
             if let Some(lock) = $lock {
                 sqlx::raw_sql(lock).execute(&mut *connection).await?;
@@ -390,13 +391,14 @@ migrate_within!(
     make_way
 );
 
-/// The embedded database belongs to the process that has its folder.
+/// SQLite needs no exclusion, because only the process that owns its folder can open it.
 async fn has_no_others(_: &mut sqlx::SqliteConnection, _: bool) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Makes sure that nobody is harmed by the steps that follow. Those that only add need a table for a
-/// moment: while they wait for it, all others wait behind them, so they do not wait for long.
+/// Prepares for a migration so that it can't harm running processes. Additive steps lock a table
+/// only briefly. All other requests queue behind them while they wait for the lock, so that wait
+/// has a short timeout.
 async fn make_way(connection: &mut sqlx::PgConnection, only_add: bool) -> Result<(), OpenError> {
     if !only_add {
         return exclude_all(connection).await;
@@ -404,7 +406,8 @@ async fn make_way(connection: &mut sqlx::PgConnection, only_add: bool) -> Result
     if !is_rolling_upgrade(connection).await? {
         exclude_all(connection).await?;
     }
-    // Writers of objects lock their bucket first. With that table locked, none is between two of the other tables.
+    // Object writes lock their bucket first. With that table locked, no write is in progress on the
+    // other tables.
     sqlx::raw_sql("SET LOCAL lock_timeout = '5s'; LOCK TABLE buckets")
         .execute(connection)
         .await?;
@@ -420,7 +423,7 @@ async fn is_rolling_upgrade(connection: &mut sqlx::PgConnection) -> Result<bool,
     Ok(!releases.is_empty() && releases.iter().all(|it| at_least(it, OLDEST_PEER)))
 }
 
-/// A step's statements in a database's own words.
+/// Returns a step's statements in the given SQL dialect.
 fn text(step: &Step, dialect: Dialect) -> String {
     let identity = dialect.pick(
         "INTEGER PRIMARY KEY AUTOINCREMENT",
@@ -443,12 +446,12 @@ fn text(step: &Step, dialect: Dialect) -> String {
         .replace("{BINARY}", dialect.pick("", "COLLATE \"C\""))
 }
 
-/// Whether this binary may work with the schema that the database has by now.
+/// Checks that this binary can work with the database's current schema.
 pub(crate) async fn check_postgres(connection: &mut sqlx::PgConnection) -> Result<(), OpenError> {
     checked_version(connection).await.map(drop)
 }
 
-/// The same of a standby, which can't be migrated.
+/// Like `check_postgres`, for a standby, which can't be migrated.
 pub(crate) async fn check_standby(connection: &mut sqlx::PgConnection) -> Result<(), OpenError> {
     let found = checked_version(connection).await?;
     if STEPS.iter().any(|step| step.version > found) {
@@ -474,7 +477,7 @@ fn check_rows(rows: &[(String, String)]) -> Result<u64, OpenError> {
     check(found("schema_version"), found("oldest_binary"), OURS)
 }
 
-/// The version that was found (0 for an empty database), if `ours` may open it.
+/// Returns the schema version (0 for an empty database), if the binary version `ours` may open it.
 fn check(version: Option<&str>, oldest: Option<&str>, ours: &str) -> Result<u64, OpenError> {
     let Some(version) = version else {
         return Ok(0);
@@ -494,7 +497,8 @@ fn check(version: Option<&str>, oldest: Option<&str>, ours: &str) -> Result<u64,
     Ok(found)
 }
 
-/// The oldest binary after a step. A finished upgrade needs a newer one than the schema does.
+/// Returns the oldest allowed binary after a step. A finished upgrade may require a newer binary
+/// than the schema does.
 fn newer<'o>(found: Option<&'o str>, by_step: &'o str) -> &'o str {
     found
         .filter(|found| at_least(found, by_step))
@@ -523,7 +527,8 @@ mod tests {
                     statement.starts_with("ALTER TABLE") && statement.contains(" ADD COLUMN ");
                 let is_optional =
                     !statement.contains("NOT NULL") || statement.contains(" DEFAULT ");
-                // An index on, or a row in, a table that the same step makes or that is small.
+                // An index or an insert is allowed if the table is small or is created by the same
+                // step.
                 let fills_new = ["CREATE INDEX", "INSERT INTO"]
                     .iter()
                     .any(|start| statement.starts_with(start))

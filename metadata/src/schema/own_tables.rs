@@ -11,7 +11,7 @@ use super::STEPS;
 /// The row of `meta` that lists the tables, separated by spaces.
 pub(crate) const RECORDED: &str = "tables";
 
-/// Tables that are rebuilt from the others or hold passing state. Images and journals leave them out.
+/// Tables that are rebuilt from the others or hold transient state. Images and journals omit them.
 pub(crate) const DERIVED: [&str; 9] = [
     "changed_blobs",
     "console_records",
@@ -62,7 +62,7 @@ mod tests {
     use crate::image::schema_of_sqlite;
     use crate::schema::migrate_sqlite_to;
 
-    /// A table that a step creates in other words would be missing from backups.
+    /// A table that a step creates with different SQL syntax would be missing from backups.
     #[tokio::test]
     async fn the_list_is_what_each_step_leaves_in_a_database() {
         let mut connection = sqlx::SqliteConnection::connect("sqlite::memory:")

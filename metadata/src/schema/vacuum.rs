@@ -1,4 +1,5 @@
-//! Lives with PostgreSQL's vacuum: sets when it begins on the large tables, and keeps a migration from waiting behind it.
+//! Tunes PostgreSQL's autovacuum for the large tables, and keeps a migration from waiting behind a
+//! vacuum.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +13,8 @@ const LARGE_OR_BUSY: &str = "blobs,changed_blobs,changes,debts,deleted_keys,dema
      import_seen,kept_versions,link_queue,link_receipts,object_parts,outcomes,owed_copies,parts,placements,samples,\
      set_members,slices,strays,uploads,usage_deltas,versions";
 
-/// By default a vacuum waits until a fifth of the rows are dead, or new. Each vacuum after deletions reads all indexes, so
-/// a lower share than this costs more than it frees.
+/// By default, a vacuum waits until a fifth of the rows are dead or new. Each vacuum after
+/// deletions reads all indexes, so thresholds lower than these would cost more than they free.
 const THRESHOLDS: &str =
     "autovacuum_vacuum_scale_factor=0.01,autovacuum_vacuum_insert_scale_factor=0.05";
 
@@ -42,13 +43,15 @@ pub(crate) async fn set_thresholds(connection: &mut PgConnection) -> Result<bool
     rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
 }
 
-/// Keeps vacuums off the tables that the steps after version `from` change, until the transaction ends.
+/// Keeps vacuums off the tables that the steps after version `from` change, until the transaction
+/// ends.
 ///
-/// A vacuum against wraparound does not give way, and may take hours. Requests would queue behind a migration that waited
-/// for it with the lock that `ALTER TABLE` needs. They pass this lock, whether it is held or awaited.
+/// An anti-wraparound vacuum does not yield, and may take hours. If a migration waited for it with
+/// the lock that `ALTER TABLE` needs, requests would queue behind the migration. The lock taken
+/// here does not block requests, whether it is held or awaited.
 ///
-/// Returns false, with the transaction aborted, if a table is still in use after a few seconds. That is long enough for
-/// an ordinary autovacuum to give way.
+/// Returns false, with the transaction aborted, if a table is still in use after a few seconds.
+/// That is long enough for an ordinary autovacuum to yield.
 pub(super) async fn keep_out(
     connection: &mut PgConnection,
     from: u64,

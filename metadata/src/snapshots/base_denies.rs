@@ -1,7 +1,9 @@
-//! Whether the Denies of a fork's base hold in the fork, as the bucket setting `base_denies`.
+//! The bucket setting `base_denies`: whether the Deny statements in the policy of a fork's base
+//! also apply to the fork.
 //!
-//! An attached fork follows its base's current policy. Detaching copies the bases' names, tags and policies into the
-//! setting, because a base can be deleted from then on. Forks of older releases have no such setting.
+//! An attached fork follows its base's current policy. Detaching copies the bases' names, tags and
+//! policies into the setting, because a base can be deleted from then on. Forks created by older
+//! releases have no such setting.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +18,12 @@ use crate::sql::{Tx, values};
 
 pub(crate) const SETTING: &str = "base_denies";
 
-/// Whether a fork keeps its base's Denies on reading.
+/// Whether a fork keeps the statements by which its base denies reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BaseDenies {
-    /// They hold in the fork.
+    /// The base's Deny statements apply to the fork.
     Keep,
-    /// Only Denies that name the fork hold.
+    /// Only Deny statements that name the fork apply.
     Drop,
 }
 
@@ -57,7 +59,8 @@ impl Stored {
     }
 }
 
-/// The buckets whose Denies hold in `fork`, nearest first. One statement reads them, so a concurrent detach hides none.
+/// Returns the buckets whose Deny statements apply to `fork`, nearest first. One query reads them,
+/// so a concurrent detach can't hide any.
 pub(crate) async fn bases(tx: &mut Tx<'_>, fork: BucketId) -> Result<Vec<Base>> {
     let sql = "WITH RECURSIVE lineage (id, hops) AS (SELECT CAST($1 AS BIGINT), 0 UNION ALL \
                SELECT (SELECT base_bucket_id FROM forks WHERE bucket_id = lineage.id), hops + 1 FROM lineage WHERE id IS NOT NULL) \
@@ -89,7 +92,8 @@ pub(crate) async fn bases(tx: &mut Tx<'_>, fork: BucketId) -> Result<Vec<Base>> 
     Ok(bases)
 }
 
-/// A detached fork's setting, whose copied Denies no longer exempt the name `former`. `None` if they did not.
+/// Removes the exemptions for the name `former` from the Deny statements copied into a detached
+/// fork's setting. Returns `None` if there were none.
 pub(crate) fn without_exemptions_of(setting: &str, former: &str) -> Option<String> {
     let Stored::Copied(mut bases) = serde_json::from_str(setting).ok()? else {
         return None;
@@ -104,7 +108,8 @@ pub(crate) fn without_exemptions_of(setting: &str, former: &str) -> Option<Strin
     json(&Stored::Copied(bases)).ok().filter(|_| is_changed)
 }
 
-/// The caller holds the fork's lock exclusively, and then releases its base.
+/// Copies the bases' policies into the fork's setting. The caller holds the fork's lock
+/// exclusively, and then releases its base.
 pub(super) async fn copy(tx: &mut Tx<'_>, fork: BucketId) -> Result<()> {
     let bases = bases(tx, fork).await?;
     if bases.is_empty() {
@@ -120,7 +125,7 @@ pub(super) async fn set(tx: &mut Tx<'_>, fork: BucketId, denies: BaseDenies) -> 
     Stored::Followed.write(tx, fork).await
 }
 
-/// Changes the setting of a fork. A detached one can only drop the Denies.
+/// Changes the setting of a fork. A detached fork can only drop the Deny statements.
 pub(crate) async fn set_base_denies(
     tx: &mut Tx<'_>,
     name: String,

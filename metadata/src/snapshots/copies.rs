@@ -1,8 +1,9 @@
-//! Snapshots in regions.
+//! Copies snapshots to regions.
 //!
-//! The worker walks a snapshot twice: first it queues the blobs that the region lacks, then it checks that each has
-//! arrived, and waits at the first page that has not. Only then is the snapshot complete there. If an earlier snapshot is
-//! complete in the region, both walks cover only the keys that were written since.
+//! The worker walks a snapshot twice. The first walk queues the blobs that the region lacks. The
+//! second checks that each has arrived, and waits at the first page with a missing blob. Only then
+//! is the snapshot complete in the region. If an earlier snapshot is complete there, both walks
+//! cover only the keys written since.
 
 use std::collections::HashSet;
 
@@ -27,7 +28,7 @@ use crate::sql::{Column, ListSql, Tx, list, values};
 
 const OBJECTS_AT_ONCE: usize = 200;
 
-/// How long the check waits for a page.
+/// Delay before a page with missing blobs is checked again.
 const RETRY_MS: u64 = 2000;
 
 /// Whether a snapshot of the bucket `$bucket` is pending in the region `$region`.
@@ -44,7 +45,7 @@ macro_rules! is_snapshot_pending {
 }
 pub(crate) use is_snapshot_pending;
 
-/// The column `progress`.
+/// The JSON in the column `progress`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Progress {
     is_checking: bool,
@@ -52,7 +53,7 @@ struct Progress {
     at: DiffCursor,
 }
 
-/// Asks for a cut's bytes in a region. The caller holds the bucket's [`HistoryRow`].
+/// Requests a copy of a cut's objects in a region. The caller holds the bucket's [`HistoryRow`].
 pub(super) async fn request(tx: &mut Tx<'_>, cut: Cut, region: &Region) -> Result<()> {
     let sql = "INSERT INTO snapshot_copies (bucket_id, region, cut, due_ms) VALUES ($1, $2, $3, 0) \
                ON CONFLICT (bucket_id, region, cut) DO NOTHING";
@@ -125,7 +126,7 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Cop
     Ok(Some(step))
 }
 
-/// A page of the cut's objects, or only of those that were written after the cut `since`.
+/// Returns a page of the cut's objects, or only of those written after the cut `since`.
 pub(super) async fn next_objects(
     tx: &mut Tx<'_>,
     cut: Cut,
@@ -149,7 +150,7 @@ pub(super) async fn next_objects(
     ))
 }
 
-/// The objects of which the region does not have all bytes.
+/// Returns the objects for which the region lacks some bytes.
 async fn lacking(tx: &mut Tx<'_>, region: &Region, objects: Vec<Version>) -> Result<Vec<Version>> {
     static LACKING: ListSql = ListSql::new(
         &[Column::Bytes("uid")],
@@ -162,7 +163,8 @@ async fn lacking(tx: &mut Tx<'_>, region: &Region, objects: Vec<Version>) -> Res
     selected_by(tx, &LACKING, region, objects).await
 }
 
-/// The objects whose `uid` a statement gives. `$1` lists them all, and `$2` is the region.
+/// Keeps the objects whose `uid` the statement returns. In the statement, `$1` lists all uids and
+/// `$2` is the region.
 pub(super) async fn selected_by(
     tx: &mut Tx<'_>,
     sql: &'static ListSql,
@@ -228,7 +230,7 @@ impl Apply for CopyStep {
         let [before, after] =
             [&self.before, &self.after].map(|it| it.as_ref().map(json).transpose());
         let (before, after) = (before?, after?);
-        // The step counts only if the row is as it was planned from.
+        // Apply the step only if the row is unchanged since it was planned.
         let changed = tx
             .execute(
                 "UPDATE snapshot_copies SET progress = $5, due_ms = $6, complete_ms = $7, \

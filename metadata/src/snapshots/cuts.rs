@@ -1,8 +1,11 @@
-//! The table `cuts`: taking a cut in three steps, finding one by a point, and dropping those that nothing needs.
+//! The table `cuts`. A cut is a consistent state of a bucket. This module creates cuts, resolves a
+//! point to its cut, and drops unneeded cuts. Creating a cut takes three steps:
 //!
-//! 1. [`insert`] commits the cut. Writes that read the newest cut from then on are after it.
-//! 2. The caller waits for the [`writers`] of that moment, which may have read an older cut and so are before it.
-//! 3. [`Confirm`] makes it readable.
+//! 1. [`insert`] commits the cut. Writes that read the newest cut from then on are ordered after
+//!    it.
+//! 2. The caller waits for the running [`writers`], which may have read an older cut and are then
+//!    ordered before it.
+//! 3. [`Confirm`] makes the cut readable.
 
 use async_trait::async_trait;
 use holdfast_model::point::time_text;
@@ -15,7 +18,8 @@ use crate::error::Result;
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Dialect, Reads, Statement, Tx, values};
 
-/// A moment must be this old: a cut with an earlier time may still be committing.
+/// Minimum age of a moment that can be read, because a cut with an earlier time may still be
+/// committing.
 const SETTLE_MS: u64 = 10_000;
 
 /// A cut of a bucket.
@@ -73,8 +77,9 @@ macro_rules! is_users_cut {
     };
 }
 
-/// Whether the row `$cuts` is a safe point, is being checked to become one, or was one when a region was given up.
-/// The later cuts of that time stay too: they may have newer objects that survived.
+/// Whether the row `$cuts` is a safe point, is being checked to become one, or was one when a
+/// region was forgotten. The later cuts that existed at that time also match, because they may have
+/// newer objects that survived.
 macro_rules! is_point {
     ($cuts:literal) => {
         concat!(
@@ -99,7 +104,8 @@ macro_rules! is_point {
     };
 }
 
-/// The next cut after the row `cuts`, or else `$2`. While `$skips` holds, cuts that only safe points need don't count.
+/// The next cut after the row `cuts`, or `$2` if there is none. If `$skips` is true, cuts that only
+/// safe points need are skipped.
 macro_rules! next_cut {
     ($skips:literal) => {
         concat!(
@@ -111,7 +117,7 @@ macro_rules! next_cut {
 }
 pub(crate) use {is_point, is_used_by_job, is_users_cut, next_cut};
 
-/// Adds a cut. The caller has locked `history`, and saves it.
+/// Adds a cut. The caller must have locked `history`, and must save it afterwards.
 pub(super) async fn insert(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<Cut> {
     history.last_cut += 1;
     let (bucket, number) = (history.bucket, history.last_cut);
@@ -120,7 +126,8 @@ pub(super) async fn insert(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<
     Ok(Cut { bucket, number })
 }
 
-/// The transactions that hold the lock of one of these buckets. SQLite has none between its commands.
+/// Returns the transactions that hold the lock of one of these buckets. Always empty on SQLite,
+/// where no transaction spans commands.
 pub(crate) async fn writers(tx: &mut Tx<'_>, buckets: &[BucketId]) -> Result<Vec<String>> {
     if tx.dialect() == Dialect::Sqlite {
         return Ok(Vec::new());
@@ -131,7 +138,8 @@ pub(crate) async fn writers(tx: &mut Tx<'_>, buckets: &[BucketId]) -> Result<Vec
     rows.iter().map(|row| row.text(0)).collect()
 }
 
-/// Confirms cuts whose writers have ended, and with each the earlier ones. The buckets are in order.
+/// Confirms cuts whose writers have ended, together with all earlier cuts of their buckets. The
+/// cuts are sorted by bucket.
 pub(crate) struct Confirm(pub(crate) Vec<Cut>);
 
 #[async_trait]
@@ -159,7 +167,7 @@ impl Apply for Confirm {
     }
 }
 
-/// The confirmed cut that a point names.
+/// Returns the confirmed cut that a point refers to.
 pub(super) async fn resolve(tx: &mut Tx<'_>, bucket: &Bucket, point: &Point) -> Result<u64> {
     let name = match point {
         Point::Moment(seconds) => return at_moment(tx, bucket, seconds.saturating_mul(1000)).await,
@@ -206,7 +214,7 @@ async fn at_moment(tx: &mut Tx<'_>, bucket: &Bucket, at_ms: u64) -> Result<u64> 
     }
 }
 
-/// The newest cut that was confirmed by `at_ms`.
+/// Returns the newest cut that was confirmed at or before `at_ms`.
 pub(super) async fn newest_by(
     tx: &mut Tx<'_>,
     bucket: BucketId,

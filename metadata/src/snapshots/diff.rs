@@ -1,4 +1,5 @@
-//! The keys that differ between two states of a bucket. The cost follows the rows of the undo log between them.
+//! Finds the keys that differ between two states of a bucket. The cost is proportional to the undo
+//! log rows between them.
 
 use super::prune::rows_after;
 use super::view::{PRESENT, View};
@@ -10,7 +11,7 @@ use crate::sql::{Tx, values};
 
 /// The keys that were written between two cuts, from one page of the undo log.
 pub(super) struct Written {
-    /// Also those whose objects are alike.
+    /// Includes the keys whose two objects are equivalent.
     pub(super) entries: Vec<DiffEntry>,
     pub(super) rows: u64,
     pub(super) next: Option<DiffCursor>,
@@ -65,14 +66,14 @@ pub(super) async fn written(
     })
 }
 
-/// Leaves out the keys whose two objects a client can't tell apart, except by Last-Modified.
+/// Removes the keys whose two objects look the same to a client, apart from Last-Modified.
 pub(super) async fn differing(tx: &mut Tx<'_>, entries: Vec<DiffEntry>) -> Result<Vec<DiffEntry>> {
     let mut differing = Vec::new();
     for entry in entries {
         let differs = match (&entry.from, &entry.to) {
             (None, None) => false,
             (Some(from), Some(to)) if are_alike(from, to) => {
-                // The same content, written twice, may have been lost once.
+                // If the same content was written twice, only one of the versions may be lost.
                 from.uid != to.uid
                     && tx.has_regions()
                     && copies::has_lost(tx, &from.uid).await?
@@ -85,7 +86,8 @@ pub(super) async fn differing(tx: &mut Tx<'_>, entries: Vec<DiffEntry>) -> Resul
     Ok(differing)
 }
 
-/// A transition changes the storage class in place, so that is not part of a cut.
+/// Compares two objects, ignoring the storage class. A transition changes the class in place, so it
+/// is not part of a cut.
 fn are_alike(a: &Version, b: &Version) -> bool {
     let compared = |it: &Version| Attributes {
         storage_class: None,
@@ -94,7 +96,7 @@ fn are_alike(a: &Version, b: &Version) -> bool {
     (&a.etag, a.size) == (&b.etag, b.size) && compared(a) == compared(b)
 }
 
-/// A page of the diff from a point to another, or to the present.
+/// Returns a page of the diff from one point to another, or to the present.
 pub(crate) async fn page(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
@@ -115,7 +117,7 @@ pub(crate) async fn page(
     })
 }
 
-/// The objects that a key had before its last `limit` recorded changes, newest first.
+/// Returns the objects that a key had before its last `limit` recorded changes, newest first.
 pub(crate) async fn past_objects(
     tx: &mut Tx<'_>,
     bucket: &Bucket,

@@ -1,8 +1,9 @@
-//! A bucket's changes, for clients that pull them.
+//! Change feeds, from which clients pull a bucket's changes.
 //!
-//! A feed is a consumer of the change log, named `feed/BUCKET/START`, that stays behind by the feed's retention. A
-//! cursor is a position in the log, and valid as long as that consumer has not passed it. A restore or move of the
-//! metadata renumbers the log, so it deletes these consumers: the review starts new ones, and old cursors are refused.
+//! A feed is a consumer of the change log, named `feed/BUCKET/START`, that trails by the feed's
+//! retention. A cursor is a position in the log, and is valid until that consumer passes it. A
+//! restore or move of the metadata renumbers the log, so it deletes these consumers. The review
+//! then starts new ones, and old cursors are rejected.
 
 use super::histories::HistoryRow;
 use super::{FeedCursor, FeedPage, HistoryError};
@@ -14,10 +15,11 @@ use crate::model::{Bucket, BucketId, ChangeCursor};
 use crate::queries::housekeeping;
 use crate::sql::{Tx, values};
 
-/// The start of the names of these consumers.
+/// The name prefix of the feeds' consumers.
 pub(crate) const CONSUMER_PREFIX: &str = "feed/";
 
-/// Rows of the log, of all buckets, that one statement reads, and the statements of a page.
+/// Number of log rows, of all buckets, that one statement reads. A page takes up to
+/// `STATEMENTS_AT_ONCE` statements.
 const ROWS_AT_ONCE: usize = 1000;
 const STATEMENTS_AT_ONCE: usize = 10;
 
@@ -25,7 +27,7 @@ fn consumer(feed: &FeedCursor) -> String {
     format!("{CONSUMER_PREFIX}{}/{}", feed.bucket, feed.started_ms)
 }
 
-/// The oldest position of a bucket's feed.
+/// Returns the oldest position of a bucket's feed.
 async fn start(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<FeedCursor>> {
     let (first, end) = (
         format!("{CONSUMER_PREFIX}{}/", bucket.0),
@@ -47,7 +49,8 @@ async fn start(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<FeedCursor>> 
     }))
 }
 
-/// Starts or ends a bucket's feed as its settings say. Returns its start if it was there before.
+/// Starts or ends a bucket's feed according to its settings. Returns the feed's start if it already
+/// existed.
 pub(super) async fn follow_settings(
     tx: &mut Tx<'_>,
     history: &HistoryRow,
@@ -103,7 +106,7 @@ pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool
     Ok(expired == ROWS_AT_ONCE)
 }
 
-/// The changes after a cursor, or from the feed's start. The transaction must see one state.
+/// Returns the changes after a cursor, or from the feed's start. Must run in a database snapshot.
 pub(crate) async fn page(
     tx: &mut Tx<'_>,
     bucket: &Bucket,

@@ -1,7 +1,8 @@
-//! The next entries of a listing with a delimiter, in two round trips however many keys each folder has.
+//! Finds the next entries of a listing with a delimiter in two round trips, regardless of how many
+//! keys each folder has.
 //!
-//! A skip scan of each table finds the first key of each entry. If one of these keys has an object in the view, the
-//! entry exists. Only the other folders have to be searched.
+//! A skip scan of each table finds the first key of each entry. If one of these keys has an object
+//! in the view, the entry exists. Only the other folders have to be searched.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,7 +19,7 @@ pub(super) struct Candidate {
     /// The key, or the common prefix.
     pub(super) name: Vec<u8>,
     pub(super) is_folder: bool,
-    /// An object that shows that the view has it.
+    /// An object that proves that the entry exists in the view.
     pub(super) object: Option<Version>,
 }
 
@@ -29,8 +30,9 @@ impl Candidate {
     }
 }
 
-/// The first key of up to `$6` entries from `$2` up to `$7`. The prefix ends before byte `$3`, `$4` is the delimiter
-/// and `$5` its successor. `$first` is a subquery for the first key from a given one on.
+/// Selects the first key of each of up to `$6` entries from `$2` up to `$7`. The prefix ends before
+/// byte `$3`, `$4` is the delimiter and `$5` its successor. `$first` is a subquery for the first
+/// key at or after a given key.
 macro_rules! skip_scan {
     ($first:ident, $behind:ident) => {
         concat!(
@@ -90,8 +92,9 @@ macro_rules! in_history {
     };
 }
 
-/// Up to `limit` candidates from `from` up to `end`, in order. The view has no entry between them, and none at all if
-/// the list is empty. `None` if the delimiter has no successor, or there is none.
+/// Returns up to `limit` candidates from `from` up to `end`, in order. The view has no entry
+/// between them, and none at all if the list is empty. Returns `None` if there is no delimiter or
+/// it has no successor.
 pub(super) async fn candidates(
     tx: &mut Tx<'_>,
     view: &View,
@@ -123,7 +126,7 @@ pub(super) async fn candidates(
         let name = scan.common_prefix(&key).unwrap_or(&key).to_vec();
         first_keys.entry(name).or_default().push(key);
     }
-    // No scan has stopped before the first `limit` entries of all scans together.
+    // Each scan has read at least as far as the first `limit` entries of the merged result.
     let entries = Vec::from_iter(first_keys.into_iter().take(limit));
     let mut keys = Vec::from_iter(entries.iter().flat_map(|it| it.1.clone()));
     keys.dedup();

@@ -1,8 +1,8 @@
-//! Forks: buckets that inherit the objects of a cut until they change them.
+//! Forks: buckets that inherit the objects of another bucket's cut until they change them.
 //!
-//! Before a fork's key is written, [`Inherit`] copies the inherited object's metadata into the fork and records the key
-//! in `fork_keys`. That changes nothing that a client sees, so it is a transaction of its own, and the write that follows
-//! needs to know nothing about forks.
+//! Before a fork's key is written, [`Inherit`] copies the inherited object's metadata into the fork
+//! and records the key in `fork_keys`. Clients can't observe this step, so it runs in its own
+//! transaction. The write that follows needs no special case for forks.
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -29,7 +29,7 @@ use crate::versions::slices;
 use crate::versions::write::{self, NewVersion, Writing};
 use crate::versions::{KeyChange, Kind};
 
-/// Objects that one transaction copies or deletes.
+/// Number of objects that one transaction copies or deletes.
 pub(crate) const OBJECTS_AT_ONCE: usize = 50;
 
 /// Creates a private bucket with the owner, the storage policy and the default encryption of its base.
@@ -104,7 +104,7 @@ pub(super) async fn any_based_on(tx: &mut Tx<'_>, base: BucketId) -> Result<bool
     tx.exists(sql, values![base.0]).await
 }
 
-/// The forks after a name; only `only`, if it is given.
+/// Returns the forks whose names follow `after`, or only the fork named `only`.
 pub(crate) async fn page(
     tx: &mut Tx<'_>,
     only: Option<&str>,
@@ -140,7 +140,7 @@ fn state(row: &Row, column: usize) -> Result<ForkState> {
         .map_err(|error| MetadataError::Corrupt(error.to_string()))
 }
 
-/// The objects of these keys that the fork still inherits.
+/// Returns the objects that the fork still inherits for these keys.
 pub(crate) async fn inherited(
     tx: &mut Tx<'_>,
     fork: BucketId,
@@ -156,10 +156,11 @@ pub(crate) async fn inherited(
         .collect())
 }
 
-/// Makes [`inherited`] objects the fork's own, with their ETag and Last-Modified. It ignores quotas and logs no change.
+/// Copies [`inherited`] objects into the fork, keeping their ETag and Last-Modified. Ignores quotas
+/// and logs no change.
 pub(crate) struct Inherit {
     pub(crate) fork: BucketId,
-    /// In the order of their keys.
+    /// Sorted by key.
     pub(crate) objects: Vec<Version>,
 }
 
@@ -169,7 +170,8 @@ impl Apply for Inherit {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        // While the fork is attached its base's cut stays, and with that the slices of these objects.
+        // While the fork is attached, its base's cut is kept, and so are the slices of these
+        // objects.
         let fork = buckets::lock_by_id(tx, self.fork).await?;
         let Some(fork) = fork.filter(|it| it.mode.is_fork() && !self.objects.is_empty()) else {
             return Ok(());
@@ -199,8 +201,8 @@ impl Apply for Inherit {
     }
 }
 
-/// A time-ordered uid whose UUID version marks a version that the change log need not have a row for: an inherited
-/// or a foreign one.
+/// Generates a time-ordered uid for an inherited or foreign version. Its UUID version marks that
+/// the change log need not have a row for it.
 pub(crate) fn inherited_uid() -> Uuid {
     let ordered = uuid::Builder::from_bytes(Uuid::now_v7().into_bytes());
     ordered.with_version(uuid::Version::Custom).into_uuid()
@@ -256,7 +258,7 @@ pub(crate) async fn end_fork(tx: &mut Tx<'_>, name: String, state: ForkState) ->
     release_base(tx, &fork, BaseMode::DeletingFork).await
 }
 
-/// The caller holds the fork's lock exclusively.
+/// Ends the fork's dependency on its base. The caller holds the fork's lock exclusively.
 async fn release_base(tx: &mut Tx<'_>, fork: &Bucket, after: BaseMode) -> Result<()> {
     let state = match after {
         BaseMode::DeletingFork => "deleting",
@@ -274,15 +276,16 @@ async fn release_base(tx: &mut Tx<'_>, fork: &Bucket, after: BaseMode) -> Result
     fork.set_mode(tx, |it| it.base = after).await.map(drop)
 }
 
-/// Refuses if a fork still inherits an object, and otherwise releases its base. The caller holds the bucket's lock
-/// exclusively, has found no versions in it, and deletes it.
+/// Fails if a fork still inherits an object, and otherwise releases its base. The caller holds the
+/// bucket's lock exclusively, has found no versions in it, and is deleting it.
 pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     let fork = crate::queries::buckets::of_id(tx, bucket).await?;
     let Some(fork) = fork.filter(|it| it.mode.is_fork()) else {
         return Ok(());
     };
-    // The fork can't change now, and its base's cut never does. Only a base that is detached meanwhile could make this
-    // miss an object, and those keep a copy in the base.
+    // The fork can't change now, and its base's cut never does. This could miss an object only if
+    // the base is itself a fork that is detached meanwhile, and the base then keeps a copy of that
+    // object.
     let (view, mut from) = (View::of_cut(tx, bucket, PRESENT).await?, Some(Vec::new()));
     while let Some(key) = from {
         let (objects, next) = listing::walk(tx, &view, &key, 1).await?;
@@ -296,11 +299,12 @@ pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result
 
 /// The worker's next step on a fork that is not attached.
 pub(crate) enum ForkStep {
-    /// Copies objects in, and continues at a key.
+    /// Copies objects into the fork, and continues at the given key.
     Detach(Inherit, Vec<u8>),
     /// Releases the base of a fork that inherits nothing.
     Release(BucketId),
-    /// Removes the fork's objects if it is being deleted, then its `fork_keys`, then its row and maybe its bucket.
+    /// Removes the fork's objects if it is being deleted, then its `fork_keys` and its row, and
+    /// finally the bucket of a deleted fork.
     Clean(BucketId, ForkState),
 }
 
@@ -389,7 +393,7 @@ async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<()> {
 async fn delete_objects(tx: &mut Tx<'_>, fork: &Bucket) -> Result<usize> {
     let sql = "SELECT key FROM versions WHERE bucket_id = $1 ORDER BY key LIMIT $2";
     let rows = tx.fetch(sql, values![fork.id.0, OBJECTS_AT_ONCE]).await?;
-    // The commands below name the bucket, whose name may be another's by now.
+    // The commands below refer to the bucket by name, and another bucket may have that name by now.
     if rows.is_empty() || buckets::lock_by_id(tx, fork.id).await?.is_none() {
         return Ok(0);
     }

@@ -1,6 +1,7 @@
-//! A bucket's row in `histories`, which is the lock on its cuts, and the commands that set it up.
+//! A bucket's row in `histories`, which serves as the lock on its cuts, and the commands that
+//! configure history.
 //!
-//! Lock order: the bucket's lock, then this row. Object writes never take it.
+//! Lock order: the bucket's lock, then this row. Object writes never lock this row.
 
 use async_trait::async_trait;
 
@@ -56,7 +57,8 @@ macro_rules! default_settings {
     };
 }
 
-/// Whether the bucket `$bucket` has settings for history, snapshots or forks. Safe points don't count: they rule out nothing.
+/// Whether the bucket `$bucket` has history settings, snapshots or forks. Safe points don't count,
+/// because they block no command.
 macro_rules! has_users_history {
     ($bucket:literal) => {
         concat!(
@@ -109,7 +111,7 @@ impl HistoryRow {
         })
     }
 
-    /// Writes a row that was locked.
+    /// Writes the row, which must be locked.
     pub(super) async fn save(&self, tx: &mut Tx<'_>) -> Result<()> {
         tx.execute(
             "UPDATE histories SET settings = $2, last_cut = $3, confirmed_cut = $4, confirmed_ms = $5, window_cut = $6, \
@@ -134,7 +136,7 @@ impl HistoryRow {
         .map(drop)
     }
 
-    /// Saves it, and has the worker review it.
+    /// Saves the row and schedules an immediate review by the worker.
     pub(super) async fn save_for_review(&mut self, tx: &mut Tx<'_>) -> Result<()> {
         self.review_due_ms = Some(0);
         self.save(tx).await
@@ -152,7 +154,7 @@ impl HistoryRow {
     }
 }
 
-/// Has the worker review a bucket, of which a cut may no longer be needed.
+/// Schedules a review of a bucket, because one of its cuts may no longer be needed.
 pub(super) async fn request_review(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     let sql = "UPDATE histories SET review_due_ms = 0 WHERE bucket_id = $1";
     tx.execute(sql, values![bucket.0]).await.map(drop)
@@ -176,7 +178,7 @@ pub(super) async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, Hi
     Ok((bucket, row.ok_or(MetadataError::SourceChanged)?))
 }
 
-/// Makes the writes of a bucket keep the undo log.
+/// Turns on the undo log for a bucket's writes.
 pub(crate) struct SwitchOn(pub(crate) String);
 
 #[async_trait]
@@ -246,8 +248,8 @@ impl SetHistory {
     }
 }
 
-/// Refuses if the bucket has snapshots, a window or forks, and otherwise ends its history. The caller holds the
-/// bucket's lock exclusively, and deletes the bucket.
+/// Fails if the bucket has snapshots, a window or forks, and otherwise ends its history. The caller
+/// holds the bucket's lock exclusively and is deleting the bucket.
 pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     let row = HistoryRow::lock(tx, bucket).await?;
     // The report of the last restore outlives the history.
@@ -273,8 +275,8 @@ pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result
     )))
 }
 
-/// The states of the buckets with history that follow `after` by name; only that of `only`, if it is given. Safe points
-/// alone are no history.
+/// Returns the history states of the buckets whose names follow `after`, or only of the bucket
+/// `only`. Omits buckets that have only safe points.
 pub(crate) async fn states(
     tx: &mut Tx<'_>,
     only: Option<&str>,

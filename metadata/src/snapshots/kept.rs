@@ -1,8 +1,9 @@
-//! The table `kept_versions`: removed versions that keep their slices while history may refer to them.
+//! The table `kept_versions`: removed versions that keep their slices while history may refer to
+//! them.
 //!
-//! A writer never decides whether history needs a version: it leaves a row that is due. A removed version gets no new
-//! row in `history`, so the worker can release it once it finds none. The worker's check and the pruning of `history`
-//! both hold the bucket's [`HistoryRow`].
+//! A writer never decides whether history needs a version. It inserts a row that is due for a
+//! check. A removed version gets no new rows in `history`, so the worker can release it once none
+//! are left. The worker's check and the pruning of `history` both hold the bucket's [`HistoryRow`].
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -21,7 +22,7 @@ use crate::versions::drop_bytes::ROWS_AT_ONCE;
 
 pub(super) const UID: &[Column] = &[Column::Bytes("uid")];
 
-/// Versions that one step checks.
+/// Number of versions that one step checks.
 const AT_ONCE: usize = 100;
 
 /// The version id under which reports list a version that only history holds.
@@ -32,7 +33,8 @@ macro_rules! in_history {
 }
 pub(crate) use in_history;
 
-/// Whether the row `kept` is there for safe points alone. Reports of endangered objects leave it out: it was deleted.
+/// Whether the row `kept` exists only for safe points. Reports of endangered objects omit it,
+/// because the object was deleted.
 macro_rules! is_for_points {
     () => {
         "(kept.is_counted = 2 OR kept.is_counted = 0 \
@@ -67,7 +69,7 @@ pub(crate) async fn keep_fallback(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool> {
     Ok(tx.execute(sql, values![uid]).await? > 0)
 }
 
-/// Has these versions checked again, if they are kept.
+/// Marks these versions for another check, if they are kept.
 pub(super) async fn mark_due(tx: &mut Tx<'_>, uids: &[Uuid]) -> Result<()> {
     static MARK: ListSql = ListSql::new(
         UID,

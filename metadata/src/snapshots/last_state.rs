@@ -1,8 +1,9 @@
-//! The ACL, tags and encryption that a deleted key had last, which limit the object that a restore brings back.
+//! Tracks the last ACL, tags and encryption of a deleted key, which restrict the object that a
+//! restore brings back.
 //!
-//! `history` has only the states at cuts. A version's state at its removal is in `kept_versions`, but that row is released
-//! unless history refers to it. Its protection then passes to the key's previous kept version, as the member
-//! `successor` of its attributes.
+//! `history` has only the states at cuts. A version's state at its removal is in `kept_versions`,
+//! but that row is released unless history refers to it. The state then passes to the key's
+//! previous kept version, as the member `successor` of its attributes.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +49,8 @@ impl LastState {
     }
 }
 
-/// The protection of the key's newest object: a noncurrent version, a removed one, or one in history from `cut` on.
+/// Returns the ACL, tags and encryption of the key's newest object: a noncurrent version, a removed
+/// version, or a version in history from `cut` on.
 pub(super) async fn of_deleted(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -68,21 +70,23 @@ pub(super) async fn of_deleted(
     }
     let states = rows.iter().map(|row| LastState::read(row, 0));
     let states = states.collect::<Result<Vec<_>>>()?;
-    // History's state is the oldest of its version, and of equal elements the last wins.
+    // For the same version, the state in history is the oldest. It comes first, and `max_by_key`
+    // returns the last of equal elements.
     Ok(states
         .into_iter()
         .max_by_key(|it| it.sequence)
         .map(|it| it.attributes))
 }
 
-/// The attributes that a version has now, or had at its removal.
+/// Returns the attributes that a version has now, or had at its removal.
 pub(super) async fn of_version(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Attributes>> {
     let sql = "SELECT attributes FROM versions WHERE uid = $1 UNION ALL SELECT attributes FROM kept_versions WHERE uid = $1";
     let rows = tx.fetch(sql, values![uid]).await?;
     rows.first().map(|row| row.json(0)).transpose()
 }
 
-/// Records the protections of kept versions that the caller is about to release. It holds the bucket's history row.
+/// Preserves the last state of the kept versions that the caller is about to release. The caller
+/// holds the bucket's history row.
 pub(super) async fn pass_on(tx: &mut Tx<'_>, released: &[Uuid]) -> Result<()> {
     static PAIRS: ListSql = ListSql::new(
         UID,

@@ -1,10 +1,11 @@
-//! A page of the objects of a [`View`].
+//! Lists the objects of a [`View`] in pages.
 //!
-//! A view is read in key ranges that are short enough for one statement. Where the bucket has grown since the cut, a
-//! range has few objects for its rows. A page ends early at such a range, and its keys are stored in `cut_ranges`, so that
-//! later listings read only those. A cut never changes, so they are never out of date.
+//! A view is read in key ranges that are short enough for one statement. Where the bucket has grown
+//! since the cut, a range is *sparse*: it has many rows but few objects. A page ends early at such
+//! a range, and the range's keys are stored in `cut_ranges`, so that later listings read only those
+//! keys. A cut never changes, so the stored keys stay valid.
 //!
-//! Among folders, `folders.rs` finds most entries without reading ranges.
+//! In a listing of folders, `folders.rs` finds most entries without reading ranges.
 
 use std::collections::VecDeque;
 
@@ -20,19 +21,20 @@ use crate::queries::scan::{Position, Scan, successor};
 use crate::snapshots::Point;
 use crate::sql::{Tx, values};
 
-/// The most rows of a table that one statement reads.
+/// Maximum number of rows per table that one statement reads.
 const MAX_ROWS: usize = 8192;
 
-/// A range is sparse if it has at least so many rows, and four for each object.
+/// A range is sparse if it has at least this many rows, and at least four rows per object.
 const SPARSE_ROWS: usize = 2048;
 
-/// The most keys of a stored range.
+/// Maximum number of keys in a stored range.
 const MAX_RANGE_KEYS: usize = 1000;
 
-/// One transaction reads about so many rows. Each range counts as a hundred more.
+/// Approximate number of rows that one transaction reads. Each range counts as 100 extra rows.
 const ROWS_AT_ONCE: usize = 50_000;
 
-/// A listing with a delimiter first reads so many entries or rows, to see whether they are keys or folders.
+/// A listing with a delimiter first reads this many entries or rows, to see whether they are keys
+/// or folders.
 const FIRST_ROWS: usize = 16;
 
 /// A page that is being read, in one transaction or several.
@@ -43,9 +45,9 @@ pub(crate) struct Listing {
     /// The sparse ranges that were read since they were last stored.
     pub(crate) sparse: Vec<SparseRange>,
     pub(crate) rows_visited: u64,
-    /// `None` once the page is complete.
+    /// The next key to read, or `None` once the page is complete.
     from: Option<Vec<u8>>,
-    /// The size of the next range.
+    /// The number of rows in the next range.
     rows: usize,
     is_among_folders: bool,
     cut: Option<u64>,
@@ -93,8 +95,8 @@ impl Listing {
         self.from.is_none()
     }
 
-    /// Whether the page ends here, because the rest would cost far more than its entries. Such a page is never
-    /// empty: some clients take an empty page for the last.
+    /// Whether the page ends here, because the rest would cost far more than its entries. Such a
+    /// page is never empty, because some clients treat an empty page as the last.
     pub(crate) const fn ends_early(&self) -> bool {
         self.may_be_short
             && !self.is_complete()
@@ -102,7 +104,7 @@ impl Listing {
             && !self.entries.is_empty()
     }
 
-    /// Reads on until the page is complete or the transaction has done its share.
+    /// Continues reading until the page is complete or the transaction has reached its row limit.
     pub(super) async fn read(
         mut self,
         tx: &mut Tx<'_>,
@@ -154,7 +156,7 @@ impl Listing {
         Ok(self)
     }
 
-    /// The objects of a range that begins at `from`, and its end.
+    /// Returns the objects and the end of a range that begins at `from`.
     async fn next_range(
         &mut self,
         tx: &mut Tx<'_>,
@@ -170,7 +172,7 @@ impl Listing {
         }
         let mut until = view.bound(tx, &from, end, self.rows).await?;
         let objects = if until == from {
-            // One key has more rows in `history` than a range may.
+            // A single key has more rows in `history` than fit in a range.
             until.push(0);
             view.objects(tx, std::slice::from_ref(&from)).await?
         } else {
@@ -214,12 +216,14 @@ impl Listing {
         self.rows = if self.is_among_folders {
             (added * 2).clamp(2, room + 1)
         } else {
-            // As many rows as the rest of the page takes at this density, but growing step by step.
+            // Estimate the rows for the rest of the page from this density, but grow at most
+            // fourfold.
             (room * self.rows / found.max(1)).clamp(2, MAX_ROWS.min(self.rows * 4))
         };
     }
 
-    /// Adds entries, and continues at `until` or behind the last folder, unless the page is complete.
+    /// Adds entries. Unless the page is complete, the listing continues at `until` or after the
+    /// last folder.
     fn add(&mut self, scan: &Scan<'_>, objects: Objects, until: Vec<u8>) {
         let mut skip_to = Vec::new();
         for (key, version) in objects {
@@ -256,7 +260,8 @@ pub(crate) async fn advance(
     listing.read(tx, &view, query).await
 }
 
-/// The objects of a view from `from` on, up to `limit`, and where the next ones begin. There may be none although more follow.
+/// Returns up to `limit` objects of a view starting at `from`, and the key at which to continue.
+/// The result may be empty although more follow.
 pub(crate) async fn walk(
     tx: &mut Tx<'_>,
     view: &View,
@@ -293,7 +298,7 @@ pub(crate) async fn walk(
     ))
 }
 
-/// The keys and the end of a stored range that contains `at`.
+/// Returns the keys and the end of a stored range that contains `at`.
 async fn stored_range(
     tx: &mut Tx<'_>,
     view: &View,
@@ -320,7 +325,7 @@ async fn stored_range(
     Ok(Some((keys, row.bytes(1)?)))
 }
 
-/// Stores sparse ranges of a bucket, if their cut is still there.
+/// Stores sparse ranges of a bucket, if their cut still exists.
 pub(crate) struct StoreRanges(pub(crate) BucketId, pub(crate) Vec<SparseRange>);
 
 #[async_trait]

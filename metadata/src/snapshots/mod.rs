@@ -1,9 +1,12 @@
 //! Snapshots, history windows, restores, forks and change feeds.
 //!
-//! A *cut* is a consistent state of a bucket: each key's visible object with its tags and ACL. A snapshot is a named cut, and a
-//! window keeps a cut for each second with writes. `history` is an undo log: the first change of a key after a cut
-//! copies the key's old state there. So the state at cut C is the key's first row at or after C, or else its current
-//! version. No bytes are copied. `docs/internals/adr/0024-history-is-an-undo-log.md` has the ordering rules.
+//! A *cut* is a consistent state of a bucket: each key's visible object with its tags and ACL. A
+//! snapshot is a named cut, and a window keeps a cut for each second with writes.
+//!
+//! The table `history` is an undo log: the first change of a key after a cut copies the key's old
+//! state there. A key's state at cut C is therefore its first row at or after C, or else its
+//! current version. No object bytes are copied. See
+//! `docs/internals/adr/0024-history-is-an-undo-log.md` for the ordering rules.
 
 pub(crate) mod base_denies;
 pub(crate) mod copies;

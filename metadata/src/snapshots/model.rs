@@ -1,4 +1,4 @@
-//! The values that callers give and get.
+//! Request and result types for snapshots, history, restores and forks.
 
 use std::fmt;
 
@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use super::{HistoryError, Point, SnapshotName};
 use crate::model::{Origin, Version};
 
-/// Versions that only history holds. Copies that share bytes count once each.
+/// The versions that only history keeps. Versions that share bytes are each counted in full.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// How many.
+    /// Number of versions.
     pub versions: u64,
-    /// Their sizes.
+    /// Sum of their sizes.
     pub bytes: u64,
 }
 
@@ -28,15 +28,16 @@ pub struct History {
     pub bucket: String,
     /// Its settings.
     pub settings: HistorySettings,
-    /// The first moment that can be read, if it has a window.
+    /// The earliest readable moment, if the bucket has a window.
     pub window_from_ms: Option<u64>,
     /// When the newest cut was confirmed.
     pub last_cut_ms: Option<u64>,
-    /// Whether the window lacks a change of the bucket. If so, the worker should cut within seconds.
+    /// Whether the bucket has a change that the window does not cover yet. If so, the worker should
+    /// take a cut within seconds.
     pub has_uncut_changes: bool,
-    /// How many snapshots it has.
+    /// Number of snapshots.
     pub snapshots: u64,
-    /// A few seconds behind.
+    /// The versions that only history keeps. Lags by a few seconds.
     pub kept: Kept,
     /// Whether new objects are refused.
     pub is_full: bool,
@@ -49,34 +50,34 @@ pub struct History {
 pub struct NewSnapshot {
     /// Up to [`Self::MAX_BUCKETS`] buckets, which are cut at one consistent point.
     pub buckets: Vec<String>,
-    /// Its name in each of them.
+    /// The snapshot's name in each bucket.
     pub name: SnapshotName,
-    /// Until then it can't be deleted.
+    /// The time until which the snapshot can't be deleted.
     pub locked_until_ms: Option<u64>,
     /// The regions that get all its bytes. The caller checks that they exist.
     pub regions: Vec<Region>,
 }
 
 impl NewSnapshot {
-    /// The most buckets of one snapshot.
+    /// Maximum number of buckets in one snapshot.
     pub const MAX_BUCKETS: usize = 100;
 }
 
-/// A key that differs between two states. One of the two objects exists.
+/// A key that differs between two states. At least one of the two objects exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiffEntry {
     /// The key.
     pub key: Vec<u8>,
     /// Its object in the first state.
     pub from: Option<Version>,
-    /// Its object in the second.
+    /// Its object in the second state.
     pub to: Option<Version>,
 }
 
 /// A page of a diff, in the order of the keys' first changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiffPage {
-    /// It may be empty although more follow.
+    /// The entries. May be empty although more pages follow.
     pub entries: Vec<DiffEntry>,
     /// Where the next page begins.
     pub next: Option<DiffCursor>,
@@ -90,7 +91,7 @@ pub struct DiffCursor {
 }
 
 impl DiffCursor {
-    /// Before the rows of a cut.
+    /// Returns the position before the rows of a cut.
     pub(crate) const fn before(cut: u64) -> Self {
         Self {
             cut,
@@ -126,28 +127,28 @@ impl fmt::Display for DiffCursor {
 pub struct RestoreRequest {
     /// The bucket.
     pub bucket: String,
-    /// The state to go back to.
+    /// The state to restore.
     pub point: Point,
-    /// Only keys that begin with this.
+    /// Only keys with this prefix are restored.
     pub prefix: String,
-    /// Objects that did not exist then stay.
+    /// Whether to keep the objects that did not exist at that point.
     pub keep_new: bool,
-    /// Objects get the ACL and the encryption of that time, even if they were restricted since.
+    /// Whether objects get the ACL and encryption of that time, even if they were restricted since.
     pub old_access: bool,
-    /// Who asked, for the change log.
+    /// The requester, for the change log.
     pub origin: Origin,
 }
 
 /// The newest restore of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// The state that it goes back to, as [`Point`] writes it.
+    /// The state that is restored, formatted as by [`Point`].
     pub point: String,
     /// See [`RestoreRequest`].
     pub prefix: String,
     /// See [`RestoreRequest`].
     pub keep_new: bool,
-    /// The snapshot of the state before it. Restoring that undoes it.
+    /// A snapshot of the state before the restore. Restoring this snapshot undoes the restore.
     pub undo_snapshot: SnapshotName,
     /// Its state.
     pub state: RestoreState,
@@ -155,17 +156,17 @@ pub struct Restore {
     pub started_ms: u64,
     /// When it ended.
     pub ended_ms: Option<u64>,
-    /// The recorded changes that it has to examine; `None` until they are counted.
+    /// Number of recorded changes to examine, or `None` until they are counted.
     pub changes_total: Option<u64>,
-    /// Those that it has examined.
+    /// Number of changes examined so far.
     pub changes_done: u64,
-    /// Objects that it put back.
+    /// Number of objects restored.
     pub restored: u64,
-    /// Objects that it deleted.
+    /// Number of objects deleted.
     pub deleted: u64,
-    /// Keys that it left as they are: see `skipped_keys`.
+    /// Number of keys left unchanged. See `skipped_keys`.
     pub skipped: u64,
-    /// The first hundred of those.
+    /// The first 100 skipped keys.
     pub skipped_keys: Vec<SkippedKey>,
 }
 
@@ -174,7 +175,7 @@ pub struct Restore {
 pub struct SkippedKey {
     /// The key. Invalid UTF-8 is replaced.
     pub key: String,
-    /// Why.
+    /// Why the key was skipped.
     pub reason: String,
 }
 
@@ -183,14 +184,15 @@ pub struct SkippedKey {
 pub struct Fork {
     /// The fork.
     pub bucket: String,
-    /// The bucket that it inherits from; `None` once it no longer does.
+    /// The bucket that the fork inherits from, or `None` once it no longer inherits.
     pub base: Option<String>,
-    /// The state that it started as, as [`Point`] writes it.
+    /// The state that the fork started from, formatted as by [`Point`].
     pub point: String,
     /// Its state.
     pub state: ForkState,
-    /// The objects that detaching has copied, or deleting has removed.
+    /// Number of objects copied while detaching, or removed while deleting.
     pub objects_done: u64,
-    /// `None` for a fork of an older release, in which its base's Denies don't hold.
+    /// Whether the base's Deny statements apply. `None` for a fork from an older release, where
+    /// they don't.
     pub denies: Option<super::BaseDenies>,
 }

@@ -16,7 +16,7 @@ use crate::regions::queries::lag::damaged::Damage;
 use crate::regions::queries::regions::region;
 use crate::sql::{Tx, values};
 
-/// The most snapshots of a bucket that are not taken by a schedule or a restore.
+/// Maximum number of snapshots per bucket. Schedules and restores may exceed it.
 const MAX_SNAPSHOTS: u64 = 10_000;
 
 /// A snapshot to insert.
@@ -28,7 +28,8 @@ pub(super) struct Named<'n> {
 }
 
 impl Named<'_> {
-    /// Returns `false` if the name is taken. The caller holds the bucket's [`HistoryRow`].
+    /// Inserts the snapshot. Returns `false` if the name is taken. The caller holds the bucket's
+    /// [`HistoryRow`].
     pub(super) async fn insert(&self, tx: &mut Tx<'_>, cut: Cut) -> Result<bool> {
         let now_ms = tx.now_ms();
         let inserted = tx
@@ -50,7 +51,8 @@ pub(super) async fn count(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
     tx.number_or_zero(sql, values![bucket.0]).await
 }
 
-/// A schedule can't take its snapshot if the name exists, and a recovery would use a snapshot with the name of a loss.
+/// Rejects reserved names. A schedule can't take its snapshot if the name exists, and a recovery
+/// would use any snapshot named like a loss snapshot.
 pub(super) fn check_name(name: &SnapshotName) -> Result<()> {
     let owner = if name.is_of_schedule() {
         "schedules"
@@ -100,7 +102,7 @@ pub(super) async fn delete(tx: &mut Tx<'_>, cut: Cut, name: &str) -> Result<()> 
         .map(drop)
 }
 
-/// A bucket with its locked row, if it has history.
+/// Returns a bucket, and locks its history row if it has one.
 pub(super) async fn lock_bucket(
     tx: &mut Tx<'_>,
     name: &str,
@@ -111,7 +113,7 @@ pub(super) async fn lock_bucket(
     Ok((bucket, history))
 }
 
-/// A snapshot's cut, and the end of its lock if that has not passed.
+/// Returns a snapshot's cut, and the end of its lock if that has not passed.
 async fn find(tx: &mut Tx<'_>, bucket: &Bucket, name: &SnapshotName) -> Result<(Cut, Option<u64>)> {
     let number = cuts::resolve(tx, bucket, &Point::Snapshot(name.clone())).await?;
     let sql = "SELECT locked_until_ms FROM snapshots WHERE bucket_id = $1 AND name = $2 AND locked_until_ms > $3";
@@ -160,7 +162,7 @@ impl Apply for DeleteSnapshots {
     }
 }
 
-/// The cut of a snapshot that may be deleted.
+/// Returns a snapshot's cut. Fails if the snapshot is locked.
 pub(super) async fn find_unlocked(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
@@ -206,7 +208,7 @@ impl Apply for ProtectSnapshot {
     }
 }
 
-/// The snapshots of the newest `limit` confirmed cuts up to `newest` that have one, the newest first.
+/// Returns the snapshots of the newest `limit` confirmed, named cuts up to `newest`, newest first.
 pub(crate) async fn page(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -250,7 +252,7 @@ pub(crate) async fn page(
     Ok(snapshots)
 }
 
-/// A copy that has arrived is pending again while one of its objects is damaged in the region.
+/// Reports a completed copy as pending again while one of its objects is damaged in the region.
 async fn subtract_damage(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -295,7 +297,8 @@ pub(crate) async fn one(tx: &mut Tx<'_>, bucket: &Bucket, name: &SnapshotName) -
         .ok_or(MetadataError::SourceChanged)
 }
 
-/// The newest snapshot that has arrived in a region. Later damage does not rule it out: older ones mostly share the object.
+/// Returns the newest snapshot that was fully copied to a region. Later damage does not exclude it,
+/// because older snapshots usually share the damaged object.
 pub(crate) async fn newest_complete_in(
     tx: &mut Tx<'_>,
     bucket: BucketId,

@@ -1,7 +1,8 @@
-//! Removes the rows of the undo log that no cut needs, and tells beforehand what deleting snapshots frees.
+//! Removes the undo log rows that no cut needs, and predicts how much space deleting snapshots
+//! would free.
 //!
-//! A row is needed while a cut lies after the key's previous row and not after the row itself. So dropping a cut
-//! affects only the rows from that cut up to the next one.
+//! A row is needed while some cut is later than the key's previous row and not later than the row
+//! itself. Dropping a cut therefore affects only the rows from that cut up to the next cut.
 
 use async_trait::async_trait;
 
@@ -13,7 +14,7 @@ use crate::error::Result;
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Column, ListSql, Tx, list, values};
 
-/// Rows and dropped cuts that one step checks.
+/// Maximum numbers of rows and of dropped cuts that one step checks.
 const ROWS_AT_ONCE: usize = 250;
 const CUTS_AT_ONCE: usize = 20;
 
@@ -38,7 +39,7 @@ macro_rules! rows_after {
 }
 pub(super) use {is_needed, rows_after};
 
-/// The oldest dropped cuts of a bucket.
+/// Returns the oldest dropped cuts of a bucket.
 pub(crate) async fn dropped(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<u64>> {
     let sql = "SELECT cut FROM dropped_cuts WHERE bucket_id = $1 ORDER BY cut LIMIT $2";
     let rows = tx.fetch(sql, values![bucket.0, CUTS_AT_ONCE]).await?;
@@ -74,7 +75,7 @@ impl Apply for Prune {
 }
 
 impl Prune {
-    /// Returns how many rows it checked.
+    /// Prunes up to `limit` rows of one dropped cut, and returns the number of rows checked.
     async fn prune(&self, tx: &mut Tx<'_>, cut: u64, limit: usize) -> Result<usize> {
         static DELETE: ListSql = ListSql::new(
             &[
@@ -137,7 +138,7 @@ impl Prune {
     }
 }
 
-/// The cuts that deleting these snapshots would drop, each with the next cut.
+/// Returns the cuts that deleting these snapshots would drop, each with the next cut.
 pub(crate) async fn cuts_of(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
@@ -169,8 +170,8 @@ pub(crate) async fn cuts_of(
         .collect()
 }
 
-/// Of one page of rows before the cut `until`: the removed versions that no cut but those of `dropping` needs.
-/// A version counts at its last row.
+/// Scans one page of rows before the cut `until`, and sums the removed versions that only the cuts
+/// in `dropping` need. A version is counted at its last row.
 pub(crate) async fn freed(
     tx: &mut Tx<'_>,
     bucket: BucketId,

@@ -1,9 +1,12 @@
-//! A restore: a job that writes the differences between a cut and the present back, as ordinary copies and deletes.
+//! Restores a bucket to a cut. The job applies the differences between the cut and the present as
+//! ordinary copies and deletes.
 //!
-//! It begins with a snapshot, and walks the diff between the two cuts, which never changes. Each step writes some keys
-//! and its position in one transaction. A key that was written after the snapshot is left as it is.
+//! It first takes a snapshot, and then walks the diff between the two cuts, which never changes.
+//! Each step writes some keys and its position in one transaction. A key that was written after the
+//! snapshot is left unchanged.
 //!
-//! The first walk deletes and the second copies, so that a quota has room for objects that were moved to other keys.
+//! The first walk deletes and the second copies, so that objects that were moved to other keys fit
+//! within a quota.
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
@@ -33,7 +36,7 @@ use crate::queries::versions;
 use crate::sql::{Statement, Tx, values};
 use crate::versions::write;
 
-/// Rows of the undo log that one step examines, and that one step counts.
+/// Numbers of undo log rows that one step examines, and that one counting step reads.
 const ROWS_AT_ONCE: usize = 50;
 const COUNTED_AT_ONCE: usize = 20_000;
 
@@ -43,7 +46,7 @@ const MAX_SKIPPED_KEYS: usize = 100;
 const ENCRYPTED_SINCE: &str = "it was encrypted since, or got another key. Copy it from the snapshot with that \
                                encryption, or restore with --old-access";
 
-/// The column `progress`.
+/// The JSON in the column `progress`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Progress {
     #[serde(flatten)]
@@ -51,9 +54,10 @@ struct Progress {
     principal: Option<String>,
     /// The position of the count, and then of each walk.
     after: DiffCursor,
-    /// Whether this is the first walk, which makes room in the quota.
+    /// Whether this is the first walk, which frees quota.
     is_deleting: bool,
-    /// Whether that walk also restores the objects that get smaller. Not in a restore that 0.9.0 began.
+    /// Whether the first walk also restores the objects that get smaller. False for a restore that
+    /// release 0.9.0 began.
     #[serde(default)]
     shrinks_first: bool,
     counted: u64,
@@ -101,7 +105,7 @@ impl Job {
 }
 
 const READ: &str = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id = $1";
-/// After the bucket's `HistoryRow`, if that is locked too.
+/// Locks the job's row. If the bucket's `HistoryRow` is locked too, it must be locked first.
 const LOCK: &str = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id = $1 FOR UPDATE";
 
 pub(crate) async fn newest(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Restore>> {
@@ -110,7 +114,7 @@ pub(crate) async fn newest(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<R
         .map(|it| it.progress.restore))
 }
 
-/// Returns the cut of the snapshot that undoes it, which is still to be confirmed.
+/// Starts the restore. Returns the cut of its undo snapshot, which is still to be confirmed.
 #[async_trait]
 impl Apply for RestoreRequest {
     type Outcome = (Cut, Restore);
@@ -170,7 +174,7 @@ impl Apply for RestoreRequest {
     }
 }
 
-/// Two restores within a second get the names of consecutive seconds.
+/// Names the undo snapshot. Two restores within a second get the names of consecutive seconds.
 async fn name_undo_cut(tx: &mut Tx<'_>, cut: Cut) -> Result<SnapshotName> {
     let mut at_ms = tx.now_ms();
     loop {
@@ -216,11 +220,12 @@ pub(crate) struct RestoreStep {
     bucket: BucketId,
     before: Job,
     after: Job,
-    /// In the order of their keys, as every writer of several keys locks them.
+    /// Sorted by key, which is the lock order for every writer of several keys.
     entries: Vec<DiffEntry>,
 }
 
-/// `None` if no restore is running, or its snapshot is not confirmed yet.
+/// Plans the next step. Returns `None` if no restore is running, or its snapshot is not confirmed
+/// yet.
 pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<RestoreStep>> {
     let sql = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id = $1 AND is_running = 1 \
                AND undo_cut <= (SELECT confirmed_cut FROM histories WHERE bucket_id = $1)";
@@ -317,7 +322,7 @@ impl Apply for RestoreStep {
 }
 
 impl RestoreStep {
-    /// The inner error says why the key was skipped.
+    /// Restores one key. The inner error says why the key was skipped.
     async fn write(
         &self,
         tx: &mut Tx<'_>,
@@ -363,7 +368,7 @@ impl RestoreStep {
             }
         };
         match written {
-            // These refusals come before the command's first write.
+            // These errors occur before the command has written anything.
             Err(
                 refusal @ (MetadataError::Lost
                 | MetadataError::OverQuota(_)
@@ -373,8 +378,8 @@ impl RestoreStep {
         }
     }
 
-    /// The attributes whose ACL, tags and encryption limit the restored object: the present ones, or for a deleted key
-    /// those of its last object.
+    /// Returns the attributes whose ACL, tags and encryption restrict the restored object. They are
+    /// those of the current object or, for a deleted key, of its last object.
     async fn later_protection(
         &self,
         tx: &mut Tx<'_>,
@@ -390,13 +395,14 @@ impl RestoreStep {
     }
 }
 
-/// Limits the objects that return to one bucket in one transaction. It reads the policies once, if any tags differ.
+/// Applies later access restrictions to the objects that one transaction restores in one bucket.
+/// Reads the policies at most once, and only if tags differ.
 #[derive(Default)]
 pub(super) struct Restrictions(Option<TagTests>);
 
 impl Restrictions {
-    /// Narrows the ACL and tags of `old` to those that its own version had last, and to those of `later`. `false` if it
-    /// would lose an encryption.
+    /// Narrows the ACL and tags of `old` to the last state of its own version, and to those of
+    /// `later`. Returns `false` if restoring it would weaken the encryption.
     pub(super) async fn keep(
         &mut self,
         tx: &mut Tx<'_>,
@@ -429,8 +435,9 @@ impl Restrictions {
     }
 }
 
-/// Whether `later` is encrypted, and `earlier` is plain or can be read without its key. A customer's key always guards
-/// an object, and two of those can't be compared.
+/// Whether `later` is encrypted, and `earlier` is unencrypted or readable without the key of
+/// `later`. An `earlier` object with SSE-C always counts as protected, because two customer keys
+/// can't be compared.
 #[must_use]
 pub fn loses_encryption(earlier: &Attributes, later: &Attributes) -> bool {
     match (&earlier.encryption, &later.encryption) {
@@ -444,7 +451,8 @@ pub fn loses_encryption(earlier: &Attributes, later: &Attributes) -> bool {
     }
 }
 
-/// `read` gives the row of `old`, unless only history has it. An ACL that the bucket no longer allows is not restored.
+/// Copies `old` back to its key. `read` selects the row of `old`, unless only history has it. An
+/// ACL that the bucket no longer allows is not restored.
 pub(super) async fn copy_back(
     tx: &mut Tx<'_>,
     bucket: &Bucket,

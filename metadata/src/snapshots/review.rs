@@ -1,4 +1,5 @@
-//! The worker's review of a bucket: retention of schedules and the window, the size limit, and the end of history.
+//! The worker's review of a bucket. It applies the retention of schedules and the window, checks
+//! the size limit, and ends an unused history.
 
 use async_trait::async_trait;
 
@@ -12,7 +13,7 @@ use crate::model::BucketId;
 use crate::queries::buckets::of_id;
 use crate::sql::{Tx, values};
 
-/// Snapshots and cuts that one review removes.
+/// Maximum number of snapshots or cuts that one review removes per kind.
 const AT_ONCE: usize = 100;
 
 /// How often a bucket with a window, a feed or a schedule is reviewed.
@@ -29,7 +30,7 @@ pub(crate) enum Work {
     Copy,
 }
 
-/// Up to 20 buckets for each kind of work.
+/// Returns up to 20 buckets for each kind of pending work.
 pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
     const KINDS: [Work; 6] = [
         Work::Review,
@@ -39,8 +40,9 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
         Work::Fork,
         Work::Copy,
     ];
-    // Pruning and checks skip through their indexes, so idle buckets cost nothing. Their order is random, so that busy
-    // buckets can't starve others. The last kinds take few buckets in a fixed order, and the others wait until those are done.
+    // Pruning and checks skip through their indexes, so idle buckets cost nothing. Their order is
+    // random, so that busy buckets can't starve others. Restores, forks and copies take a few
+    // buckets in a fixed order, and further buckets wait until those are done.
     let sql = "WITH RECURSIVE pruned (bucket_id) AS (SELECT MIN(bucket_id) FROM dropped_cuts UNION ALL \
         SELECT (SELECT MIN(later.bucket_id) FROM dropped_cuts AS later WHERE later.bucket_id > pruned.bucket_id) \
         FROM pruned WHERE bucket_id IS NOT NULL), \
@@ -97,7 +99,7 @@ impl Apply for Review {
         let is_timed = history.settings != HistorySettings::default();
         history.review_due_ms = match has_more {
             true => Some(0),
-            // Also if `update_flags` fails.
+            // An outdated bucket is reviewed again, in case `update_flags` fails.
             false => (is_timed || is_outdated).then(|| tx.now_ms() + PERIOD_MS),
         };
         history.save(tx).await?;
@@ -105,10 +107,10 @@ impl Apply for Review {
     }
 }
 
-/// Deletes the snapshots that a schedule no longer keeps, and returns how many.
+/// Deletes the snapshots that a schedule no longer keeps, and returns their number.
 ///
-/// For each region it spares the newest complete one, which a recovery needs, and the one that is being copied, which
-/// would otherwise never be complete over a slow link.
+/// For each region it keeps the newest complete snapshot, which a recovery needs. It also keeps the
+/// snapshot that is being copied, which might otherwise never complete over a slow link.
 async fn expire(tx: &mut Tx<'_>, history: &HistoryRow, schedule: &Schedule) -> Result<usize> {
     let (bucket, now_ms) = (history.bucket, tx.trusted_ms());
     let rows = tx
@@ -146,7 +148,7 @@ async fn is_unused(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool> {
         && !tx.exists(sql, values![history.bucket.0]).await?)
 }
 
-/// Sets the bucket's flags by the state of its history, and ends a history that is unused.
+/// Updates the bucket's flags from the state of its history, and ends an unused history.
 pub(crate) async fn update_flags(tx: &mut Tx<'_>, id: BucketId) -> Result<()> {
     let bucket = buckets::lock_alone_by_id(tx, id).await?;
     let Some(history) = HistoryRow::lock(tx, id).await? else {

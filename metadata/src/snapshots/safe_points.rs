@@ -1,11 +1,16 @@
-//! Safe points: for each replicated bucket and region, the newest cut of which the region has every selected object.
+//! Safe points: for each replicated bucket and region, the newest cut of which the region has every
+//! selected object.
 //!
-//! A point is a cut without a name, and a row of `safe_points` holds two at most: the point, and the next one. That one is
-//! kept until it has arrived, so a point advances even if every object is deleted before it is copied.
+//! A point is an unnamed cut. A row of `safe_points` holds at most two: the current point and the
+//! next. The next point is kept until all its objects have arrived, so the point advances even if
+//! every object is deleted before it is copied.
 //!
-//! - Rows change under their bucket's [`HistoryRow`], and exist only while the bucket's writes keep the undo log.
-//! - [`align`] adds and removes rows as the policies say, [`advance`] moves them on, and [`recover`] uses them after a loss.
-//! - Points rule out nothing: a command that history would block calls [`give_way`].
+//! - Rows change under their bucket's [`HistoryRow`], and exist only while the bucket's writes keep
+//!   the undo log.
+//! - [`align`] adds and removes rows according to the policies, [`advance`] moves the points
+//!   forward, and [`recover`] uses them after a loss.
+//! - Points never block a command. A command that history would block calls [`give_way`] to drop
+//!   them.
 
 pub(crate) mod advance;
 pub(crate) mod align;
@@ -33,9 +38,9 @@ use crate::sql::{Row, Tx, values};
 /// The regions that have drives, as the worker sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reach {
-    /// All of them.
+    /// All regions that have drives.
     pub regions: BTreeSet<Region>,
-    /// Those that can't be read, or are declared down.
+    /// The regions that can't be read, or are declared down.
     pub offline: BTreeSet<Region>,
 }
 
@@ -44,32 +49,34 @@ pub struct Reach {
 pub struct SafePoint {
     /// The bucket.
     pub bucket: String,
-    /// Its id.
+    /// The bucket's id.
     pub bucket_id: BucketId,
-    /// Its policy.
+    /// The bucket's policy.
     pub policy: String,
     /// The region.
     pub region: Region,
-    /// The point has every write that was acknowledged before. `None` while there is no point.
+    /// The point contains every write acknowledged before this time. `None` while there is no
+    /// point.
     pub as_of_ms: Option<u64>,
-    /// Since when the next point is on its way, if one is.
+    /// When the next point was begun, if one is pending.
     pub next_since_ms: Option<u64>,
     /// The first key of the next point that the region lacks.
     pub waits_for: Option<Vec<u8>>,
-    /// Whether the policies have selected other objects since the point was checked, or none.
+    /// Whether the policies' selection of objects has changed, or become empty, since the point was
+    /// checked.
     pub is_outdated: bool,
-    /// Since when the point is given up for lack of space.
+    /// When the point was dropped for lack of space, if it was.
     pub dropped_ms: Option<u64>,
     /// The removed versions that only the bucket's points hold, in all regions together.
     pub kept: Kept,
-    /// The rows of the undo log since the point, up to [`SafePoint::MOST_CHANGES`].
+    /// Number of undo log rows since the point, up to [`SafePoint::MOST_CHANGES`].
     pub changes: u64,
     /// How many of the point's objects were lost with a region.
     pub lost: u64,
 }
 
 impl SafePoint {
-    /// The most changes that are counted.
+    /// Upper limit on the count in `changes`.
     pub const MOST_CHANGES: u64 = 1000;
 }
 
@@ -83,8 +90,9 @@ macro_rules! changes_since {
     };
 }
 
-/// The time `as_of_ms` of the row `safe_points`, raised to the bucket's first change since the point. So the point of
-/// an idle bucket does not age. `$1` is the present, and `$2` how far clocks may differ.
+/// The `as_of_ms` of the row `safe_points`, raised to the bucket's first change since the point, so
+/// that an idle bucket's point does not age. `$1` is the current time, and `$2` the allowed clock
+/// skew.
 macro_rules! as_of_ms {
     ($limit:literal) => {
         concat!(
@@ -103,7 +111,8 @@ pub(crate) const FORGET_REGION: [&str; 2] = [
     "DELETE FROM safe_points WHERE region = $1",
 ];
 
-/// All points, by bucket and region. `now_ms` was read before the statement began.
+/// Returns all points, ordered by bucket and region. `now_ms` must have been read before the
+/// statement began.
 pub(crate) async fn all(tx: &mut Tx<'_>, now_ms: u64) -> Result<Vec<SafePoint>> {
     let sql = concat!(
         "SELECT buckets.name, buckets.bucket_id, buckets.policy, region, CASE WHEN cut IS NOT NULL THEN ",
@@ -147,7 +156,7 @@ fn read(row: &Row, losses: &Losses) -> Result<SafePoint> {
     })
 }
 
-/// The cut of a bucket's point in a region.
+/// Returns the cut of a bucket's point in a region.
 pub(super) async fn cut_in(tx: &mut Tx<'_>, bucket: &Bucket, region: &Region) -> Result<u64> {
     let sql =
         "SELECT cut FROM safe_points WHERE bucket_id = $1 AND region = $2 AND cut IS NOT NULL";
@@ -165,8 +174,8 @@ pub(super) async fn cut_in(tx: &mut Tx<'_>, bucket: &Bucket, region: &Region) ->
     }
 }
 
-/// Has the versions that a cut holds counted again, if it is a point. A name or a fork moves them between the totals
-/// of history and of points. The caller holds the bucket's [`HistoryRow`].
+/// If the cut is a safe point, schedules a recount of its versions. Naming or forking the cut moves
+/// them between the totals of history and of points. The caller holds the bucket's [`HistoryRow`].
 pub(super) async fn recount(tx: &mut Tx<'_>, cut: Cut) -> Result<()> {
     let sql = concat!(
         "INSERT INTO dropped_cuts (bucket_id, cut, until_cut, after_cut, after_key) \
@@ -208,7 +217,8 @@ impl Apply for NamePoint {
     }
 }
 
-/// Returns `false` if the name is taken. The caller holds the bucket's [`HistoryRow`].
+/// Makes the cut a named snapshot. Returns `false` if the name is taken. The caller holds the
+/// bucket's [`HistoryRow`].
 async fn give_name(tx: &mut Tx<'_>, cut: Cut, name: &SnapshotName) -> Result<bool> {
     let named = Named {
         name,
@@ -227,8 +237,8 @@ pub(crate) async fn drop_all(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     tx.execute(sql, values![bucket.0]).await.map(drop)
 }
 
-/// Drops the points of a bucket that has no other history, and returns whether that is so. The caller holds the bucket's
-/// lock exclusively.
+/// Drops a bucket's points if it has no other history. Returns false if it has other history. The
+/// caller holds the bucket's lock exclusively.
 pub(crate) async fn give_way(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
     if HistoryRow::lock(tx, bucket).await?.is_none() {
         return Ok(true);
@@ -239,7 +249,8 @@ pub(crate) async fn give_way(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> 
     drop_all(tx, bucket).await.map(|()| true)
 }
 
-/// Drops the points of a bucket that is being deleted, also those that a loss has named, unless they were locked since.
+/// Drops the points of a bucket that is being deleted. Also deletes its loss snapshots, unless they
+/// were locked since.
 pub(super) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     drop_all(tx, bucket).await?;
     let sql = concat!(
@@ -254,7 +265,8 @@ pub(super) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result
     Ok(())
 }
 
-/// Gives up a point and the next one for lack of space, or lets a new one be taken.
+/// Drops the current and the next point for lack of space or, if `is_dropped` is false, allows a
+/// new point.
 pub(crate) async fn set_dropped(
     tx: &mut Tx<'_>,
     bucket: BucketId,

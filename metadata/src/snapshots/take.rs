@@ -14,13 +14,14 @@ use crate::model::{Bucket, BucketId};
 use crate::queries::buckets;
 use crate::sql::{Tx, values};
 
-/// The least time between two cuts of a window.
+/// Minimum time between two cuts of a window.
 const WINDOW_STEP_MS: u64 = 800;
 
 /// Schedules are checked at least this often, so that a clock that was ahead delays none for long.
 const SCHEDULE_CHECK_MS: u64 = 60_000;
 
-/// Returns the cuts in the order of their buckets. `SourceChanged` if history is off in one of them.
+/// Begins the snapshot's cuts and returns them in bucket order. Fails with `SourceChanged` if
+/// history is off in one of the buckets.
 #[async_trait]
 impl Apply for NewSnapshot {
     type Outcome = Vec<Cut>;
@@ -43,7 +44,7 @@ impl Apply for NewSnapshot {
             named::check_regions(tx, &bucket, &self.regions)?;
             let history = HistoryRow::lock(tx, bucket.id).await?;
             let mut history = history.ok_or(MetadataError::SourceChanged)?;
-            // The row outlives safe points that gave way to an import.
+            // The row outlives safe points that were dropped for an import.
             if !require_bucket(tx, bucket.id).await?.mode.has_history() {
                 return Err(MetadataError::SourceChanged);
             }
@@ -92,7 +93,8 @@ macro_rules! is_window_due {
     };
 }
 
-/// The buckets that need a cut or have an unconfirmed one, in order; and whether any bucket has a window.
+/// Returns the sorted buckets that need a cut or have an unconfirmed cut, and whether any bucket
+/// has a window or a schedule.
 pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<(Vec<BucketId>, bool)> {
     let sql = concat!(
         "SELECT * FROM (SELECT bucket_id FROM histories WHERE confirmed_cut < last_cut \
@@ -114,7 +116,8 @@ pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<(Vec<BucketId>, bool)> {
     Ok((buckets, is_any_timed))
 }
 
-/// Begins the cuts that windows and schedules need. Returns all unconfirmed ones, abandoned ones too.
+/// Begins the cuts that windows and schedules need. Returns all unconfirmed cuts, including
+/// abandoned ones.
 pub(crate) struct BeginDueCuts(pub(crate) Vec<BucketId>);
 
 #[async_trait]
@@ -173,7 +176,7 @@ async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<()> {
     Ok(())
 }
 
-/// Whether the schedule's newest snapshot is of its current interval.
+/// Whether the schedule already has a snapshot for its current interval.
 async fn is_taken(tx: &mut Tx<'_>, bucket: BucketId, schedule: &Schedule) -> Result<bool> {
     let sql = "SELECT created_ms FROM snapshots WHERE bucket_id = $1 AND every_seconds = $2 ORDER BY cut DESC LIMIT 1";
     let row = tx

@@ -1,4 +1,4 @@
-//! What object writes do in a bucket with history.
+//! Records object writes in the undo log of a bucket with history.
 
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
@@ -9,12 +9,12 @@ use crate::model::Bucket;
 use crate::sql::{Row, Statement, Tx, values};
 use crate::versions::write::{NewVersion, Writing};
 
-/// The cut after which a write is.
+/// The cut that a write is ordered after.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum AfterCut {
-    /// The newest when its statement runs.
+    /// The newest cut at the time when the write's statement runs.
     Newest,
-    /// The one that [`newest_cut`] returned, 0 for none.
+    /// The cut that [`newest_cut`] returned, or 0 if there is none.
     Fixed(u64),
 }
 
@@ -28,8 +28,8 @@ impl AfterCut {
     }
 }
 
-/// The newest cut, for a transaction that changes several keys and has locked them all. With a cut for each key, a
-/// cut that is committed meanwhile would have some of the changes.
+/// Selects the newest cut, for a transaction that changes several keys and has locked them all. If
+/// each key read the cut separately, a concurrent cut could contain only some of the changes.
 pub(crate) fn newest_cut(bucket: &str) -> Statement<'_> {
     Statement::new(
         "SELECT COALESCE(MAX(cut), 0) FROM cuts WHERE bucket_id = (SELECT bucket_id FROM buckets WHERE name = $1)",
@@ -37,7 +37,7 @@ pub(crate) fn newest_cut(bucket: &str) -> Statement<'_> {
     )
 }
 
-/// Sends [`newest_cut`] alone, if the bucket has history.
+/// Runs [`newest_cut`] in a separate round trip, if the bucket has history.
 pub(crate) async fn read_newest(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<AfterCut> {
     if !bucket.mode.has_history() {
         return Ok(AfterCut::Newest);
@@ -74,7 +74,7 @@ pub(crate) fn record<'w>(
     ))
 }
 
-/// Refuses a new version that the bucket's history has no room for. Deletes always pass.
+/// Rejects a new version if the bucket's history is full. Deletes are always allowed.
 pub(crate) fn check_admitted(bucket: &Bucket, new: &NewVersion<'_>) -> Result<()> {
     if bucket.mode.is_deleting() {
         return Err(MetadataError::NoSuchBucket);

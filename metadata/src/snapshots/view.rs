@@ -1,7 +1,8 @@
-//! The objects of a bucket at a cut, and those that a fork inherits.
+//! Views: the objects of a bucket at a cut, including those that a fork inherits.
 //!
-//! A view is a stack of layers: the bucket, its base if it is a fork, and so on. A layer's own objects hide those below,
-//! and so do its `fork_keys`. Every function here must run in a transaction that sees one state of the database.
+//! A view is a stack of layers: the bucket, its base if it is a fork, and so on. A layer's own
+//! objects and its `fork_keys` hide the objects of lower layers. Every function here must run in a
+//! database snapshot.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::queries::listing::visible_from;
 use crate::queries::versions::{self, is_visible, version_columns};
 use crate::sql::{Column, Dialect, ListSql, Reads, Row, RowsHandle, Statement, Tx, list, values};
 
-/// The most layers: a bucket and four forks.
+/// Maximum number of layers: a bucket and four forks.
 pub(super) const MAX_LAYERS: usize = 5;
 
 /// The cut of the present state. No row of `history` is at or after it.
@@ -30,7 +31,7 @@ struct Layer {
     has_base: bool,
 }
 
-/// See the module. The top layer is first.
+/// The layers of a view, top layer first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct View(Vec<Layer>);
 
@@ -56,7 +57,7 @@ struct LayerRead {
 }
 
 impl View {
-    /// The view of a bucket at a point, or of its present state.
+    /// Returns the view of a bucket at a point, or of its present state.
     pub(crate) async fn at(
         tx: &mut Tx<'_>,
         bucket: &Bucket,
@@ -67,7 +68,7 @@ impl View {
             None => Ok(PRESENT),
         };
         match cut {
-            // The name may be another bucket's by now.
+            // Another bucket may have this name by now.
             Err(MetadataError::History(_)) if buckets::of_id(tx, bucket.id).await?.is_none() => {
                 Err(MetadataError::NoSuchBucket)
             }
@@ -80,7 +81,7 @@ impl View {
         }
     }
 
-    /// The view at a cut that exists.
+    /// Returns the view at an existing cut.
     pub(super) async fn of_cut(
         tx: &mut Tx<'_>,
         mut bucket: BucketId,
@@ -106,7 +107,7 @@ impl View {
         )))
     }
 
-    /// The same bucket at another cut.
+    /// Returns the view of the same bucket at another cut.
     pub(super) fn with_cut(&self, cut: u64) -> Self {
         let mut layers = self.0.clone();
         layers[0].cut = cut;
@@ -130,7 +131,7 @@ impl View {
         self.0.len()
     }
 
-    /// The objects of these keys. Each has the `bucket` of the layer that it is in.
+    /// Returns the objects of these keys. Each has the `bucket` of its layer.
     pub(crate) async fn objects(&self, tx: &mut Tx<'_>, keys: &[Vec<u8>]) -> Result<Objects> {
         const KEY: &[Column] = &[Column::Bytes("wanted")];
         macro_rules! of_each_key {
@@ -213,7 +214,8 @@ impl View {
         self.merge(tx, statements, versions::read).await
     }
 
-    /// The end of the range from `from` on in which no table of a layer has more than `rows` rows; at most `end`.
+    /// Returns the end of a range from `from` in which no table of any layer has more than `rows`
+    /// rows. The result is at most `end`.
     pub(super) async fn bound(
         &self,
         tx: &mut Tx<'_>,
@@ -253,7 +255,7 @@ impl View {
         Ok(least)
     }
 
-    /// The objects from `from` up to `until`, which is the [`Self::bound`] for `rows`.
+    /// Returns the objects from `from` up to `until`, which must be the [`Self::bound`] for `rows`.
     pub(super) async fn range(
         &self,
         tx: &mut Tx<'_>,
@@ -299,7 +301,8 @@ impl View {
         self.merge(tx, statements, versions::read_listed).await
     }
 
-    /// `statements` read a layer's hidden keys, its unchanged objects, and its objects in `history`.
+    /// Merges the layers. `statements` selects a layer's hidden keys, its unchanged objects, and
+    /// its objects in `history`.
     async fn merge<'v>(
         &self,
         tx: &mut Tx<'_>,
@@ -329,7 +332,8 @@ impl View {
         Ok(objects)
     }
 
-    /// A view has no version ids and no locks, and a fork inherits no ACL.
+    /// Strips the version id and the lock, which a view does not have, and the ACL of an inherited
+    /// object.
     fn shown(&self, mut version: Version) -> Version {
         if version.bucket != self.bucket() {
             version.attributes.access = None;

@@ -91,8 +91,9 @@ impl<'v, R> Batch<'v, R> {
 }
 
 impl<'v> Writes<'v> {
-    /// Like [`Batch::add`], for a write that nearly always changes a number of rows in `counts`. That lets a far gateway
-    /// [buffer](super::buffer) it. The caller must treat all those numbers alike: it may get the least instead of the real one.
+    /// Like [`Batch::add`], for a write whose row count is nearly always in `counts`. A gateway far
+    /// from the database can then [buffer](super::buffer) it. The caller must treat all those
+    /// counts alike, because it may get the lowest instead of the real one.
     pub(crate) fn expect(
         &mut self,
         mut statement: Statement<'v>,
@@ -104,7 +105,7 @@ impl<'v> Writes<'v> {
 }
 
 impl<R: Default> Results<R> {
-    /// The result of a statement.
+    /// Takes the result of a statement.
     ///
     /// # Panics
     /// If the handle belongs to another batch.
@@ -115,7 +116,7 @@ impl<R: Default> Results<R> {
 }
 
 impl Fetched {
-    /// The row of a statement that returns at most one.
+    /// Takes the row of a statement that returns at most one.
     pub(crate) fn row(&mut self, handle: RowsHandle) -> Option<Row> {
         self.take(handle).pop()
     }

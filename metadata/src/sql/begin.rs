@@ -1,4 +1,5 @@
-//! How a transaction begins on PostgreSQL: with the first message that it sends, not by one of its own.
+//! Begins PostgreSQL transactions lazily. `BEGIN` is sent with the first statements instead of in
+//! its own round trip.
 
 use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
@@ -12,11 +13,11 @@ use crate::error::Result;
 /// Whether a transaction has begun.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Begin {
-    /// These words are sent with the first statement.
+    /// This SQL will be sent with the first statement.
     Due(&'static str),
-    /// They were sent, and the server has not answered.
+    /// The SQL was sent, and the server has not responded.
     Unanswered,
-    /// It has begun, or whoever made the [`Tx`] sees to it.
+    /// The transaction has begun, or the creator of the [`Tx`] manages it.
     Done,
 }
 
@@ -27,13 +28,14 @@ impl Tx<'_> {
         self.begin = Begin::Due(sql);
     }
 
-    /// Whether the connection broke before the server had answered anything, as one does that was idle
-    /// for long: nothing has happened.
+    /// Whether the connection broke before the server's first response, as a long-idle connection
+    /// may. The transaction has then had no effect.
     pub(crate) fn is_unanswered(&self) -> bool {
         self.begin == Begin::Unanswered
     }
 
-    /// Begins the transaction by a message of its own, if it has not begun, or sends its buffered writes.
+    /// Begins the transaction in a separate message if it has not begun. Otherwise sends any
+    /// buffered writes.
     pub(super) async fn begin(&mut self) -> Result<(), sqlx::Error> {
         if let Begin::Due(sql) = self.begin {
             self.begin = Begin::Unanswered;
@@ -43,12 +45,13 @@ impl Tx<'_> {
         self.flush().await
     }
 
-    /// Runs statements one after the other ([`Tx::fetch_batch`] returns their rows). PostgreSQL gets them as one
-    /// message, which begins the transaction too: one round trip. Each sees what was committed when it
-    /// began, so also what the one before it has waited for: first come the locks, then what is read
-    /// under them.
+    /// Runs statements in sequence. Use [`Tx::fetch_batch`] to get their rows. PostgreSQL receives
+    /// them in one message, which also begins the transaction, so they take one round trip. Each
+    /// statement sees the data committed before it began, including commits that the previous
+    /// statement waited for. Put locks first, and then the reads that they protect.
     ///
-    /// All but the [frequent ones](super::prepared) are planned each time, so they are for what is found by a key.
+    /// Except for the [frequent statements](super::prepared), each is planned every time, so use
+    /// this for lookups by key.
     pub(crate) async fn fetch_in_turn(&mut self, statements: &[Statement<'_>]) -> Result<()> {
         self.rows_in_turn(statements).await.map(drop)
     }
@@ -141,8 +144,8 @@ pub(super) async fn send(
     Ok(())
 }
 
-/// Whether an error is the connection's end and not a statement's: the server tells those that it ends
-/// (57P01 and the like) when they next ask.
+/// Whether an error means that the connection has ended, rather than that a statement failed. The
+/// server reports a terminated session (57P01 and similar) on its next request.
 fn is_broken(error: &sqlx::Error) -> bool {
     match error.as_database_error() {
         Some(error) => error.code().is_some_and(|code| code.starts_with("57P")),

@@ -1,10 +1,13 @@
-//! Writes that are sent in the same message as their COMMIT, which saves a far gateway a round trip.
+//! Buffers writes and sends them in the same message as their COMMIT. This saves a round trip for a
+//! gateway far from the database.
 //!
-//! A command gets the counts that it [expects](super::Writes::expect) at once. Each buffered statement makes PostgreSQL
-//! fail, and skip the rest of the message, if a count differs. So a transaction commits only if the server has verified
-//! every count that its command assumed. Otherwise the engine runs the command again without a buffer.
+//! A command immediately gets the row counts that it [expects](super::Writes::expect). If a real
+//! count differs, the buffered statement raises an error, and PostgreSQL skips the rest of the
+//! message. A transaction therefore commits only if the server has verified every assumed count.
+//! Otherwise the engine runs the command again without a buffer.
 //!
-//! sqlx can't send several prepared statements in one round trip, so these are prepared and executed in SQL.
+//! sqlx can't send several prepared statements in one round trip, so this module uses SQL's
+//! `PREPARE` and `EXECUTE`.
 
 use std::fmt::Write as _;
 
@@ -16,14 +19,17 @@ use super::begin::{self, Begin};
 use super::prepared::write_list;
 use super::{Connection, Row, Statement, Tx, Value, statement};
 
-/// Begins a message that ends with a COMMIT: session reads find committing transactions by their text.
+/// The prefix of a message that ends with a COMMIT. Session reads find committing transactions by
+/// their query text.
 pub(crate) const COMMIT_MARKER: &str = "/* COMMIT */ ";
 
-/// Surround the statements that share a message with a COMMIT, because any warning in its response counts as the COMMIT's.
+/// These two statements enclose the others in a message with a COMMIT, because any warning in the
+/// response is attributed to the COMMIT.
 pub(crate) const HIDE_WARNINGS: &str = "SET LOCAL client_min_messages = error; ";
 pub(crate) const SHOW_WARNINGS: &str = "SET LOCAL client_min_messages = warning; ";
 
-/// Workloads use a few dozen. A connection that has prepared this many is replaced.
+/// A connection that has prepared this many statements is replaced. Typical workloads use a few
+/// dozen.
 const MAX_PREPARED: usize = 128;
 
 /// The definitions of the buffered statements that one connection has prepared. Each is named after its index.
@@ -60,7 +66,8 @@ impl<'c> Tx<'c> {
         });
     }
 
-    /// Whether the command has relied on counts that are unverified or wrong. Its result then means nothing.
+    /// Whether the command has relied on counts that are unverified or wrong. Its result is then
+    /// invalid.
     pub(crate) fn has_unverified_counts(&self) -> bool {
         self.has_pending_writes() || self.buffer.as_ref().is_some_and(|it| it.is_rejected)
     }
@@ -97,7 +104,8 @@ impl<'c> Tx<'c> {
         Ok(())
     }
 
-    /// Sends `COMMIT` and what `commit` has after it, behind the buffered writes. Returns the last statement's row.
+    /// Sends the buffered writes and then `commit`, which is `COMMIT` and any statements after it.
+    /// Returns the last statement's row.
     pub(super) async fn send_commit(&mut self, commit: &str) -> Result<Option<Row>, sqlx::Error> {
         self.before("COMMIT").await?;
         let row = self.send_after_buffer(commit).await?;
@@ -184,7 +192,8 @@ impl Buffered {
     }
 }
 
-/// Adds the condition that a write has changed a number of rows between the last two `values`, in a set for each member.
+/// Adds a check that a write's row count is between the last two `values`. For a set statement, the
+/// check applies to each member.
 fn write_check(
     sql: &mut String,
     number: usize,
@@ -216,7 +225,7 @@ fn has_key_material(write: &Statement<'_>) -> bool {
     count("wrapped_key") > count("wrapped_key = NULL") || write.values.iter().any(describes_key)
 }
 
-/// Whether it holds the attributes of an object with SSE-C or SSE-KMS.
+/// Whether a value holds the attributes of an object with SSE-C or SSE-KMS.
 fn describes_key(value: &Value<'_>) -> bool {
     match value {
         Value::Text(Some(text)) => text.contains(r#""encryption":{"#),
@@ -225,12 +234,12 @@ fn describes_key(value: &Value<'_>) -> bool {
     }
 }
 
-/// Whether a statement has failed, and not the connection or the server.
+/// Whether the error is a statement's failure, rather than the connection's or the server's.
 fn is_rejection(error: &sqlx::Error) -> bool {
     let error = error.as_database_error();
     let error = error.and_then(|it| it.try_downcast_ref::<PgDatabaseError>());
     error.is_some_and(|it| it.severity() == PgSeverity::Error)
 }
 
-/// How a hook sees buffered writes that are sent without a COMMIT.
+/// The text that a hook sees for buffered writes that are sent without a COMMIT.
 const FLUSH: &str = "EXECUTE";

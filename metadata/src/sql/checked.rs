@@ -1,8 +1,9 @@
-//! How the first statement of a request with a cached context reads the generation too.
+//! Validates a request's cached context by reading the context generation with the request's first
+//! statement.
 //!
-//! A query is wrapped in one that adds the generation to its rows. A message of several statements gets one more at
-//! its end, behind its locks. Any other statement is preceded by a query of its own. Only PostgreSQL has cached
-//! contexts.
+//! A query is wrapped in an outer query that adds the generation to its rows. A message of several
+//! statements gets an extra statement at its end, after its locks. Any other statement is preceded
+//! by a separate query. Contexts are cached only with PostgreSQL.
 
 use std::sync::Arc;
 
@@ -53,12 +54,12 @@ impl Check {
 }
 
 impl Tx<'_> {
-    /// Makes its statements fail with `StaleContext` unless `assumption` holds.
+    /// Makes the transaction's statements fail with `StaleContext` unless `assumption` holds.
     pub(crate) fn assume(&mut self, assumption: Option<&Arc<Assumption>>, purpose: Purpose) {
         self.assumption = assumption.map(|assumption| (Arc::clone(assumption), purpose));
     }
 
-    /// The check that must go with the next statement, if any.
+    /// Returns the check that must accompany the next statement, if any.
     pub(super) fn due_check(&self) -> Result<Option<Check>> {
         let Some((assumption, purpose)) = &self.assumption else {
             return Ok(None);
@@ -70,7 +71,7 @@ impl Tx<'_> {
         }))
     }
 
-    /// Sends the check alone, if one is due.
+    /// Sends the check in a separate round trip, if one is due.
     pub(crate) async fn confirm_context(&mut self) -> Result<()> {
         match self.due_check()? {
             Some(check) => check.decide(self.fetch_unchecked(GENERATION_SQL, &[]).await?.first()),
@@ -78,7 +79,7 @@ impl Tx<'_> {
         }
     }
 
-    /// Runs a statement that gives rows, with the check if one is due.
+    /// Runs a statement that returns rows, with the check if one is due.
     pub(super) async fn fetch_now(
         &mut self,
         sql: &'static str,
@@ -132,13 +133,14 @@ impl Tx<'_> {
 /// The column of [`with_generation`] that is NULL if the query found no row.
 const IS_FOUND: usize = 1;
 
-/// The columns that [`with_generation`] puts before the query's.
+/// Number of columns that [`with_generation`] puts before those of the query.
 const ADDED_COLUMNS: usize = 2;
 
-/// The rows of `query` behind the generation, or one row with only the generation.
+/// Wraps `query` so that each row starts with the generation. An empty result becomes one row with
+/// only the generation.
 ///
-/// `OFFSET 0` makes PostgreSQL plan the query as it does alone. A left join of one row without a condition reads the
-/// other side once, in its order.
+/// `OFFSET 0` makes PostgreSQL plan the inner query as if it ran alone. An unconditional left join
+/// from a single row reads the other side once and preserves its order.
 fn with_generation(query: &str) -> String {
     format!(
         "SELECT ({GENERATION_SQL}), found.* FROM (VALUES (1)) AS one LEFT JOIN \

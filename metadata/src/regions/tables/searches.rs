@@ -1,8 +1,10 @@
-//! How far buckets were searched for bytes that a region is to get, and that nobody owed it when they were stored.
+//! Backfill scans: each scans one bucket for objects that a region needs but that were not queued
+//! for it when they were written.
 //!
-//! Whatever may give a region more begins the searches anew, in its own transaction. Transactions of before may
-//! still store by the old word, so a search waits until they have ended. One of them may have read that word and
-//! not yet have a number of its own: hence two looks, seconds apart, before a search has its number.
+//! A change that may add a destination restarts the scans in the same transaction. Earlier
+//! transactions may still write under the old settings, so a scan waits until they have ended. Such
+//! a transaction may have read the old settings without having a transaction id yet. A scan
+//! therefore gets its starting transaction id only in a second check, seconds after the first.
 
 use std::collections::BTreeSet;
 
@@ -19,20 +21,20 @@ use crate::regions::tables::demand::has_full_copy;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Tx, values};
 
-/// Has all buckets searched anew.
+/// Restarts the scans of all buckets.
 pub(crate) async fn begin_anew(tx: &mut Tx<'_>) -> Result<()> {
     tx.execute("DELETE FROM region_searches", values![]).await?;
     Ok(())
 }
 
-/// The same for each bucket and region without a safe point.
+/// Restarts the scan of each bucket and region that has no safe point.
 pub(crate) async fn begin_anew_without_points(tx: &mut Tx<'_>) -> Result<()> {
     let sql = "DELETE FROM region_searches WHERE NOT EXISTS (SELECT 1 FROM safe_points \
                WHERE safe_points.bucket_id = region_searches.bucket_id AND safe_points.region = region_searches.region)";
     tx.execute(sql, values![]).await.map(drop)
 }
 
-/// The same of one bucket.
+/// Restarts the scans of one bucket.
 pub(crate) async fn begin_anew_in(tx: &mut Tx<'_>, bucket: &str) -> Result<()> {
     tx.execute(
         "DELETE FROM region_searches WHERE bucket_id IN \
@@ -43,14 +45,14 @@ pub(crate) async fn begin_anew_in(tx: &mut Tx<'_>, bucket: &str) -> Result<()> {
     Ok(())
 }
 
-/// Notes which buckets have no search for a region yet, and after which transactions those begin that were noted
-/// by an earlier look.
+/// Creates a scan for each bucket that has none for the region. Also gives the scans from an
+/// earlier call the transaction id that they wait for.
 pub(crate) async fn note(tx: &mut Tx<'_>, region: &Region) -> Result<()> {
-    // The embedded database has one writer: nothing is under way beside this.
+    // SQLite has a single writer, so no other transaction is running.
     let number = tx.dialect().pick(
         "UPDATE region_searches SET begins_after = 0 \
          WHERE region = $1 AND (begins_after IS NULL OR begins_after > 0)",
-        // One above all numbers is of another server, from which the metadata came.
+        // An id above all current ids is from another server, from which the metadata was moved.
         concat!(
             "UPDATE region_searches SET begins_after = now.next FROM (SELECT ",
             transaction_id!(),
@@ -76,7 +78,7 @@ pub(crate) async fn note(tx: &mut Tx<'_>, region: &Region) -> Result<()> {
     Ok(())
 }
 
-/// A search that may go on.
+/// A backfill scan that is ready to continue.
 pub(crate) struct Search {
     pub(crate) bucket: BucketId,
     begins_after: u64,
@@ -84,7 +86,8 @@ pub(crate) struct Search {
     versions: u64,
 }
 
-/// The next one of a region, if all transactions below its number have ended: `oldest` is the first that has not.
+/// Returns a region's next scan whose earlier transactions have all ended. `oldest` is the oldest
+/// running transaction.
 pub(crate) async fn next(tx: &mut Tx<'_>, region: &Region, oldest: u64) -> Result<Option<Search>> {
     let row = tx
         .fetch_one(
@@ -105,7 +108,8 @@ pub(crate) async fn next(tx: &mut Tx<'_>, region: &Region, oldest: u64) -> Resul
     .transpose()
 }
 
-/// Owes the region what it lacks of the next `limit` versions. `bucket`: the search's, unless it was deleted.
+/// Scans the next `limit` versions and queues the copies that the region lacks. `bucket` is the
+/// scan's bucket, or `None` if it was deleted.
 pub(crate) async fn go_on(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -126,7 +130,7 @@ pub(crate) async fn go_on(
         None => search.after.clone(),
     };
     let found_ms = (found_bytes > 0).then_some(tx.now_ms());
-    // Begun anew meanwhile, the row is another one or gone.
+    // If the scan was restarted in the meantime, this matches no row.
     tx.execute(
         "UPDATE region_searches SET after_key = $5, after_sequence = $6, versions = $7, is_done = $8, \
          found_bytes = COALESCE(found_bytes, 0) + $9, began_ms = COALESCE(began_ms, $10) \
@@ -148,7 +152,8 @@ pub(crate) async fn go_on(
     Ok(())
 }
 
-/// The last column is how many of the version's bytes the region lacks.
+/// Reads the next page of versions. The last column is the number of the version's bytes that the
+/// region lacks.
 async fn next_versions(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -171,7 +176,8 @@ async fn next_versions(
     .await
 }
 
-/// Returns how many bytes the region is owed of these versions.
+/// Queues copies of the versions in `page` that the region needs, and returns the number of missing
+/// bytes.
 async fn owe(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -182,7 +188,7 @@ async fn owe(
     let (mut debts, mut found_classes, mut found_bytes) = (Vec::new(), BTreeSet::new(), 0);
     for row in page {
         let (key, lacking_bytes) = (row.bytes(0)?, row.number(6)?);
-        // One damaged row must not stop the search: `verify` reports it.
+        // One corrupt row must not stop the scan. `verify` reports it.
         let attributes: Attributes = row.json(5).unwrap_or_default();
         let object = Candidate::new(&key, &attributes, row.number(3)?).written_at(row.number(4)?);
         let mut owed = policies.owed(bucket, &object);

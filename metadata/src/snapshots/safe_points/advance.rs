@@ -1,7 +1,9 @@
-//! Moves safe points on: a changed bucket gets a cut, and that becomes the point once the region has all of it.
+//! Advances safe points. A changed bucket gets a cut, which becomes the point once the region has
+//! all its objects.
 //!
-//! The check walks the keys that were written since the point, or all keys if there is none, and waits at the first
-//! page with a missing object. Writes have queued their own copies, so it queues only those that are not pending.
+//! The check walks the keys written since the point, or all keys if there is no point. It waits at
+//! the first page with a missing object. Writes queue their own copies, so the check queues only
+//! copies that are not already pending.
 
 use async_trait::async_trait;
 use holdfast_types::Region;
@@ -23,25 +25,26 @@ use crate::snapshots::histories::{HistoryRow, request_review};
 use crate::snapshots::{DiffCursor, copies};
 use crate::sql::{Column, ListSql, Reads, Statement, Tx, list, values};
 
-/// The least time between two cuts for one point. Each costs about as much as three small PUTs.
+/// Minimum time between two cuts for one point. Each cut costs about as much as three small PUTs.
 const INTERVAL_MS: u64 = 5000;
 
-/// Buckets that get a cut in one round. With more than five times as many busy ones, their points grow older.
+/// Number of buckets that get a cut in one round. With more than five times as many busy buckets,
+/// their points fall behind.
 const BUCKETS_AT_ONCE: usize = 20;
 
 pub(super) const OBJECTS_AT_ONCE: usize = 1000;
 
-/// Pages that one step checks before it records its position.
+/// Number of pages that one step checks before it records its position.
 const PAGES_AT_ONCE: usize = 5;
 
-/// The column `progress`.
+/// The JSON in the column `progress`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
     pub(super) at: DiffCursor,
     pub(super) waits_for: Option<Vec<u8>>,
 }
 
-/// The work of the worker `safe-points`.
+/// The pending work of the `safe-points` worker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DuePoints {
     /// Changes whenever a bucket or a policy does.
@@ -50,14 +53,14 @@ pub struct DuePoints {
     pub to_cut: Vec<BucketId>,
     /// The cuts to check, each with the time at which it was begun.
     pub arriving: Vec<(BucketId, Region, u64)>,
-    /// Whether a point is given up for lack of space.
+    /// Whether any point was dropped for lack of space.
     pub has_dropped: bool,
 }
 
 /// The result of a check of the next point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
-    /// It is the point now.
+    /// The cut has become the safe point.
     Complete,
     /// The region lacks an object, or the cut is not confirmed yet.
     Waiting,
@@ -77,7 +80,7 @@ macro_rules! needs_cut {
     };
 }
 
-/// One round trip, with one index probe for each idle point.
+/// Returns the pending work in one round trip, with one index probe for each idle point.
 pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<DuePoints> {
     let mut reads = Reads::new();
     let meta = reads.add(Statement::new(
@@ -167,10 +170,10 @@ pub(crate) struct CheckStep {
     region: Region,
     selection: String,
     before: Option<Progress>,
-    /// `None` once all of it has arrived.
+    /// `None` once all objects of the cut have arrived.
     after: Option<Progress>,
     unqueued: Vec<Version>,
-    /// The cut can never arrive, and a later one may.
+    /// Whether the cut can never be completed, although a later cut may.
     is_abandoned: bool,
 }
 
@@ -191,7 +194,8 @@ impl CheckStep {
     }
 }
 
-/// Objects that were lost with a region will never arrive, and don't hold up a point.
+/// Selects the objects that the region lacks. Objects lost with a region will never arrive, so they
+/// don't block a point.
 static LACKING: ListSql = ListSql::new(
     &[Column::Bytes("uid")],
     concat!(
@@ -202,7 +206,8 @@ static LACKING: ListSql = ListSql::new(
     ),
 );
 
-/// Objects that were deleted or replaced, and that no region has enough fragments of. An outage records no damage.
+/// Selects the objects that were deleted or replaced and that no other region can read. An outage
+/// records no damage, so it does not count.
 static HOPELESS: ListSql = ListSql::new(
     &[Column::Bytes("uid")],
     concat!(
@@ -224,7 +229,8 @@ static UNQUEUED: ListSql = ListSql::new(
     ),
 );
 
-/// To be called on a snapshot. `None` if no confirmed cut is on its way.
+/// Checks the next pages of the pending point. Returns `None` if no confirmed cut is pending. Must
+/// run in a database snapshot.
 pub(crate) async fn check(
     tx: &mut Tx<'_>,
     id: BucketId,
@@ -263,7 +269,7 @@ pub(crate) async fn check(
     for _ in 0..PAGES_AT_ONCE {
         let (mut objects, next) =
             copies::next_objects(tx, step.cut, since, &at, OBJECTS_AT_ONCE).await?;
-        // A fork's inherited objects are its base's to copy.
+        // A fork's inherited objects are replicated by its base.
         objects.retain(|it| it.bucket == id && policies.selects(&bucket, it, region));
         let lacking = copies::selected_by(tx, &LACKING, region, objects).await?;
         if let Some(first) = lacking
@@ -295,7 +301,7 @@ impl Apply for CheckStep {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        /// The step counts only if the row is as it was planned from.
+        /// Updates the row only if it is unchanged since the step was planned.
         macro_rules! update {
             ($columns:literal) => {
                 concat!(

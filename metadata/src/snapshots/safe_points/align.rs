@@ -1,7 +1,8 @@
-//! Which buckets have safe points in which regions: those that their policy, their rules or their objects' storage classes name.
+//! Creates and removes safe points, so that a bucket has one in each region that its policy, its
+//! rules or its objects' storage classes name.
 //!
-//! A point that is no longer wanted stays, without advancing, while any region is offline. An operator removes a lost
-//! region's rules before giving it up, and then needs the point.
+//! While any region is offline, a point that is no longer wanted is kept without advancing. An
+//! operator removes a lost region's rules before forgetting it, and then needs the point.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ use crate::sql::{Tx, values};
 /// The column `selection` of each of a bucket's rows.
 type Selections = BTreeMap<Region, String>;
 
-/// The rows that a bucket should have, given those that it has.
+/// Returns the rows that a bucket should have, given its existing rows `found`.
 fn wanted(
     bucket: &Bucket,
     classes: &[String],
@@ -72,7 +73,7 @@ async fn stored(tx: &mut Tx<'_>, first: i64, last: i64) -> Result<BTreeMap<Bucke
     Ok(stored)
 }
 
-/// A command for each bucket whose rows are not as they should be.
+/// Returns a command for each bucket whose rows need to change.
 pub(crate) async fn plan(tx: &mut Tx<'_>, reach: &Reach) -> Result<Vec<Align>> {
     let (policies, mut classes) = (Policies::fetch(tx).await?, classes::all(tx).await?);
     let (mut stored, mut commands) = (stored(tx, 0, i64::MAX).await?, Vec::new());
@@ -104,7 +105,7 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, reach: &Reach) -> Result<Vec<Align>> {
 /// Adds, changes and removes the rows of one bucket.
 pub(crate) struct Align {
     bucket: BucketId,
-    /// Only then do the bucket's writes wait for it.
+    /// Whether the command turns history on. Only then does it block the bucket's writes.
     starts_history: bool,
     reach: Reach,
 }

@@ -1,4 +1,5 @@
-//! The objects at which the check of the next point stands. A region's copier takes them first.
+//! Finds the objects that the check of the next safe point is waiting for. A region's copy worker
+//! copies them first.
 
 use holdfast_types::Region;
 
@@ -16,7 +17,8 @@ pub(crate) struct Awaited {
     pub(crate) is_whole_bucket: bool,
 }
 
-/// `None` if no cut is on its way. It only orders copies, so it needs neither a snapshot nor a confirmed cut.
+/// Returns the awaited objects, or `None` if no cut is pending. The result only prioritizes copies,
+/// so it needs neither a database snapshot nor a confirmed cut.
 pub(crate) async fn objects(
     tx: &mut Tx<'_>,
     bucket: BucketId,

@@ -1,9 +1,11 @@
-//! Safe points after the loss of a region.
+//! Recovers objects from safe points after the loss of a region.
 //!
-//! Lost objects don't hold up the next point, so giving up a region first makes a snapshot `loss-TIME` of each point that
-//! a recovery may need. The recovery puts back a key's newest [survivor](super::survivors) where the current object is
-//! lost, and on request where a key of the snapshot was deleted. It never changes a readable object, and keeps the later
-//! protections of the key.
+//! Lost objects don't block the next point. Forgetting a region therefore first saves each point
+//! that a recovery may need as a *loss snapshot*, named `loss-TIME`.
+//!
+//! A recovery restores a key's newest [survivor](super::survivors) if the current object is lost.
+//! On request, it also restores the snapshot's keys that were deleted. It never changes a readable
+//! object, and it keeps the key's later access restrictions.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::RangeInclusive;
@@ -32,18 +34,19 @@ use crate::snapshots::{DiffCursor, Point, SkippedKey, SnapshotName, diff};
 use crate::sql::{Column, ListSql, Tx, list, values};
 use crate::versions::write;
 
-/// Rows of the undo log that one step examines.
+/// Number of undo log rows that one step examines.
 const ROWS_AT_ONCE: usize = 100;
 
 const ENCRYPTED_SINCE: &str = "the later object was encrypted, or had another key. --old-access restores the earlier one as it was";
 
-/// The setting that says when a region was last given up. Repeating the command for a region does not change it.
+/// The setting that records when a region was last forgotten. Repeating the command for a region
+/// does not change it.
 pub(crate) const LAST_LOSS: &str = "last_region_loss_ms";
 
-/// Regions that were given up within this time count as one loss.
+/// Regions that were forgotten within this time count as one loss.
 const ONE_LOSS_MS: u64 = 24 * 3_600_000;
 
-/// Whether the row `snapshots` was named by a loss.
+/// Whether the row `snapshots` is a loss snapshot.
 macro_rules! is_loss_point {
     () => {
         "snapshots.name BETWEEN 'loss-0' AND 'loss-9~' AND snapshots.name LIKE 'loss-________t______z'"
@@ -51,14 +54,14 @@ macro_rules! is_loss_point {
 }
 pub(crate) use is_loss_point;
 
-/// The same for a name.
+/// Whether `name` has the form of a loss snapshot's name.
 pub(crate) fn is_loss_name(name: &SnapshotName) -> bool {
     let time = name.as_str().strip_prefix("loss-").unwrap_or_default();
     let time = time.as_bytes();
     time.len() == 16 && time[0].is_ascii_digit() && time[8] == b't' && time[15] == b'z'
 }
 
-/// A snapshot that a loss has named.
+/// A loss snapshot: a safe point that was saved when a region was forgotten.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LossPoint {
     /// The bucket.
@@ -67,18 +70,19 @@ pub struct LossPoint {
     pub snapshot: String,
     /// When its cut was confirmed.
     pub taken_ms: u64,
-    /// When the region was given up.
+    /// When the region was forgotten.
     pub named_ms: u64,
     /// How many of its objects are lost.
     pub lost: u64,
     /// The bytes that only the bucket's points hold.
     pub kept_bytes: u64,
-    /// Whether a recovery takes deleted keys from it. A snapshot of an earlier loss, or one that is older than an intact
-    /// one, would revive keys that were deleted before the last safe point.
+    /// Whether a recovery takes deleted keys from this snapshot. A snapshot from an earlier loss,
+    /// or older than an intact snapshot, would revive keys that were deleted before the last safe
+    /// point.
     pub is_used: bool,
 }
 
-/// All of them, by bucket, the oldest first.
+/// Returns all loss snapshots, ordered by bucket and then oldest first.
 pub(crate) async fn loss_points(tx: &mut Tx<'_>) -> Result<Vec<LossPoint>> {
     let sql = concat!(
         "SELECT buckets.name, snapshots.name, (SELECT COALESCE(confirmed_ms, 0) FROM cuts \
@@ -119,8 +123,8 @@ pub(crate) async fn loss_points(tx: &mut Tx<'_>) -> Result<Vec<LossPoint>> {
     Ok(points)
 }
 
-/// By bucket, how far back a recovery goes: to the newest loss snapshot without a lost object, or else to the oldest
-/// one of the bucket's last loss.
+/// For each bucket, the oldest cut that a recovery uses: the newest loss snapshot without a lost
+/// object, or else the oldest snapshot of the bucket's last loss.
 pub(crate) struct FirstCuts(BTreeMap<BucketId, u64>);
 
 impl FirstCuts {
@@ -138,7 +142,8 @@ impl FirstCuts {
         Ok(Self::among(&cuts, &Losses::read(tx, has_choice).await?))
     }
 
-    /// Each of `cuts` has the time at which it was named. Those of a bucket are in order.
+    /// Chooses the first cuts. Each entry of `cuts` has a bucket, a cut and the time when it was
+    /// named. A bucket's entries must be in order.
     fn among(cuts: &[(BucketId, u64, u64)], losses: &Losses) -> Self {
         let newest_ms = BTreeMap::from_iter(cuts.iter().map(|it| (it.0, it.2)));
         let of_last_loss = cuts
@@ -163,7 +168,8 @@ impl FirstCuts {
     }
 }
 
-/// The objects that were lost with regions, up to [`MOST_LOST_COUNTED`]: by bucket, the cuts that have each.
+/// For each bucket, the range of cuts that contains each lost object. Covers up to
+/// [`MOST_LOST_COUNTED`] objects.
 #[derive(Default)]
 pub(super) struct Losses(BTreeMap<BucketId, Vec<RangeInclusive<u64>>>);
 
@@ -196,7 +202,7 @@ impl Losses {
     }
 }
 
-/// Refuses a point that has lost objects, while a snapshot has the state from before the loss.
+/// Rejects a point with lost objects if a loss snapshot has fewer of them.
 pub(super) async fn check_not_lost(tx: &mut Tx<'_>, bucket: &Bucket, cut: u64) -> Result<()> {
     let sql = concat!(
         "SELECT name, cut FROM snapshots WHERE bucket_id = $1 AND ",
@@ -219,8 +225,8 @@ pub(super) async fn check_not_lost(tx: &mut Tx<'_>, bucket: &Bucket, cut: u64) -
     Ok(())
 }
 
-/// Names a snapshot of a loss as the reason why the bucket can't be changed. The operator has not taken it, and may
-/// not know of it.
+/// Fails with an error that names the bucket's loss snapshot, if it has one. The operator did not
+/// take that snapshot, and may not know that it blocks the change.
 pub(crate) async fn refuse_if_kept(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<()> {
     let sql = concat!(
         "SELECT name FROM snapshots WHERE bucket_id = $1 AND ",
@@ -238,8 +244,9 @@ pub(crate) async fn refuse_if_kept(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<(
     }
 }
 
-/// Whether giving up a region is no repetition. Once a loss of the region is recorded, its points were named, and later
-/// ones have lost objects. Blobs that were lost before `since_ms` belong to an earlier loss of the same region.
+/// Whether forgetting `region` is a new loss and not a repeated command. Once a loss is recorded,
+/// its points have been saved, and later points have lost objects. Blobs lost before `since_ms`
+/// belong to an earlier loss of the same region.
 pub(crate) async fn is_new_loss(tx: &mut Tx<'_>, region: &Region, since_ms: u64) -> Result<bool> {
     let has_begun = "SELECT 1 FROM lost_blobs WHERE region = $1 AND lost_ms >= $2 \
                      AND lost_ms >= COALESCE((SELECT added_ms FROM regions WHERE name = $1), 0) LIMIT 1";
@@ -250,9 +257,11 @@ pub(crate) async fn is_new_loss(tx: &mut Tx<'_>, region: &Region, since_ms: u64)
         && tx.exists(has_data, values![region.as_str()]).await?)
 }
 
-/// The points in other regions after which their bucket got an object that is lost with `region`.
+/// Returns the points in other regions whose bucket has since received an object that would be lost
+/// with `region`.
 ///
-/// The newest point of a bucket is not enough: its region may select other objects, or be lost too.
+/// A bucket's newest point is not enough, because its region may select other objects or be lost
+/// too.
 pub(crate) async fn losing(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<(BucketId, Region)>> {
     macro_rules! would_be_lost {
         ($owner:literal) => {
@@ -277,7 +286,7 @@ pub(crate) async fn losing(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<(Buck
         .collect()
 }
 
-/// Names a bucket's point in a surviving region, unless its cut has such a name already.
+/// Saves a bucket's point in a surviving region as a loss snapshot, unless its cut already has one.
 pub(crate) async fn name_loss_point(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -309,29 +318,30 @@ pub(crate) async fn name_loss_point(
     Ok(())
 }
 
-/// Whether an object that returns is limited by the ACL, tags and encryption of the key's last object.
+/// Whether a restored object is restricted by the ACL, tags and encryption of the key's last
+/// object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LaterProtection {
-    /// No further caller can read it.
+    /// The restrictions apply, so no additional caller can read the object.
     Keep,
-    /// It returns as it was.
+    /// The object is restored with its original attributes.
     Drop,
 }
 
-/// A request to put back objects from a snapshot.
+/// A request to restore objects from a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovery {
     /// The snapshot.
     pub snapshot: SnapshotName,
-    /// Only deleted keys that begin with this are counted and put back.
+    /// Only deleted keys with this prefix are counted and restored.
     pub prefix: String,
-    /// Whether keys that were deleted since are put back too.
+    /// Whether keys that were deleted since the snapshot are restored too.
     pub undeletes: bool,
-    /// Whether nothing is changed.
+    /// Whether to report the result without changing anything.
     pub is_dry_run: bool,
-    /// Who asked, for the change log.
+    /// The requester, for the change log.
     pub principal: Option<String>,
-    /// Whether later restrictions stay.
+    /// Whether later access restrictions are kept.
     pub protection: LaterProtection,
 }
 
@@ -340,17 +350,17 @@ pub struct Recovery {
 pub struct Recovered {
     /// Keys whose lost object was replaced.
     pub restored: Vec<Returned>,
-    /// Deleted keys that were put back.
+    /// Deleted keys that were restored.
     pub undeleted: Vec<Returned>,
-    /// How many deleted keys stay deleted because that was not asked for.
+    /// Number of deleted keys that stay deleted because undeleting was not requested.
     pub left_deleted: u64,
-    /// Keys that could not be put back.
+    /// Keys that could not be restored.
     pub failed: Vec<SkippedKey>,
     /// Where the next step begins.
     pub next: Option<DiffCursor>,
 }
 
-/// The object that a key got back.
+/// An object that a recovery restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Returned {
     /// The key.
@@ -367,7 +377,7 @@ enum IfDeleted {
     Undelete,
 }
 
-/// Keys that get an object back, in their order.
+/// A batch of keys to restore, in key order.
 pub(crate) struct RecoveryStep {
     bucket: BucketId,
     principal: Option<String>,
@@ -377,7 +387,8 @@ pub(crate) struct RecoveryStep {
     found: Recovered,
 }
 
-/// The next keys of a snapshot that are lost or deleted now. To be called on a snapshot of the database.
+/// Plans the recovery of the snapshot's next keys that are now lost or deleted. Must run in a
+/// database snapshot.
 pub(crate) async fn plan(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
@@ -424,7 +435,7 @@ pub(crate) async fn plan(
     Ok(step)
 }
 
-/// The same for keys whose object is lost, whether or not a snapshot has them.
+/// Plans the recovery of keys whose object is lost, whether or not a snapshot has them.
 pub(crate) async fn plan_lost(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -458,7 +469,8 @@ async fn lost_among(tx: &mut Tx<'_>, uids: Vec<Uuid>) -> Result<HashSet<Uuid>> {
 }
 
 impl Recovered {
-    /// The survivor if it is to be put back. Otherwise the key is counted here.
+    /// Returns the survivor if it should be restored. Otherwise records the key's outcome in
+    /// `self`.
     fn admit(
         &mut self,
         key: &[u8],
@@ -519,7 +531,7 @@ impl RecoveryStep {
         self.keys.is_empty()
     }
 
-    /// The result if no client writes meanwhile.
+    /// Returns the result that the step would have if no client writes in the meantime.
     pub(crate) fn preview(mut self) -> Recovered {
         for (.., survivor) in self.keys {
             self.found.count(survivor);
@@ -527,7 +539,7 @@ impl RecoveryStep {
         self.found
     }
 
-    /// The attributes of the key's lost object, or for a deleted key those of its last object.
+    /// Returns the attributes of the key's lost object or, for a deleted key, of its last object.
     async fn later_protection(
         &self,
         tx: &mut Tx<'_>,
@@ -548,7 +560,7 @@ impl RecoveryStep {
         }
     }
 
-    /// The caller holds the key's lock.
+    /// Restores a survivor. The caller holds the key's lock.
     async fn put_back(&self, tx: &mut Tx<'_>, bucket: &Bucket, survivor: &Survivor) -> Result<()> {
         let old = &survivor.version;
         let read = match survivor.is_fallback {
@@ -601,7 +613,7 @@ impl Apply for RecoveryStep {
             }
             match self.put_back(tx, &bucket, &survivor).await {
                 Ok(()) => done.count(survivor),
-                // These refusals come before the command's first write.
+                // These errors occur before the command has written anything.
                 Err(
                     refusal @ (MetadataError::Lost
                     | MetadataError::OverQuota(_)

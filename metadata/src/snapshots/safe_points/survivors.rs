@@ -1,12 +1,16 @@
-//! The one decision of which object a key gets back after the loss of a region.
+//! Decides which object is restored to a key after the loss of a region.
 //!
-//! An earlier object of a key can be a noncurrent version, a fallback or a row of history. The newest one that has survived
-//! wins, wherever it is. The list of lost objects, the dry run and the recovery all call [`newest`].
+//! An earlier object of a key can be a noncurrent version, a fallback or a row of history. The
+//! newest surviving object wins, whichever kind it is. The list of lost objects, the dry run and
+//! the recovery all call [`newest`].
 //!
-//! - History counts from the cut of the bucket's loss snapshot on. An older row may be of a key that was deleted long ago,
-//!   so it counts only if it is newer than a fallback: a delete ends a key's fallbacks.
-//! - A version that a client deleted by its id counts only if the snapshot has it. No older object takes its place.
-//! - If the snapshot lacks the key, all that was written before it had been deleted, even if no delete marker says so any more.
+//! - History counts from the cut of the bucket's loss snapshot on. An older row may belong to a key
+//!   that was deleted long ago. Such a row counts only if it is newer than a fallback, because a
+//!   delete ends a key's fallbacks.
+//! - A version that a client deleted by its id counts only if the snapshot has it. No older object
+//!   takes its place.
+//! - If the snapshot lacks the key, all objects written before the snapshot count as deleted, even
+//!   if no delete marker remains.
 
 use crate::error::Result;
 use crate::model::{BucketId, Version};
@@ -28,12 +32,12 @@ pub(crate) struct Lookup {
     pub(crate) inherited: Option<Version>,
 }
 
-/// The object that a key can get back.
+/// An object that can be restored to a key.
 #[derive(Debug, Clone)]
 pub(crate) struct Survivor {
     pub(crate) version: Version,
     pub(crate) is_fallback: bool,
-    /// Whether a client has deleted it, so that it comes back only on request.
+    /// Whether a client has deleted the object, so that it is restored only on request.
     pub(crate) is_deleted: bool,
 }
 
@@ -59,8 +63,9 @@ macro_rules! has_survived {
     };
 }
 
-/// The survivor of each key, in one round trip: `None` if its current object is not lost, or if nothing has survived. A
-/// damaged row fails only its own key. The caller reads a snapshot of the database, or holds the keys' locks.
+/// Returns the survivor of each key, in one round trip. The result is `None` if the current object
+/// is not lost, or if nothing has survived. A corrupt row fails only its own key. The caller must
+/// use a database snapshot or hold the keys' locks.
 pub(crate) async fn newest(
     tx: &mut Tx<'_>,
     lookups: &[Lookup],
@@ -82,7 +87,7 @@ pub(crate) async fn newest(
 }
 
 impl Lookup {
-    /// Each gives one row at most, for [`Self::choose`].
+    /// Builds the queries for [`Self::choose`]. Each returns at most one row.
     fn statements(&self) -> [Statement<'_>; 7] {
         const CURRENT: &str = concat!(
             "SELECT CAST(CASE WHEN ",
@@ -159,7 +164,7 @@ impl Lookup {
             .inherited
             .clone()
             .map(|it| Version { sequence: 0, ..it });
-        // Of one version, the last of these has the latest tags.
+        // If several candidates are the same version, the last has the latest tags.
         let candidates = [
             survivor(inherited, false, false),
             survivor(at_cut?, false, true),
