@@ -1,8 +1,8 @@
-//! The claims of a token as the condition keys `ISSUER:CLAIM` and `jwt:CLAIM`.
+//! Exposes the claims of a token as the condition keys `ISSUER:CLAIM` and `jwt:CLAIM`.
 //!
-//! A claim has values, is absent, or is unknown. A Deny applies to an unknown claim, and an Allow does not.
-//! Any account can register any issuer with signing keys of its choice. So the claims are unknown to the policies of
-//! all other accounts.
+//! A claim has values, is absent, or is unknown. A Deny applies to an unknown claim, and an Allow
+//! does not. Any account can register any issuer with signing keys of its choice, so the claims
+//! count as unknown in the policies of all other accounts.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,8 @@ use serde_json::{Map, Value};
 
 use crate::{AccountId, Lookup};
 
-/// Keys of these services describe the request, even if a provider has such a name.
+/// Service prefixes whose condition keys describe the request, even if a provider has the same
+/// name.
 const SERVICES: [&str; 7] = ["admin", "aws", "holdfast", "iam", "kms", "s3", "sts"];
 
 /// The claims that a provider made about a subject.
@@ -30,7 +31,7 @@ pub struct TokenClaims {
 }
 
 impl TokenClaims {
-    /// For a session that was stored without claims.
+    /// Builds the claims of a session that was stored without any. Only `sub` is known.
     #[must_use]
     pub fn only_subject(account: AccountId, provider: &str, subject: &str) -> Self {
         Self {
@@ -42,7 +43,8 @@ impl TokenClaims {
         }
     }
 
-    /// The value of a condition key in a policy of `account`. `None` if the key is not about this token.
+    /// Returns the value of a condition key in a policy of `account`, or `None` if the key is not
+    /// about this token.
     #[must_use]
     pub fn condition(&self, key: &str, account: AccountId) -> Option<Lookup<'_>> {
         let name = claim_in(key, &self.provider)?;
@@ -52,7 +54,8 @@ impl TokenClaims {
         })
     }
 
-    /// A claim by its name, or by a path such as `realm_access.roles`. An object can't be compared, so it is unknown.
+    /// Looks up a claim by its name, or by a path such as `realm_access.roles`. A JSON object can't
+    /// be compared, so it counts as unknown.
     #[must_use]
     pub fn get(&self, name: &str) -> Lookup<'_> {
         let is_below = |parent: &String| {
@@ -83,7 +86,7 @@ impl TokenClaims {
         }
     }
 
-    /// The values of a claim. Empty if it is absent or unknown.
+    /// Returns the values of a claim, or an empty list if it is absent or unknown.
     #[must_use]
     pub fn values(&self, name: &str) -> Vec<Cow<'_, str>> {
         match self.get(name) {
@@ -101,7 +104,8 @@ pub(crate) fn may_be_claim(key: &str) -> bool {
     })
 }
 
-/// The claim of `provider` that a condition key names. The issuer may be spelled as in the claim `iss`.
+/// Returns the claim of `provider` that a condition key names. The issuer may be spelled as in the
+/// claim `iss`.
 pub(crate) fn claim_in<'k>(key: &'k str, provider: &str) -> Option<&'k str> {
     let by_issuer = || {
         let rest = strip_prefix(without_scheme(key), provider)?;
@@ -112,7 +116,7 @@ pub(crate) fn claim_in<'k>(key: &'k str, provider: &str) -> Option<&'k str> {
         .filter(|_| may_be_claim(key))
 }
 
-/// An issuer as providers are named: without its scheme and its final slash.
+/// Converts an issuer to a provider name by removing its scheme and trailing slash.
 pub(crate) fn issuer_name(issuer: &str) -> &str {
     without_scheme(issuer).trim_end_matches('/')
 }
@@ -121,13 +125,13 @@ fn without_scheme(text: &str) -> &str {
     (strip_prefix(text, "https://").or_else(|| strip_prefix(text, "http://"))).unwrap_or(text)
 }
 
-/// Ignores case, because condition keys are put in lower case.
+/// Strips a prefix, ignoring case, because condition keys are normalized to lower case.
 fn strip_prefix<'t>(text: &'t str, prefix: &str) -> Option<&'t str> {
     let (start, rest) = text.split_at_checked(prefix.len())?;
     start.eq_ignore_ascii_case(prefix).then_some(rest)
 }
 
-/// Names may contain dots themselves.
+/// Looks up a dotted path. Member names may themselves contain dots.
 fn find<'v>(object: &'v Map<String, Value>, path: &str) -> Option<&'v Value> {
     let below = |(name, value): (&String, &'v Value)| match strip_prefix(path, name)? {
         "" => Some(value),

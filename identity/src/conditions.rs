@@ -1,6 +1,6 @@
 //! The values of condition keys for one request.
 //!
-//! Keys about the principal and the resource's account are answered here, so that a request can't
+//! Keys about the principal and the resource's account are resolved here, so that a request can't
 //! supply them. All other keys come from the caller's [`Conditions`].
 
 use std::borrow::Cow;
@@ -11,8 +11,8 @@ use crate::{AccountId, Identity, UserKind};
 
 /// Looks up condition keys. It is called only for keys that a relevant statement uses.
 pub trait Conditions {
-    /// `key` is in lower case up to its first `/`, as in `s3:existingobjecttag/Color`.
-    /// Dates are returned in RFC 3339 or as seconds since the epoch.
+    /// Returns the value of `key`, which is in lower case up to its first `/`, as in
+    /// `s3:existingobjecttag/Color`. Dates are returned in RFC 3339 or as seconds since the epoch.
     fn get(&self, key: &str) -> Lookup<'_>;
 }
 
@@ -25,20 +25,20 @@ pub enum Lookup<'a> {
     One(Cow<'a, str>),
     /// A set of values. An empty set is the same as `Absent`.
     Many(Vec<Cow<'a, str>>),
-    /// Any text that begins with this one. A Deny applies if it may for one of them.
+    /// Any text with this prefix. A Deny applies if it could apply to any such text.
     StartsWith(Cow<'a, str>),
-    /// A value with several readings. A Deny applies if it does for one of them.
+    /// A value with several interpretations. A Deny applies if it matches any of them.
     Ambiguous {
-        /// The only reading that an Allow sees.
+        /// The only interpretation that an Allow is tested against.
         exact: Option<Cow<'a, str>>,
-        /// For example, the values of tags whose names differ in letter case.
+        /// The other interpretations, such as the values of tags whose names differ in letter case.
         others: Vec<Cow<'a, str>>,
     },
-    /// A KMS key, which a policy can spell in another way than the request.
+    /// A KMS key, which a policy may spell differently from the request.
     KmsKey {
-        /// As the request has it.
+        /// The key id as the request spells it.
         id: Cow<'a, str>,
-        /// The ARN that it resolves to.
+        /// The ARN that the id resolves to.
         arn: String,
     },
     /// The value is an attribute of the object, which has not been read yet.
@@ -48,14 +48,15 @@ pub enum Lookup<'a> {
 }
 
 impl<'a> Lookup<'a> {
-    /// `None` if `key` is not about a tag of a bucket.
+    /// Looks up a bucket tag. Returns `None` if `key` does not refer to one.
     #[must_use]
     pub fn bucket_tag(tags: &'a BTreeMap<String, String>, key: &str) -> Option<Self> {
         let (kind, name) = key.split_once('/')?;
         matches!(kind, "aws:resourcetag" | "s3:buckettag").then(|| Self::tag(tags, name))
     }
 
-    /// The value of the tag `name`. A Deny also sees tags whose names differ in letter case.
+    /// Returns the value of the tag `name`. A Deny also sees tags whose names differ in letter
+    /// case.
     pub fn tag(tags: impl IntoIterator<Item = (&'a String, &'a String)>, name: &str) -> Self {
         let (mut exact, mut others) = (None, Vec::new());
         let folded = name.chars().flat_map(char::to_lowercase);
@@ -72,7 +73,7 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    /// The same value, which can make a Deny apply and otherwise counts as absent.
+    /// Converts the value so that only a Deny sees it. For an Allow it counts as absent.
     fn only_for_denies(self) -> Self {
         let others = match self {
             Self::One(value) => vec![value],
@@ -108,7 +109,7 @@ impl Conditions for NoConditions {
     }
 }
 
-/// A request of which nothing is known.
+/// A request whose condition keys are all unknown.
 #[derive(Debug, Clone, Copy)]
 pub struct UnknownConditions;
 
@@ -243,14 +244,15 @@ pub(crate) fn is_principal_key(key: &str) -> bool {
     principal_value(None, key).is_some()
 }
 
-/// Tags of buckets and roles give no rights, because setting them needs none of those rights.
+/// Whether the key is a tag of a bucket or role. Such tags never grant permissions, because a
+/// caller can set them without having those permissions.
 pub(crate) fn is_resource_tag(key: &str) -> bool {
     ["aws:resourcetag/", "s3:buckettag/", "iam:resourcetag/"]
         .iter()
         .any(|it| key.starts_with(it))
 }
 
-/// Key names ignore case. The name of a tag, after the `/`, keeps it.
+/// Converts a key to lower case. A tag name after the `/` keeps its case.
 pub(crate) fn normalize(key: &str) -> String {
     let (name, tag) = key.split_at(key.find('/').unwrap_or(key.len()));
     name.to_ascii_lowercase() + tag

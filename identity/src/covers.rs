@@ -1,6 +1,6 @@
-//! Checks that a principal has the rights that it is about to give to another.
+//! Checks that a principal has the permissions that it is about to grant to another.
 //!
-//! The check is conservative: it can refuse a harmless change, and it never accepts one that gives
+//! The check is conservative: it can reject a harmless change, but never accepts one that grants
 //! more than the granter has. Each pair of an action pattern and a resource pattern must lie inside
 //! a single Allow of the granter, and outside all of the granter's Denies. The granter's key limit
 //! must pass the same test. Bucket policies and ACLs are not read.
@@ -11,7 +11,7 @@ use crate::conditions::{depends_on_principal, is_principal_key, principal_value}
 use crate::policy::{Effect, Pattern, PatternSet, Statement};
 use crate::{AccessPolicy, Conditions, Identity, KeyLimit, Lookup, arn};
 
-/// A right that the granter lacks, or can't be shown to have.
+/// A permission that the granter lacks, or can't be shown to have.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this would give {action} on {resource}, which the caller's own rights do not cover; narrow \
@@ -25,18 +25,20 @@ pub struct NotCovered {
     pub resource: String,
 }
 
-/// Checks that the granter has every right that the policy allows, to any user of its account.
+/// Checks that the granter has every permission that the policy could give to any user of its
+/// account.
 ///
 /// # Errors
-/// The first right that is not covered.
+/// The first permission that is not covered.
 pub fn covers(granter: &Identity, policy: &AccessPolicy) -> Result<(), NotCovered> {
     covers_change(granter, None, Some(policy))
 }
 
-/// Checks that the granter has every right that the policy denies, and so may remove it.
+/// Checks that the granter has every permission that the policy denies, and so may remove the
+/// policy.
 ///
 /// # Errors
-/// The first right that is not covered.
+/// The first permission that is not covered.
 pub fn covers_removal(granter: &Identity, policy: &AccessPolicy) -> Result<(), NotCovered> {
     covers_change(granter, Some(policy), None)
 }
@@ -44,7 +46,7 @@ pub fn covers_removal(granter: &Identity, policy: &AccessPolicy) -> Result<(), N
 /// Checks the Allows that replacing `old` with `new` adds, and the Denies that it removes.
 ///
 /// # Errors
-/// The first right that is not covered.
+/// The first permission that is not covered.
 pub fn covers_change(
     granter: &Identity,
     old: Option<&AccessPolicy>,
@@ -55,12 +57,12 @@ pub fn covers_change(
     (added.chain(removed)).try_for_each(|it| covers_statement(granter, it, new.as_slice()))
 }
 
-/// Checks that the granter has every right of `target`, and so may create a key for it.
+/// Checks that the granter has every permission of `target`, and so may create a key for it.
 ///
-/// Only an unlimited root key covers another account's identity, and only that of the first account.
+/// Only an unlimited root key of the first account covers an identity in another account.
 ///
 /// # Errors
-/// The first right that is not covered.
+/// The first permission that is not covered.
 pub fn covers_identity(granter: &Identity, target: &Identity) -> Result<(), NotCovered> {
     let is_same_account = granter.account.id == target.account.id;
     let is_same_holder = is_same_account && granter.user_id() == target.user_id();
@@ -71,7 +73,7 @@ pub fn covers_identity(granter: &Identity, target: &Identity) -> Result<(), NotC
     {
         return Ok(());
     }
-    // A root key has rights that no policy can give, such as reading metadata backups.
+    // A root key has permissions that no policy can grant, such as reading metadata backups.
     if !is_same_account || target.is_root() {
         return Err(NotCovered {
             action: "*".to_owned(),
@@ -83,11 +85,12 @@ pub fn covers_identity(granter: &Identity, target: &Identity) -> Result<(), NotC
         let mut allows = policies.iter().flat_map(|it| it.with_effect(Effect::Allow));
         allows.try_for_each(|(_, allow)| covers_statement(granter, allow, policies))
     };
-    // A key has only the rights that both its user and its limit allow, so one of them suffices.
+    // A key has only the permissions that both its user and its limit allow, so covering either one
+    // suffices.
     match &target.key_limit {
         Some(KeyLimit::Policy(limit)) if covers_all(&[limit]).is_ok() => Ok(()),
-        // Bucket policies may allow the user more than its own policies do, and the granter's
-        // limit bounds that too.
+        // Bucket policies may allow the user more than its own policies do, and the granter's limit
+        // restricts those grants too.
         _ if is_same_holder => {
             covers_statement(granter, &Statement::unconditional(Effect::Allow), &[])
         }
@@ -95,8 +98,9 @@ pub fn covers_identity(granter: &Identity, target: &Identity) -> Result<(), NotC
     }
 }
 
-/// Bucket policies and ACLs can give any user more of S3 than its own policies do. So all that the
-/// target's limit lets through must be inside the granter's limit and outside its Denies.
+/// Checks that the target inherits the granter's S3 restrictions. Bucket policies and ACLs can give
+/// any user more S3 access than its own policies do. Everything that the target's limit allows must
+/// therefore be inside the granter's limit and outside its Denies.
 fn keeps_restrictions(granter: &Identity, target: &Identity) -> Result<(), NotCovered> {
     let only = |pattern: &str| PatternSet {
         patterns: vec![Pattern::glob(pattern)],
@@ -140,7 +144,8 @@ fn only_in<'a>(
         .filter(move |statement| !other.is_some_and(|other| other.contains(statement)))
 }
 
-/// `receiver` holds policies whose Denies will bind the receiver of the rights.
+/// Checks that the granter covers one statement. `receiver` holds the policies whose Denies will
+/// apply to the receiver of the permissions.
 fn covers_statement(
     granter: &Identity,
     given: &Statement,
@@ -303,7 +308,8 @@ impl Right<'_> {
             || self.resource_is(|resource| resource.is_outside(&deny.resources, &self.granter))
     }
 
-    /// A Deny whose resource has a variable of the request may apply to any resource.
+    /// Applies `test` to the resource. A Deny whose resource has a request variable counts as
+    /// applying to every resource.
     fn resource_is(&self, test: impl Fn(Part<'_>) -> bool) -> bool {
         let mut keys = self.given.resources.patterns.iter().flat_map(Pattern::keys);
         if self.given.effect == Effect::Deny && !keys.all(is_principal_key) {

@@ -15,12 +15,12 @@ pub enum Outcome {
     Allowed,
     /// The request must be refused.
     Denied,
-    /// The object's ACL or tags decide. Evaluate again with them.
+    /// The outcome depends on the object's ACL or tags. Evaluate again with them.
     DependsOnObject,
 }
 
-/// An outcome and its reason. `Display` gives the full explanation, which is for the log and for
-/// administrators: it can name another account's statements.
+/// An outcome and its reason. `Display` gives the full explanation. That is only for the log and
+/// for administrators, because it can name another account's statements.
 #[derive(Debug, Clone, Copy)]
 #[must_use]
 pub struct Decision<'a> {
@@ -41,7 +41,7 @@ pub(crate) struct Cited<'a> {
     pub(crate) statement: &'a Statement,
 }
 
-/// An Allow that would apply but for the named condition.
+/// An Allow that would apply except for the named condition.
 pub(crate) type NearMiss<'a> = Option<(Cited<'a>, &'a str)>;
 
 #[derive(Debug, Clone, Copy)]
@@ -55,13 +55,13 @@ pub(crate) enum Reason<'a> {
 
     Deny(Cited<'a>),
     UnevaluableDeny(Cited<'a>),
-    /// It may apply to some of the resources with a prefix.
+    /// The Deny may apply to some of the resources under a prefix.
     PartialDeny(Cited<'a>),
-    /// It applies to the named base of a fork.
+    /// The Deny applies to the named base bucket of a fork.
     BaseDeny(Cited<'a>, &'a str),
-    /// The action could publish objects that the caller is denied in this base.
+    /// The action could publish objects that the caller may not read in this base bucket.
     OpensBase(Cited<'a>, &'a str),
-    /// The action changes the audit log's bucket, and the caller lacks the right for that.
+    /// The action changes the audit log's bucket, and the caller lacks the permission for that.
     AuditLog,
     NoIdentityAllow(NearMiss<'a>),
     NoResourceAllow(NearMiss<'a>),
@@ -70,7 +70,7 @@ pub(crate) enum Reason<'a> {
     OutsideReleasedLimit(&'a KeyPolicy),
     NotForReleasedKeys,
     ForeignObject(&'a Account),
-    /// The named switch of the public access block cancels an Allow or a grant.
+    /// The named setting of the public access block overrides an Allow or a grant.
     Blocked(&'static str),
     Unsigned,
     NotFirstAccount,
@@ -90,13 +90,14 @@ impl Reason<'_> {
 }
 
 impl Decision<'_> {
-    /// False also if the outcome depends on the object.
+    /// Whether the request is allowed. Returns false if the outcome depends on the object.
     #[must_use]
     pub fn is_allowed(&self) -> bool {
         self.outcome == Outcome::Allowed
     }
 
-    /// Whether a Deny statement decided, or the protection of the audit log, which acts like one.
+    /// Whether the decision came from a Deny statement, or from the audit log's protection, which
+    /// acts like one.
     #[must_use]
     pub const fn is_explicit_deny(&self) -> bool {
         matches!(
@@ -126,7 +127,8 @@ impl Decision<'_> {
         }
     }
 
-    /// `text`, followed by the reason why the client's address is unknown if it is and the refusal depends on it.
+    /// Appends to `text` why the client's address is unknown, if it is unknown and the denial may
+    /// depend on it.
     #[must_use]
     pub fn with_address_note(&self, text: String, unknown: Option<impl fmt::Display>) -> String {
         match unknown.filter(|_| self.tests_address()) {
@@ -135,8 +137,8 @@ impl Decision<'_> {
         }
     }
 
-    /// Whether a Deny decided that applies whatever the undecided condition keys are, and in each session of the
-    /// identity.
+    /// Whether the decision came from a Deny that applies regardless of the undecided condition
+    /// keys, and in every session of the identity.
     #[must_use]
     pub fn is_certain_deny(&self) -> bool {
         const OF_ROLE_SESSION: [&str; 3] =
@@ -154,7 +156,8 @@ impl Decision<'_> {
         }
     }
 
-    /// The deciding statement or the missing right, without the action and the outcome.
+    /// Describes the deciding statement or the missing permission, without the action and the
+    /// outcome.
     #[must_use]
     pub fn explanation(&self) -> String {
         let is_assumed = self.identity.is_some_and(Identity::is_assumed);
@@ -171,19 +174,19 @@ impl Decision<'_> {
         format!("{text}{}", Missed(near_miss))
     }
 
-    /// The action that was decided.
+    /// Returns the action that was evaluated.
     #[must_use]
     pub const fn action(&self) -> &str {
         self.action
     }
 
-    /// The resource that it was decided on.
+    /// Returns the resource that was evaluated.
     #[must_use]
     pub const fn resource(&self) -> &str {
         self.resource
     }
 
-    /// The message of a 403 response. It reveals nothing about policies or about the object.
+    /// Returns the message for a 403 response. It reveals nothing about policies or the object.
     #[must_use]
     pub fn client_message(&self) -> String {
         let (action, resource) = (self.action, self.resource);
@@ -319,7 +322,7 @@ impl fmt::Display for Reason<'_> {
     }
 }
 
-/// The end of an explanation that has a near miss.
+/// Formats the suffix of an explanation that mentions a near miss.
 struct Missed<'a>(NearMiss<'a>);
 
 impl fmt::Display for Missed<'_> {

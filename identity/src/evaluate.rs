@@ -1,12 +1,14 @@
-//! Decides one action on one resource, by the rules of AWS IAM and S3.
+//! Authorizes one action on one resource, by the rules of AWS IAM and S3.
 //!
-//! 1. A Deny in any policy decides. Only the owner's root key is exempt, for the bucket policy.
+//! 1. A Deny in any policy wins. The only exception is the owner's root key managing the bucket
+//!    policy.
 //! 2. The key's limit must allow the request.
-//! 3. In the owner's account, one Allow is enough: the root key, the user's policies, or a
+//! 3. Within the owner's account, one Allow is enough: the root key, the user's policies, or a
 //!    statement or grant that names the user or everyone.
 //! 4. From outside that account, the resource must allow the request, and a user also needs an
 //!    Allow of their own.
-//! 5. Only the caller's own rights in the owner's account allow deleting a snapshot, or changing the audit log.
+//! 5. Deleting a snapshot or changing the audit log can be allowed only by the caller's own
+//!    permissions in the owner's account.
 
 mod acl;
 mod audit_log;
@@ -34,30 +36,30 @@ pub struct Query<'a> {
     pub action: &'a str,
     /// The ARN of the resource, or `*` for an action without one.
     pub resource: &'a str,
-    /// The bucket of the resource. With `None`, an S3 resource is taken to belong to the sender's
+    /// The bucket of the resource. With `None`, an S3 resource is assumed to belong to the sender's
     /// account, as for `CreateBucket`.
     pub bucket: Option<&'a BucketAccess>,
-    /// `None` if the object has not been read. An object that is missing or has no stored ACL is
-    /// [`ObjectAccess::private`] of the bucket's owner.
+    /// The object's owner and ACL, or `None` if the object has not been read. For an object that is
+    /// missing or has no stored ACL, pass [`ObjectAccess::private`] of the bucket's owner.
     pub object: Option<&'a ObjectAccess>,
     /// The request's condition keys.
     pub conditions: &'a dyn Conditions,
 }
 
-/// Decides a query. It allocates only for conditions and variables of relevant statements.
+/// Evaluates a query. Allocates only for the conditions and variables of relevant statements.
 pub fn evaluate<'a>(query: &Query<'a>) -> Decision<'a> {
     Evaluation::of(query, AclRight::for_action(query.action)).decide()
 }
 
-/// Decides an action on all resources whose ARNs begin with `query.resource`. One Allow must include them all, and
-/// no Deny may apply to any of them.
+/// Evaluates an action on all resources whose ARNs begin with `query.resource`. One Allow must
+/// include them all, and no Deny may apply to any of them.
 pub fn evaluate_prefix<'a>(query: &Query<'a>) -> Decision<'a> {
     let mut evaluation = Evaluation::of(query, AclRight::for_action(query.action));
     evaluation.search.extent = Extent::Prefix;
     evaluation.decide()
 }
 
-/// Decides an action on an object that the same request creates, such as `s3:PutObjectAcl` for an
+/// Evaluates an action on an object that the same request creates, such as `s3:PutObjectAcl` for an
 /// upload with `x-amz-acl`. WRITE on the bucket includes setting the new object's ACL and tags.
 pub fn evaluate_new_object<'a>(query: &Query<'a>) -> Decision<'a> {
     let mut evaluation = Evaluation::of(query, AclRight::for_new_object(query.action));
@@ -67,7 +69,7 @@ pub fn evaluate_new_object<'a>(query: &Query<'a>) -> Decision<'a> {
     evaluation.decide()
 }
 
-/// Decides an action that involves no bucket, such as those of `iam:` and `admin:`.
+/// Evaluates an action that involves no bucket, such as those of `iam:` and `admin:`.
 pub fn evaluate_identity<'a>(
     identity: &'a Identity,
     action: &'a str,
@@ -95,13 +97,15 @@ const BUCKET_POLICY_ACTIONS: [&str; 3] = [
     "s3:PutBucketPolicy",
     "s3:DeleteBucketPolicy",
 ];
-/// Keys with a released limit could not do these, although their `s3:*` matches them.
+/// Actions that keys from `holdfast admin key create` may not perform, although their `s3:*`
+/// matches. The actions are newer than that kind of key.
 const NEWER_THAN_RELEASED_KEYS: [&str; 3] = [
     "s3:PutBucketPolicy",
     "s3:PutBucketWebsite",
     "s3:DeleteBucketWebsite",
 ];
-/// A bucket policy can't allow this: `s3:*` includes the right to write that policy.
+/// A bucket policy can't allow this action, because `s3:*` includes the permission to write that
+/// policy.
 const DELETE_SNAPSHOT: &str = "holdfast:DeleteSnapshot";
 const BY_OWN_RIGHTS_ONLY: [&str; 2] = [DELETE_SNAPSHOT, CHANGE_AUDIT_LOG];
 const KEY_LIMIT: &str = "the key's limit";
@@ -171,7 +175,7 @@ impl<'a> Evaluation<'a> {
         names.iter().any(|name| name.eq_ignore_ascii_case(action))
     }
 
-    /// The rules that no policy or ACL can change.
+    /// Applies the rules that no policy or ACL can override.
     fn fixed_rule(&self) -> Option<Reason<'a>> {
         let (action, resource) = (self.search.action, self.search.resource);
         let is_about_policy = self.is_action(&BUCKET_POLICY_ACTIONS);
@@ -294,7 +298,7 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-/// Allows if both allow. The first gives the reason.
+/// Allows only if both allow, with the reason of the first.
 fn both<'a>(first: Reason<'a>, second: impl FnOnce() -> Reason<'a>) -> Reason<'a> {
     if first.outcome() == Outcome::Denied {
         return first;
@@ -306,7 +310,7 @@ fn both<'a>(first: Reason<'a>, second: impl FnOnce() -> Reason<'a>) -> Reason<'a
     }
 }
 
-/// Allows if one of the two allows. Of two refusals it returns the more helpful one.
+/// Allows if either allows. If both deny, returns the more helpful reason.
 fn either<'a>(first: Reason<'a>, second: impl FnOnce() -> Reason<'a>) -> Reason<'a> {
     if first.outcome() == Outcome::Allowed {
         return first;
@@ -327,7 +331,7 @@ fn either<'a>(first: Reason<'a>, second: impl FnOnce() -> Reason<'a>) -> Reason<
     }
 }
 
-/// Whether a bucket policy can name the action. Those of `holdfast:` are about a bucket's history.
+/// Whether a bucket policy can name the action. The `holdfast:` actions concern a bucket's history.
 pub(crate) fn is_bucket_action(action: &str) -> bool {
     is_of_service(action, "s3") || is_of_service(action, "holdfast")
 }

@@ -1,8 +1,10 @@
-//! Ends the grants of bucket policies and trust policies to a name that its user or role has given up.
+//! Revokes the grants in bucket policies and trust policies to a name that a user or role no longer
+//! has.
 //!
-//! Otherwise the next owner of the name would inherit them. AWS replaces such a principal with its unique id. Here
-//! `user/ann` becomes `gone/ann`, which matches no caller. It is no longer than the name, so the policy stays within
-//! its size limit, and every release can read it.
+//! Otherwise the next owner of the name would inherit them. AWS replaces such a principal with its
+//! unique id. Here `user/ann` becomes `gone/ann`, which matches no caller. The replacement is no
+//! longer than the original, so the policy stays within its size limit, and every release can read
+//! it.
 
 use std::slice;
 
@@ -12,9 +14,11 @@ use crate::arn::{self, IAM_PREFIX, STS_PREFIX};
 
 const GONE: &str = "gone/";
 
-/// The document without its grants to the user or role with the ARN `former`, whatever its path. `None` if it has none.
+/// Returns the document without its grants to the user or role `former`, an ARN whose path is
+/// ignored. Returns `None` if there are no such grants.
 ///
-/// A grant is the `Principal` of an Allow or the `NotPrincipal` of a Deny. A Deny of the name stays.
+/// A grant is the `Principal` of an Allow or the `NotPrincipal` of a Deny. A Deny of the name is
+/// kept.
 #[must_use]
 pub fn without_grants_to(document: &str, former: &str) -> Option<String> {
     let mut json: Value = serde_json::from_str(document.trim_start_matches('\u{feff}')).ok()?;
@@ -47,7 +51,7 @@ fn items(one_or_list: &mut Value) -> &mut [Value] {
     }
 }
 
-/// The replacement for `principal`, if it is `former` or one of its sessions.
+/// Returns the replacement for `principal` if it is `former` or one of its sessions.
 fn marked(principal: &str, former: &str) -> Option<String> {
     let (account, (kind, name)) = (arn::account_of(principal)?, principal.split_once('/')?);
     let entity = match kind.starts_with(STS_PREFIX) && kind.ends_with(":assumed-role") {

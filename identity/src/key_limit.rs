@@ -1,4 +1,4 @@
-//! Upper bounds on the rights of a single access key.
+//! Upper bounds on the permissions of a single access key.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use crate::arn::{self, S3_PREFIX};
 use crate::policy::Pattern;
 use crate::{AccessPolicy, PolicyKind};
 
-/// A request needs the consent of its key's limit, whatever other policies and ACLs allow.
+/// An upper bound on a key's permissions. It must allow a request, whatever other policies and ACLs
+/// allow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyLimit {
     /// The limit of a root key made by `holdfast admin key create`. The key can use S3 only, and
@@ -29,7 +30,7 @@ impl KeyLimit {
         }
     }
 
-    /// Reads a key's policy that was given through IAM. An unreadable policy allows nothing.
+    /// Parses a key's policy that was set through IAM. An unreadable policy allows nothing.
     #[must_use]
     pub fn of_iam_policy(stored: &str) -> Self {
         let policy = AccessPolicy::parse_stored(stored, PolicyKind::Identity);
@@ -95,11 +96,12 @@ impl From<Glob> for String {
 }
 
 const ALL: &[&str] = &["s3:*"];
-/// Every action that changes nothing matches one of these.
+/// Every read-only action matches one of these patterns.
 const READS: &[&str] = &["s3:Get*", "s3:List*"];
 
 impl KeyPolicy {
-    /// Allows all of S3, or only reads, in the named buckets. No names means all buckets.
+    /// Creates a policy that allows all S3 actions, or only reads, on the named buckets. An empty
+    /// list means all buckets.
     #[must_use]
     pub fn new(read_only: bool, buckets: &[impl AsRef<str>]) -> Self {
         let actions = if read_only { READS } else { ALL };
@@ -149,7 +151,7 @@ impl KeyPolicy {
     }
 }
 
-/// A short description: `S3`, `S3: films, photos`, `reads: films`.
+/// Formats a short description, such as `S3`, `S3: films, photos` or `reads: films`.
 impl fmt::Display for KeyPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, statement) in self.statement.iter().enumerate() {

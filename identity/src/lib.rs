@@ -1,8 +1,8 @@
-//! Principals, access policies and their evaluation. No I/O.
+//! Principals, access policies and their evaluation. This crate does no I/O.
 //!
-//! The policy language and the rules of evaluation are those of AWS IAM and S3. A caller loads an
+//! The policy language and the evaluation rules are those of AWS IAM and S3. A caller loads an
 //! [`Identity`] and a [`BucketAccess`], and calls [`evaluate`] once for each pair of action and
-//! resource. The [`Decision`] names the statement that decided, or the right that is missing.
+//! resource. The [`Decision`] names the deciding statement or the missing permission.
 //!
 //! Evaluation fails closed: a Deny that can't be evaluated applies, and such an Allow does not.
 //! Authentication, storage and the list of actions that an operation needs are left to the callers.

@@ -4,38 +4,38 @@
 
 use std::ops::RangeInclusive;
 
-/// The size of a bucket policy, with white space.
+/// Maximum size of a bucket policy, including white space.
 pub const BUCKET_POLICY_BYTES: usize = 20 * 1024;
-/// The size of an identity policy, with white space.
+/// Maximum size of an identity policy, including white space.
 pub const POLICY_TEXT_BYTES: usize = 128 * 1024;
-/// The size of any identity policy, by [`policy_chars`].
+/// Maximum size of any identity policy, measured by [`policy_chars`].
 pub const IDENTITY_POLICY_CHARS: usize = 10_240;
-/// The size of a managed policy, by [`policy_chars`].
+/// Maximum size of a managed policy, measured by [`policy_chars`].
 pub const MANAGED_POLICY_CHARS: usize = 6144;
-/// The size of the policy that limits a key, by [`policy_chars`].
+/// Maximum size of the policy that limits a key, measured by [`policy_chars`].
 pub const KEY_LIMIT_CHARS: usize = 2048;
-/// The managed policies attached to one user or group.
+/// Maximum number of managed policies attached to one user, group or role.
 pub const ATTACHED_POLICIES: usize = 10;
-/// The groups of one user.
+/// Maximum number of groups of one user.
 pub const GROUPS_PER_USER: usize = 10;
-/// The versions of one managed policy.
+/// Maximum number of versions of one managed policy.
 pub const POLICY_VERSIONS: usize = 5;
-/// The grants in one ACL.
+/// Maximum number of grants in one ACL.
 pub const ACL_GRANTS: usize = 100;
-/// The uses of policy variables in one policy.
+/// Maximum number of variable references in one policy.
 pub const POLICY_VARIABLES: usize = 100;
-/// The value of a policy variable. A statement with a longer one can't be evaluated.
+/// Maximum length of a policy variable's value. A statement with a longer value can't be evaluated.
 pub const VARIABLE_VALUE_BYTES: usize = 1024;
 
 const _: () = assert!(MANAGED_POLICY_CHARS <= IDENTITY_POLICY_CHARS);
 
-/// The size of a policy as IAM counts it: characters without white space.
+/// Returns the size of a policy as IAM counts it: characters excluding white space.
 #[must_use]
 pub fn policy_chars(text: &str) -> usize {
     text.chars().filter(|c| !c.is_ascii_whitespace()).count()
 }
 
-/// From one to twelve hours, as at AWS.
+/// The valid values of a role's maximum session duration: one to twelve hours, as on AWS.
 pub const MAX_SESSION_SECONDS: RangeInclusive<u32> = 3600..=43_200;
 
 /// A key pair of another store that can't be used here.

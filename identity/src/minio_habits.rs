@@ -1,25 +1,31 @@
-//! The table of MinIO's habits: what Holdfast translates, ignores or refuses.
+//! Tables of MinIO-specific behaviour, and whether Holdfast translates, ignores or rejects each
+//! item.
 //!
-//! `holdfast server` consults its variables, the gateway its implied rights, the policy checker its actions, and the
-//! importer its policy and lifecycle rules. A protection is translated or refused, and never ignored.
+//! `holdfast server` uses the table of variables, the gateway the implied permissions, the policy
+//! checker the actions, and the importer the policy and lifecycle rules. A security setting is
+//! always translated or rejected, never ignored.
 
 use self::Treatment::{Ignored, Protection, Refused, Translated};
 use crate::action_matches;
 
-/// What `holdfast server` does with a variable, or with the same setting in MinIO's volume.
+/// How `holdfast server` handles a MinIO environment variable, or the same setting in MinIO's
+/// volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Treatment {
-    /// It has the same effect here.
+    /// The setting has the same effect here.
     Translated,
-    /// The same for a protection. The text names the consequence for a store that lacks it.
+    /// A security setting that has the same effect here. The text states the consequence for a
+    /// store that lacks it.
     Protection(&'static str),
-    /// A protection that can't be translated. The text names the consequence of going without it.
+    /// A security setting that can't be translated. The text states the consequence of running
+    /// without it.
     Refused(&'static str),
-    /// It protects nothing, and causes a warning.
+    /// A setting that is not about security. It is ignored with a warning.
     Ignored,
 }
 
-/// A pattern of names, the value that needs no treatment, and the treatment of all others. The first match counts.
+/// Each entry has a name pattern, the value that needs no handling, and the handling of all other
+/// values. The first match is used.
 #[rustfmt::skip]
 const VARIABLES: &[(&str, &str, Treatment)] = &[
     ("MINIO_ROOT_USER*", "", Translated),
@@ -61,7 +67,7 @@ const VARIABLES: &[(&str, &str, Treatment)] = &[
     ("MINIO_WORM", "off", Refused("Objects can be changed, unless their bucket has object lock.")),
 ];
 
-/// Returns whether a switch is on, by the words that MinIO accepts.
+/// Parses a boolean setting, accepting the same words as MinIO.
 #[must_use]
 pub fn switch(value: &str) -> Option<bool> {
     match &*value.trim().to_ascii_lowercase() {
@@ -71,7 +77,7 @@ pub fn switch(value: &str) -> Option<bool> {
     }
 }
 
-/// The treatment of a variable with this value, and the value that needs none.
+/// Returns how to handle a variable with this value, and the value that needs no handling.
 #[must_use]
 pub fn variable(name: &str, value: &str) -> (Treatment, &'static str) {
     let Some(&(_, neutral, treatment)) = VARIABLES.iter().find(|it| action_matches(it.0, name))
@@ -83,16 +89,17 @@ pub fn variable(name: &str, value: &str) -> (Treatment, &'static str) {
     (if is_neutral { Translated } else { treatment }, neutral)
 }
 
-/// The operations for which MinIO demands no right to the action, where AWS does. A Deny of it still applies here.
+/// Actions that AWS requires for the listed operations, but MinIO does not. A Deny of the action
+/// still applies here.
 const IMPLIED_RIGHTS: [(&str, &[&str]); 6] = [
     ("s3:PutObjectTagging", UPLOADS),
     // Only where the ACL is ignored.
     ("s3:PutObjectAcl", UPLOADS),
     ("s3:GetObjectTagging", &["CopyObject"]),
     ("s3:GetObjectVersionTagging", &["CopyObject"]),
-    // The list then has the buckets that the caller may list or locate.
+    // The list then contains the buckets that the caller may list or locate.
     ("s3:ListAllMyBuckets", &["ListBuckets"]),
-    // To learn that the object does not exist.
+    // AWS requires this for revealing that an object does not exist.
     (
         "s3:ListBucket",
         &[
@@ -123,7 +130,8 @@ pub fn is_implied(action: &str, operation: &str) -> bool {
         .any(|it| it.0 == action && it.1.contains(&operation))
 }
 
-/// MinIO's actions for extensions that Holdfast refuses to everyone, so that a Deny of one is complete.
+/// MinIO's actions for extensions that Holdfast rejects for everyone, so a Deny of them is always
+/// satisfied.
 const REFUSED_ACTIONS: [&str; 5] = [
     "s3:ForceDeleteBucket",
     "s3:ListenBucketNotification",
@@ -138,7 +146,8 @@ pub fn has_refused_action(pattern: &str) -> bool {
     REFUSED_ACTIONS.iter().any(|it| action_matches(pattern, it))
 }
 
-/// MinIO decides the requests of the second action by the first. Allowing only the second has no effect there.
+/// Pairs of actions. MinIO authorizes requests for the second action by the first, so allowing only
+/// the second has no effect there.
 pub(crate) const DECIDED_BY: [(&str, &str); 7] = [
     ("s3:GetObject", "s3:GetObjectVersion"),
     ("s3:DeleteObject", "s3:DeleteObjectVersion"),
@@ -155,10 +164,11 @@ pub(crate) const ALSO_DENIED: [(&str, &str); 3] = [
     ("s3:PutBucketPolicy", "s3:PutBucketOwnershipControls"),
     ("s3:PutBucketPolicy", "s3:PutBucketPublicAccessBlock"),
 ];
-/// The calls that give a temporary key without an Allow. MinIO has only the first.
+/// The calls that issue a temporary key without an Allow. MinIO has only the first.
 pub(crate) const OWN_SESSION_ACTIONS: [&str; 2] = ["sts:AssumeRole", "sts:GetSessionToken"];
 
-/// MinIO accepts "keep the N newest noncurrent versions" without a number of days. Here the others expire after one.
+/// Rewrites a MinIO lifecycle document. MinIO accepts "keep the N newest noncurrent versions"
+/// without a number of days. Here the older versions then expire after one day.
 #[must_use]
 pub fn translate_lifecycle(document: &str) -> String {
     const START: &str = "<NoncurrentVersionExpiration>";

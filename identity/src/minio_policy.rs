@@ -1,8 +1,9 @@
-//! Rewrites a MinIO policy so that it gives the same S3 rights here.
+//! Rewrites a MinIO policy so that it grants the same S3 permissions here.
 //!
-//! MinIO reads AWS's policy language in its own way, so an unchanged document would both lose and gain rights. Where no
-//! exact rewrite exists, the result allows less. `tests/identity/test_minio_import.py` and `tests/links/test_minio_rights.py`
-//! compare the rules with a real MinIO.
+//! MinIO interprets AWS's policy language differently, so an unchanged document would both lose and
+//! gain permissions. Where no exact rewrite exists, the result allows less.
+//! `tests/identity/test_minio_import.py` and `tests/links/test_minio_rights.py` compare the rules
+//! with a real MinIO.
 
 mod anonymous;
 
@@ -16,7 +17,7 @@ use crate::limits::policy_chars;
 use crate::minio_habits::{ALSO_ALLOWED, ALSO_DENIED, DECIDED_BY, OWN_SESSION_ACTIONS};
 use crate::{AccessPolicy, PolicyError, PolicyKind, action_matches};
 
-/// An Allow with `NotAction` must not grant these.
+/// Actions of other services, which an Allow with `NotAction` must not grant.
 const OTHER_SERVICES: [&str; 5] = ["admin:*", "holdfast:*", "iam:*", "kms:*", "sts:*"];
 
 /// Condition keys whose values differ in MinIO, so that a Deny could lose its effect.
@@ -35,9 +36,10 @@ type Patterns = BTreeSet<String>;
 /// The scope of the resource `BUCKET/*`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Coverage {
-    /// In a bucket policy.
+    /// Only the objects, as in a bucket policy.
     Objects,
-    /// In other policies, for which MinIO matches a request about a bucket as `BUCKET/`.
+    /// The objects and the bucket. In other policies, MinIO matches a request about a bucket as
+    /// `BUCKET/`.
     ObjectsAndBucket,
 }
 
@@ -70,7 +72,8 @@ pub enum TranslationError {
 
 /// A rewritten policy.
 pub struct Translation {
-    /// `None` if no statement is about S3. Equal policies give equal text, although MinIO shuffles their lists.
+    /// The rewritten policy, or `None` if no statement is about S3. Equal policies give equal text,
+    /// although MinIO reorders their lists.
     pub document: Option<String>,
     /// The actions of other services, which were left out.
     pub dropped: Patterns,
@@ -102,7 +105,8 @@ struct Statement {
     condition: Option<Value>,
 }
 
-/// Fails if the result would be invalid, longer than `max_chars`, or more permissive than the original.
+/// Rewrites a policy. Fails if the result would be invalid, longer than `max_chars`, or more
+/// permissive than the original.
 pub fn translate(
     policy: &Value,
     kind: PolicyKind,
@@ -138,15 +142,17 @@ pub fn translate(
     })
 }
 
-/// The text that releases up to 0.22 stored for a bucket policy of MinIO. It could allow more than the original.
+/// Returns the text that releases up to 0.22 stored for a MinIO bucket policy. That text could
+/// allow more than the original.
 #[must_use]
 pub fn rewrite_of_0_22(policy: &Value) -> Option<String> {
     let (kept, _) = rewrite(policy, PolicyKind::Bucket, Coverage::ObjectsAndBucket).ok()?;
     Some(document(&kept))
 }
 
-/// Whether a stored bucket policy may have got a right on the bucket from [`rewrite_of_0_22`]. Without the bucket among
-/// the resources, MinIO accepts an action on it only through a wildcard or `NotAction`.
+/// Whether [`rewrite_of_0_22`] may have added a bucket-level permission to a stored bucket policy.
+/// If the bucket is not among the resources, MinIO accepts a bucket action only through a wildcard
+/// or `NotAction`.
 #[must_use]
 pub fn may_be_widened(stored: &str) -> bool {
     let policy: Value = serde_json::from_str(stored).unwrap_or_default();
@@ -161,7 +167,8 @@ pub fn may_be_widened(stored: &str) -> bool {
     })
 }
 
-/// Whether a rewritten bucket policy has a Deny that can apply to signed requests, as none does in MinIO.
+/// Whether a rewritten bucket policy has a Deny that can apply to signed requests. In MinIO, bucket
+/// policies never apply to those.
 #[must_use]
 pub fn denies_users(document: &str) -> bool {
     let policy: Value = serde_json::from_str(document).unwrap_or_default();
@@ -177,7 +184,7 @@ fn document(statements: &[Statement]) -> String {
     json!({"Version": "2012-10-17", "Statement": statements}).to_string()
 }
 
-/// The statements about S3, and the actions of other services.
+/// Returns the rewritten S3 statements, and the dropped actions of other services.
 fn rewrite(
     policy: &Value,
     kind: PolicyKind,
@@ -201,8 +208,10 @@ fn rewrite(
     Ok((kept, dropped))
 }
 
-/// MinIO applies a bucket policy only to requests without a signature, and Holdfast to all. That is harmless while a
-/// signature changes nothing, because the caller could leave it out. Such a policy stays as `mc anonymous` knows it.
+/// Restricts a bucket policy to anonymous requests where necessary. MinIO applies a bucket policy
+/// only to unsigned requests, and Holdfast to all. That is harmless if a signature makes no
+/// difference, because the caller could omit it. Such a policy is left in the form that
+/// `mc anonymous` recognizes.
 fn limit_to_anonymous_rights(statements: &mut Vec<Statement>) -> Result<(), TranslationError> {
     for statement in &*statements {
         let (condition, is_allow) = (
@@ -225,7 +234,8 @@ fn limit_to_anonymous_rights(statements: &mut Vec<Statement>) -> Result<(), Tran
 }
 
 impl Statement {
-    /// MinIO lets no anonymous request change a version's retention, whatever the policy says.
+    /// Returns a Deny of anonymous retention changes if this Allow covers them. MinIO never permits
+    /// those, whatever the policy says.
     fn retention_deny(&self) -> Option<Self> {
         let covers = |list: &Option<Patterns>| list.as_ref().map(|it| has(it, PUT_RETENTION));
         let is_covered = covers(&self.action).unwrap_or(covers(&self.not_action) == Some(false));
@@ -252,7 +262,8 @@ impl Statement {
             && !json!(self).to_string().contains("${")
     }
 
-    /// The part that denies temporary keys. They need no Allow, so dropping it would grant a right.
+    /// Returns the part of the statement that denies temporary keys. They need no Allow, so
+    /// dropping the Deny would grant a permission.
     fn session_deny(&self) -> Option<Self> {
         let mut actions = self.action.iter().flatten();
         let denies = self.effect == Effect::Deny
@@ -272,7 +283,7 @@ impl Statement {
         })
     }
 
-    /// `None` if it is not about S3.
+    /// Rewrites the statement. Returns `None` if it is not about S3.
     fn translate(
         mut self,
         coverage: Coverage,
@@ -318,7 +329,7 @@ fn actions(
             _ => return Err(TranslationError::NoService(action)),
         };
     }
-    // To MinIO this is another name of GetObject.
+    // MinIO treats this action as an alias of GetObject.
     if kept.contains("s3:GetObjectVersion") {
         kept.insert("s3:GetObject".to_owned());
     }

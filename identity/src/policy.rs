@@ -24,18 +24,19 @@ pub(crate) use truth::Truth;
 
 use crate::arn;
 
-/// The place where a policy is attached.
+/// The kind of entity that a policy is attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PolicyKind {
-    /// On a user, a group or a key. Its statements have no principal.
+    /// A user, a group or a key. The statements have no principal.
     Identity,
-    /// On a bucket. Each statement has a principal.
+    /// A bucket. Each statement has a principal.
     Bucket,
-    /// On a role: who may assume it. Each statement has a principal, and none has a resource.
+    /// A role, to specify who may assume it. Each statement has a principal, and none has a
+    /// resource.
     Trust,
 }
 
-/// The reason why a document is refused.
+/// Why a policy document is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {cause}")]
 pub struct PolicyError {
@@ -77,11 +78,11 @@ pub struct AccessPolicy {
 impl AccessPolicy {
     /// Parses and validates a document.
     ///
-    /// It accepts a string in place of a list, actions in any letter case, a byte order mark and
-    /// a missing `Version`. As at AWS, `${…}` is a variable only with the version `2012-10-17`.
+    /// Accepts a string in place of a list, actions in any letter case, a byte order mark and a
+    /// missing `Version`. As on AWS, `${…}` is a variable only with the version `2012-10-17`.
     ///
     /// # Errors
-    /// The first mistake, with its place. Unknown and repeated elements are mistakes.
+    /// The first error, with its location. Unknown and repeated elements are errors.
     pub fn parse(text: &str, kind: PolicyKind) -> Result<Self, PolicyError> {
         let statements = parse::document(text, kind)?;
         Ok(Self {
@@ -97,7 +98,8 @@ impl AccessPolicy {
         Self::parse(text, kind).unwrap_or_else(|_| Self::deny_all())
     }
 
-    /// One policy with the statements of all, as a session's policies count together.
+    /// Combines the statements of several policies into one, because a session's policies apply
+    /// together.
     #[must_use]
     pub fn union<'a>(policies: impl IntoIterator<Item = &'a Self>) -> Self {
         let statements = policies.into_iter().flat_map(|it| &it.statements);
@@ -108,7 +110,7 @@ impl AccessPolicy {
         }
     }
 
-    /// The substitute for a stored policy that can't be read.
+    /// Returns the policy that stands in for an unreadable stored one.
     #[must_use]
     pub fn deny_all() -> Self {
         Self {
@@ -118,9 +120,9 @@ impl AccessPolicy {
         }
     }
 
-    /// Whether a bucket policy is public by AWS's definition: it has an Allow for the principal
-    /// `*` that no condition restricts to fixed principals, sources or narrow networks. Unlike
-    /// at AWS, narrow networks that add up to a large part of the internet are public.
+    /// Whether a bucket policy is public by AWS's definition: it has an Allow for the principal `*`
+    /// that no condition restricts to fixed principals, sources or narrow networks. Unlike on AWS,
+    /// narrow networks that add up to a large part of the internet count as public.
     #[must_use]
     pub const fn is_public(&self) -> bool {
         self.is_public
@@ -132,8 +134,8 @@ impl AccessPolicy {
         self.with_effect(Effect::Deny).next().is_some()
     }
 
-    /// A copy without the Denies that hold for every caller alike and test only a write's encryption. The other
-    /// statements keep their indexes.
+    /// Returns a copy without the Denies that apply to all callers and test only a write's
+    /// encryption. The other statements keep their indexes.
     #[must_use]
     pub fn without_encryption_requirements(&self) -> Self {
         let mut rest = self.clone();
@@ -154,8 +156,8 @@ impl AccessPolicy {
         rest
     }
 
-    /// The indexes of the Denies that can apply, for some caller, to the action on `resource`. A final `*` in
-    /// `resource` stands for any text.
+    /// Returns the indexes of the Denies that can apply, for some caller, to the action on
+    /// `resource`. A final `*` in `resource` stands for any text.
     #[must_use]
     pub fn possible_denies(
         &self,
@@ -172,14 +174,14 @@ impl AccessPolicy {
         possible.map(|(index, _)| index).collect()
     }
 
-    /// The `Resource` patterns of its Allow statements, as they were written.
+    /// Returns the `Resource` patterns of the Allow statements, as they were written.
     pub fn allowed_resources(&self) -> impl Iterator<Item = &str> {
         let allows = self.with_effect(Effect::Allow).map(|(_, it)| &it.resources);
         let listed = allows.filter(|it| !it.is_negated);
         listed.flat_map(|it| &it.patterns).map(Pattern::text)
     }
 
-    /// The condition keys and variables that it uses, spelled as for
+    /// Returns the condition keys and variables that the policy uses, spelled as for
     /// [`Conditions::get`](crate::Conditions::get). Keys may repeat.
     pub fn condition_keys(&self) -> impl Iterator<Item = &str> {
         self.statements.iter().flat_map(Statement::keys)
@@ -237,13 +239,13 @@ impl AccessPolicy {
         self.is_unreadable
     }
 
-    /// The statements with this effect, each with its index in the document.
+    /// Returns the statements with this effect, each with its index in the document.
     pub(crate) fn with_effect(&self, effect: Effect) -> impl Iterator<Item = (usize, &Statement)> {
         let all = self.statements.iter().enumerate();
         all.filter(move |(_, statement)| statement.effect == effect)
     }
 
-    /// Whether it has a statement that differs from this one in its `Sid` at most.
+    /// Whether the policy has this statement, ignoring its `Sid`.
     pub(crate) fn contains(&self, statement: &Statement) -> bool {
         self.statements.iter().any(|it| it.is_same_rule(statement))
     }
@@ -256,7 +258,8 @@ enum ActionTarget {
 }
 
 impl ActionTarget {
-    /// Follows AWS's naming of actions. `None` for a name that shows neither kind.
+    /// Infers the kind from AWS's naming of actions. Returns `None` if the name indicates neither
+    /// kind.
     fn of(action: &str) -> Option<Self> {
         let action = action.to_ascii_lowercase();
         let has_any = |words: &[&str]| words.iter().any(|word| action.contains(word));

@@ -10,12 +10,12 @@ use crate::{AccessPolicy, Account, KeyLimit, KeyPolicy, TokenClaims, User, UserK
 pub enum Principal {
     /// The request has no signature.
     Anonymous,
-    /// The request has a valid signature of this identity's key.
+    /// The request has a valid signature by this identity's key.
     Signed(Arc<Identity>),
 }
 
 impl Principal {
-    /// The identity of a signed request.
+    /// Returns the identity of a signed request.
     #[must_use]
     pub fn identity(&self) -> Option<&Identity> {
         match self {
@@ -34,18 +34,19 @@ impl fmt::Display for Principal {
     }
 }
 
-/// An access key with its owner and its rights.
+/// An access key with its owner and its permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The account of the key.
     pub account: Account,
-    /// `None` for a root key of the account.
+    /// The key's user, or `None` for a root key of the account.
     pub user: Option<User>,
-    /// The public half of the key.
+    /// The access key id.
     pub access_key_id: String,
     /// The inline and attached policies of the user and of the user's groups.
     pub policies: Vec<GrantedPolicy>,
-    /// An upper bound on the rights of this key, or the policies of a session. It grants nothing.
+    /// An upper bound on the permissions of this key, or the policies of a session. It grants
+    /// nothing itself.
     pub key_limit: Option<KeyLimit>,
     /// Set for temporary credentials.
     pub session: Option<SessionFacts>,
@@ -54,15 +55,16 @@ pub struct Identity {
 /// The origin and issue time of temporary credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionFacts {
-    /// How they were obtained.
+    /// How the credentials were obtained.
     pub origin: SessionOrigin,
     /// The value of `aws:TokenIssueTime`, in milliseconds since 1970.
     pub issued_ms: u64,
-    /// The claims of the token that they were obtained with, also through a chain of roles.
+    /// The claims of the token that the credentials were obtained with, possibly through a chain of
+    /// roles.
     pub claims: Option<TokenClaims>,
 }
 
-/// How temporary credentials were obtained. A chain of sessions has the origin of its first.
+/// How temporary credentials were obtained. Chained sessions keep the origin of the first session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionOrigin {
     /// With this permanent access key.
@@ -86,7 +88,7 @@ pub struct GrantedPolicy {
 }
 
 impl Identity {
-    /// A root key without a limit.
+    /// Creates the identity of a root key without a limit.
     #[must_use]
     pub fn root(account: Account, access_key_id: impl Into<String>) -> Self {
         Self {
@@ -105,20 +107,21 @@ impl Identity {
         self.user.is_none()
     }
 
-    /// Whether the key has all rights of its account.
+    /// Whether the key has full permissions in its account.
     #[must_use]
     pub const fn is_unlimited_root(&self) -> bool {
         self.is_root() && self.key_limit.is_none()
     }
 
-    /// Whether the key has all rights of the first account.
+    /// Whether the key has full permissions in the first account.
     #[must_use]
     pub const fn is_cluster_root(&self) -> bool {
         self.is_unlimited_root() && self.account.id.is_first()
     }
 
-    /// The limit of a key made by `holdfast admin key create`. Such a key must not widen access
-    /// to a bucket: the caller refuses it new grants, another ownership and a weaker block.
+    /// Returns the limit of a key made by `holdfast admin key create`. Such a key must not widen
+    /// access to a bucket, so callers must deny it new grants, ownership changes and a weaker
+    /// public access block.
     #[must_use]
     pub fn released_limit(&self) -> Option<&KeyPolicy> {
         match &self.key_limit {
@@ -127,7 +130,7 @@ impl Identity {
         }
     }
 
-    /// Its policies and its limit, each with a name for messages.
+    /// Returns the identity's policies and its key limit, each with a name for messages.
     pub fn own_policies(&self) -> impl Iterator<Item = (&str, &AccessPolicy)> {
         let limit = match &self.key_limit {
             Some(KeyLimit::Policy(limit)) => Some(("the limit of the key or session", &**limit)),
@@ -139,7 +142,8 @@ impl Identity {
             .chain(limit)
     }
 
-    /// The permanent key that this is, or that its session was obtained with.
+    /// Returns this key's id if it is permanent, or else that of the permanent key that its session
+    /// was obtained with.
     #[must_use]
     pub fn permanent_key(&self) -> Option<&str> {
         match self.session.as_ref().map(|it| &it.origin) {
@@ -149,25 +153,25 @@ impl Identity {
         }
     }
 
-    /// The claims of the token that its session was obtained with.
+    /// Returns the claims of the token that the session was obtained with.
     #[must_use]
     pub fn claims(&self) -> Option<&TokenClaims> {
         self.session.as_ref()?.claims.as_ref()
     }
 
-    /// The user, unless it is a role or a federated user.
+    /// Returns the user, unless it is a role or a federated user.
     #[must_use]
     pub fn iam_user(&self) -> Option<&User> {
         self.user.as_ref().filter(|it| it.kind == UserKind::Iam)
     }
 
-    /// Whether it is the session of a role or of a federated user. Those own no access keys.
+    /// Whether this is the session of a role or of a federated user. Neither owns access keys.
     #[must_use]
     pub fn is_assumed(&self) -> bool {
         self.user.is_some() && self.iam_user().is_none()
     }
 
-    /// The ARN that GetCallerIdentity returns.
+    /// Returns the ARN that GetCallerIdentity reports.
     #[must_use]
     pub fn arn(&self) -> String {
         let account = self.account.id;
@@ -186,7 +190,7 @@ impl Identity {
         }
     }
 
-    /// The value of `aws:PrincipalArn`: for a role's session, the ARN of the role.
+    /// Returns the value of `aws:PrincipalArn`. For a role session, that is the ARN of the role.
     #[must_use]
     pub fn principal_arn(&self) -> String {
         match &self.user {
@@ -197,7 +201,7 @@ impl Identity {
         }
     }
 
-    /// The value of `aws:userid`.
+    /// Returns the value of `aws:userid`.
     #[must_use]
     pub fn user_id(&self) -> String {
         let Some(user) = &self.user else {

@@ -1,15 +1,16 @@
-//! Session tokens: `EXPIRY.RANDOM`.
+//! Session tokens, in the form `EXPIRY.RANDOM`.
 //!
-//! The expiry, in seconds since 1970, only selects the error for a session whose row is gone. SDKs renew their
-//! credentials after `ExpiredToken`, and give up after `InvalidToken`.
+//! The expiry is in seconds since 1970. It is used only to choose the error for a session whose row
+//! has been deleted. SDKs renew their credentials after `ExpiredToken`, and give up after
+//! `InvalidToken`.
 
-/// The token of a session. `random` must not be guessable.
+/// Formats a session token. `random` must not be guessable.
 #[must_use]
 pub fn session_token(expires_ms: u64, random: &str) -> String {
     format!("{}.{random}", expires_ms / 1000)
 }
 
-/// The expiry that a token claims. It is not authenticated.
+/// Returns the expiry that a token states. It is not authenticated.
 #[must_use]
 pub fn token_expiry_seconds(token: &str) -> Option<u64> {
     token.split_once('.')?.0.parse().ok()

@@ -44,7 +44,7 @@ fn with(mut statement: Value, element: &str, value: Value) -> Value {
     statement
 }
 
-/// `Value::Null` gives a user without policies.
+/// Creates a user with these statements. `Value::Null` gives a user without policies.
 fn user(account: Account, name: &str, statements: &Value) -> Identity {
     let granted = (!statements.is_null()).then(|| GrantedPolicy {
         source: "policy p".to_owned(),

@@ -1,10 +1,11 @@
-//! What pages of a listing cost, in rows and in time, where delete markers or old versions crowd.
+//! Measures the rows read and the time per listing page in buckets with many delete markers or old
+//! versions.
 //!
-//! `cargo run -p holdfast-metadata --example crowded_list_bench -- [MARKERS [VERSIONS]]` fills one
-//! bucket with 1,000,000 deleted keys, each a delete marker over one old version, between 1,000
-//! objects that are there; and another with one key of 100,000 versions between 1,000 others. Then
-//! it reads pages of 1,000 objects and of 1,000 versions. SQLite in a temporary folder, or the empty
-//! PostgreSQL database that `HOLDFAST_BENCH_POSTGRES` names.
+//! `cargo run -p holdfast-metadata --example crowded_list_bench -- [MARKERS [VERSIONS]]` fills two
+//! buckets. One has 1,000 live objects among 1,000,000 deleted keys, each a delete marker over one
+//! old version. The other has one key with 100,000 versions among 1,000 other keys. The benchmark
+//! then reads pages of 1,000 objects and of 1,000 versions. It uses SQLite in a temporary folder,
+//! or the empty PostgreSQL database that `HOLDFAST_BENCH_POSTGRES` names.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,13 +16,13 @@ use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_types::{FailureDomain, Region, SizeRule, SystemClock};
 use sqlx::Connection as _;
 
-/// Reads of each page; the shortest is printed, which has the least of what else the machine does.
+/// Number of reads of each page. The fastest is printed, because other load affects it least.
 const REPEATS: u32 = 5;
 
-/// Objects that are there, in both buckets.
+/// Number of live objects in each bucket.
 const VISIBLE: i64 = 1000;
 
-/// The key of many versions, in the middle of the others.
+/// The key with many versions, which sorts in the middle of the others.
 const CROWDED: &str = "000500/w";
 
 #[tokio::main]
@@ -75,7 +76,7 @@ async fn make_bucket(metadata: &Metadata, name: &str) -> Result<BucketId> {
     Ok(metadata.create_bucket(name, "bench", None).await?.id)
 }
 
-/// Rows to insert: for each `i` of `0..count`, SQL expressions of its columns.
+/// Rows to insert, given as SQL expressions for the columns of each `i` in `0..count`.
 struct Rows {
     bucket: BucketId,
     count: i64,
@@ -83,12 +84,12 @@ struct Rows {
     key: (&'static str, String),
     sequence: &'static str,
     version_id: &'static str,
-    /// Truths, as expressions of `i`.
+    /// The two flags, as expressions of `i`.
     is_current: String,
     is_marker: &'static str,
 }
 
-/// `000000/v` to `000999/v`: one object each.
+/// Returns one object for each key from `000000/v` to `000999/v`.
 fn visible(bucket: BucketId) -> Rows {
     Rows {
         bucket,
@@ -101,7 +102,8 @@ fn visible(bucket: BucketId) -> Rows {
     }
 }
 
-/// Keys spread evenly between those, two rows each: an old version and the marker over it.
+/// Returns deleted keys, spread evenly between the live ones. Each has two rows: an old version and
+/// a delete marker.
 fn deleted_keys(bucket: BucketId, markers: i64) -> Rows {
     Rows {
         bucket,
@@ -114,7 +116,7 @@ fn deleted_keys(bucket: BucketId, markers: i64) -> Rows {
     }
 }
 
-/// One key, the oldest version first.
+/// Returns the versions of one key, oldest first.
 fn one_key(bucket: BucketId, versions: i64) -> Rows {
     Rows {
         bucket,
@@ -127,7 +129,7 @@ fn one_key(bucket: BucketId, versions: i64) -> Rows {
     }
 }
 
-/// Inserts them all in one statement.
+/// Inserts all the rows with one statement.
 async fn fill(url: &str, rows: &Rows) -> Result<()> {
     let Rows {
         count,

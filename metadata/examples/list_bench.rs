@@ -1,9 +1,10 @@
-//! What pages of a listing cost, in rows and in time, for buckets of different sizes.
+//! Measures the rows read and the time per listing page for buckets of different sizes.
 //!
 //! `cargo run -p holdfast-metadata --example list_bench -- [KEYS...]` fills a database for each
-//! number of keys (1,000, 100,000 and 3,000,000 by default) and reads first, deep and delimiter
-//! pages of 1,000 entries. SQLite in a temporary folder, or the empty PostgreSQL database that
-//! `HOLDFAST_BENCH_POSTGRES` names; keys are `folder/number`, 1,000 to a folder.
+//! number of keys (1,000, 100,000 and 3,000,000 by default). It then reads the first page, a deep
+//! page and a page with a delimiter, each of 1,000 entries. Keys have the form `folder/number`,
+//! with 1,000 per folder. The benchmark uses SQLite in a temporary folder, or the empty PostgreSQL
+//! database that `HOLDFAST_BENCH_POSTGRES` names.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,7 +15,7 @@ use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_types::{FailureDomain, Region, SizeRule, SystemClock};
 use sqlx::Connection as _;
 
-/// Reads of each page; the shortest is printed, which has the least of what else the machine does.
+/// Number of reads of each page. The fastest is printed, because other load affects it least.
 const REPEATS: u32 = 20;
 
 #[tokio::main]
@@ -67,7 +68,7 @@ async fn make_bucket(url: &str, name: &str) -> Result<BucketId> {
     Ok(bucket.id)
 }
 
-/// Inserts the rows that PUTs of empty objects would leave, all in one statement.
+/// Inserts, with one statement, the rows that PUTs of empty objects would create.
 async fn fill(url: &str, bucket: BucketId, keys: i64) -> Result<()> {
     const COLUMNS: &str = "INSERT INTO versions (uid, bucket_id, key, sequence, version_id, \
         is_current, is_marker, size, etag, last_modified_ms, attributes) ";

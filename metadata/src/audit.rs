@@ -1,16 +1,17 @@
-//! What an audit reads: rows as they are, each with what must agree with it, in pages.
+//! The results of the consistency queries that verification uses: pages of raw rows, each with the
+//! related values that must agree with it.
 //!
-//! Other queries take for granted that rows agree with one another; these don't. Everything of one
-//! page is read in one snapshot, so that what disagrees on a page is wrong in the metadata itself
-//! and not a write that came in between. Nothing here is changed.
+//! Other queries assume that the rows are consistent, and these don't. Each page is read in one
+//! database snapshot, so a mismatch within a page is a real inconsistency and not a concurrent
+//! write. The queries change nothing.
 
 use holdfast_types::{BlobId, DriveId, FragmentIndex, Generation, Layout};
 use uuid::Uuid;
 
 use crate::model::{BucketId, DebtKind, VersionLock};
 
-/// Where an audit of versions goes on: after this one. Buckets come in the order of their numbers,
-/// a bucket's keys in theirs, a key's versions newest first.
+/// The version after which an audit continues. Versions are ordered by bucket id, then by key, and
+/// then newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionCursor {
     /// The bucket.
@@ -21,84 +22,85 @@ pub struct VersionCursor {
     pub sequence: u64,
 }
 
-/// Runs of bytes that should lie end to end.
+/// A summary of byte ranges that should be contiguous.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Span {
-    /// How many there are.
+    /// Number of ranges.
     pub count: u64,
-    /// Their bytes.
+    /// Total length of the ranges.
     pub bytes: u64,
-    /// How many do not begin where the one before them ends.
+    /// Number of ranges that do not begin where the previous one ends.
     pub gaps: u64,
 }
 
 impl Span {
-    /// Whether they are `bytes` long together, without a gap.
+    /// Whether the ranges cover exactly `bytes` bytes without a gap.
     #[must_use]
     pub const fn fills(&self, bytes: u64) -> bool {
         self.bytes == bytes && self.gaps == 0
     }
 }
 
-/// A version with what belongs to it.
+/// A version's row and its related values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionAudit {
-    /// The owner of its slices.
+    /// The version's unique id, which its slices have as their owner.
     pub uid: Uuid,
-    /// Its place.
+    /// The version's bucket, key and sequence.
     pub at: VersionCursor,
-    /// The bucket's name and versioning; `None` if there is no such bucket.
+    /// The bucket's name and versioning state, or `None` if the bucket does not exist.
     pub bucket: Option<(String, String)>,
-    /// As in its row.
+    /// The stored version id.
     pub version_id: String,
-    /// As in its row.
+    /// Whether the row is marked as current.
     pub is_current: bool,
-    /// As in its row.
+    /// Whether the row is a delete marker.
     pub is_marker: bool,
-    /// As in its row.
+    /// The stored size in bytes.
     pub size: u64,
-    /// As in its row.
+    /// The stored ETag.
     pub etag: String,
-    /// As in its row.
+    /// The stored Last-Modified time.
     pub last_modified_ms: u64,
-    /// As in its row.
+    /// The stored number of parts.
     pub parts: Option<u64>,
-    /// As in its row: JSON, not yet read.
+    /// The stored attributes, as unparsed JSON.
     pub attributes: String,
-    /// Whether its row does not agree with the row's own checksum.
+    /// Whether the row does not match its own checksum.
     pub is_altered: bool,
-    /// Last sequence and Last-Modified of its key; `None` if the key has no head.
+    /// The last sequence and Last-Modified in the key's `heads` row, or `None` if that row is
+    /// missing.
     pub head: Option<(u64, u64)>,
-    /// Whether the key has a version of a higher sequence.
+    /// Whether the key has a version with a higher sequence.
     pub has_newer: bool,
-    /// Last-Modified of the version before it.
+    /// Last-Modified of the previous version.
     pub older_modified_ms: Option<u64>,
-    /// Its slices.
+    /// A summary of the version's slices.
     pub slices: Span,
-    /// Slices whose blob is not live, is not there, or is too short for them.
+    /// Number of slices whose blob is missing, not live or too short.
     pub bad_slices: u64,
-    /// Its parts.
+    /// A summary of the version's parts.
     pub object_parts: Span,
-    /// What locks it.
+    /// The version's retention and legal hold.
     pub lock: VersionLock,
-    /// Whether the change log says that it appeared, or may have said so before its oldest rows
-    /// were removed.
+    /// Whether the change log records the version's creation, or may have done so before its oldest
+    /// rows were removed.
     pub is_logged: bool,
 }
 
-/// What a row names as a drive.
+/// The drive that a row refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NamedDrive {
-    /// None.
+    /// The row refers to no drive.
     None,
-    /// This one.
+    /// A known drive.
     Drive(DriveId),
-    /// A number that no drive has.
+    /// A drive number that no drive has.
     Unknown(u32),
 }
 
 impl NamedDrive {
-    /// The drive, if one is named and known.
+    /// Returns the drive, if the row refers to a known one.
     #[must_use]
     pub const fn drive(self) -> Option<DriveId> {
         match self {
@@ -108,84 +110,86 @@ impl NamedDrive {
     }
 }
 
-/// A placement as its row is.
+/// A placement as stored in its row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlacementAudit {
-    /// Its generation.
+    /// The placement's generation.
     pub generation: Generation,
-    /// Its layout, or why the column is none.
+    /// The layout, or the error from parsing its column.
     pub layout: Result<Layout, String>,
     /// The drive of each fragment.
     pub drives: Vec<NamedDrive>,
 }
 
-/// A debt as its row is.
+/// A debt (pending repair) as stored in its row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DebtAudit {
-    /// Of which generation.
+    /// The generation of the placement.
     pub generation: Generation,
-    /// Which fragment.
+    /// The index of the fragment.
     pub index: FragmentIndex,
-    /// The drive that should have it, or had it.
+    /// The drive that had or should have the fragment.
     pub drive: NamedDrive,
-    /// Why.
+    /// Why the fragment needs repair.
     pub kind: DebtKind,
 }
 
-/// A blob with what belongs to it in this region.
+/// A blob's row and its related rows in this region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlobAudit {
     /// The blob.
     pub blob: BlobId,
-    /// `live`, `dead`, `condemned` or `aborted`; `None` if there are rows of it and no blob.
+    /// `live`, `dead`, `condemned` or `aborted`. `None` if other rows refer to the blob, but its
+    /// own row is missing.
     pub state: Option<String>,
-    /// Its bytes.
+    /// The blob's length in bytes.
     pub len: u64,
     /// Whether a slice refers to it.
     pub is_referenced: bool,
-    /// Whether a garbage row will make the sweeper look at it.
+    /// Whether a garbage row queues the blob for the sweep.
     pub is_garbage: bool,
-    /// Whether the attempt that published it was declared to have never happened.
+    /// Whether the operation that published the blob was recorded as never having happened.
     pub is_denied: bool,
-    /// Whether other regions have it, or it was lost with one.
+    /// Whether another region has the blob, or it was lost with another region.
     pub is_elsewhere: bool,
-    /// Whether it was lost with a region and a version still refers to it.
+    /// Whether the blob was lost with a region and a version still refers to it.
     pub is_lost: bool,
-    /// Its placements, oldest generation first.
+    /// The blob's placements, oldest generation first.
     pub placements: Vec<PlacementAudit>,
-    /// Its debts.
+    /// The blob's pending repairs.
     pub debts: Vec<DebtAudit>,
 }
 
-/// A page of blobs: all rows of ids after the page before, up to `end`.
+/// A page of blobs, covering all ids after the previous page up to `end`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlobPage {
-    /// In the order of their ids.
+    /// The blobs, ordered by id.
     pub blobs: Vec<BlobAudit>,
-    /// The last id that the page covers; `None`: it covers all that are left.
+    /// The last id that the page covers, or `None` if it covers all remaining ids.
     pub end: Option<BlobId>,
 }
 
-/// What the metadata says of a fragment that lies on a drive.
+/// The metadata's records about a fragment that was found on a drive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundAudit {
-    /// The state of its blob; `None` if it has no row.
+    /// The state of the fragment's blob, or `None` if the blob has no row.
     pub state: Option<String>,
-    /// Where the placement of its generation wants it; `None` if there is no such placement.
+    /// The drive that the placement of its generation assigns it to, or `None` if there is no such
+    /// placement.
     pub placed: Option<NamedDrive>,
-    /// Whether it is recorded that it may lie there: a repair is about to write it, or it is to be
-    /// removed.
+    /// Whether the fragment is recorded as a stray on that drive, because a repair is about to
+    /// write it or it awaits deletion.
     pub is_stray: bool,
-    /// Whether a debt says that it was being written there.
+    /// Whether a debt records that the fragment was being written to that drive.
     pub is_owed_there: bool,
 }
 
-/// An object version by the names that people use.
+/// The user-visible names of an object version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnerName {
-    /// Its bucket; `None` if there is no such bucket.
+    /// The bucket's name, or `None` if the bucket does not exist.
     pub bucket: Option<String>,
-    /// Its key.
+    /// The object key.
     pub key: Vec<u8>,
     /// The version's id; `None` for a part of an open upload.
     pub version_id: Option<String>,
@@ -194,35 +198,36 @@ pub struct OwnerName {
 /// Totals of a bucket. They may be negative if they are wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Totals {
-    /// Objects of any age; markers don't count.
+    /// Number of object versions, current or not, excluding delete markers.
     pub versions: i64,
-    /// Their bytes.
+    /// Total size of those versions.
     pub bytes: i64,
     /// Bytes of the parts of open uploads.
     pub part_bytes: i64,
 }
 
-/// What a bucket's totals say, and what its rows add up to in the same state.
+/// A bucket's stored totals, and the sums of its rows in the same database snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsageAudit {
     /// The bucket.
     pub bucket: BucketId,
-    /// Its name.
+    /// The bucket's name.
     pub name: String,
-    /// By the totals: what quotas go by.
+    /// The stored totals, which quotas use.
     pub told: Totals,
-    /// By its rows.
+    /// The sums of the bucket's rows.
     pub counted: Totals,
-    /// Whether it has too many versions for one statement. Then `counted` has only the bytes of parts.
+    /// Whether the bucket has too many versions for one statement. `counted` then has only the
+    /// bytes of parts.
     pub is_large: bool,
 }
 
-/// The versions of some keys of a bucket, without markers.
+/// The sums for a range of a bucket's keys, excluding delete markers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsagePage {
-    /// How many.
+    /// Number of versions.
     pub versions: i64,
-    /// Their bytes.
+    /// Total size of those versions.
     pub bytes: i64,
     /// The last key, if more may follow.
     pub next: Option<Vec<u8>>,
@@ -239,52 +244,53 @@ pub struct ChangeAudit {
     pub key: Vec<u8>,
     /// The key's sequence in the row.
     pub sequence: u64,
-    /// As in the row.
+    /// The stored kind of change.
     pub kind: String,
-    /// As in the row.
+    /// The stored version id.
     pub version_id: String,
-    /// The sequence of the version that it is about; `None` if there is none (any more).
+    /// The sequence of the version that the row refers to, or `None` if that version does not
+    /// exist.
     pub version_sequence: Option<u64>,
-    /// The last sequence of its key; `None` if the key has no head.
+    /// The last sequence in the key's `heads` row, or `None` if that row is missing.
     pub head_sequence: Option<u64>,
-    /// Whether the version is not there, and no later row says that it went or was replaced.
+    /// Whether the version is missing, although no later row records its deletion or replacement.
     pub is_vanished: bool,
-    /// Whether the bucket's versions can be locked.
+    /// Whether the bucket has Object Lock.
     pub in_locked_bucket: bool,
-    /// Why the version that it removed might not go.
+    /// The lock that should have prevented this row's removal of a version, if any.
     pub forbidden: Option<&'static str>,
 }
 
 /// A page of the change log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangePage {
-    /// How many rows it has.
+    /// Number of rows in the page.
     pub rows: u64,
-    /// Those of them that something is wrong with.
+    /// The inconsistent rows.
     pub bad: Vec<ChangeAudit>,
-    /// After which number to go on; `None`: there are no more.
+    /// The row number after which to continue, or `None` at the end.
     pub next: Option<u64>,
 }
 
-/// A queue that is longer than it may be.
+/// A queue that exceeds its limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LimitAudit {
-    /// Which one, in words for an operator.
+    /// A description of the queue for an operator.
     pub what: String,
-    /// How long it is.
+    /// The queue's length.
     pub found: u64,
-    /// How long it may be.
+    /// The maximum allowed length.
     pub limit: u64,
 }
 
-/// A part of an upload whose rows do not agree.
+/// A part of an upload whose rows are inconsistent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartAudit {
     /// The upload.
     pub upload: Uuid,
     /// The part.
     pub part_number: u64,
-    /// Its bytes, as its row says.
+    /// The part's stored size in bytes.
     pub size: u64,
     /// The upload's state; `None` if there is no such upload.
     pub state: Option<String>,
@@ -301,6 +307,7 @@ pub struct AuditSize {
     pub blobs: u64,
     /// Bytes of live blobs.
     pub bytes: u64,
-    /// Whether there are too many rows to count, so that the numbers are from the counters of the buckets.
+    /// Whether the numbers come from the buckets' counters, because there are too many rows to
+    /// count.
     pub is_estimate: bool,
 }

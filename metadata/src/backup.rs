@@ -1,8 +1,9 @@
-//! Backups of the metadata: what is known of them, and how one is made a database again.
+//! Metadata backups: their records, and restoring a database from one.
 //!
-//! A backup is an image ([`crate::image`]) in a file. While it has not expired, nothing that it
-//! knows is destroyed. A restore raises the cluster's epoch, so that what was before it can't come
-//! back unnoticed, and destroys nothing until an operator has compared and confirmed.
+//! A backup is an image ([`crate::image`]) in a file. Until it expires, no data that it refers to
+//! is deleted. A restore increases the cluster's epoch, so that the replaced database can't return
+//! unnoticed. After a restore, nothing is deleted until an operator has reconciled the metadata
+//! with the drives and confirmed the result.
 
 mod access;
 mod restore;
@@ -16,20 +17,20 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use uuid::Uuid;
 
-/// How long a backup pins what it knows, unless another time is asked for.
+/// Default time for which a backup protects the data that it refers to.
 pub const BACKUP_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// A backup that was taken.
+/// The record of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
-    /// Its id.
+    /// The backup's id.
     pub id: Uuid,
-    /// When it was begun: it has all that was committed before.
+    /// When the backup began. It contains everything that was committed before then.
     pub taken_ms: u64,
-    /// Until when nothing that it knows is destroyed.
+    /// The time until which the data that it refers to is kept.
     pub expires_ms: u64,
-    /// Where it was put.
+    /// Where the backup was written.
     pub place: String,
-    /// Its length; 0 while it is not whole.
+    /// The backup's length, or 0 while it is incomplete.
     pub bytes: u64,
 }

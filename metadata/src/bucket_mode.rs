@@ -11,13 +11,13 @@ use crate::sql::{Tx, values};
 pub struct BucketMode {
     pub(crate) base: BaseMode,
     pub(crate) history: HistoryMode,
-    /// It has or had an import, so its version ids can have any form.
+    /// Whether the bucket has or had an import, so that its version ids can have any form.
     pub has_foreign_ids: bool,
-    /// It replicates to another bucket.
+    /// Whether the bucket replicates to another bucket.
     pub has_routes: bool,
 }
 
-/// Where the objects are for which a bucket has no rows. The values are the stored bits.
+/// The source of the objects for which a bucket has no rows. The values are the stored bits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum BaseMode {
     #[default]
@@ -27,7 +27,7 @@ pub(crate) enum BaseMode {
     Import = 16,
 }
 
-/// The values are the stored bits.
+/// The state of a bucket's history. The values are the stored bits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum HistoryMode {
     #[default]
@@ -40,31 +40,32 @@ const FOREIGN_IDS: u64 = 32;
 const ROUTES: u64 = 64;
 
 impl BucketMode {
-    /// The bucket inherits objects from another. A bucket is a fork from its creation or never.
+    /// Whether the bucket inherits objects from another. An existing bucket can never become a
+    /// fork.
     #[must_use]
     pub const fn is_fork(self) -> bool {
         matches!(self.base, BaseMode::Fork)
     }
 
-    /// The bucket is a fork that is being deleted, and takes no new objects.
+    /// Whether the bucket is a fork that is being deleted, and so accepts no new objects.
     #[must_use]
     pub const fn is_deleting(self) -> bool {
         matches!(self.base, BaseMode::DeletingFork)
     }
 
-    /// Objects that are not here yet are read from the source of an import.
+    /// Whether objects that have not been copied yet are read from the source of an import.
     #[must_use]
     pub const fn is_importing(self) -> bool {
         matches!(self.base, BaseMode::Import)
     }
 
-    /// Writes keep the undo log.
+    /// Whether writes record an undo log.
     #[must_use]
     pub const fn has_history(self) -> bool {
         !matches!(self.history, HistoryMode::Off)
     }
 
-    /// History has reached its size limit.
+    /// Whether the history has reached its size limit.
     #[must_use]
     pub const fn is_history_full(self) -> bool {
         matches!(self.history, HistoryMode::Full)
@@ -109,7 +110,8 @@ pub(crate) enum Capability {
 }
 
 impl Bucket {
-    /// The table of allowed combinations. It is exhaustive, so a new base or capability needs a decision for each pair.
+    /// Fails if the bucket's mode rules out the capability. The match is exhaustive, so a new base
+    /// or capability needs a decision for each pair.
     pub(crate) fn check_allows(&self, capability: Capability) -> Result<()> {
         use BaseMode as B;
         use Capability as C;
@@ -139,7 +141,8 @@ impl Bucket {
             (C::SendReplicas, B::Import) => import("replicate to another bucket"),
             (C::ReceiveReplicas, B::Import) => import("receive replicas"),
             (C::Deletion, B::Import) => import("be deleted"),
-            // A fork passes here for replicas, and is refused because it has no versioning.
+            // A fork passes this check for replication, but is rejected later because it has no
+            // versioning.
             (_, B::None)
             | (C::History, B::Fork)
             | (C::Versioning | C::Lifecycle | C::Confinement, B::Import)

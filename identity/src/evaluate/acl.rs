@@ -12,7 +12,8 @@ pub(super) enum AclRight {
     Object(Permission),
 }
 
-/// `s3:DeleteObjectVersion` is absent: WRITE gives it to the bucket's owner only.
+/// The ACL permission that each action requires. `s3:DeleteObjectVersion` is not listed, because
+/// WRITE grants it only to the bucket's owner.
 const RIGHTS: [(&str, AclRight); 17] = [
     ("s3:GetObject", AclRight::Object(Read)),
     ("s3:GetObjectVersion", AclRight::Object(Read)),

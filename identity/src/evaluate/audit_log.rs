@@ -1,15 +1,17 @@
-//! Each change of the audit log's bucket also needs a right that `s3:*` does not include.
+//! Protects the audit log's bucket. Each change to it requires an additional permission that `s3:*`
+//! does not include.
 
 use super::search::Search;
 use super::{Evaluation, both, is_of_service};
 use crate::Outcome;
 use crate::decision::Reason;
 
-/// A bucket policy can't allow this: a caller may have written that policy before the bucket held the log.
+/// The action that is required to change the audit log's bucket. A bucket policy can't allow it,
+/// because a caller may have written that policy before the bucket held the log.
 pub const CHANGE_AUDIT_LOG: &str = "holdfast:ChangeAuditLog";
 
 impl<'a> Evaluation<'a> {
-    /// `reason` is the result for the action itself.
+    /// Applies the audit log's protection to `reason`, the result for the action itself.
     pub(super) fn guard_audit_log(&self, reason: Reason<'a>) -> Reason<'a> {
         if !self.bucket.is_some_and(|it| it.holds_audit_log)
             || !is_change(self.search.action)

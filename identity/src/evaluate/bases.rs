@@ -1,6 +1,7 @@
-//! The Denies of a fork's bases. A read of the fork is refused if a Deny would refuse the same read of a base.
+//! Applies the Denies of a fork's base buckets. A read of the fork is denied if a Deny applies to
+//! the same read of a base.
 //!
-//! Writes are not restricted, except those by which a denied reader could get around the Deny.
+//! Writes are not restricted, except for those with which a denied reader could bypass the Deny.
 
 use super::Evaluation;
 use super::search::{Search, Sourced};
@@ -23,16 +24,16 @@ const READS: [&str; 12] = [
     "holdfast:ReadHistory",
     "holdfast:ReadChanges",
 ];
-/// These could let the caller read the fork anonymously.
+/// Actions that could make the fork public, so that the caller could read it anonymously.
 const OPENS_BUCKET: [&str; 2] = ["s3:PutBucketPolicy", "s3:PutBucketAcl"];
-/// The reads that an open bucket can allow.
+/// The reads that a public bucket can allow.
 const OPENED_READS: [(&str, Extent); 4] = [
     ("s3:GetObject", Extent::Prefix),
     ("s3:GetObjectVersion", Extent::Prefix),
     ("s3:ListBucket", Extent::Exact),
     ("s3:ListBucketVersions", Extent::Exact),
 ];
-/// These are refused for an existing object that a base denies the caller to read.
+/// Actions that are denied on an existing object if a base denies the caller reading it.
 pub(super) const OPENS_OBJECT: [&str; 6] = [
     "s3:PutObjectTagging",
     "s3:PutObjectVersionTagging",
@@ -68,7 +69,8 @@ impl Conditions for AnyRead<'_> {
 }
 
 impl Search<'_> {
-    /// An Allow whose `NotResource` leaves out a read of a base also leaves out that read of the fork, and opening it.
+    /// Whether a statement also covers the bases. If an Allow's `NotResource` excludes a read of a
+    /// base, it also excludes that read of the fork, and making the fork public.
     pub(super) fn includes_bases(&self, statement: &Statement, values: &dyn Conditions) -> Truth {
         if statement.effect == Effect::Deny || !statement.resources.is_negated {
             return Truth::Yes;
@@ -96,7 +98,7 @@ impl Search<'_> {
 }
 
 impl<'a> Evaluation<'a> {
-    /// Combines the result of the search for a Deny on the bucket itself with those of its bases.
+    /// Combines the result of the Deny search on the bucket itself with the results for its bases.
     pub(super) fn with_base_denies(&self, own: Option<Reason<'a>>) -> Option<Reason<'a>> {
         let bases = self.search.bases.iter();
         let all = own
@@ -125,7 +127,7 @@ impl<'a> Evaluation<'a> {
             .chain(of_bucket)
     }
 
-    /// A Deny on a read of the base that the caller could escape by reading anonymously.
+    /// Finds a Deny on reading the base that the caller could escape by reading anonymously.
     fn personal_read_deny(&self, base: &'a BaseBucket) -> Option<Reason<'a>> {
         let request = AnyRead(InBase {
             base,

@@ -13,10 +13,10 @@ pub(super) struct Search<'a> {
     pub(super) action: &'a str,
     pub(super) resource: &'a str,
     pub(super) extent: Extent,
-    /// For a resource in a fork: the buckets whose restrictions on reading hold for it.
+    /// For a resource in a fork: the base buckets whose read restrictions apply to it.
     pub(super) bases: &'a [BaseBucket],
     pub(super) context: Context<'a>,
-    /// The account and the name of the provider whose token the sender has, in place of an identity.
+    /// The provider's account and name, if the sender has a token instead of an identity.
     pub(super) provider: Option<(AccountId, &'a str)>,
 }
 
@@ -26,7 +26,8 @@ struct StatementValues<'s, 'a>(&'s Search<'a>, &'s Statement);
 impl Conditions for StatementValues<'_, '_> {
     fn get(&self, key: &str) -> Lookup<'_> {
         let (context, statement) = (&self.0.context, self.1);
-        // The bearer of a token has no identity yet. Its tags are those that it brings.
+        // The bearer of a token has no identity yet. Its principal tags are the tags in the
+        // request.
         if let (Some(_), Some(name)) = (self.0.provider, key.strip_prefix("aws:principaltag/")) {
             return context.request.get(&format!("aws:requesttag/{name}"));
         }
@@ -46,7 +47,7 @@ impl Conditions for StatementValues<'_, '_> {
 }
 
 impl<'a> Search<'a> {
-    /// Returns a refusal, `NeedsObject` if a Deny may apply, or `None` if no Deny applies.
+    /// Returns the Deny that applies, `NeedsObject` if that depends on the object, or `None`.
     pub(super) fn deny<'p>(
         &self,
         all: impl IntoIterator<Item = Sourced<'p>>,
@@ -66,7 +67,7 @@ impl<'a> Search<'a> {
         undecided
     }
 
-    /// Returns a Deny that may apply to the sender, and does not bind everyone alike.
+    /// Returns a Deny that may apply to the sender but does not apply to all callers alike.
     pub(super) fn personal_deny<'p>(
         &self,
         all: impl IntoIterator<Item = Sourced<'p>>,
@@ -76,7 +77,7 @@ impl<'a> Search<'a> {
             .map(|(cited, _)| cited)
     }
 
-    /// Returns an Allow that names the sender at least as closely as `named`, or `NeedsObject` if
+    /// Returns an Allow that names the sender at least as directly as `named`, or `NeedsObject` if
     /// one may apply.
     pub(super) fn allow(
         &self,
@@ -103,7 +104,7 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// The statements about this sender, action and resource, each with whether it applies.
+    /// Returns the statements about this sender, action and resource, each with whether it applies.
     fn relevant<'p>(
         &self,
         all: impl IntoIterator<Item = Sourced<'p>>,

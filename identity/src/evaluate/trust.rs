@@ -13,11 +13,11 @@ use crate::{AccessPolicy, AccountId, Conditions, Decision, Identity};
 /// A role that is to be assumed.
 #[derive(Debug, Clone, Copy)]
 pub struct TrustedRole<'a> {
-    /// Its account.
+    /// The role's account.
     pub account: AccountId,
-    /// Its ARN.
+    /// The role's ARN.
     pub arn: &'a str,
-    /// Its trust policy.
+    /// The role's trust policy.
     pub trust: &'a AccessPolicy,
 }
 
@@ -41,7 +41,7 @@ impl<'a> TrustedRole<'a> {
     }
 }
 
-/// Decides `sts:AssumeRole` or `sts:TagSession`.
+/// Evaluates `sts:AssumeRole` or `sts:TagSession`.
 pub fn evaluate_assume_role<'a>(
     caller: &'a Identity,
     action: &'a str,
@@ -69,8 +69,8 @@ pub fn evaluate_assume_role<'a>(
     evaluation.decision(reason)
 }
 
-/// Decides `sts:AssumeRoleWithWebIdentity` or `sts:TagSession` for a verified token of `provider`, which is in the
-/// role's account. The token's claims and tags are among the `conditions`.
+/// Evaluates `sts:AssumeRoleWithWebIdentity` or `sts:TagSession` for a verified token of
+/// `provider`, which is in the role's account. `conditions` includes the token's claims and tags.
 pub fn evaluate_web_identity<'a>(
     provider: &'a str,
     action: &'a str,

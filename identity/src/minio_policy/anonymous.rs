@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use crate::action_matches;
 
-/// The keys that such a request can lack here, and their values in MinIO then.
+/// Condition keys that an unsigned request can lack here, and the values that MinIO uses in that
+/// case.
 const NEVER_ABSENT: [(&str, &str); 4] = [
     ("aws:Referer", ""),
     ("aws:UserAgent", ""),
@@ -12,13 +13,13 @@ const NEVER_ABSENT: [(&str, &str); 4] = [
     ("s3:authType", "Anonymous"),
 ];
 
-/// A policy may have one value in the place of a list.
+/// Returns the items of a list. A policy may give a single value in place of a list.
 pub(super) fn items(value: &Value) -> &[Value] {
     let list = value.as_array().map(Vec::as_slice);
     list.unwrap_or(std::slice::from_ref(value))
 }
 
-/// Each operator with each of its keys and that key's values.
+/// Iterates over the operator, key and values of each test in a condition block.
 fn tests(condition: &Value) -> impl Iterator<Item = (&str, &str, &[Value])> {
     let operators = condition.as_object().into_iter().flatten();
     operators.flat_map(|(operator, keys)| {
@@ -32,11 +33,11 @@ pub(super) fn tests_only_prefix(condition: &Value) -> bool {
     tests(condition).all(|(_, key, _)| key == "s3:prefix")
 }
 
-/// Adds the test that a request has no signature.
+/// Adds a condition that the request is unsigned.
 pub(super) fn require_anonymous(condition: &mut Option<Value>) {
     let condition = condition.get_or_insert_default();
     let is_map = |it: &Value| it.is_object() || it.is_null();
-    // The parser refuses any other.
+    // The parser rejects conditions of any other shape.
     if is_map(condition) && is_map(&condition["StringEquals"]) {
         condition["StringEquals"]["aws:PrincipalType"] = "Anonymous".into();
     }
@@ -47,7 +48,8 @@ pub(super) fn is_required(condition: &Value) -> bool {
     condition["StringEquals"]["aws:PrincipalType"] == "Anonymous"
 }
 
-/// A key without which a test has the result `here`, while it has the opposite one in MinIO.
+/// Finds a key whose absence gives a test the result `here` in Holdfast, but the opposite result in
+/// MinIO.
 pub(super) fn key_that_differs(condition: &Value, here: bool) -> Option<&'static str> {
     tests(condition).find_map(|(operator, key, values)| {
         let (key, value) = NEVER_ABSENT

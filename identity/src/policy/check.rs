@@ -19,7 +19,8 @@ use crate::arn;
 use crate::claims::{claim_in, may_be_claim};
 use crate::conditions::normalize;
 
-/// Only this many warnings get a suggestion, which costs a comparison with every name.
+/// Maximum number of warnings that get a spelling suggestion, which costs a comparison with every
+/// name.
 const MAX_SUGGESTIONS: usize = 20;
 const WEB_IDENTITY: &str = "sts:AssumeRoleWithWebIdentity";
 
@@ -30,18 +31,19 @@ pub struct PolicyWarning {
     pub place: String,
     /// The mistake, and how to correct it.
     pub cause: String,
-    /// Its consequence.
+    /// The consequence of the mistake.
     pub impact: Impact,
 }
 
-/// The consequence of a [`PolicyWarning`], from the mildest.
+/// The consequence of a [`PolicyWarning`], ordered from least to most serious.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Impact {
-    /// No request gets more than the policy says.
+    /// No request gets more access than the policy appears to give.
     Harmless,
-    /// A request can pass that the policy appears to refuse.
+    /// A request that the policy appears to deny can succeed.
     Unprotected,
-    /// A Deny has a name that is invalid at AWS too. A bucket policy can't gain such a statement.
+    /// A Deny has a name that is invalid on AWS too. Such a statement can't be added to a bucket
+    /// policy.
     Invalid,
 }
 
@@ -65,16 +67,16 @@ impl fmt::Display for PolicyWarning {
 }
 
 impl AccessPolicy {
-    /// All warnings, the most serious first.
+    /// Returns all warnings, the most serious first.
     #[must_use]
     pub fn warnings(&self, store: &StoreFacts) -> Vec<PolicyWarning> {
         check(self.statements.iter().enumerate(), store)
     }
 
-    /// Checks a policy that is to replace `stored`. Statements that are already stored pass.
+    /// Checks a policy that will replace `stored`. Statements that are already stored pass.
     ///
     /// # Errors
-    /// The first Deny that has an invisible character, or that can match no request here or at AWS.
+    /// The first Deny that has an invisible character, or that can match no request here or on AWS.
     pub fn check_denies_can_match(&self, stored: Option<&Self>) -> Result<(), PolicyError> {
         let store = StoreFacts::default();
         for (index, deny) in self.new_denies(stored) {
@@ -102,7 +104,7 @@ impl AccessPolicy {
         Ok(())
     }
 
-    /// [`Self::check_denies_can_match`] for a bucket policy.
+    /// Like [`Self::check_denies_can_match`], for a bucket policy.
     ///
     /// # Errors
     /// Also the first warning that is [`Impact::Invalid`].
@@ -125,7 +127,8 @@ impl AccessPolicy {
         denies.filter(move |(_, deny)| !stored.is_some_and(|it| it.contains(deny)))
     }
 
-    /// The ARNs of the accounts, users and roles in its principals and conditions, and of its resources' accounts.
+    /// Returns the ARNs of the accounts, users and roles in the policy's principals and conditions,
+    /// and of its resources' accounts.
     #[must_use]
     pub fn named_principals(&self) -> BTreeSet<String> {
         self.statements
@@ -149,7 +152,7 @@ impl AccessPolicy {
             .collect()
     }
 
-    /// Whether its check needs [`StoreFacts::providers`].
+    /// Whether checking this policy needs [`StoreFacts::providers`].
     #[must_use]
     pub fn may_name_provider(&self) -> bool {
         let mut principals = self.statements.iter().flat_map(|it| &it.principals);
@@ -176,7 +179,7 @@ struct Checker<'a> {
     index: usize,
     statement: &'a Statement,
     store: &'a StoreFacts,
-    /// The actions that it applies to, of those that requests need.
+    /// The actions that the statement matches, out of those that Holdfast's requests use.
     actions: Vec<&'static str>,
     warnings: &'a mut Vec<PolicyWarning>,
 }
@@ -230,7 +233,7 @@ impl<'a> Checker<'a> {
         });
     }
 
-    /// The impact of a part that matches nothing.
+    /// Returns the impact of an element that matches nothing.
     fn unmatched(&self, is_negated: bool) -> Impact {
         match self.statement.effect.restricts(is_negated) {
             true => Impact::Unprotected,
@@ -238,7 +241,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// The impact of a name that exists neither here nor at AWS.
+    /// Returns the impact of a name that exists neither here nor on AWS.
     fn invalid(&self, is_negated: bool) -> Impact {
         match self.statement.effect {
             Effect::Deny => Impact::Invalid,
@@ -379,7 +382,8 @@ impl<'a> Checker<'a> {
         self.warn(element, self.unmatched(is_negated), &cause);
     }
 
-    /// Whether a key names a claim of one of the account's providers, if those are known.
+    /// Whether a key names a claim of one of the account's providers. Returns `None` if the
+    /// providers are unknown.
     fn is_claim(&self, key: &str) -> Option<bool> {
         let (key, providers) = (normalize(key), self.store.providers.as_ref()?);
         Some(providers.iter().any(|name| claim_in(&key, name).is_some()))
@@ -402,7 +406,7 @@ fn arn_of(entry: &Entry) -> Option<String> {
     }
 }
 
-/// The text of a principal whose form is impossible at AWS too.
+/// Returns the text of a principal whose form is invalid on AWS too.
 fn malformed(entry: &Entry) -> Option<String> {
     let text = match entry {
         Entry::CanonicalId(id) => {
@@ -423,7 +427,7 @@ fn is_principal(text: &str) -> bool {
                 .all(|c| c.is_ascii_alphanumeric() || "+=,.@_-".contains(c))
     };
     let ["arn", _, service, "", account, name] = text.splitn(6, ':').collect::<Vec<_>>()[..] else {
-        // A service is named by its host.
+        // A service principal is a host name.
         return is_name(text) && text.contains('.');
     };
     let is_named = match (service, &name.split('/').collect::<Vec<_>>()[..]) {

@@ -76,7 +76,8 @@ impl Test {
         })
     }
 
-    /// Without a prefix, a negated operator requires that no value of the request matches.
+    /// Returns how multiple values are combined. Without a prefix, a negated operator requires that
+    /// no value of the request matches.
     fn set(self) -> SetPrefix {
         self.set.unwrap_or(if self.is_negated {
             SetPrefix::ForAllValues
@@ -135,7 +136,8 @@ impl Condition {
         let holds_for = |values: &[Cow<'_, str>]| self.holds_for(values, &compare);
         match context.get(&self.key) {
             Lookup::Absent => holds_for(&[]),
-            // Policies take the presence of this key for a second factor, which no caller has.
+            // Policies treat the presence of this key as proof of a second factor, which no caller
+            // has.
             Lookup::One(_)
                 if self.test.operator == Operator::Null
                     && self.key == "aws:multifactorauthpresent" =>
@@ -143,7 +145,8 @@ impl Condition {
                 Truth::Unknown
             }
             Lookup::One(value) => holds_for(&[value]),
-            // A condition that does not list the server's own name is about the names that the client chose.
+            // Unless the condition lists the context key that the server adds, it applies only to
+            // the keys that the client chose.
             Lookup::Many(mut names) if self.key == "kms:encryptioncontextkeys" => {
                 names.retain(|name| {
                     name != "aws:s3:arn" || self.patterns().any(|it| it.text() == name)
@@ -171,7 +174,8 @@ impl Condition {
         }
     }
 
-    /// A Deny also matches the name of a tag, user or storage class in another letter case, and a principal with another path.
+    /// Compares one value. A Deny also matches a tag, user or storage class name in another letter
+    /// case, and a principal with another path.
     fn compare(
         &self,
         value: &str,
@@ -205,7 +209,8 @@ impl Condition {
             })
     }
 
-    /// Compares all texts that begin with `start`. The result is unknown unless they agree.
+    /// Compares all texts that begin with `start`. The result is unknown unless it is the same for
+    /// all of them.
     fn compare_all(&self, start: &str, operand: &Operand, context: &dyn Conditions) -> Compared {
         let (Operand::Text(pattern), Operator::StringEquals | Operator::StringLike) =
             (operand, self.test.operator)
@@ -232,7 +237,8 @@ impl Condition {
             spellings::key_name(&tokens),
             arn.rsplit('/').next().unwrap_or(arn),
         );
-        // The client chooses the rest of its spelling freely, so that can't stand in for a required name.
+        // The client can freely choose the rest of the key id, so its spelling must not satisfy a
+        // required name.
         let counts_as_written = wanted.is_none() || effect.restricts(self.test.is_negated);
         Ok(operator.matches(&tokens, arn)
             || wanted.is_some_and(|it| operator.matches(it, name))
@@ -265,7 +271,7 @@ impl Condition {
         }
     }
 
-    /// Whether it makes an Allow for the principal `*` non-public.
+    /// Whether the condition makes an Allow for the principal `*` non-public.
     pub(super) fn excludes_the_public(&self) -> bool {
         let restricts = |operand: &Operand| match operand {
             Operand::Network(_) => self.key == "aws:sourceip" && operand.is_narrow_network(),
@@ -279,7 +285,8 @@ impl Condition {
         !self.test.is_negated && !self.test.holds_if_absent() && self.operands.iter().all(restricts)
     }
 
-    /// The patterns of which a value must match one. `None` if the condition can hold without such a value.
+    /// Returns the patterns of which the request's value must match one. Returns `None` if the
+    /// condition can be true without a match.
     pub(super) fn required_patterns(&self) -> Option<Vec<&Pattern>> {
         let patterns = self.operands.iter().map(|operand| match operand {
             Operand::Text(pattern) => Some(pattern),
@@ -294,7 +301,7 @@ impl Condition {
         self.key != "aws:sourceip" && self.excludes_the_public()
     }
 
-    /// The networks to which it restricts requests, if all of them are narrow.
+    /// Returns the networks to which the condition restricts requests, if all of them are narrow.
     pub(super) fn narrow_networks(&self) -> impl Iterator<Item = IpNet> {
         let restricts = self.excludes_the_public();
         self.operands.iter().filter_map(move |it| match it {
@@ -324,7 +331,7 @@ impl Condition {
         self.patterns().flat_map(Pattern::keys)
     }
 
-    /// The operands that are text.
+    /// Returns the text operands.
     pub(super) fn patterns(&self) -> impl Iterator<Item = &Pattern> {
         self.operands.iter().filter_map(|operand| match operand {
             Operand::Text(pattern) => Some(pattern),

@@ -1,14 +1,15 @@
-//! What a bucket policy means for requests without a signature.
+//! Analyzes the effect of a bucket policy on anonymous requests.
 
 use ipnet::IpNet;
 
 use super::{AccessPolicy, Effect, Named, Pattern, Statement};
 
-/// Narrow networks that together have more IPv4 addresses than sixteen /8 are public.
+/// Narrow networks count as public if together they have more IPv4 addresses than sixteen /8
+/// networks.
 const MAX_PRIVATE_ADDRESSES: u64 = 1 << 28;
 
 impl AccessPolicy {
-    /// Whether an Allow can apply to an anonymous request, if only from some networks.
+    /// Whether an Allow can apply to an anonymous request, even if only from some networks.
     #[must_use]
     pub fn may_allow_anonymous(&self) -> bool {
         self.statements.iter().any(Statement::may_allow_anonymous)

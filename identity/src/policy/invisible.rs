@@ -1,18 +1,21 @@
-//! Characters that look like a space or like nothing, and come with text that is copied from a page.
+//! Detects characters that look like a space or are invisible, as often found in text copied from a
+//! web page.
 //!
-//! A key may contain one, so a Deny may have it as a JSON escape, which shows that it is meant.
+//! An object key may contain such a character, so a Deny may have it as a JSON escape, which shows
+//! that it is intentional.
 
 use std::fmt::Write as _;
 
 use super::json::Json;
 
-/// The same JSON document with escapes for its invisible characters.
+/// Returns the JSON document with its invisible characters escaped.
 #[must_use]
 pub fn escape_invisible(document: &str) -> String {
     replace(document, "\\")
 }
 
-/// For each statement, its first text that has such a character without an escape. The text is returned with escapes.
+/// Returns, for each statement, its first string that has an unescaped invisible character. The
+/// string is returned with escapes.
 pub(super) fn in_statements(document: &str, statements: &[Json]) -> Vec<Option<String>> {
     if !document.contains(is_invisible) {
         return Vec::new();
@@ -33,7 +36,7 @@ pub(super) fn in_statements(document: &str, statements: &[Json]) -> Vec<Option<S
     statements.iter().zip(marked).map(first).collect()
 }
 
-/// All names and values but the `Sid`, which nothing is compared with.
+/// Returns all names and values except the `Sid`, which is never matched against anything.
 fn texts(json: &Json) -> Vec<&str> {
     match json {
         Json::Null => Vec::new(),

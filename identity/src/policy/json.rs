@@ -36,7 +36,7 @@ impl Json {
         }
     }
 
-    /// The items of a list, or the value itself.
+    /// Returns the items of a list, or else the value itself.
     pub(super) fn items(&self) -> &[Self] {
         match self {
             Self::List(items) => items,
@@ -44,7 +44,7 @@ impl Json {
         }
     }
 
-    /// The members of an object in which no key is repeated.
+    /// Returns the members of an object. Fails if a key is repeated.
     pub(super) fn members(&self, place: &str) -> Result<&[(String, Self)], PolicyError> {
         let Self::Object(members) = self else {
             return Err(PolicyError::malformed(place, "expected a JSON object"));
@@ -59,7 +59,8 @@ impl Json {
         }
     }
 
-    /// The values of an object's members, in the order of `names`. Other members are refused.
+    /// Returns the values of an object's members in the order of `names`. Fails if it has other
+    /// members.
     pub(super) fn fields<const N: usize>(
         &self,
         place: &str,

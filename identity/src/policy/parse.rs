@@ -1,4 +1,4 @@
-//! Turns the text of a policy into statements, or reports the place and cause of a mistake.
+//! Parses the text of a policy into statements, or reports the location and cause of an error.
 
 use super::condition::Condition;
 use super::json::Json;
@@ -85,7 +85,7 @@ struct Parser {
     variables: bool,
 }
 
-/// The one that is present of an element and its `Not…` form.
+/// An element or its `Not…` form, whichever is present.
 struct Element<'a> {
     json: &'a Json,
     place: String,

@@ -33,7 +33,7 @@ pub(super) struct Syntax {
     pub(super) variables: bool,
 }
 
-/// The reason why a variable has no value.
+/// Why a variable has no value.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Unresolved {
     Absent,
@@ -77,7 +77,7 @@ pub fn action_matches(pattern: &str, action: &str) -> bool {
 }
 
 impl Pattern {
-    /// A pattern with wildcards and without variables.
+    /// Creates a pattern with wildcards and without variables.
     pub(crate) fn glob(text: &str) -> Self {
         let tokens: Vec<Token> = text.chars().map(wildcard_or_char).collect();
         Self {
@@ -88,7 +88,7 @@ impl Pattern {
         }
     }
 
-    /// A pattern for [`Self::matches_action`].
+    /// Creates a pattern for [`Self::matches_action`].
     pub(super) fn action(text: &str) -> Self {
         Self {
             text: text.to_owned(),
@@ -151,17 +151,17 @@ impl Pattern {
         Ok(())
     }
 
-    /// The pattern as it was written.
+    /// Returns the pattern as it was written.
     pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
-    /// The condition keys of its variables.
+    /// Returns the condition keys of the pattern's variables.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
         self.variables.iter().map(|variable| variable.key.as_str())
     }
 
-    /// Whether it matches one text only.
+    /// Whether the pattern matches exactly one text.
     pub(super) fn is_fixed(&self) -> bool {
         self.tokens.iter().all(|it| matches!(it, Token::Char(_)))
     }
@@ -171,18 +171,19 @@ impl Pattern {
         self.tokens.contains(&Token::Char(c))
     }
 
-    /// For patterns without variables.
+    /// Matches `text` against a pattern that has no variables.
     pub(crate) fn matches_text(&self, text: &str) -> bool {
         self.matches_as(&self.tokens, text)
     }
 
-    /// `resolved` is the result of [`Self::resolve`].
+    /// Matches `text` against `resolved`, the result of [`Self::resolve`].
     pub(super) fn matches_as(&self, resolved: &[Token], text: &str) -> bool {
         text.strip_prefix(&self.head)
             .is_some_and(|rest| matches(&resolved[self.head.len()..], rest.chars()))
     }
 
-    /// Whether all texts that begin with `prefix` match, or none. It is unknown if only some may.
+    /// Whether all texts that begin with `prefix` match, or none. The result is unknown if only
+    /// some may match.
     pub(super) fn matches_all(resolved: &[Token], prefix: &str) -> Truth {
         let of = |tokens| Self {
             tokens,
@@ -240,7 +241,7 @@ impl Pattern {
     }
 
     /// Whether this pattern, with `values` for its variables, certainly matches every text that
-    /// `inner` matches with any values.
+    /// `inner` can match.
     pub(crate) fn includes(&self, inner: &Self, values: &dyn Conditions) -> bool {
         let accepts = |outer, inner| match outer {
             Token::One => matches!(inner, Token::One | Token::Char(_)),
@@ -313,7 +314,8 @@ pub(super) fn matches(tokens: &[Token], text: impl Iterator<Item = char> + Clone
     })
 }
 
-/// Backtracks to the last `*` only, which bounds the work and needs no memory.
+/// Matches items against tokens. Backtracks only to the last `*`, which bounds the work and needs
+/// no allocation.
 fn match_items<T>(
     tokens: &[Token],
     mut items: impl Iterator<Item = T> + Clone,

@@ -10,8 +10,8 @@ use crate::{AccountId, Identity, UserKind};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Named {
     No,
-    /// It names the account of a user. A Deny applies to the user. An Allow applies only together
-    /// with an Allow in the user's own policies.
+    /// The statement names the user's account. A Deny applies to the user. An Allow applies only
+    /// together with an Allow in the user's own policies.
     ByAccount,
     Directly,
 }
@@ -32,7 +32,7 @@ pub(super) enum Entry {
     Role(AccountId, String),
     /// The ARN of one session.
     Session(String),
-    /// An OpenID Connect provider. Without an account, it is in that of the role.
+    /// An OpenID Connect provider. If no account is given, it is in the role's account.
     Provider(Option<AccountId>, String),
     /// A service or another principal that can't send requests here.
     Other(String),
@@ -63,8 +63,8 @@ impl Principals {
         })
     }
 
-    /// `NotPrincipal` exempts only those whom it names directly: an account's ARN exempts the
-    /// root and not the users.
+    /// Returns how the principals name `identity`. `NotPrincipal` exempts only callers that it
+    /// names directly, so an account's ARN exempts the root but not the users.
     pub(super) fn name(&self, identity: Option<&Identity>, effect: Effect) -> Named {
         if effect.restricts(self.is_negated)
             && identity.is_some_and(|caller| self.entries.iter().any(|it| it.resolves_to(caller)))
@@ -79,7 +79,8 @@ impl Principals {
         }
     }
 
-    /// How it names the bearer of a provider's token. `*` counts for a Deny only.
+    /// Returns how the principals name the bearer of a provider's token. `*` counts only for a
+    /// Deny.
     pub(super) fn name_provider(&self, account: AccountId, name: &str) -> Named {
         let named = self.entries.iter().map(|entry| match entry {
             Entry::Provider(own_account, own)
@@ -93,7 +94,7 @@ impl Principals {
         named.max().unwrap_or(Named::No)
     }
 
-    /// The names of the providers among them.
+    /// Returns the names of the providers among the principals.
     pub(super) fn providers(&self) -> impl Iterator<Item = &str> {
         self.entries.iter().filter_map(|entry| match entry {
             Entry::Provider(_, name) => Some(name.as_str()),
@@ -199,7 +200,7 @@ impl Entry {
     }
 }
 
-/// The account of an IAM ARN, and the text after it.
+/// Splits an IAM ARN into its account and the text after it.
 fn split_iam_arn(text: &str) -> Option<(AccountId, &str)> {
     let (account, rest) = text.strip_prefix(IAM_PREFIX)?.split_once(':')?;
     Some((AccountId::parse(account)?, rest))

@@ -1,12 +1,13 @@
-//! A KMS key, a storage class, a user and a role have many spellings, in requests and in policies. The name alone selects each.
+//! Matches KMS keys, storage classes, users and roles by name alone, because requests and policies
+//! can spell them in many ways.
 
 use super::operator::Operator;
 use super::pattern::{Syntax, Token};
 use super::{Effect, Pattern, Statement};
 use crate::arn::IAM_PREFIX;
 
-/// The tokens for the key's name in `NAME`, `alias/NAME` or an ARN. `None` if they are only wildcards, since such a
-/// pattern selects keys by their region or account.
+/// Returns the tokens of the key name in `NAME`, `alias/NAME` or an ARN. Returns `None` if they are
+/// all wildcards, since such a pattern selects keys by their region or account.
 pub(super) fn key_name(id: &[Token]) -> Option<&[Token]> {
     let resource = id.rsplit(|it| *it == Token::Char(':')).next()?;
     let without = |prefix: &str| {
@@ -38,7 +39,7 @@ pub(super) fn names_class(operator: Operator, pattern: &[Token], class: &str) ->
     operator.matches(&pattern, &class.chars().map(fold).collect::<String>())
 }
 
-/// The pattern for the keys that the ARN of a key or alias selects.
+/// Widens the ARN of a key or alias to a pattern for that key name in any region and account.
 fn key_in_any_account(resource: &Pattern) -> Option<Pattern> {
     let rest = resource.text().strip_prefix("arn:aws:kms:")?;
     let (_, name) = rest
@@ -53,7 +54,7 @@ fn key_in_any_account(resource: &Pattern) -> Option<Pattern> {
         .then_some(pattern)
 }
 
-/// The patterns for a user or role with any path, if the resource has its full name.
+/// Returns patterns that match a user or role with any path, if the resource gives its full name.
 fn entity_with_any_path(resource: &Pattern) -> Option<[Pattern; 2]> {
     let (kind, path) = resource.text().strip_prefix(IAM_PREFIX)?.split_once('/')?;
     let name = path.rsplit('/').next()?;
@@ -63,7 +64,8 @@ fn entity_with_any_path(resource: &Pattern) -> Option<[Pattern; 2]> {
         .then(|| ["/", "/*/"].map(|path| Pattern::glob(&format!("{IAM_PREFIX}{kind}{path}{name}"))))
 }
 
-/// Makes a Deny apply to the keys, users and roles that its resources select. An Allow must have their own ARNs.
+/// Widens a Deny's resources to match keys, users and roles by name. An Allow must use their exact
+/// ARNs.
 pub(super) fn resolve_denied_names(statement: &mut Statement) {
     if statement.effect == Effect::Deny && !statement.resources.is_negated {
         let patterns = &mut statement.resources.patterns;

@@ -18,12 +18,12 @@ pub(crate) enum Effect {
 pub(crate) enum Extent {
     /// One resource.
     Exact,
-    /// All resources whose ARNs begin with it.
+    /// All resources whose ARNs begin with the query's ARN.
     Prefix,
 }
 
 impl Effect {
-    /// Whether a match takes rights away: in a Deny, or in an exception from an Allow.
+    /// Whether a match removes permissions, as in a Deny or in an exception to an Allow.
     pub(super) fn restricts(self, is_negated: bool) -> bool {
         (self == Self::Deny) != is_negated
     }
@@ -45,12 +45,12 @@ pub(crate) struct Statement {
     pub(crate) actions: PatternSet,
     pub(crate) resources: PatternSet,
     pub(crate) conditions: Vec<Condition>,
-    /// Its first text with an invisible character that was not written as an escape.
+    /// The statement's first string that has an unescaped invisible character.
     pub(crate) invisible: Option<String>,
 }
 
 impl Statement {
-    /// A statement for every principal, action and resource.
+    /// Creates a statement for every principal, action and resource.
     pub(crate) fn unconditional(effect: Effect) -> Self {
         let everything = PatternSet {
             patterns: vec![Pattern::glob("*")],
@@ -83,8 +83,9 @@ impl Statement {
             || self.denies_as_part_of_s3(action)
     }
 
-    /// Whether it lacks an action that a trust policy allows only by name. Callers who choose their own tags can pass
-    /// every condition on `aws:PrincipalTag`, so a wildcard must not give them that right.
+    /// Whether `action` must be listed by name, and this statement does not list it. That applies
+    /// to `sts:TagSession` in a trust policy. Callers who choose their own tags can pass every
+    /// condition on `aws:PrincipalTag`, so a wildcard must not grant it.
     pub(crate) fn must_name(&self, action: &str) -> bool {
         let mut actions = self.actions.patterns.iter();
         action == "sts:TagSession"
@@ -93,7 +94,8 @@ impl Statement {
             && !actions.any(|it| it.text().eq_ignore_ascii_case(action))
     }
 
-    /// A Deny of `s3:*`, such as one for other networks, is meant to cover every request to the S3 endpoint.
+    /// Whether this is a Deny of `s3:*` and `action` is a `holdfast:` action. Such a Deny, for
+    /// example one for other networks, is meant to cover every request to the S3 endpoint.
     fn denies_as_part_of_s3(&self, action: &str) -> bool {
         let mut actions = self.actions.patterns.iter();
         self.effect == Effect::Deny
@@ -102,7 +104,7 @@ impl Statement {
             && actions.any(|it| it.text().eq_ignore_ascii_case("s3:*"))
     }
 
-    /// Tests the action and the resource.
+    /// Tests whether the statement matches the action and the resource.
     pub(crate) fn is_about(
         &self,
         action: &str,
@@ -131,7 +133,7 @@ impl Statement {
         )
     }
 
-    /// The key of the first condition that is not met.
+    /// Returns the operator and key of the first condition that is not met.
     pub(crate) fn unmet_condition(&self, values: &dyn Conditions) -> Option<&str> {
         let mut conditions = self.conditions.iter();
         let unmet = conditions.find(|it| it.holds(values, self.effect) != Truth::Yes);
@@ -153,13 +155,13 @@ impl Statement {
             && !self.conditions.iter().any(Condition::excludes_anonymous)
     }
 
-    /// The keys of its variables, once for each use.
+    /// Returns the keys of the statement's variables, once for each use.
     pub(super) fn variables(&self) -> impl Iterator<Item = &str> {
         let resources = self.resources.patterns.iter().flat_map(Pattern::keys);
         resources.chain(self.conditions.iter().flat_map(Condition::variables))
     }
 
-    /// The keys of its conditions and variables.
+    /// Returns the keys of the statement's conditions and variables.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
         (self.conditions.iter().map(Condition::key)).chain(self.variables())
     }

@@ -1,16 +1,16 @@
-//! A trust policy must name the subjects of each provider that it allows.
+//! Checks that a trust policy restricts which subjects of each provider it allows.
 //!
-//! A public provider issues valid tokens to everyone. With GitHub Actions, for example, a role without such a condition
-//! could be assumed from any repository.
+//! A public provider issues valid tokens to everyone. With GitHub Actions, for example, a role
+//! without such a condition could be assumed from any repository.
 //!
-//! The parser refuses a statement that no provider's settings could make safe. The IAM service knows those settings,
-//! and completes the check when the policy is saved.
+//! The parser rejects a statement that no provider settings could make safe. The IAM service knows
+//! the actual settings, and completes the check when the policy is saved.
 
 use super::condition::Condition;
 use super::{AccessPolicy, Effect, Pattern, PolicyError, Statement};
 use crate::claims::claim_in;
 
-/// Claims that tell a provider's users apart.
+/// Claims that distinguish a provider's users.
 const SUBJECT_CLAIMS: [&str; 4] = ["sub", "email", "groups", "roles"];
 
 /// Claims that many users share, or that the bearer chooses.
@@ -45,13 +45,14 @@ pub(super) fn check_subjects(statements: &[Statement]) -> Result<(), PolicyError
     check(statements, may_be_configured)
 }
 
-/// Whether a provider's settings could make the claim name subjects.
+/// Whether a provider's settings could declare the claim as identifying subjects.
 pub(super) fn may_be_configured(_provider: &str, claim: &str) -> bool {
     !SHARED_CLAIMS.contains(&claim)
 }
 
-/// The mistake in a statement that names its subjects only by patterns with a wildcard in the repository's owner. The
-/// parser accepts it, so that a stored policy keeps working.
+/// Returns an error message if a statement restricts its subjects only by patterns with a wildcard
+/// in the repository's owner. The parser accepts such a statement, so that a stored policy keeps
+/// working.
 pub(super) fn other_owners(
     statement: &Statement,
     is_configured: impl Fn(&str, &str) -> bool,
@@ -82,7 +83,7 @@ fn admits_tokens(statement: &Statement) -> bool {
     statement.effect == Effect::Allow && statement.has_action("sts:AssumeRoleWithWebIdentity")
 }
 
-/// The conditions that restrict a statement to some of the provider's subjects.
+/// Returns the conditions that restrict a statement to some of the provider's subjects.
 fn subject_conditions<'s>(
     statement: &'s Statement,
     provider: &str,
@@ -124,7 +125,7 @@ fn check(
     Ok(())
 }
 
-/// The claim of the provider that the condition restricts to some of its values.
+/// Returns the provider's claim that the condition restricts to specific values, if any.
 fn restricted_claim<'c>(condition: &'c Condition, provider: &str) -> Option<&'c str> {
     let claim = claim_in(condition.key(), provider)?;
     let patterns = condition.required_patterns()?;

@@ -5,9 +5,9 @@
 pub(crate) enum Truth {
     No,
     Yes,
-    /// It can't be evaluated.
+    /// The test can't be evaluated.
     Unknown,
-    /// It can be evaluated once the object is read.
+    /// The test can be evaluated once the object has been read.
     NeedsObject,
 }
 

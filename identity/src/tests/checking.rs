@@ -1,4 +1,4 @@
-//! The policy checker reports each kind of mistake, and accepts the corrected statement.
+//! Tests that the policy checker reports each kind of mistake, and accepts the corrected statement.
 
 use serde_json::{Value, json};
 
@@ -17,7 +17,8 @@ fn warnings(statement: &Value) -> Vec<PolicyWarning> {
     })
 }
 
-/// A row has a wrong text, a right one, the impact and a part of the warning.
+/// Checks table rows, each with a wrong text, the corrected text, the impact and a substring of the
+/// warning.
 fn check(statement: impl Fn(&str) -> Value, rows: &[(&str, &str, Impact, &str)]) {
     for (wrong, right, impact, part) in rows {
         let found = warnings(&statement(wrong));

@@ -1,4 +1,4 @@
-//! Parsing, operators, variables and the definition of a public policy.
+//! Tests parsing, operators, variables and the definition of a public policy.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Properties over random policies, checked against every request of a small universe.
+//! Property tests that check random policies against every request in a small, fixed set.
 
 use proptest::collection::vec;
 use proptest::prelude::{Just, ProptestConfig, Strategy, any};
@@ -63,7 +63,7 @@ pub(super) fn statements() -> impl Strategy<Value = Vec<Value>> {
     vec(statement(), 1..4)
 }
 
-/// A bucket whose ACLs allow everyone everything.
+/// Returns a bucket whose ACLs grant everyone full access.
 pub(super) fn open_bucket(statements: Vec<Value>) -> BucketAccess {
     let for_all = statements
         .into_iter()
@@ -80,7 +80,7 @@ pub(super) fn open_bucket(statements: Vec<Value>) -> BucketAccess {
     }
 }
 
-/// Whether each request of the universe is allowed.
+/// Returns, for each request in the fixed set, whether it is allowed.
 pub(super) fn rights(identity: Identity, bucket: &BucketAccess) -> Vec<bool> {
     let principal = Principal::Signed(identity.into());
     let object = ObjectAccess {
@@ -114,7 +114,7 @@ pub(super) fn is_subset(inner: &[bool], outer: &[bool]) -> bool {
     inner.iter().zip(outer).all(|(inner, outer)| inner <= outer)
 }
 
-/// The definition of wildcards, in exponential time.
+/// A reference implementation of wildcard matching, which takes exponential time.
 fn matches_slowly(pattern: &[char], text: &[char]) -> bool {
     match (pattern, text) {
         ([], _) => text.is_empty(),
@@ -170,7 +170,7 @@ proptest! {
         other in statements(),
         picks in vec(any::<Index>(), 5),
     ) {
-        // Statements that the granter also has make covered changes likely.
+        // Including the granter's own statements makes it likely that a change is covered.
         let pool = [own.clone(), other, vec![allow("*", "*")]].concat();
         let picked: Vec<_> = picks.iter().map(|pick| pick.get(&pool).clone()).collect();
         let bob = |all: &[Value]| user(Account::first(), "bob", &all.into());

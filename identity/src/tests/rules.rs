@@ -1,4 +1,4 @@
-//! Evaluation across accounts, with ACLs, ownership, the public access block and key limits.
+//! Tests evaluation across accounts, with ACLs, ownership, the public access block and key limits.
 
 use serde_json::{Value, json};
 
@@ -46,8 +46,8 @@ fn query<'a>(principal: &'a Principal, action: &'a str, bucket: &'a BucketAccess
     }
 }
 
-/// The senders that are allowed. `alice+` and `bob+` have a policy that allows everything; `alice`
-/// belongs to the account of `root`, and `bob` to that of `other`.
+/// Returns the names of the senders that are allowed. `alice+` and `bob+` have a policy that allows
+/// everything. `alice` belongs to the account of `root`, and `bob` to that of `other`.
 fn allowed(action: &str, bucket: &BucketAccess, object: Option<&ObjectAccess>) -> String {
     let all = allow("*", "*");
     let senders = [

@@ -1,4 +1,4 @@
-//! Sessions, and who may assume a role.
+//! Tests sessions, and who may assume a role.
 
 use proptest::collection::vec;
 use proptest::prelude::ProptestConfig;
@@ -14,7 +14,7 @@ use crate::{
     evaluate_assume_role, evaluate_web_identity,
 };
 
-/// A session of the role `job`, which has these statements.
+/// Returns a session of the role `job`, which has these statements.
 fn session(statements: &Value, session_policies: &[Vec<Value>]) -> Identity {
     let mut identity = user(Account::first(), "job", statements);
     identity.user.as_mut().unwrap().kind = UserKind::Role {
@@ -50,7 +50,8 @@ fn principals() -> Vec<Value> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Neither a session policy, nor an ACL, nor a bucket policy that names the role or the session itself.
+    /// A session can't be widened by a session policy, an ACL, or a bucket policy that names the
+    /// role or the session.
     #[test]
     fn nothing_widens_a_session(
         role in statements(), limits in vec(statements(), 1..4), shared in statements(), named in select(principals())

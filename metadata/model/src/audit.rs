@@ -1,4 +1,5 @@
-//! One line of the audit log. `docs/audit.md` describes the fields, which are only ever added.
+//! One line of the audit log. `docs/audit.md` describes the fields. Fields may be added, but never
+//! removed.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -20,7 +21,7 @@ pub enum AuditService {
     Sts,
     Admin,
     Console,
-    /// A notice of the log itself.
+    /// A message from the audit log itself.
     #[default]
     #[serde(other)]
     Audit,
@@ -62,7 +63,7 @@ pub struct AuditEvent {
     pub group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<AuditShare>,
-    /// `None` unless the sender was authenticated. The holder of a share link is not.
+    /// The authenticated sender, if any. The holder of a share link is not authenticated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub principal: Option<AuditPrincipal>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -73,7 +74,7 @@ pub struct AuditEvent {
     pub tls: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_agent: Option<String>,
-    /// `None` if the client disconnected before the response.
+    /// The HTTP status, or `None` if the client disconnected before the response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,7 +93,7 @@ pub struct AuditEvent {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuditPrincipal {
-    /// Absent for the bearer of a provider's token who has no session yet.
+    /// The sender's ARN. Absent for the bearer of a provider's token who has no session yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub arn: Option<String>,
     /// The permanent key that a session was obtained with.
@@ -112,21 +113,21 @@ pub struct AuditPrincipal {
 /// The share link that a request used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditShare {
-    /// Its id.
+    /// The link's id.
     pub id: String,
-    /// Its creator, whose rights it has.
+    /// The link's creator, whose permissions it has.
     pub owner: AuditPrincipal,
 }
 
 /// The decision on one action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditDecision {
-    /// Such as `s3:GetObject`.
+    /// The action, such as `s3:GetObject`.
     pub action: String,
-    /// Its ARN.
+    /// The ARN of the resource.
     pub resource: String,
-    /// Whether the request could proceed.
+    /// Whether the action was allowed.
     pub allowed: bool,
-    /// The deciding statement, or the missing right.
+    /// The deciding statement, or the missing permission.
     pub reason: String,
 }

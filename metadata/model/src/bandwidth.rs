@@ -1,14 +1,16 @@
-//! The daily windows and the minimum of bandwidth limits between regions.
+//! Daily time windows and the minimum value for bandwidth limits between regions.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The lowest limit. Copies that share less could leave a storage node without a block for longer than it waits.
+/// The lowest allowed limit. With less, a storage node could time out while it waits for the next
+/// block of a copy.
 pub const MIN_BYTES_PER_SECOND: u64 = 100_000;
 
 const MINUTES_PER_DAY: u32 = 24 * 60;
 
-/// A part of each day in UTC, written `08:00-18:00`. It may span midnight, and does not include its end.
+/// A daily time range in UTC, written `08:00-18:00`. It may span midnight, and does not include its
+/// end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DailyWindow {
     /// The start, in minutes after midnight.
@@ -57,7 +59,7 @@ impl FromStr for DailyWindow {
     }
 }
 
-/// The minute of the day of `8`, `8:30` or `24:00`.
+/// Parses a time such as `8`, `8:30` or `24:00` into the minute of the day.
 fn minute_of(time: &str) -> Option<u32> {
     let time = time.trim();
     let (hour, minute) = time.split_once(':').unwrap_or((time, "0"));

@@ -2,10 +2,10 @@
 
 use std::net::Ipv4Addr;
 
-/// Ends the name of an alias for a past state.
+/// The suffix of a bucket alias that addresses a past state.
 pub const ALIAS_SUFFIX: &str = "-s3alias";
 
-/// Names that AWS keeps for itself.
+/// Name prefixes that AWS reserves.
 const RESERVED_PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
 const RESERVED_SUFFIXES: [&str; 5] = [ALIAS_SUFFIX, "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
 
@@ -30,7 +30,8 @@ pub fn is_bucket_name(text: &str) -> bool {
             .any(|suffix| text.ends_with(suffix))
 }
 
-/// `999.01.2.3` is no address, and AWS refuses it for looking like one.
+/// Whether the name has the form of an IPv4 address. AWS also rejects invalid addresses such as
+/// `999.01.2.3`.
 fn looks_like_an_address(text: &str) -> bool {
     let fields: Vec<&str> = text.split('.').collect();
     fields.len() == 4

@@ -1,7 +1,7 @@
-//! The change log's rows: what happened to which version, in which order, by whom.
+//! The rows of the change log, which record each change to an object version and who made it.
 //!
-//! A row is written in the transaction of what it describes. A key's rows stand in the order of its
-//! [`Change::sequence`]; a reader that remembers its [`ChangeCursor`] misses nothing.
+//! A row is written in the same transaction as the change that it describes. A key's rows are
+//! ordered by [`Change::sequence`]. A reader that saves its [`ChangeCursor`] misses no change.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,54 +10,55 @@ use crate::id::{BucketId, VersionId};
 /// One row of the change log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Where the reader is after this row.
+    /// The reader's position after this row.
     pub cursor: ChangeCursor,
     /// The bucket.
     pub bucket: BucketId,
     /// The key.
     pub key: Vec<u8>,
-    /// The key's sequence: a reader orders a key's changes by it.
+    /// The key's sequence number, which orders the changes to one key.
     pub sequence: u64,
-    /// What became of the version.
+    /// The effect on the version.
     pub kind: ChangeKind,
-    /// Which operation it was.
+    /// The operation that made the change.
     pub event: ChangeEvent,
-    /// The version it happened to.
+    /// The affected version.
     pub version_id: VersionId,
-    /// That version's bytes; 0 for a marker.
+    /// The version's size in bytes, or 0 for a delete marker.
     pub size: u64,
-    /// That version's ETag without quotes; empty for a marker.
+    /// The version's ETag without quotes. Empty for a delete marker.
     pub etag: String,
-    /// The class that a [`ChangeEvent::Transition`] gave the version.
+    /// The storage class that a [`ChangeEvent::Transition`] gave the version.
     pub storage_class: Option<String>,
-    /// The access key that asked for it; `None` where nobody did (lifecycle).
+    /// The access key that requested the change. `None` if there was no request, as for lifecycle
+    /// actions.
     pub principal: Option<String>,
-    /// Where that request came from; `None` where there was none.
+    /// The client address of the request, if there was one.
     pub source_address: Option<String>,
-    /// That request's id; `None` where there was none.
+    /// The id of the request, if there was one.
     pub request_id: Option<String>,
     /// The time of the change.
     pub at_ms: u64,
-    /// Number of the rules of who is told that its bucket had then; 0 for none.
+    /// The number of the bucket's notification configuration at that time, or 0 if it had none.
     pub notification: u64,
 }
 
-/// What a change did: all that a follower needs to keep a copy of the namespace.
+/// The effect of a change. This is all that a consumer needs to maintain a copy of the namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeKind {
-    /// A version appeared.
+    /// A version was created.
     Put,
-    /// A delete marker appeared.
+    /// A delete marker was created.
     Marker,
-    /// A version or marker is gone.
+    /// A version or delete marker was removed.
     Delete,
-    /// A version is as it was but for what is kept with it: tags, retention, legal hold, storage class.
+    /// A version's tags, retention, legal hold or storage class changed.
     Update,
 }
 
 impl ChangeKind {
-    /// As its column holds it.
+    /// Returns the value that is stored in the database.
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
@@ -68,7 +69,7 @@ impl ChangeKind {
         }
     }
 
-    /// From its column.
+    /// Parses the stored value.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let all = [Self::Put, Self::Marker, Self::Delete, Self::Update];
@@ -76,40 +77,40 @@ impl ChangeKind {
     }
 }
 
-/// Which operation changed something.
+/// The operation that made a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeEvent {
-    /// PutObject made the version.
+    /// PutObject created the version.
     Put,
-    /// A form made it.
+    /// A form upload created the version.
     Post,
-    /// CopyObject made it.
+    /// CopyObject created the version.
     Copy,
-    /// CompleteMultipartUpload made it.
+    /// CompleteMultipartUpload created the version.
     Complete,
-    /// A request removed the version for good.
+    /// A request permanently deleted the version.
     Delete,
-    /// A request put a marker on the key.
+    /// A request created a delete marker.
     Marker,
-    /// Lifecycle removed the version for good.
+    /// A lifecycle rule permanently deleted the version.
     ExpireDelete,
-    /// Lifecycle put a marker on the key.
+    /// A lifecycle rule created a delete marker.
     ExpireMarker,
-    /// The version has other tags.
+    /// The version's tags were replaced.
     PutTags,
-    /// The version has no tags any more.
+    /// The version's tags were removed.
     DeleteTags,
-    /// The version has another retention.
+    /// The version's retention was changed.
     PutRetention,
-    /// The version's legal hold was put on or taken off.
+    /// The version's legal hold was set or removed.
     PutLegalHold,
-    /// Lifecycle gave the version another storage class.
+    /// A lifecycle rule changed the version's storage class.
     Transition,
 }
 
 impl ChangeEvent {
-    /// Those that have a text of their own in the column.
+    /// The events that have their own stored value.
     const STORED: [Self; 12] = [
         Self::Put,
         Self::Post,
@@ -125,7 +126,7 @@ impl ChangeEvent {
         Self::PutLegalHold,
     ];
 
-    /// What it does to a version.
+    /// Returns the event's effect on the version.
     #[must_use]
     pub const fn kind(self) -> ChangeKind {
         match self {
@@ -140,7 +141,7 @@ impl ChangeEvent {
         }
     }
 
-    /// As its column holds it.
+    /// Returns the value that is stored in the database.
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
@@ -160,14 +161,15 @@ impl ChangeEvent {
         }
     }
 
-    /// From its column.
+    /// Parses the stored value.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         Self::STORED.into_iter().find(|event| event.text() == text)
     }
 }
 
-/// A place in the change log: (transaction id, number); transaction id is 0 on SQLite.
+/// A position in the change log: a transaction id and a row number. The transaction id is 0 on
+/// SQLite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct ChangeCursor {
     /// PostgreSQL's 64-bit transaction id.
@@ -180,11 +182,12 @@ pub struct ChangeCursor {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Versioning {
-    /// Never switched on: one null version a key, replaced in place.
+    /// Versioning was never enabled. Each key has one null version, which writes replace.
     Unversioned,
-    /// Each write makes a version with an id of its own.
+    /// Each write creates a version with its own id.
     Enabled,
-    /// Was on: writes replace the null version, other versions stay.
+    /// Versioning was enabled earlier. Writes replace the null version, and other versions are
+    /// kept.
     Suspended,
 }
 

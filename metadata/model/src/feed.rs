@@ -10,7 +10,7 @@ use crate::history_error::HistoryError;
 pub struct FeedCursor {
     /// The bucket's id.
     pub bucket: u64,
-    /// When the feed was started. A restarted feed refuses older cursors.
+    /// When the feed was started. A restarted feed rejects older cursors.
     pub started_ms: u64,
     /// The position in the change log.
     pub position: ChangeCursor,
@@ -19,11 +19,11 @@ pub struct FeedCursor {
 /// A page of a feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeedPage {
-    /// The changes of a key are in their order. There may be none although more follow.
+    /// The changes, in order for each key. The list may be empty even if more follow.
     pub changes: Vec<Change>,
-    /// Where the next request continues, also if this is the last page for now.
+    /// The cursor for the next request. It is also set on the last available page.
     pub next: FeedCursor,
-    /// Whether more of the log can be read at once.
+    /// Whether more of the log is available now.
     pub has_more: bool,
 }
 

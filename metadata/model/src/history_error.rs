@@ -1,8 +1,8 @@
-//! Why a request about history was refused.
+//! Errors of requests about snapshots, history windows and change feeds.
 
 use crate::point::time_text;
 
-/// Tell the client. Each message names the cause and the next step, and no host.
+/// An error for the client. Each message gives the cause and the next step, and never names a host.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HistoryError {
     /// There is no such snapshot, or it is still being taken.
@@ -21,7 +21,7 @@ pub enum HistoryError {
         /// The snapshot.
         name: String,
     },
-    /// A lock forbids it.
+    /// A lock on the snapshot or window forbids the change.
     #[error("{what} is locked until {}, and no key can shorten a lock", time_text(*.until_ms))]
     Locked {
         /// The snapshot or the window.
@@ -29,19 +29,19 @@ pub enum HistoryError {
         /// When the lock ends.
         until_ms: u64,
     },
-    /// The bucket's window does not cover a moment.
+    /// The requested time is outside the bucket's history window.
     #[error("{0}")]
     OutsideWindow(String),
     /// A name or a setting is not valid.
     #[error("{0}")]
     Invalid(String),
-    /// The changes after a feed's cursor are no longer all known.
+    /// Some changes after the feed's cursor are no longer available.
     #[error(
         "the cursor is older than the change feed, or from before it was restarted or the metadata was restored: \
          read the feed again without a cursor, and compare with a listing of the bucket"
     )]
     CursorTooOld,
-    /// History holds as many bytes as it may.
+    /// The bucket's history has reached its size limit.
     #[error(
         "the bucket's history has reached its size limit, so new objects are refused: raise the limit with \
          `holdfast admin history set`, or wait until snapshots expire"

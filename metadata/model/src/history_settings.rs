@@ -1,4 +1,4 @@
-//! What an operator sets for a bucket's history.
+//! The settings of a bucket's history.
 
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
@@ -8,47 +8,52 @@ use super::point::SnapshotName;
 
 const DAY_SECONDS: u64 = 24 * 3600;
 
-/// The default keeps nothing but the snapshots that are taken by hand.
+/// A bucket's history settings. By default, only manually created snapshots are kept.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HistorySettings {
-    /// Every second of so long a time can be read.
+    /// The length of the history window, within which the state at any second can be read.
     pub window_seconds: Option<u64>,
-    /// Until then the window can't be shortened. This time can only be extended.
+    /// The time until which the window can't be shortened. It can only be extended.
     pub window_locked_until_ms: Option<u64>,
-    /// At most one for each interval.
+    /// The snapshot schedules, at most one per interval.
     pub schedules: Vec<Schedule>,
-    /// New objects are refused while history alone holds this many bytes.
+    /// The size limit. New objects are rejected while this many bytes are held only by history.
     pub max_bytes: Option<u64>,
-    /// How long the bucket's changes can be pulled.
+    /// How long changes stay available in the bucket's change feed.
     pub feed_seconds: Option<u64>,
 }
 
-/// Takes a snapshot at each multiple of an interval since 1970, and deletes the oldest.
+/// A schedule that takes a snapshot at each multiple of an interval since 1970, and deletes the
+/// oldest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     /// The interval.
     pub every_seconds: u64,
-    /// How many of its snapshots stay. So do locked ones, and for each region the newest complete one.
+    /// Number of snapshots to keep. Locked snapshots and each region's newest complete one are also
+    /// kept.
     pub keep: u32,
-    /// How long each of its snapshots is locked.
+    /// How long each snapshot is locked.
     #[serde(default)]
     pub lock_seconds: Option<u64>,
-    /// The regions that get all bytes of its snapshots.
+    /// The regions that get a full copy of each snapshot.
     #[serde(default)]
     pub regions: Vec<Region>,
 }
 
 impl HistorySettings {
-    /// The longest window, interval and lock. A mistyped lock can't be undone.
+    /// Maximum duration of a window, interval or lock. The limit exists because a mistyped lock
+    /// can't be undone.
     pub const MAX_SECONDS: u64 = 100 * 365 * DAY_SECONDS;
-    /// The change log is never kept longer.
+    /// Maximum retention of a change feed. The change log is never kept longer.
     pub const MAX_FEED_SECONDS: u64 = 7 * DAY_SECONDS;
-    /// The most schedules of a bucket.
+    /// Maximum number of schedules per bucket.
     pub const MAX_SCHEDULES: usize = 8;
-    /// The most snapshots that a schedule keeps.
+    /// Maximum number of snapshots that a schedule keeps.
     pub const MAX_KEEP: u32 = 1000;
 
+    /// Validates the settings.
+    ///
     /// # Errors
     /// `Invalid`, with the rule that is broken.
     pub fn validate(&self) -> Result<(), HistoryError> {
@@ -91,7 +96,7 @@ impl HistorySettings {
     }
 }
 
-/// Refuses the end of a lock that is past or too far away.
+/// Rejects a lock that ends in the past or too far in the future.
 pub fn check_lock_end(until_ms: u64, now_ms: u64) -> Result<(), HistoryError> {
     if until_ms > now_ms && (until_ms - now_ms) / 1000 <= HistorySettings::MAX_SECONDS {
         return Ok(());
@@ -102,14 +107,14 @@ pub fn check_lock_end(until_ms: u64, now_ms: u64) -> Result<(), HistoryError> {
 }
 
 impl Schedule {
-    /// The start and the end of the interval that contains `now_ms`.
+    /// Returns the start and end of the interval that contains `now_ms`.
     pub const fn interval_ms(&self, now_ms: u64) -> (u64, u64) {
         let every_ms = self.every_seconds * 1000;
         let start_ms = now_ms - now_ms % every_ms;
         (start_ms, start_ms + every_ms)
     }
 
-    /// The name of the snapshot that is taken at `now_ms`.
+    /// Returns the name of the snapshot that is taken at `now_ms`.
     pub fn name_at(&self, now_ms: u64) -> SnapshotName {
         let units = [(DAY_SECONDS, 'd'), (3600, 'h'), (60, 'm')].into_iter();
         let mut units = units.filter(|(seconds, _)| self.every_seconds.is_multiple_of(*seconds));

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A bucket's number: names can be reused, numbers are not.
+/// A bucket's numeric id. Names can be reused, but ids never are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct BucketId(pub i64);
@@ -13,7 +13,7 @@ pub struct BucketId(pub i64);
 pub struct VersionId(pub String);
 
 impl VersionId {
-    /// The id of null versions.
+    /// Returns the id of null versions.
     #[must_use]
     pub fn null() -> Self {
         Self("null".to_owned())

@@ -1,7 +1,8 @@
-//! The metadata's plain values, for crates that must not depend on its database code: the S3 protocol and the admin
-//! contract. `holdfast-metadata` re-exports those that its own interface uses.
+//! The metadata's value types, for crates that must not depend on its database code: the S3
+//! protocol and the admin API contract. `holdfast-metadata` re-exports those that its own interface
+//! uses.
 //!
-//! Nothing here does I/O. Values that storage nodes need belong in `holdfast-types`.
+//! Nothing here does I/O. Types that storage nodes need belong in `holdfast-types`.
 
 pub mod audit;
 pub mod bandwidth;

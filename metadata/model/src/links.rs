@@ -2,29 +2,29 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The worker's next task.
+/// The phase of an import, which determines the worker's next task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ImportPhase {
-    /// Lists the source, to know the totals.
+    /// The worker lists the source to compute the totals.
     Counting,
-    /// Copies missing and changed versions.
+    /// The worker copies missing and changed versions.
     Copying,
-    /// Nothing: a copy has ended, maybe with problems.
+    /// Idle. A copy pass has ended, possibly with problems.
     Copied,
-    /// Compares both sides.
+    /// The worker compares both sides.
     Verifying,
-    /// Nothing: a comparison found no problem.
+    /// Idle. A comparison found no problem.
     Verified,
-    /// Nothing: a comparison found problems.
+    /// Idle. A comparison found problems.
     Differs,
-    /// Compares everything but the bytes a last time.
+    /// The worker runs a final comparison of everything except the object data.
     Finishing,
-    /// Applies COMPLIANCE locks and removes the overrides.
+    /// The worker applies COMPLIANCE locks and removes the overrides.
     Locking,
-    /// Nothing: the bucket is an ordinary one.
+    /// Idle. The bucket is now an ordinary bucket.
     Finished,
-    /// Removes the import's rows.
+    /// The worker removes the import's rows.
     Stopping,
 }
 
@@ -45,7 +45,7 @@ impl ImportPhase {
     }
 }
 
-/// The cause of a difference, the most urgent first.
+/// The cause of a difference, ordered from most to least urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DifferenceKind {
@@ -53,9 +53,9 @@ pub enum DifferenceKind {
     Conflict,
     /// A comparison found the sides unequal.
     Mismatch,
-    /// An object that only a destination has. No choice deletes it.
+    /// The object exists only at the destination. No choice deletes it.
     OnlyThere,
-    /// It can't be transferred.
+    /// The item can't be transferred.
     LeftOut,
 }
 
@@ -63,10 +63,10 @@ pub enum DifferenceKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Choice {
-    /// This store's.
+    /// Keep this store's state.
     Here,
-    /// The other store's.
+    /// Keep the other store's state.
     There,
-    /// Each store keeps its own: the difference is accepted.
+    /// Accept the difference, so that each store keeps its own state.
     Both,
 }

@@ -8,25 +8,27 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OidcSettings {
-    /// The claim `iss` of its tokens.
+    /// The `iss` claim of the provider's tokens.
     pub issuer: String,
     /// A token for STS must have one of these in its claim `aud` or `azp`.
     pub audiences: Vec<String>,
-    /// The PEM certificates that its TLS certificate is checked against, in place of the machine's.
+    /// PEM certificates for verifying the provider's TLS certificate, instead of the system's
+    /// roots.
     pub ca: Option<String>,
-    /// Where its signing keys are, in place of discovery.
+    /// The URL of the signing keys, instead of the discovered one.
     pub keys_url: Option<String>,
-    /// The file in the gateways' folder of OIDC secrets whose bearer token is sent for discovery and keys.
+    /// A file in the gateways' OIDC secrets folder. It holds the bearer token for discovery and key
+    /// requests.
     pub token_file: Option<String>,
-    /// The client that the console signs in as. `None` if the console does not use this provider.
+    /// The console's client id. `None` if the console does not use this provider.
     pub console_client: Option<String>,
-    /// The file in that folder with the secret of this client.
+    /// A file in the same folder that holds the console's client secret.
     pub client_secret_file: Option<String>,
     /// The scopes that the console requests.
     pub scopes: Vec<String>,
-    /// The claim with a person's groups.
+    /// The claim that lists a person's groups.
     pub groups_claim: Option<String>,
-    /// Further claims by which a trust policy may name subjects.
+    /// Additional claims by which a trust policy may identify subjects.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub subject_claims: Vec<String>,
     /// Whether claims that a token lacks are requested from the userinfo endpoint.

@@ -1,4 +1,4 @@
-//! The names of past states: snapshots and moments.
+//! Names for past states of a bucket: snapshots and points in time.
 
 use std::fmt;
 
@@ -16,9 +16,11 @@ use crate::history_error::HistoryError;
 pub struct SnapshotName(String);
 
 impl SnapshotName {
-    /// The longest name, in bytes.
+    /// Maximum length of a name, in bytes.
     pub const MAX_LEN: usize = 48;
 
+    /// Parses a snapshot name.
+    ///
     /// # Errors
     /// `Invalid`, with the rule that the name breaks.
     pub fn parse(text: &str) -> Result<Self, HistoryError> {
@@ -37,13 +39,13 @@ impl SnapshotName {
         )))
     }
 
-    /// `prefix` and a time, such as `1h-20261226t091500z`.
+    /// Builds a name from `prefix` and a time, such as `1h-20261226t091500z`.
     #[must_use]
     pub fn timed(prefix: &str, ms: u64) -> Self {
         Self(format!("{prefix}-{}", compact_time(ms)))
     }
 
-    /// Whether a schedule could give this name.
+    /// Whether the name has the form that schedules generate.
     #[must_use]
     pub fn is_of_schedule(&self) -> bool {
         self.0.split_once('-').is_some_and(|(interval, time)| {
@@ -52,7 +54,7 @@ impl SnapshotName {
         })
     }
 
-    /// The name.
+    /// Returns the name as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -84,9 +86,11 @@ impl fmt::Display for SnapshotName {
 pub enum Point {
     /// A snapshot.
     Snapshot(SnapshotName),
-    /// The newest cut of the window that was confirmed by this time, in seconds since 1970.
+    /// The newest cut (consistent state) in the history window that was confirmed by this time, in
+    /// seconds since 1970.
     Moment(u64),
-    /// The bucket's safe point in a region. It moves on within seconds, so S3 clients read it only under a name.
+    /// The bucket's safe point in a region: the newest state of which the region has every object.
+    /// It advances every few seconds, so S3 clients can read it only through a named snapshot.
     SafeIn(Region),
 }
 
@@ -123,7 +127,7 @@ impl Point {
         })
     }
 
-    /// Parses a point that stays the same from one request to the next.
+    /// Parses a point that does not change between requests, which excludes safe points.
     ///
     /// # Errors
     /// `Invalid`.
@@ -137,7 +141,7 @@ impl Point {
         }
     }
 
-    /// The bucket name under which S3 clients read `bucket` at this point.
+    /// Returns the bucket name under which S3 clients read `bucket` at this point.
     #[must_use]
     pub fn alias(&self, bucket: &str) -> String {
         format!("{bucket}--{self}-s3alias")
@@ -169,7 +173,7 @@ fn compact_time(ms: u64) -> String {
     time_text(ms).replace(['-', ':'], "").to_ascii_lowercase()
 }
 
-/// `2026-12-26T09:15:00Z`.
+/// Formats a time like `2026-12-26T09:15:00Z`.
 #[must_use]
 pub fn time_text(ms: u64) -> String {
     let time = OffsetDateTime::from_unix_timestamp((ms / 1000).cast_signed()).ok();

@@ -1,9 +1,10 @@
-//! Policies: how the bytes of new objects are kept, by bucket or storage class, key and size.
+//! Storage policies, which decide how new objects are stored according to their bucket or storage
+//! class, key and size.
 //!
-//! A policy has one layout, small blobs apart, and up to [`Policy::MAX_RULES`] rules that say
-//! otherwise for some keys and sizes; the first that fits decides. Sizes are those of a blob: a
-//! whole PUT, or one part of a multipart upload. A write follows the policy that it has read; what
-//! is stored already stays as it is until a re-encode brings it over.
+//! A policy has one default layout, with an exception for small blobs. Up to [`Policy::MAX_RULES`]
+//! rules override it for certain keys and sizes, and the first matching rule applies. Sizes refer
+//! to a blob, which is a whole PUT or one part of a multipart upload. A write uses the policy as it
+//! was when the write read it. Existing data is unchanged until a re-encode converts it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,34 +14,35 @@ use serde::{Deserialize, Serialize};
 
 use crate::regions::{DemandRule, ObjectFilter};
 
-/// How new objects are kept.
+/// A storage policy for new objects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// Its name: also a storage class and a LocationConstraint.
+    /// The policy's name, which is also usable as a storage class and a LocationConstraint.
     pub name: String,
-    /// Which layout for which size.
+    /// The default layout, and the exception for small blobs.
     pub rule: SizeRule,
-    /// The class of the drives that take its blobs, unless a rule or a region names another.
+    /// The drive class for the policy's blobs, unless a rule or a region specifies another.
     #[serde(default, skip_serializing_if = "DriveClass::is_default")]
     pub class: DriveClass,
-    /// The domain whose loss a write must survive from its acknowledgement on.
+    /// The failure domain whose loss an acknowledged write must survive.
     pub protect: FailureDomain,
-    /// Rises with each change.
+    /// A counter that increases with each change.
     pub generation: u64,
-    /// What is kept otherwise: the first that fits a blob decides.
+    /// Overrides for certain keys and sizes. The first rule that matches a blob applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<PolicyRule>,
-    /// How many fragments must be durable before a write in the policy's own layout is
-    /// acknowledged; `None`: `k + ceil(m / 2)`, which all other layouts follow anyway.
+    /// Number of fragments that must be durable before a write in the policy's default layout is
+    /// acknowledged. `None` means `k + ceil(m / 2)`, which all other layouts always use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum: Option<u8>,
-    /// Regions that get the bytes, wherever they were written.
+    /// Regions that get a copy of the data, wherever it was written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<PolicyRegion>,
-    /// Which of them must have the bytes before a write is acknowledged.
+    /// How many of those regions must have the data before a write is acknowledged.
     #[serde(default, skip_serializing_if = "CommitMode::is_async")]
     pub commit: CommitMode,
-    /// Only objects that pass one of these go to the regions; none: all do.
+    /// Only objects that match one of these filters are copied to the regions. If empty, all
+    /// objects are.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub filters: Vec<ObjectFilter>,
     /// The recovery point objective: how soon after its write an object should be in the regions.
@@ -51,21 +53,22 @@ pub struct Policy {
     pub on_demand: Vec<DemandRule>,
 }
 
-/// How many other regions must have the bytes before a write is acknowledged: the weakest first.
+/// How many other regions must have the data before a write is acknowledged. Ordered from weakest
+/// to strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CommitMode {
-    /// None: they get them afterwards.
+    /// None. The other regions get the data afterwards.
     #[default]
     Async,
-    /// So many of those that the policy names.
+    /// This many of the policy's regions.
     SemiSync(u8),
-    /// All that the policy names.
+    /// All of the policy's regions.
     Sync,
 }
 
 impl CommitMode {
-    // `serde` asks by reference.
+    // `serde` passes the value by reference.
     #[allow(clippy::trivially_copy_pass_by_ref)]
     fn is_async(&self) -> bool {
         *self == Self::Async
@@ -98,114 +101,115 @@ impl FromStr for CommitMode {
     }
 }
 
-/// A region that gets what a policy keeps.
+/// A region that gets copies of a policy's objects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyRegion {
     /// The region.
     pub region: Region,
-    /// How the bytes are kept there, if not as the policy says otherwise. Small objects are copies there too.
+    /// The layout in this region, if it differs from the policy's. Small objects are still stored
+    /// as full copies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layout: Option<Layout>,
-    /// The drive class of all blobs there, in place of the policy's and those of its rules.
+    /// The drive class of all blobs in this region, overriding those of the policy and its rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<DriveClass>,
 }
 
-/// Blobs that a policy keeps in another layout or on another class of drives.
+/// A rule that stores some blobs in another layout or on another drive class.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PolicyRule {
-    /// Keys that begin with this; empty: all.
+    /// Matches keys with this prefix. An empty prefix matches all keys.
     #[serde(default)]
     pub prefix: String,
-    /// Blobs of at least this many bytes.
+    /// Matches blobs of at least this many bytes.
     #[serde(default)]
     pub at_least_bytes: u64,
-    /// Blobs of fewer bytes than this.
+    /// Matches blobs of fewer bytes than this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub below_bytes: Option<u64>,
-    /// How they are kept. The policy's threshold for small blobs holds here too: of an erasure
-    /// layout, those are kept as `copies(m + 1)`.
+    /// The layout of matching blobs. The policy's threshold for small blobs still applies: with an
+    /// erasure layout, they are stored as `copies(m + 1)`.
     pub layout: Layout,
-    /// Their drive class, if it is not the policy's.
+    /// The drive class of matching blobs, if it differs from the policy's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<DriveClass>,
 }
 
-/// What keeps a policy.
+/// The use that prevents a policy from being deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PolicyUse {
-    /// Nothing: it is deleted.
+    /// The policy was unused, and has been deleted.
     None,
-    /// Buckets follow it: one of them.
+    /// Buckets use the policy. The value names one of them.
     Bucket(String),
-    /// Open uploads name it as their storage class.
+    /// Open uploads have the policy as their storage class.
     Upload,
 }
 
-/// What a policy can't be.
+/// Why a policy is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
-    /// Its name is no name.
+    /// The name is invalid.
     #[error(
         "a policy name has 1 to 32 characters from a-z, 0-9 and `-`, begins with a letter, and \
          is not `standard`"
     )]
     Name,
-    /// A write quorum that promises nothing, or that can't be met.
+    /// The write quorum is too low to be safe, or too high to be met.
     #[error("the write quorum of {layout} must be {least} to {most}, not {found}")]
     Quorum {
         /// The policy's layout.
         layout: Layout,
-        /// One more than gives the blob back, where there is parity.
+        /// The minimum: one more than is needed to read the blob, if the layout has parity.
         least: u8,
-        /// All fragments.
+        /// The maximum: all fragments.
         most: u8,
-        /// What was asked for.
+        /// The requested quorum.
         found: u8,
     },
-    /// More rules than are looked through for each write.
+    /// There are too many rules or filters. Each write has to scan them.
     #[error(
         "a policy can have at most {} rules and as many filters",
         Policy::MAX_RULES
     )]
     TooManyRules,
-    /// A prefix that no key can begin with.
+    /// A prefix is longer than any key.
     #[error("a rule's prefix has at most {} bytes", Policy::MAX_PREFIX_LEN)]
     Prefix,
-    /// A range of sizes without a size.
+    /// A size range is empty.
     #[error("a rule for sizes from {at_least} to below {below} matches no object")]
     NoSize {
-        /// Its lower end.
+        /// The lower bound.
         at_least: u64,
-        /// Its upper end.
+        /// The upper bound.
         below: u64,
     },
-    /// A threshold beyond what can be called small.
+    /// The threshold for small blobs is too high.
     #[error(
         "the small-object threshold can be at most {} bytes: use a rule with sizes instead",
         Policy::MAX_SMALL_BYTES
     )]
     Small,
-    /// A commit mode that there is not, or that no write could keep.
+    /// The commit mode is unknown, or no write could satisfy it.
     #[error(
         "the commit mode must be `async`, `sync` or `semi-sync:N`. The last two need region \
          copies (--region-copy), and N must be less than the number of those regions"
     )]
     Commit,
-    /// Filters or an objective for copies that are not made.
+    /// Filters or an objective are set, but there are no regions to copy to.
     #[error("replication filters and an objective need regions to copy to (--region-copy)")]
     NoRegions,
-    /// A rule for copies on demand that could never make a copy.
+    /// A rule for copies on demand could never make a copy.
     #[error(
         "copies on demand need 1 to {} reads, or `never`, and a budget of more than 0 bytes",
         DemandRule::MAX_READS
     )]
     OnDemand,
-    /// A region that is named twice.
+    /// A region is listed twice.
     #[error("region {0} is named twice")]
     RegionTwice(Region),
-    /// Copies of small blobs that are none, or too many.
+    /// The number of copies of small blobs is zero or too high.
     #[error(
         "the number of copies of small objects must be 1 to {}",
         Layout::MAX_COPIES
@@ -214,16 +218,16 @@ pub enum PolicyError {
 }
 
 impl Policy {
-    /// The most rules.
+    /// Maximum number of rules.
     pub const MAX_RULES: usize = 32;
-    /// The longest name, in bytes.
+    /// Maximum length of a name, in bytes.
     pub const MAX_NAME_LEN: usize = 32;
-    /// The longest prefix of a rule, in bytes: that of the longest key.
+    /// Maximum length of a rule's prefix in bytes, which equals the maximum key length.
     pub const MAX_PREFIX_LEN: usize = 1024;
-    /// The highest threshold for small blobs: a copy of more is held in memory as one block.
+    /// Maximum threshold for small blobs, because each copy is held in memory as one block.
     pub const MAX_SMALL_BYTES: u64 = 4 << 20;
 
-    /// A policy of one layout.
+    /// Creates a policy with one layout and no rules or regions.
     #[must_use]
     pub const fn new(name: String, rule: SizeRule, protect: FailureDomain) -> Self {
         Self {
@@ -242,10 +246,10 @@ impl Policy {
         }
     }
 
-    /// Checks what came from an operator.
+    /// Validates a policy that an operator supplied.
     ///
     /// # Errors
-    /// What is wrong with it. Layouts are checked where they are read.
+    /// The first problem found. Layouts are validated when they are parsed.
     pub fn check(&self) -> Result<(), PolicyError> {
         let name = self.name.as_bytes();
         let plain = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
@@ -311,7 +315,7 @@ impl Policy {
         })
     }
 
-    /// The policy as it is for one key: without the rules that are for others.
+    /// Removes the rules whose prefix does not match `key`.
     #[must_use]
     pub fn for_key(mut self, key: &[u8]) -> Self {
         self.rules
@@ -326,25 +330,26 @@ impl Policy {
         prefixes.all(|prefix| key.starts_with(prefix) == other.starts_with(prefix))
     }
 
-    /// Whether it sends anything to this region.
+    /// Whether the policy copies objects to this region.
     #[must_use]
     pub fn names(&self, region: &Region) -> bool {
         self.regions.iter().any(|named| named.region == *region)
     }
 
-    /// The regions that get full copies, then those that get copies on demand. One may be in both.
+    /// Returns the regions that get full copies, then those that get copies on demand. A region may
+    /// appear in both.
     pub fn copy_regions(&self) -> impl Iterator<Item = &Region> {
         let full = self.regions.iter().map(|named| &named.region);
         full.chain(self.on_demand.iter().map(|rule| &rule.region))
     }
 
-    /// Its rule for copies on demand in a region.
+    /// Returns the rule for copies on demand in a region.
     #[must_use]
     pub fn demand_in(&self, region: &Region) -> Option<&DemandRule> {
         self.on_demand.iter().find(|rule| rule.region == *region)
     }
 
-    /// Whether it names a drive class anywhere.
+    /// Whether the policy specifies a drive class anywhere.
     #[must_use]
     pub fn names_a_class(&self) -> bool {
         !self.class.is_default()
@@ -352,8 +357,8 @@ impl Policy {
             || self.regions.iter().any(|named| named.class.is_some())
     }
 
-    /// How a blob of `len` bytes is stored in a region. All rules are taken to match the key: call
-    /// [`Policy::for_key`] first.
+    /// Returns how a blob of `len` bytes is stored in a region. All rules are assumed to match the
+    /// key, so call [`Policy::for_key`] first.
     #[must_use]
     pub fn scheme_in(&self, region: &Region, len: u64) -> Scheme {
         let fits = |rule: &&PolicyRule| {
@@ -362,7 +367,8 @@ impl Policy {
         self.scheme_by(self.rules.iter().find(fits), region, len)
     }
 
-    /// Every way in which a blob may be stored in a region, each once, that of large objects without a rule first.
+    /// Returns the distinct schemes that blobs may have in a region. The first is that of large
+    /// blobs that match no rule.
     #[must_use]
     pub fn schemes_in(&self, region: &Region) -> Vec<Scheme> {
         let mut all = Vec::new();
@@ -376,7 +382,8 @@ impl Policy {
         all
     }
 
-    /// How the large and the small blobs of a rule, or of no rule, are stored. The two may be equal.
+    /// Returns the schemes for the large and the small blobs of a rule, or of no rule. The two may
+    /// be equal.
     #[must_use]
     pub fn schemes_by(&self, rule: Option<&PolicyRule>, region: &Region) -> [Scheme; 2] {
         let shortest = rule.map_or(0, |rule| rule.at_least_bytes).max(1);
@@ -406,7 +413,7 @@ impl Policy {
     }
 }
 
-/// Refuses keys and sizes that no object can have.
+/// Rejects a prefix or size range that no object can match.
 const fn check_selection(
     prefix: &str,
     at_least: u64,
@@ -421,7 +428,7 @@ const fn check_selection(
     }
 }
 
-/// A quorum below `k + 1` would acknowledge what the next failure destroys.
+/// Validates a write quorum. Below `k + 1`, a single failure could destroy an acknowledged write.
 fn check_quorum(layout: Layout, found: u8) -> Result<(), PolicyError> {
     let least = layout.k() + u8::from(layout.m() > 0);
     let most = layout.width();

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// The name of a bucket's default mode in `bucket_settings`.
 pub const SETTING: &str = "read-mode";
 
-/// Written as `strong`, `session`, `bounded=5s` or `local`.
+/// The consistency mode of a read, written as `strong`, `session`, `bounded=5s` or `local`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReadMode {
     /// Sees every write that was acknowledged before the read began.
@@ -65,7 +65,7 @@ impl fmt::Display for ReadMode {
     }
 }
 
-/// A number and its unit, rounded to milliseconds.
+/// Parses a number with a unit, rounded to milliseconds.
 fn duration(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
     let (_, unit_ms) = UNITS_MS.into_iter().find(|(name, _)| *name == unit)?;

@@ -3,22 +3,22 @@
 use holdfast_types::BlobId;
 use serde::{Deserialize, Serialize};
 
-/// How a job stands.
+/// The state of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
-    /// It is worked at, or waits its turn.
+    /// The job is running or queued.
     Running,
-    /// It waits to be told to go on.
+    /// The job is waiting to be resumed.
     Paused,
-    /// It was ended before its end.
+    /// The job was cancelled before it finished.
     Cancelled,
-    /// It has met every blob.
+    /// The job has visited every blob.
     Done,
 }
 
 impl JobState {
-    /// Its name in rows, tables and JSON.
+    /// Returns the name used in the database, in tables and in JSON.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -29,31 +29,31 @@ impl JobState {
         }
     }
 
-    /// Whether there is more to come of it.
+    /// Whether the job is unfinished.
     #[must_use]
     pub const fn is_open(self) -> bool {
         matches!(self, Self::Running | Self::Paused)
     }
 }
 
-/// What a job is at.
+/// The current stage of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// Counts what there is to move.
+    /// The job is counting the data to move.
     #[default]
     Counting,
-    /// Moves it.
+    /// The job is moving the data.
     Moving,
 }
 
 /// A blob that could not be moved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobError {
-    /// The key through which it was met, as text.
+    /// The object key through which the job found the blob, as text.
     pub key: String,
     /// The blob.
     pub blob: BlobId,
-    /// Why.
+    /// The cause of the failure.
     pub reason: String,
 }

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 
-/// The progress of copying what was stored before a policy or rule named the region.
+/// The progress of copying objects that were stored before a policy or rule added the region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backfill {
-    /// What has arrived.
+    /// Bytes copied so far.
     pub copied_bytes: u64,
-    /// All that is to be copied: an estimate while the bucket is still searched.
+    /// Total bytes to copy. This is an estimate while the bucket is still being scanned.
     pub total_bytes: u64,
-    /// At the average speed so far; `None` before anything has arrived.
+    /// Estimated time left at the average speed so far. `None` until something has been copied.
     pub left_seconds: Option<u64>,
 }
 
@@ -23,7 +23,7 @@ pub struct MissedObjective {
     pub region: Region,
     /// The bucket's name.
     pub bucket: String,
-    /// The minutes in which a copy was overdue, since the bucket was made.
+    /// Number of minutes in which a copy was overdue, since the bucket was created.
     pub minutes: u64,
 }
 
@@ -31,54 +31,55 @@ pub struct MissedObjective {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outage {
-    /// They fail as long as the region does not take them.
+    /// They fail until the region accepts them again.
     Stop,
-    /// They are acknowledged without it, and it is owed their bytes.
+    /// They are acknowledged without the region, which gets their data later.
     Continue,
 }
 
-/// Where the count of lost versions stops. Every scrape of the metrics counts them.
+/// The limit at which counting lost versions stops, because every metrics scrape counts them.
 pub const MOST_LOST_COUNTED: u64 = 10_000;
 
-/// When a region gets copies of a policy's objects, and how many.
+/// A rule for copies on demand: when a region gets copies of a policy's objects, and how much space
+/// they may take.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DemandRule {
     /// The region.
     pub region: Region,
-    /// How many reads in the region cause a copy, or [`DemandRule::NEVER`].
+    /// Number of reads in the region that trigger a copy, or [`DemandRule::NEVER`].
     pub reads: u32,
-    /// The most bytes of such copies, without parity.
+    /// Maximum total size of such copies, excluding parity.
     pub budget_bytes: u64,
 }
 
 impl DemandRule {
     /// The highest value of `reads`.
     pub const MAX_READS: u32 = 1000;
-    /// The value of `reads` that leaves the whole budget to pins.
+    /// The value of `reads` that reserves the whole budget for pins.
     pub const NEVER: u32 = 0;
 }
 
-/// How far a pin is.
+/// The progress of a pin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PinState {
-    /// Its objects are being counted.
+    /// The pinned objects are being counted.
     #[default]
     Listing,
-    /// The region does not have all of them yet.
+    /// The region does not have all the objects yet.
     Copying,
-    /// The region has all of them.
+    /// The region has all the objects.
     Ready,
-    /// They don't fit into the budget. It continues if that changes.
+    /// The objects don't fit into the budget. Copying resumes if that changes.
     OverBudget,
-    /// The region has all that were not lost with another region.
+    /// The region has all the objects except those that were lost with another region.
     Lost,
-    /// The region has all but those that keep being replaced before they arrive.
+    /// The region has all the objects except those that keep being replaced before they arrive.
     Changing,
 }
 
 impl PinState {
-    /// Its name in responses.
+    /// Returns the name used in responses.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -92,7 +93,7 @@ impl PinState {
     }
 }
 
-/// A prefix that is kept in a region.
+/// The status of a pin, which keeps copies of a prefix's objects in a region.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PinStatus {
     /// The bucket.
@@ -101,26 +102,26 @@ pub struct PinStatus {
     pub region: Region,
     /// The prefix.
     pub prefix: String,
-    /// Tells apart the pins of several jobs on one prefix. It may be empty.
+    /// A name that distinguishes the pins of several jobs on one prefix. It may be empty.
     pub name: String,
-    /// When it is released, unless it is renewed.
+    /// When the pin is released, unless it is renewed.
     pub expires_ms: u64,
-    /// Its state.
+    /// The pin's progress.
     pub state: PinState,
-    /// The objects that were found.
+    /// Number of objects found under the prefix.
     pub objects: u64,
-    /// Their bytes.
+    /// Total size of those objects.
     pub bytes: u64,
-    /// The bytes that are known to be in the region.
+    /// Bytes that are known to be in the region.
     pub ready_bytes: u64,
-    /// The bytes that it needs of the budget for copies on demand.
+    /// Bytes that the pin needs from the budget for copies on demand.
     pub needed_bytes: u64,
 }
 
 impl PinStatus {
-    /// How long a pin lasts unless its request says otherwise.
+    /// Default lifetime of a pin.
     pub const DEFAULT_SECONDS: u64 = 7 * 24 * 3600;
-    /// The longest time between two renewals.
+    /// Maximum lifetime of a pin between two renewals.
     pub const MAX_SECONDS: u64 = 365 * 24 * 3600;
 }
 
@@ -128,7 +129,7 @@ impl PinStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ObjectFilter {
-    /// Keys that begin with this.
+    /// Matches keys with this prefix.
     pub prefix: String,
     /// Objects that have all these tags.
     pub tags: BTreeMap<String, String>,

@@ -1,4 +1,5 @@
-//! Replication rules that name another bucket.
+//! Replication rules whose destination is another bucket. A route is a source bucket with one such
+//! destination.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,9 +10,9 @@ use serde::{Deserialize, Serialize};
 /// A bucket that receives replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
-    /// `None` for this store.
+    /// The link to the other store, or `None` for this store.
     pub link: Option<String>,
-    /// Its name there.
+    /// The bucket's name in that store.
     pub bucket: String,
 }
 
@@ -24,32 +25,36 @@ impl fmt::Display for Destination {
     }
 }
 
-/// A replication rule that names another bucket.
+/// A replication rule whose destination is another bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkRule {
-    /// Keys that begin with this.
+    /// Matches keys with this prefix.
     pub prefix: String,
     /// Objects that have all these tags.
     pub tags: BTreeMap<String, String>,
-    /// Delete markers from this time on follow; `None`: none do. The time is set as for `from_ms`.
+    /// Delete markers from this time on are replicated. With `None`, none are. The time is set as
+    /// for `from_ms`.
     pub deletes_from_ms: Option<u64>,
     /// The storage class of replicas.
     pub class: Option<String>,
-    /// `ReplicationTime`.
+    /// The time objective, from `ReplicationTime`.
     pub objective_seconds: Option<u64>,
-    /// Only versions from this time on. Any value stands for the time at which the rule is first stored.
+    /// Only versions from this time on are replicated. Any value is replaced by the time at which
+    /// the rule is first stored.
     pub from_ms: Option<u64>,
-    /// Objects with SSE-KMS are left out.
+    /// Whether objects with SSE-KMS are skipped.
     pub skips_kms: bool,
-    /// Objects with SSE-KMS are sent even if they get only SSE-S3 at the destination.
+    /// Whether objects with SSE-KMS are sent even if they get only SSE-S3 at the destination.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_drop_kms: bool,
-    /// It sends nothing, but keeps its start and the route's receipts.
+    /// Whether the rule is disabled. It then sends nothing, but keeps its start time and the
+    /// route's receipts.
     pub is_disabled: bool,
 }
 
 impl LinkRule {
-    /// Whether a tag of the filter also occurs in another letter case, with another value. A Deny sees both.
+    /// Whether `tags` has one of the filter's tags in another letter case with another value. A
+    /// Deny sees both.
     #[must_use]
     pub fn is_contradicted_by(&self, tags: &BTreeMap<String, String>) -> bool {
         let folded = |name: &str| {
@@ -74,11 +79,11 @@ impl LinkRule {
     }
 }
 
-/// The caller whose rights a replication or notification rule was checked against.
+/// The caller whose permissions a replication or notification rule was checked against.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RuleAuthor {
-    /// A root key, or a federated user, whose rights end with the session.
+    /// A root key, or a federated user, whose permissions end with the session.
     Account,
     /// The user with this id.
     User(String),
@@ -91,7 +96,7 @@ pub enum RuleAuthor {
 pub struct RoutePlan {
     /// The destination.
     pub destination: Destination,
-    /// The highest priority first. None for the mirror of an import.
+    /// The rules, highest priority first. Empty for the mirror of an import.
     pub rules: Vec<LinkRule>,
     /// For a mirror: changes up to this sequence are older than the import, and are not sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -99,7 +104,7 @@ pub struct RoutePlan {
     /// The author of the rules. `None` for a mirror, and for rules that an older release saved without checking them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<RuleAuthor>,
-    /// The address from which the author saved them.
+    /// The client address from which the author saved the rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author_address: Option<IpAddr>,
 }
@@ -117,7 +122,8 @@ impl RoutePlan {
         !self.is_mirror() && self.enabled_rules().next().is_none()
     }
 
-    /// Whether its enabled rules are the leading ones of `stored`, apart from their times. Storing can append rules.
+    /// Whether the enabled rules equal the first ones of `stored`, ignoring their times. Storing a
+    /// plan can append rules.
     #[must_use]
     pub fn repeats(&self, stored: &Self) -> bool {
         let undated = |rule: &LinkRule| LinkRule {
@@ -132,24 +138,24 @@ impl RoutePlan {
                 .all(|it| old.next() == Some(undated(it)))
     }
 
-    /// The date of the oldest versions that a rule sends; `None` if it sends all.
+    /// Returns the date of the oldest versions that any rule sends, or `None` if a rule sends all.
     #[must_use]
     pub fn earliest_ms(&self) -> Option<u64> {
         self.rules.iter().map(|it| it.from_ms).min().flatten()
     }
 
-    /// The rules that are not disabled.
+    /// Returns the enabled rules.
     pub fn enabled_rules(&self) -> impl Iterator<Item = &LinkRule> {
         self.rules.iter().filter(|it| !it.is_disabled)
     }
 
-    /// The enabled rules whose filters match an object.
+    /// Returns the enabled rules whose filters match an object.
     pub fn selecting<'p>(
         &'p self,
         key: &[u8],
         tags: &BTreeMap<String, String>,
     ) -> impl Iterator<Item = &'p LinkRule> {
-        // The author's rights were checked for the filter's values only.
+        // The author's permissions were checked only for the filter's tag values.
         let is_of_user = matches!(self.author, Some(RuleAuthor::User(_) | RuleAuthor::Role(_)));
         self.enabled_rules()
             .filter(move |it| it.selects(key, tags) && !(is_of_user && it.is_contradicted_by(tags)))

@@ -1,6 +1,7 @@
-//! Session tokens: how far into the database's history a client has written or read.
+//! Session tokens, which record the latest database position that a client has written or read.
 //!
-//! A token is not signed. A made-up one can only make its own request slower, or as stale as `local`.
+//! A token is not signed. A forged one can only make its own request slower, or as stale as
+//! `local`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +11,8 @@ use std::str::FromStr;
 pub struct LogPosition {
     /// The system identifier, which a server shares with its standbys only.
     pub system: u64,
-    /// Rises with each failover. A former leader's LSN may be higher than its successor's.
+    /// The timeline, which increases with each failover. A former leader's LSN may be higher than
+    /// its successor's.
     pub timeline: u64,
     /// The log sequence number.
     pub lsn: u64,
@@ -24,13 +26,16 @@ impl LogPosition {
     }
 }
 
-/// See the module. Several tokens with commas between them parse as one that covers them all.
+/// A client's position in the database's history. A comma-separated list of tokens parses as one
+/// token that covers them all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionToken {
-    /// `None` where it is not known: then only the leader qualifies.
+    /// The position that a server must have reached. If it is `None` (unknown), only the leader
+    /// qualifies.
     pub position: Option<LogPosition>,
-    /// The session may have seen transactions below this id on a standby. The leader shows a commit later
-    /// than a standby does, when the confirmation has arrived. 0 for none, `u64::MAX` for any.
+    /// The session may have seen transactions below this id on a standby. A commit becomes visible
+    /// on the leader later than on a standby, after the standby's confirmation arrives. 0 means
+    /// none, and `u64::MAX` means any.
     pub xid_horizon: u64,
 }
 
@@ -41,13 +46,13 @@ impl SessionToken {
         self.xid_horizon != 0
     }
 
-    /// Starts a session at the present: its first read goes to the leader.
+    /// The token of a new session, whose first read goes to the leader.
     pub const NEW: Self = Self {
         position: None,
         xid_horizon: 0,
     };
 
-    /// The token after a request whose effect is unknown: the next read goes to the leader.
+    /// Returns the token after a request with an unknown outcome. The next read goes to the leader.
     #[must_use]
     pub const fn leader_only(self) -> Self {
         Self {
@@ -56,18 +61,19 @@ impl SessionToken {
         }
     }
 
-    /// Whether the session may have seen this running transaction on a standby. Its id has 32 bits and wraps.
+    /// Whether the session may have seen this running transaction on a standby. `xid` has 32 bits
+    /// and wraps around.
     #[must_use]
     pub const fn may_have_seen(self, xid: u32) -> bool {
         self.xid_horizon == u64::MAX
             || (self.xid_horizon as u32).wrapping_sub(xid).cast_signed() > 0
     }
 
-    /// The token after a request to a leader that is at `position` now.
+    /// Returns the token after a request to a leader that is now at `position`.
     #[must_use]
     pub fn advanced_to(self, position: Option<LogPosition>) -> Self {
         let position = match (self.position, position) {
-            // A leader that has been replaced must not take the session back.
+            // A former leader must not move the session backwards.
             (Some(seen), Some(now)) if seen.includes(now) => Some(seen),
             _ => position,
         };

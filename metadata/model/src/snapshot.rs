@@ -8,26 +8,27 @@ use crate::point::SnapshotName;
 /// A snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Its name.
+    /// The snapshot's name.
     pub name: SnapshotName,
-    /// Its cut's number. A later state of the bucket has a higher one.
+    /// The number of the snapshot's cut (a consistent state of the bucket). Later states have
+    /// higher numbers.
     pub cut: u64,
-    /// When its cut was confirmed. It has no write that began later.
+    /// When the cut was confirmed. The snapshot contains no write that began later.
     pub taken_ms: u64,
-    /// Until then it can't be deleted.
+    /// The time until which the snapshot can't be deleted.
     pub locked_until_ms: Option<u64>,
-    /// The interval of the schedule that took it.
+    /// The interval of the schedule that took the snapshot, if any.
     pub every_seconds: Option<u64>,
-    /// The regions that it names.
+    /// The regions that get a copy of the snapshot.
     pub copies: Vec<SnapshotCopy>,
 }
 
-/// A snapshot in a region.
+/// A snapshot's copy in one region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotCopy {
     /// The region.
     pub region: Region,
-    /// When the region was found to have all its bytes.
+    /// When the region was found to have all the snapshot's data.
     pub complete_ms: Option<u64>,
 }
 
@@ -35,11 +36,11 @@ pub struct SnapshotCopy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestoreState {
-    /// The worker `history` is working on it.
+    /// The `history` worker is restoring keys.
     Running,
-    /// It has examined every change.
+    /// The restore has processed every change.
     Done,
-    /// An operator stopped it. The keys that it had restored stay so.
+    /// An operator stopped the restore. Keys that were already restored stay restored.
     Cancelled,
 }
 
@@ -47,12 +48,12 @@ pub enum RestoreState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ForkState {
-    /// It inherits objects.
+    /// The fork inherits objects from its base.
     Attached,
-    /// The worker is copying their metadata.
+    /// The worker is copying the metadata of the inherited objects.
     Detaching,
-    /// It is an ordinary bucket, and the worker is removing its last rows as a fork.
+    /// The fork is now an ordinary bucket, and the worker is removing its remaining fork records.
     Detached,
-    /// The worker is removing its objects, and then the bucket.
+    /// The worker is deleting the fork's objects, and then the bucket.
     Deleting,
 }

@@ -8,26 +8,28 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClockDoubt {
-    /// Nobody has said yet that it is right. Ends when the system reports a synchronised clock.
+    /// The clock has not been confirmed yet. This ends when the system reports a synchronised
+    /// clock.
     Unsynchronised,
-    /// It was synchronised and jumped. Ends when a person confirms it, or when it is back.
+    /// The clock was synchronised and then jumped. This ends when an operator confirms it or it
+    /// jumps back.
     Jumped,
 }
 
-/// What depends on a drive, as the admin API tells it too.
+/// The data that depends on a drive. The admin API reports this type.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Stake {
-    /// Fragments that placements name it for.
+    /// Number of fragments that are placed on the drive.
     pub fragments: u64,
-    /// Bytes of these.
+    /// Total size of those fragments.
     pub bytes: u64,
-    /// Blobs with such a fragment, by how many of their fragments on other readable drives can be
-    /// lost; negative: they can't be read without it.
+    /// Number of blobs with a fragment on the drive, by how many more fragments they could lose
+    /// without it. A negative key means that they would be unreadable. Only readable drives count.
     pub blobs_by_spares: BTreeMap<i16, u64>,
 }
 
 impl Stake {
-    /// Blobs that can't be read without the drive.
+    /// Returns the number of blobs that can't be read without the drive.
     #[must_use]
     pub fn lost(&self) -> u64 {
         let lost = self.blobs_by_spares.range(..0);
@@ -35,45 +37,45 @@ impl Stake {
     }
 }
 
-/// How a webhook's delivery stands, as the admin API tells it too. Counts are since the process began,
-/// unless said otherwise; times are in milliseconds since 1970.
+/// A webhook's delivery status, as the admin API reports it. Counts are since the process started
+/// unless stated otherwise. Times are in milliseconds since 1970.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WebhookStatus {
     /// The webhook's name.
     #[serde(skip)]
     pub name: String,
-    /// Its address.
+    /// The webhook's URL.
     #[serde(skip)]
     pub url: String,
-    /// Events that were acknowledged.
+    /// Number of events that were acknowledged.
     pub sent: u64,
-    /// Attempts that were not.
+    /// Number of failed delivery attempts.
     pub failed: u64,
-    /// Events that were put aside.
+    /// Number of events that were set aside as dead letters.
     pub parked: u64,
-    /// Events that are put aside, those of earlier processes too.
+    /// Current number of dead letters, including those from earlier processes.
     pub dead_letters: u64,
-    /// Of those: to be posted again.
+    /// Number of dead letters that are queued for another attempt.
     pub dead_letters_asked: u64,
-    /// Of those that were put aside, how many were acknowledged when they were posted again.
+    /// Number of dead letters that were acknowledged on a later attempt.
     pub retried: u64,
     /// Whether an operator paused all deliveries.
     pub paused: bool,
-    /// Changes that it never saw, because the change log was cut before it.
+    /// Number of changes that were missed because the change log was trimmed before they were read.
     pub skipped: u64,
-    /// Events that wait, or (beyond what was read) changes that may be events.
+    /// Number of waiting events, plus unread changes that may produce events.
     pub backlog: u64,
-    /// Whether there are more than were counted.
+    /// Whether the real backlog is larger than `backlog`.
     pub backlog_is_more: bool,
-    /// When the oldest event that waits happened.
+    /// The time of the oldest waiting event.
     pub oldest_unsent_ms: Option<u64>,
-    /// Since when an open transaction in the metadata's database has kept changes from being read.
+    /// Since when an open transaction in the metadata database has blocked reading the change log.
     #[serde(default)]
     pub blocked_since_ms: Option<u64>,
-    /// When the last one was acknowledged.
+    /// When the last event was acknowledged.
     pub last_sent_ms: Option<u64>,
-    /// Since when nothing is acknowledged, while something is tried.
+    /// Since when all delivery attempts have failed.
     pub failing_since_ms: Option<u64>,
-    /// Why the last attempt failed that did.
+    /// The error of the most recent failed attempt.
     pub last_error: Option<String>,
 }

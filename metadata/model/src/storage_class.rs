@@ -1,10 +1,11 @@
-//! AWS's storage classes, and which of two classes is the hotter one.
+//! AWS's storage classes, and their order from hot to cold.
 //!
-//! A class is spelled like the policy that it names ([`policy_name`]); `None` is `STANDARD`. AWS's names are
-//! valid without a policy, and are then stored by the bucket's. The order is partial: `STANDARD` is hotter than all
-//! others, AWS's classes follow the order of its transitions, and an operator's own class is comparable with no other.
+//! A class refers to the storage policy of the same name ([`policy_name`]), and `None` is
+//! `STANDARD`. AWS's class names are valid without a matching policy, in which case the bucket's
+//! policy applies. The order is partial: `STANDARD` is hotter than all others, AWS's classes follow
+//! the order of its transitions, and an operator's own class is not comparable with any other.
 
-/// AWS's classes of general purpose buckets besides `STANDARD`, the hottest first.
+/// AWS's classes for general purpose buckets other than `STANDARD`, hottest first.
 pub const AWS_CLASSES: [&str; 7] = [
     "REDUCED_REDUNDANCY",
     "STANDARD_IA",
@@ -15,8 +16,8 @@ pub const AWS_CLASSES: [&str; 7] = [
     "DEEP_ARCHIVE",
 ];
 
-/// The policy that a storage class names: `VIDEO`, `video` and `Video` are `video`, and
-/// `COLD_ARCHIVE` is `cold-archive`.
+/// Returns the name of the policy for a storage class. `VIDEO`, `video` and `Video` give `video`,
+/// and `COLD_ARCHIVE` gives `cold-archive`.
 #[must_use]
 pub fn policy_name(class: &str) -> String {
     class.to_ascii_lowercase().replace('_', "-")

@@ -1,9 +1,9 @@
-//! Times as S3 writes and reads them.
+//! Timestamps in S3's formats.
 //!
-//! Milliseconds inside; whole seconds outside, as at AWS: ISO 8601 in XML
-//! (`2009-10-12T17:50:30.000Z`), RFC 1123 in headers (`Mon, 12 Oct 2009 17:50:30 GMT`). Who compares
-//! the two finds them equal. A condition on a date compares whole seconds: the client can't send back
-//! the milliseconds that it never saw.
+//! Times are stored in milliseconds, but shown in whole seconds, as on AWS. XML uses ISO 8601
+//! (`2009-10-12T17:50:30.000Z`) and headers use RFC 1123 (`Mon, 12 Oct 2009 17:50:30 GMT`), so both
+//! forms give the same time. Date conditions compare whole seconds, because the client never sees
+//! the milliseconds.
 
 use std::ops::Range;
 use std::time::UNIX_EPOCH;
@@ -12,42 +12,43 @@ use aws_smithy_types::DateTime;
 use aws_smithy_types::date_time::Format;
 use time::UtcDateTime;
 
-/// A moment: milliseconds since 1970-01-01T00:00:00Z.
+/// A point in time, in milliseconds since 1970-01-01T00:00:00Z.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Timestamp(u64);
 
 impl Timestamp {
-    /// The moment `ms` milliseconds after 1970 began.
+    /// Creates a timestamp from milliseconds since 1970.
     #[must_use]
     pub const fn from_ms(ms: u64) -> Self {
         Self(ms)
     }
 
-    /// Milliseconds since 1970 began.
+    /// Returns the milliseconds since 1970.
     #[must_use]
     pub const fn as_ms(self) -> u64 {
         self.0
     }
 
-    /// Whole seconds since 1970 began.
+    /// Returns the whole seconds since 1970.
     #[must_use]
     pub const fn as_seconds(self) -> u64 {
         self.0 / 1000
     }
 
-    /// As in XML: `2009-10-12T17:50:30.000Z`, whole seconds.
+    /// Formats the time for XML in whole seconds: `2009-10-12T17:50:30.000Z`.
     #[must_use]
     pub fn iso8601(self) -> String {
         Self(self.0 / 1000 * 1000).iso8601_exact()
     }
 
-    /// The same with its milliseconds: for times that a client has set.
+    /// Like `iso8601`, but keeps the milliseconds. Used for times that a client has set.
     #[must_use]
     pub fn iso8601_exact(self) -> String {
         self.iso8601_bytes().into_iter().map(char::from).collect()
     }
 
-    /// [`Self::iso8601_exact`] without allocating: a listing writes a thousand of these.
+    /// Like [`Self::iso8601_exact`], but without allocating, because a listing formats a thousand
+    /// timestamps.
     #[must_use]
     pub fn iso8601_bytes(self) -> [u8; 24] {
         let at = UtcDateTime::from_unix_timestamp(self.seconds()).unwrap_or(UtcDateTime::MAX);
@@ -69,7 +70,7 @@ impl Timestamp {
         text
     }
 
-    /// As in headers: `Mon, 12 Oct 2009 17:50:30 GMT`.
+    /// Formats the time for headers: `Mon, 12 Oct 2009 17:50:30 GMT`.
     #[must_use]
     pub fn http_date(self) -> String {
         DateTime::from_secs(self.seconds())
@@ -77,8 +78,9 @@ impl Timestamp {
             .unwrap_or_else(|_| LAST_SECOND_HTTP.to_owned())
     }
 
-    /// Reads a header's date in any of the three forms of RFC 9110 (5.6.7); a day may have one
-    /// digit, as AWS's SDK for Java writes it. `None` if it is no date, or lies before 1970.
+    /// Parses a header date in any of the three forms of RFC 9110 (5.6.7). The day may have one
+    /// digit, as AWS's SDK for Java writes it. Returns `None` for an invalid date or one before
+    /// 1970.
     #[must_use]
     pub fn from_http_date(text: &str) -> Option<Self> {
         let text = text.trim();
@@ -93,7 +95,7 @@ impl Timestamp {
         Some(Self(since.as_secs().checked_mul(1000)?))
     }
 
-    /// Reads a date of a query or of XML. `None` if it is no date, or lies before 1970.
+    /// Parses a date from a query or XML. Returns `None` for an invalid date or one before 1970.
     #[must_use]
     pub fn from_iso8601(text: &str) -> Option<Self> {
         let date = DateTime::from_str(text.trim(), Format::DateTimeWithOffset).ok()?;
@@ -105,7 +107,8 @@ impl Timestamp {
     }
 }
 
-/// The last second that a header can have; what a corrupt clock would give is shown as this.
+/// The latest time that a header can express. Later times, as from a faulty clock, are shown as
+/// this.
 const LAST_SECOND_HTTP: &str = "Fri, 31 Dec 9999 23:59:59 GMT";
 
 #[cfg(test)]

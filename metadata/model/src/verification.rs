@@ -1,26 +1,26 @@
-//! What a verification says: what breaks which invariant, what is only thin, and what it could not
-//! look at.
+//! The report of a verification: violated invariants, data with reduced redundancy, and checks that
+//! were skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// How closely it is looked.
+/// How thorough a verification is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Depth {
-    /// The metadata's rows, and which fragments the drives list: no fragment is opened.
+    /// Checks the metadata rows and the drives' fragment lists, without opening any fragment.
     Quick,
-    /// And the header of every fragment.
+    /// Also checks the header of every fragment.
     #[default]
     Headers,
-    /// And every block of every fragment, and the hash of every object.
+    /// Also checks every block of every fragment, and the hash of every object.
     Deep,
 }
 
 impl Depth {
-    /// Its name, as people and programs see it.
+    /// Returns the name used in output and in the API.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -31,37 +31,37 @@ impl Depth {
     }
 }
 
-/// What must hold, by the numbers of `docs/internals/faults.md`.
+/// An invariant, numbered as in `docs/internals/faults.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Invariant {
-    /// What was acknowledged has enough whole fragments to be read.
+    /// Every acknowledged blob has enough intact fragments to be read.
     I1,
-    /// An object's bytes hash to what was stored with it.
+    /// An object's data matches its stored ETag and checksum.
     I2,
-    /// What was declared to have failed changed nothing.
+    /// A request that was reported as failed changed nothing.
     I5,
-    /// No fragment without a row that knows of it, no row without its fragments.
+    /// Every fragment has a metadata row, and every row has its fragments.
     I6,
-    /// A fragment lies on one drive, and no two of a blob on the same.
+    /// Each fragment is on one drive, and no two fragments of a blob share a drive.
     I7,
-    /// A fragment is the one that its place says.
+    /// A fragment's header matches its name and placement.
     I8,
-    /// The change log says what the versions are.
+    /// The change log agrees with the stored versions.
     I12,
-    /// What is locked is there.
+    /// Locked versions still exist.
     I17,
-    /// No tenant's rows lead to another's.
+    /// No tenant's rows refer to another tenant's.
     I19,
-    /// Queues and buffers keep to their limits.
+    /// Queues and buffers stay within their limits.
     I21,
-    /// The metadata's rows agree with one another.
+    /// The metadata rows are consistent with each other.
     Rows,
-    /// The metadata can be made anew from what the drives have of it.
+    /// The metadata can be rebuilt from the journal on the drives.
     Journal,
 }
 
 impl Invariant {
-    /// All that a verification looks at.
+    /// All invariants that a verification reports on.
     pub const ALL: [Self; 12] = [
         Self::I1,
         Self::I2,
@@ -77,7 +77,7 @@ impl Invariant {
         Self::Journal,
     ];
 
-    /// What it is, in a few words.
+    /// Returns a short description.
     #[must_use]
     pub const fn words(self) -> &'static str {
         match self {
@@ -119,23 +119,23 @@ impl fmt::Display for Invariant {
 /// An object version, or a part of an upload, that a finding concerns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Concerned {
-    /// Its bucket.
+    /// The object's bucket.
     pub bucket: String,
-    /// Its key; bytes that are no text are shown as U+FFFD.
+    /// The object's key. Invalid UTF-8 is shown as U+FFFD.
     pub key: String,
-    /// The version's id; absent for a part of an upload that is not completed.
+    /// The version id. Absent for a part of an incomplete upload.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
 }
 
-/// One thing that is not as it should be.
+/// One problem that a verification found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// What it breaks.
+    /// The affected invariant.
     pub invariant: Invariant,
-    /// What is wrong, in words for an operator.
+    /// A description of the problem for an operator.
     pub what: String,
-    /// Whom it concerns: a few of them, where there are more.
+    /// The affected objects, or a sample if there are many.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub objects: Vec<Concerned>,
     /// The blob.
@@ -149,33 +149,33 @@ pub struct Finding {
     pub fragment: Option<String>,
 }
 
-/// Findings: all counted, and the first of each invariant kept.
+/// A count of all findings, with the details of the first ones for each invariant.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Findings {
-    /// How many, by invariant.
+    /// Number of findings per invariant.
     pub count: BTreeMap<Invariant, u64>,
-    /// The first ones of each invariant.
+    /// The first findings of each invariant.
     pub first: Vec<Finding>,
 }
 
-/// How many findings of one invariant are kept: who has more has one cause for many.
+/// Number of findings that are kept per invariant. More than that usually share one cause.
 pub const KEPT: u64 = 200;
 
 impl Findings {
-    /// How many there are.
+    /// Returns the total number of findings.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.count.values().sum()
     }
 
-    /// Whether there are none.
+    /// Whether there are no findings.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count.is_empty()
     }
 
-    /// Whether another one of this invariant would be kept, and so is worth the work of naming
-    /// whom it concerns.
+    /// Whether another finding of this invariant would be kept, so that looking up its objects is
+    /// worthwhile.
     pub fn has_room(&self, invariant: Invariant) -> bool {
         self.count.get(&invariant).copied().unwrap_or(0) < KEPT
     }
@@ -190,79 +190,80 @@ impl Findings {
     }
 }
 
-/// What was looked at.
+/// Counts of the items that a verification examined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Looked {
-    /// Versions and markers.
+    /// Versions and delete markers.
     pub versions: u64,
     /// Blobs in any state.
     pub blobs: u64,
-    /// Fragments that placements name.
+    /// Fragments that belong to a placement.
     pub fragments: u64,
-    /// Fragments that placements do not name.
+    /// Fragments that belong to no placement.
     pub unplaced_fragments: u64,
-    /// Of these, those that are known: removed, or just being written or moved.
+    /// Unplaced fragments that the metadata knows about, because they were removed or are being
+    /// written or moved.
     pub known_unplaced: u64,
-    /// Of these, those that are too young to be judged.
+    /// Unplaced fragments that are too new to classify.
     pub young_unplaced: u64,
-    /// Of these, those that wait for a restored metadata to be reconciled: most are of objects that
-    /// are newer than its backup.
+    /// Unplaced fragments that await the reconciliation of restored metadata. Most belong to
+    /// objects that are newer than the backup.
     #[serde(default)]
     pub unreconciled: u64,
     /// Rows of the change log.
     pub changes: u64,
-    /// Objects whose bytes were hashed.
+    /// Objects whose data was hashed.
     pub hashed: u64,
     /// Bytes that were hashed.
     pub hashed_bytes: u64,
-    /// Objects whose bytes are encrypted by a key that is not at hand: not hashed.
+    /// Objects that were not hashed because their encryption key is not available.
     pub encrypted: u64,
     /// Objects with neither an MD5 nor a checksum to compare with.
     pub unhashable: u64,
 }
 
-/// A drive as it was found.
+/// The state of a drive during a verification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DriveFound {
     /// The drive.
     pub drive: String,
-    /// Where it is.
+    /// The drive's path.
     pub path: String,
-    /// Whether it could be read.
+    /// Whether the drive could be read.
     pub readable: bool,
-    /// Why not.
+    /// Why the drive could not be read.
     pub reason: String,
 }
 
-/// What was not looked at, and why.
+/// An invariant that was not checked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotChecked {
-    /// Which invariant.
+    /// The invariant.
     pub invariant: Invariant,
-    /// Why.
+    /// Why it was skipped.
     pub why: String,
 }
 
 /// The result of a whole verification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// How closely it was looked.
+    /// How thorough the verification was.
     pub depth: Depth,
     /// When it began, in milliseconds since 1970.
     pub began_ms: u64,
     /// When it ended.
     pub ended_ms: u64,
-    /// What was looked at.
+    /// Counts of the examined items.
     pub looked: Looked,
     /// The drives.
     pub drives: Vec<DriveFound>,
-    /// What breaks an invariant.
+    /// Violations of an invariant.
     pub broken: Findings,
-    /// What has less redundancy than it should, and can be read.
+    /// Data that is readable, but has less redundancy than it should.
     pub degraded: Findings,
-    /// What was not looked at.
+    /// The invariants that were not checked.
     pub not_checked: Vec<NotChecked>,
-    /// The region whose drives were checked. Empty from an older server.
+    /// The region whose drives were checked. Empty in a report from an older server.
     #[serde(default)]
     pub region: String,
     /// The regions whose drives were not checked.
@@ -271,7 +272,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// An empty report.
+    /// Creates an empty report.
     pub fn new(depth: Depth, began_ms: u64) -> Self {
         Self {
             depth,
@@ -295,36 +296,36 @@ impl Report {
         });
     }
 
-    /// Whether nothing is broken. Thin redundancy is not broken.
+    /// Whether no invariant is violated. Reduced redundancy does not count as a violation.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.broken.is_empty()
     }
 
-    /// Whether nothing is broken and nothing is thin either.
+    /// Whether no invariant is violated and no data has reduced redundancy.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.is_clean() && self.degraded.is_empty()
     }
 }
 
-/// What it is at.
+/// The current phase of a verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// It has not begun.
+    /// The verification has not started.
     Waiting,
-    /// The rows of versions; deep: their bytes too.
+    /// Checking the rows of versions, and in a deep verification their data too.
     Versions,
-    /// The change log, totals and what belongs to nothing.
+    /// Checking the change log, the totals and orphaned rows.
     Rows,
-    /// Blobs and fragments.
+    /// Checking blobs and fragments.
     Fragments,
-    /// It has ended.
+    /// The verification has ended.
     Ended,
 }
 
 impl Phase {
-    /// What it is, in words.
+    /// Returns a short description for progress output.
     #[must_use]
     pub const fn words(self) -> &'static str {
         match self {

@@ -1,8 +1,9 @@
 //! Keeps a restore from undoing later revocations.
 //!
-//! The backup is compared with the newest state that can still be read. The restored store allows only what both
-//! allow, and denies what either denies. So it revives no key that was revoked since, and keeps no right that an
-//! attacker added since. The changes are made in the restore's own transaction.
+//! The backup is compared with the newest state that can still be read. The restored store allows
+//! only what both allow, and denies what either denies. It therefore revives no key that was
+//! revoked since, and keeps no permission that an attacker added since. The changes are made in the
+//! restore's own transaction.
 
 mod losses;
 mod merge;
@@ -25,30 +26,31 @@ use self::source::Source;
 use self::state::State;
 use super::RestoreError;
 
-/// A place that may have a newer state than the backup.
+/// A location that may hold a newer state than the backup.
 #[derive(Debug, Clone)]
 pub enum NewerState {
     /// A backup, or an SQLite database.
     File(PathBuf),
-    /// An SQLite database that another one has replaced. It is used if the newest state does not continue the backup.
+    /// An SQLite database that has been replaced by another. It is used if the newest state does
+    /// not descend from the backup.
     SetAside(PathBuf),
-    /// The PostgreSQL database of this URL, and the others of the same owner on its server. A restore needs an empty
-    /// database, so the replaced one usually has another name by now.
+    /// The PostgreSQL database at this URL, and the other databases of its owner on that server. A
+    /// restore needs an empty database, so the replaced one has usually been renamed.
     Postgres(String),
 }
 
-/// The access after a restore. The texts are lines for the operator.
+/// The access that a restore will result in. The strings are output lines for the operator.
 #[derive(Debug, Default)]
 pub struct AccessPlan {
     /// Where the newer state was found.
     pub source: Option<String>,
-    /// The places that could not be used, with the reasons.
+    /// The locations that could not be used, with the reasons.
     pub failures: Vec<String>,
-    /// The later restrictions that stay.
+    /// The later restrictions that are kept.
     pub kept: Vec<String>,
     /// Access that the backup grants and that could not be checked against a newer state.
     pub open: Vec<String>,
-    /// The objects that return without their later encryption.
+    /// The objects that will be restored without their later encryption.
     pub unencrypted: Vec<String>,
     /// Whether the operator must first accept `unencrypted`, or that `open` may have been revoked since.
     pub needs_consent: bool,
@@ -59,7 +61,7 @@ pub struct AccessPlan {
 /// Reads all of `backup`, and compares it with the newest state in `places`.
 ///
 /// # Errors
-/// `Image`, `Spool`. A place that can't be read is no error.
+/// `Image` or `Spool`. An unreadable location is not an error.
 #[boxed]
 pub async fn plan_access(backup: File, places: &[NewerState]) -> Result<AccessPlan, RestoreError> {
     let old = State::of_image(backup.try_clone()?).await?;
@@ -91,7 +93,7 @@ pub async fn plan_access(backup: File, places: &[NewerState]) -> Result<AccessPl
             }
         }
     }
-    // After a rollback, a missing row or right may have been lost instead of revoked.
+    // After a rollback, a missing row or permission may have been lost instead of revoked.
     for newer in (search.found.iter()).filter(|it| !is_complete && !it.state.descends_from(&old)) {
         let before = restored.clone();
         merge::narrow(&mut restored, &before, &before, &newer.state, &mut kept);
@@ -118,10 +120,10 @@ pub async fn plan_access(backup: File, places: &[NewerState]) -> Result<AccessPl
 /// The states that are newer than the backup.
 #[derive(Default)]
 struct Search {
-    /// The newest first.
+    /// The states, newest first.
     found: Vec<Newer>,
     failures: Vec<String>,
-    /// Whether a place failed that may have the newest state.
+    /// Whether a location that may hold the newest state could not be read.
     has_unread: bool,
 }
 
@@ -149,7 +151,7 @@ impl Search {
                 }
             }
         }
-        // By time, because a practice restore has a higher epoch than the database that is in use.
+        // Sort by time, because a test restore has a higher epoch than the database in use.
         self.found.sort_by_key(|it| Reverse(it.state.reached_ms()));
     }
 

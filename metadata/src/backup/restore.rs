@@ -1,5 +1,5 @@
-//! Making a database of a backup: into a new file of the embedded database, or into an empty
-//! PostgreSQL. The store must not be served meanwhile.
+//! Restores a backup into a new SQLite file or an empty PostgreSQL database. The store must not be
+//! running meanwhile.
 
 use std::io;
 use std::path::PathBuf;
@@ -29,34 +29,34 @@ pub struct Restore {
     pub file: PathBuf,
     /// The open backup. A caller can follow the progress by the offset of a duplicate.
     pub content: std::fs::File,
-    /// Where the metadata shall be.
+    /// The target database.
     pub into: RestoreInto,
-    /// The drives that are there: they know of epochs too, and whose they are.
+    /// The file stores of the available drives, which also record the epoch and their cluster.
     pub shelves: Vec<Arc<dyn Shelf>>,
-    /// The cluster of the drives, where there are some.
+    /// The cluster that the drives belong to, if there are any drives.
     pub cluster: Option<ClusterId>,
-    /// What time it is.
+    /// The current time.
     pub now_ms: u64,
-    /// The later revocations that stay: see [`super::plan_access`].
+    /// The later revocations to keep. See [`super::plan_access`].
     pub revocations: Revocations,
 }
 
-/// Where the metadata shall be.
+/// The target database of a restore.
 pub enum RestoreInto {
-    /// The embedded database's file; what is there is set aside.
+    /// An SQLite file. An existing database there is set aside.
     Sqlite(PathBuf),
-    /// `postgres://...`: a database without any metadata in it.
+    /// A `postgres://...` URL of a database that contains no metadata.
     Postgres(String),
 }
 
-/// What was restored.
+/// The result of a restore.
 #[derive(Debug)]
 pub struct Restored {
-    /// What the backup says of itself.
+    /// The backup's own description.
     pub info: ImageInfo,
-    /// The epoch from now on.
+    /// The new epoch.
     pub epoch: u64,
-    /// Where the former database is now.
+    /// The new path of the former database.
     pub set_aside: Option<PathBuf>,
 }
 
@@ -66,24 +66,24 @@ pub enum RestoreError {
     /// The backup can't be used.
     #[error("the backup can't be used: {0}")]
     Image(#[from] ImageError),
-    /// It is of another cluster.
+    /// The backup belongs to another cluster.
     #[error("the backup belongs to cluster {theirs}, but the drives belong to cluster {ours}")]
     OtherCluster {
-        /// The drives'.
+        /// The cluster of the drives.
         ours: ClusterId,
-        /// The backup's.
+        /// The cluster of the backup.
         theirs: ClusterId,
     },
-    /// Give another database: this one holds metadata.
+    /// The target database already holds metadata.
     #[error("the database is not empty: restore into a new one")]
     NotEmpty,
     /// The database can't be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The database said no.
+    /// The database returned an error.
     #[error("the database failed: {0}")]
     Database(#[from] sqlx::Error),
-    /// The comparison of objects needs a temporary file.
+    /// The temporary file for comparing objects can't be written.
     #[error("can't write a temporary file: {0}. Set TMPDIR to a folder with free space")]
     Spool(#[from] rusqlite::Error),
     /// A file can't be read or written.
@@ -91,7 +91,7 @@ pub enum RestoreError {
     Io(#[from] io::Error),
 }
 
-/// Restores a backup. Nothing is changed unless all of it could be.
+/// Restores a backup. Nothing is changed unless the whole restore succeeds.
 ///
 /// # Errors
 /// See [`RestoreError`].
@@ -131,12 +131,12 @@ async fn restore_now(request: Restore) -> Result<Restored, RestoreError> {
     }
 }
 
-/// The epoch of the restored metadata.
+/// Returns the epoch of the restored metadata.
 fn new_epoch(info: &ImageInfo, above: u64) -> u64 {
     above.max(info.epoch) + 1
 }
 
-/// What a restored metadata says beside the backup's rows.
+/// Returns the `meta` rows that a restore sets in addition to the backup's rows.
 fn marks(info: &ImageInfo, group: u64, above: u64, now_ms: u64) -> [(&'static str, String); 5] {
     let position = Position {
         epoch: new_epoch(info, above),
@@ -155,19 +155,19 @@ fn marks(info: &ImageInfo, group: u64, above: u64, now_ms: u64) -> [(&'static st
 const SET: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
                    ON CONFLICT (name) DO UPDATE SET value = excluded.value";
 
-/// The backup was taken before it was known to be whole, and where it lies now is known from where
-/// it was read.
+/// Completes the backup's own record. The image was taken before its length was known, and its
+/// location is the path that it was just read from.
 const WHOLE: &str = "UPDATE backups SET bytes = $2, place = $3 WHERE backup_id = $1";
 
-/// A length as databases keep it.
+/// Converts a length to the databases' integer type.
 fn stored(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-/// PostgreSQL's transaction ids mean nothing in another database, where one of the old ones might
-/// never come: what the change log has is put before all that will be. A key's rows stay in order by
-/// their numbers; a reader of the log begins anew, so that it is told some things twice rather than
-/// one never.
+/// Resets the transaction ids in the change log. PostgreSQL's ids are meaningless in another
+/// database, which might never reach the old values. Setting them to 0 orders the existing rows
+/// before all future ones, and a key's rows stay ordered by their numbers. Readers restart from the
+/// beginning, so they may see a change twice but never miss one.
 const NEW_LOG: [&str; 5] = [
     // The cursors of change feeds are no longer valid.
     "DELETE FROM change_consumers WHERE name LIKE 'feed/%'",
@@ -179,9 +179,9 @@ const NEW_LOG: [&str; 5] = [
     "UPDATE heads SET last_transaction = 0 WHERE last_transaction <> 0",
 ];
 
-/// Nobody has the leases that were held when the backup was taken; and who held one of the database
-/// that is replaced, and lives yet, must not find its generation here one day. `$1` is the epoch,
-/// which no other database of this cluster has.
+/// Expires the leases that were held when the backup was taken. Also moves their generations to a
+/// new range, so that a surviving holder from the replaced database never matches one. `$1` is the
+/// epoch, which no other database of this cluster has.
 const NEW_LEASES: &str = "UPDATE worker_leases SET until_ms = 0, \
                           generation = $1 * 4294967296 + generation % 4294967296";
 
@@ -239,7 +239,7 @@ async fn into_sqlite(
     })
 }
 
-/// The epoch of a database that is about to be replaced, as far as it can be read.
+/// Returns the epoch of the database that is about to be replaced, or 0 if it can't be read.
 async fn epoch_of(database: &std::path::Path) -> u64 {
     let read = async {
         let mut connection: SqliteConnection = SqliteConnectOptions::new()
@@ -281,7 +281,7 @@ async fn into_postgres(
     revocations
         .apply(Target::Postgres(&mut transaction))
         .await?;
-    // It describes the servers of the backup's time.
+    // This row describes the database servers at the time of the backup.
     sqlx::query("DELETE FROM meta WHERE name = $1")
         .bind(ASYNCHRONOUS_ROW)
         .execute(&mut *transaction)

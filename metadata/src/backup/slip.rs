@@ -1,9 +1,10 @@
-//! A slip: what it takes to read a backup that lies in a bucket when the metadata is lost.
+//! Backup manifests, which make it possible to read a backup stored in a bucket after the metadata
+//! is lost.
 //!
-//! The fragments of such a backup are on the drives like those of any object, and say which blob
-//! they are of; what is missing is which blobs the backup is, in which order, and the wrapped keys
-//! of those that are encrypted. That is on every drive, in a file of its own. Where the fragments
-//! are is not in it: they move, and the drives know.
+//! Such a backup's fragments are on the drives like those of any object, and each records its blob.
+//! The manifest adds the ordered list of the backup's blobs, and the wrapped keys of those that are
+//! encrypted. It is stored as a separate file on every drive. It does not record where the
+//! fragments are, because they move and can be found on the drives.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,40 +19,41 @@ use crate::journal::Shelf;
 
 const MAGIC: &str = "holdfast-backup";
 const VERSION: u32 = 1;
-/// Longer ones are not read: some 350 bytes for each of 10,000 parts, several times over.
+/// Maximum length of a manifest. That is several times the 350 bytes needed for each of 10,000
+/// parts.
 const MAX_LEN: u64 = 16 << 20;
 
-/// See the module.
+/// The manifest of one backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Slip {
-    /// Whose backup it is.
+    /// The cluster that the backup belongs to.
     pub cluster: ClusterId,
-    /// The backup.
+    /// The backup's id.
     pub backup: Uuid,
-    /// When it was begun, in milliseconds since 1970.
+    /// When the backup began, in milliseconds since 1970.
     pub taken_ms: u64,
-    /// Until when it pins what it knows.
+    /// The time until which the data that the backup refers to is kept.
     pub expires_ms: u64,
-    /// The bucket that it was put into.
+    /// The bucket that holds the backup.
     pub bucket: String,
-    /// Its key there.
+    /// The backup's object key.
     pub key: String,
-    /// Its length: that of all pieces.
+    /// The backup's length, which is the sum of its pieces.
     pub bytes: u64,
-    /// Its bytes, in order.
+    /// The backup's blobs, in order.
     pub pieces: Vec<SlipPiece>,
 }
 
-/// The content of one blob.
+/// One blob of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SlipPiece {
     /// The blob.
     pub blob: BlobId,
-    /// Bytes of content.
+    /// Length of the content in bytes.
     pub len: u64,
-    /// How it is encrypted, if it is.
+    /// The wrapped data key, if the blob is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seal: Option<SlipSeal>,
 }
@@ -66,17 +68,17 @@ pub struct SlipSeal {
     pub wrapped_key: String,
 }
 
-/// What drives say of backups.
+/// The backup manifests found on the drives.
 #[derive(Debug, Default)]
 pub struct Slips {
-    /// The slips that can be read, one a backup, newest first.
+    /// The readable manifests, one per backup, newest first.
     pub found: Vec<Slip>,
-    /// What could not be read, and why.
+    /// A message for each manifest or drive that could not be read.
     pub bad: Vec<String>,
 }
 
 impl Slip {
-    /// Its bytes.
+    /// Serializes the manifest with its header and checksum.
     fn encode(&self) -> Vec<u8> {
         let json = serde_json::to_string(self).expect("a slip is plain data");
         let body = format!("{MAGIC}\nversion {VERSION}\n{json}\n");
@@ -84,7 +86,7 @@ impl Slip {
         format!("{body}checksum {sum:016x}\n").into_bytes()
     }
 
-    /// What `bytes` say; else what is wrong with them.
+    /// Parses and verifies a manifest, or describes what is wrong with it.
     fn decode(bytes: &[u8]) -> Result<Self, String> {
         let text = std::str::from_utf8(bytes).map_err(|_| "it is not text")?;
         let (body, sum) = text.rsplit_once("checksum ").ok_or("it has no checksum")?;
@@ -116,10 +118,10 @@ impl Slip {
         Ok(slip)
     }
 
-    /// Puts it on all drives that take it and do not have it. Gives how many have it, and why the
-    /// others don't.
+    /// Writes the manifest to every drive that does not have it yet. Returns the number of drives
+    /// that have it, and the errors of the others.
     ///
-    /// Blocks on the disks.
+    /// Blocks on disk I/O.
     #[must_use]
     pub fn post(&self, shelves: &[Arc<dyn Shelf>]) -> (usize, Vec<String>) {
         let (bytes, name) = (self.encode(), name_of(self.backup));
@@ -134,9 +136,9 @@ impl Slip {
 }
 
 impl Slips {
-    /// Reads all slips of all drives. Any good copy of one serves.
+    /// Reads all manifests from all drives. One valid copy of each is enough.
     ///
-    /// Blocks on the disks.
+    /// Blocks on disk I/O.
     #[must_use]
     pub fn read(shelves: &[Arc<dyn Shelf>]) -> Self {
         let (mut found, mut bad) = (BTreeMap::new(), Vec::new());
@@ -167,9 +169,10 @@ impl Slips {
         Self { found, bad }
     }
 
-    /// Takes a backup's slip from all drives that can be reached: one that stays says nothing false.
+    /// Deletes a backup's manifest from all reachable drives. A copy that remains is harmless,
+    /// because its content is still accurate.
     ///
-    /// Blocks on the disks.
+    /// Blocks on disk I/O.
     pub fn remove(shelves: &[Arc<dyn Shelf>], backup: Uuid) {
         let name = name_of(backup);
         for shelf in shelves {
@@ -263,7 +266,7 @@ mod tests {
         }
     }
 
-    /// What version 1 writes must stay what it is.
+    /// The encoding of format version 1 must never change.
     #[test]
     fn version_1_is_frozen() {
         let body = "holdfast-backup\nversion 1\n\

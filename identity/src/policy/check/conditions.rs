@@ -1,4 +1,5 @@
-//! Conditions and variables whose key, or whose value, no request of their statement has.
+//! Finds conditions and variables whose key or value occurs in no request that their statement
+//! applies to.
 
 use ipnet::IpNet;
 
@@ -43,7 +44,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Returns the key if some requests have it.
+    /// Checks a condition key, and returns its definition if some requests have it.
     fn check_key(
         &mut self,
         element: &str,
@@ -196,7 +197,7 @@ pub(super) fn has_issuer(key: &str) -> bool {
     start.contains(['.', '/']) || rest.starts_with(|c: char| c == '/' || c.is_ascii_digit())
 }
 
-/// The IAM ARNs without wildcards that a condition compares the principal with.
+/// Returns the wildcard-free IAM ARNs that a condition compares the principal with.
 pub(super) fn principal_arns(condition: &Condition) -> impl Iterator<Item = &str> {
     let fixed = condition
         .patterns()

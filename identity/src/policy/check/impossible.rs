@@ -1,7 +1,8 @@
-//! Statements that can match no request, here or at AWS.
+//! Finds statements that can match no request, here or on AWS.
 //!
-//! The decision needs only the text. A user, provider or bucket may exist later, and a statement about something that
-//! only AWS has may be shared with it, so neither counts.
+//! The decision depends only on the text. A missing user, provider or bucket does not count,
+//! because it may be created later. Neither does a feature that only AWS has, because the policy
+//! may be used there too.
 
 use super::conditions::has_issuer;
 use super::names::{self, Key, UNUSED_ACTIONS, USED_ACTIONS};
@@ -16,7 +17,7 @@ use crate::policy::{Effect, Pattern, Truth};
 /// The services whose condition keys are all listed.
 const LISTED_SERVICES: [&str; 6] = ["aws:", "holdfast:", "iam:", "kms:", "s3:", "sts:"];
 
-/// The keys that have no further values at AWS.
+/// The keys that have no values on AWS beyond the listed ones.
 const CLOSED_KEYS: [&str; 5] = [
     "s3:object-lock-legal-hold",
     "s3:object-lock-mode",
@@ -29,7 +30,7 @@ const CLOSED_KEYS: [&str; 5] = [
 const REGIONAL_RESOURCES: [&str; 4] = ["access*", "async-request/*", "job/*", "storage-lens*"];
 
 impl Checker<'_> {
-    /// The element because of which the statement can never match.
+    /// Returns the element that prevents the statement from ever matching.
     pub(super) fn impossible_element(&self) -> Option<&'static str> {
         let statement = self.statement;
         let (actions, resources) = (&statement.actions, &statement.resources);
@@ -59,7 +60,8 @@ impl Checker<'_> {
             let possible =
                 Vec::from_iter(resources.patterns.iter().filter(|it| !names_nothing(it)));
             let forms = Vec::from_iter(possible.iter().copied().flat_map(forms_of));
-            // A resource without a form is one of AWS's, such as an access point or one in another partition.
+            // A resource of no known form exists only on AWS, such as an access point or a resource
+            // in another partition.
             if possible.iter().all(|it| forms_of(it).next().is_some()) {
                 left.retain(|it| forms.contains(&form_for(it)));
             }
@@ -72,7 +74,7 @@ impl Checker<'_> {
                 continue;
             }
             let key = Key::find(condition.written_key());
-            // AWS has its global keys and those of IAM for more actions than Holdfast.
+            // AWS provides its global keys and the IAM keys for more actions than Holdfast does.
             let is_bound = |it: &&Key| {
                 !it.actions.is_empty()
                     && !["aws:", "iam:"].iter().any(|all| it.name.starts_with(all))
@@ -113,7 +115,7 @@ fn names_nothing(resource: &Pattern) -> bool {
     }
 }
 
-/// For a condition that needs its key to be present.
+/// Whether a condition that requires its key to be present can never be true.
 fn never_holds(condition: &Condition, key: Option<&Key>) -> bool {
     let Some(key) = key else {
         let name = condition.key();

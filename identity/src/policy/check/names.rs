@@ -1,4 +1,4 @@
-//! The names of actions and condition keys, here and at AWS.
+//! The names of actions and condition keys in Holdfast and on AWS.
 
 use std::sync::LazyLock;
 
@@ -13,9 +13,9 @@ static KEYS: LazyLock<Vec<Key>> =
 /// A condition key.
 pub(super) struct Key {
     pub(super) name: &'static str,
-    /// The actions whose requests can have it.
+    /// The actions whose requests can have the key.
     pub(super) actions: Vec<Pattern>,
-    /// Empty if it can have any value.
+    /// The possible values. Empty if any value is possible.
     pub(super) values: Vec<&'static str>,
 }
 
@@ -55,7 +55,8 @@ pub(super) fn is_of_other_service(name: &str) -> bool {
         .any(|it| it.eq_ignore_ascii_case(service))
 }
 
-/// S3 operations that are mistaken for actions, and whose action has an unlike name.
+/// S3 operations that are often mistaken for actions, with the differently named action that each
+/// requires.
 const OPERATIONS: [(&str, &str); 10] = [
     ("s3:ListObjects", "s3:ListBucket"),
     ("s3:ListObjectsV2", "s3:ListBucket"),
@@ -81,7 +82,7 @@ pub(super) fn nearest_key(text: &str) -> Option<String> {
     Some([name, if name.ends_with(['/', ':']) { tag } else { "" }].concat())
 }
 
-/// The most similar name, if at most a third of it differs.
+/// Returns the most similar name, if at most a third of it differs.
 fn nearest(text: &str, names: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     let text = text.to_ascii_lowercase();
     let is_near = |distance: usize, name: &str| distance <= name.len() / 3;
@@ -103,7 +104,7 @@ fn listed(heading: &str) -> Vec<&'static str> {
     all.filter(|it| it.0 == heading).map(|it| it.1).collect()
 }
 
-/// Each word of a list, after the `[heading]` that it is under.
+/// Iterates over the words of a list, each paired with its `[heading]`.
 fn entries(list: &str) -> impl Iterator<Item = (&str, &str)> {
     let sections = list.split("\n[").filter_map(|it| it.split_once(']'));
     sections.flat_map(|(heading, body)| {

@@ -1,4 +1,5 @@
-//! Resources that nothing can have as its ARN, and actions that apply to none of their statement's resources.
+//! Finds resource patterns that match no possible ARN, and actions that apply to none of their
+//! statement's resources.
 
 use super::{Checker, Impact, matched, names};
 use crate::arn;
@@ -125,7 +126,7 @@ impl Checker<'_> {
     }
 }
 
-/// The ARN of the account in a resource's ARN.
+/// Returns the root ARN of the account in a resource's ARN.
 pub(super) fn owner(resource: &Pattern) -> Option<String> {
     arn::account_of(resource.text()).map(arn::root)
 }
@@ -143,7 +144,7 @@ fn is_key_arn(text: &str, region: &str) -> bool {
     text.contains("${") || parts.all(|(given, own)| own.may_overlap(&given))
 }
 
-/// The forms of resources that a pattern can match.
+/// Returns the resource forms that a pattern can match.
 pub(super) fn forms_of(resource: &Pattern) -> impl Iterator<Item = &'static str> {
     let overlaps = |glob| Pattern::glob(glob).may_overlap(resource);
     let is_for_all = resource.matches_text(STORE);
@@ -161,7 +162,7 @@ pub(super) fn forms_of(resource: &Pattern) -> impl Iterator<Item = &'static str>
         .filter_map(|(form, fits)| fits.then_some(form))
 }
 
-/// The form of an action's resources.
+/// Returns the form of the resources that an action applies to.
 pub(super) fn form_for(action: &str) -> &'static str {
     match action.split_once(':').unwrap_or_default() {
         ("admin", _) => STORE,

@@ -1,6 +1,7 @@
-//! Tells the rows that a database has lost from those that a revocation has deleted.
+//! Distinguishes rows that a database has lost from rows that a revocation deleted.
 //!
-//! Holdfast keeps no tombstones of rights, so a row counts as lost only if Holdfast can't have left the state as it is.
+//! Holdfast keeps no tombstones for permissions. A row therefore counts as lost only if Holdfast
+//! could not have produced the state without it.
 
 use super::state::{
     ATTACHMENTS, BUCKETS, CHANGED, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS, Row, SETTINGS, State,
@@ -8,7 +9,8 @@ use super::state::{
 use crate::identity::fingerprints::RETIRED;
 use crate::image::Cell;
 
-/// A table, its columns that name a row, and that row's table. Holdfast deletes the row only with all that name it.
+/// Foreign keys: a table, its referencing columns and the referenced table. Holdfast deletes a
+/// referenced row only together with the rows that refer to it.
 const REFERENCES: [(&str, &[&str], &str); 8] = [
     (KEYS, &["user_id"], ENTITIES),
     (MEMBERS, &["user_id"], ENTITIES),
@@ -20,7 +22,8 @@ const REFERENCES: [(&str, &[&str], &str); 8] = [
     (SETTINGS, &["bucket_id"], BUCKETS),
 ];
 
-/// `new` with the rows of `old` that it has lost, and whether a revocation may have changed those before the loss.
+/// Returns `new` with the rows of `old` that it has lost. Also returns whether a revocation may
+/// have changed those rows before the loss.
 pub(super) fn with_lost_rows(new: &State, old: &State) -> (State, bool) {
     // Each change of IAM through Holdfast replaces the token.
     let token = new.meta("iam_version");
@@ -59,7 +62,8 @@ fn is_emptied(new: &State, old: &State, table: &str) -> bool {
     !new.has_table(table) || has_loss && !old.rows(table).iter().any(survives)
 }
 
-/// Holdfast deletes the root key's row only when it retires that key. The next start records a lost one again.
+/// Whether the root key's row was lost. Holdfast deletes that row only when it retires the key, and
+/// recreates a lost one at the next start.
 fn has_lost_root_key(new: &State, old: &State) -> bool {
     let created = |state: &State| {
         let root = state.rows(KEYS).values().find(|it| it.is_root_key());

@@ -1,4 +1,5 @@
-//! Narrows the access of a backup to that of a newer state, and describes what stays open.
+//! Narrows the access in a backup to that of a newer state, and describes the access that could not
+//! be checked.
 
 use std::collections::BTreeSet;
 
@@ -19,11 +20,11 @@ use crate::identity::object_tags::TagTests;
 use crate::identity::rule_authors::FORMER_AUTHOR;
 use crate::image::Cell;
 
-/// The inline policy with the statements that have no other place in the restored state.
+/// Name of the inline policy that holds statements with no other place in the restored state.
 const KEPT_POLICY: &str = "kept-by-restore";
 
-/// Leaves in `restored` what both `old` and `grants` allow, and adds the Denies and disabled keys of `new`. Adds a line
-/// to `kept` for each change.
+/// Reduces `restored` to what both `old` and `grants` allow, and adds the Denies and disabled keys
+/// of `new`. Adds a line to `kept` for each change.
 pub(super) fn narrow(
     restored: &mut State,
     old: &State,
@@ -67,7 +68,7 @@ impl Merge<'_> {
     fn keys(&mut self) {
         let old = self.old;
         for (id, key) in old.rows(KEYS).iter().filter(|it| !it.1.is_root_key()) {
-            // A key that was created again under the same name has another secret.
+            // A key that was recreated with the same id has a different secret.
             let is_same = |it: &&Row| it.cell("created_ms") == key.cell("created_ms");
             let later = self.new.rows(KEYS).get(id).filter(is_same);
             let user = [key.cell("user_id")];
@@ -95,7 +96,7 @@ impl Merge<'_> {
                 continue;
             };
             let (mut row, mut detail) = (entity.clone(), entity.json("detail"));
-            // Later policies name it by these.
+            // Later policies refer to the entity by these fields.
             for field in ["name", "path", "tags"] {
                 let value = &later.json("detail")[field];
                 if detail[field] != *value && (field != "tags" || self.tests_tags) {
@@ -158,7 +159,8 @@ impl Merge<'_> {
         }
     }
 
-    /// `None` if the policy that `read` finds in a state needs no change. The inner `None`: no statement is left.
+    /// Narrows the policy that `read` extracts from a state. Returns `None` if it needs no change,
+    /// and `Some(None)` if no statement is left.
     fn document(
         &mut self,
         subject: &str,
@@ -215,7 +217,8 @@ impl Merge<'_> {
                 && let Some(row) =
                     (self.restored.rows_mut(DOCUMENTS)).get_mut(&version_key(&policy))
             {
-                // A policy needs a statement, and every caller has this right anyway.
+                // A policy needs at least one statement, and every caller has this permission
+                // anyway.
                 let nothing =
                     json!({"Effect": "Allow", "Action": "sts:GetCallerIdentity", "Resource": "*"});
                 row.set(
@@ -226,7 +229,8 @@ impl Merge<'_> {
         }
     }
 
-    /// A provider keeps its later settings, with the audiences and the policies of groups that both states have.
+    /// Gives each provider its later settings, with only the audiences and group policies that both
+    /// states have.
     fn providers(&mut self) {
         for (id, mut row) in self.restored.rows(ENTITIES).clone() {
             if row.text("kind") != "oidc-provider" {
@@ -254,7 +258,8 @@ impl Merge<'_> {
                     lacks_deny |= policy.iter().flatten().any(is_deny);
                 }
             }
-            // A person's rights come only from groups, so no other place can hold that Deny.
+            // A person's permissions come only from groups, so the Deny can't be stored anywhere
+            // else.
             if let Some(groups) = settings["groups"].as_object_mut() {
                 groups.retain(|group, arns| {
                     !lacks_deny && (*arns != json!([]) || old["groups"][group] == *arns)
@@ -273,8 +278,9 @@ impl Merge<'_> {
         }
     }
 
-    /// Gives each holder the Denies, and the rights of both states, that it had through policies or groups which the
-    /// restored state lacks. Groups come first, because their members inherit from them.
+    /// Gives each user, group and role the statements that it had through policies or groups which
+    /// the restored state lacks. These are its Denies, and the permissions that it has in both
+    /// states. Groups come first, because their members inherit from them.
     fn holders(&mut self) {
         for kind in ["group", "user", "role"] {
             for (id, entity) in self.old.rows(ENTITIES) {
@@ -348,7 +354,8 @@ impl Merge<'_> {
                 self.set(id, setting, value);
                 self.note(&name, change);
             }
-            // They keep the rules of deleted authors from sending denied keys, and the audit log from being changed.
+            // Keep these later settings. They stop the rules of deleted authors from sending denied
+            // keys, and protect the audit log.
             for (setting, value) in settings(self.new, id).0 {
                 if setting.starts_with(FORMER_AUTHOR) || setting == AUDIT_LOG_SETTING {
                     self.set(id, &setting, Some(value));
@@ -357,7 +364,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Ends the grants to the names of users and roles that stay deleted or renamed, also in a bucket that returns.
+    /// Revokes the grants to the names of users and roles that stay deleted or renamed. This
+    /// includes buckets that the restore brings back.
     fn former_names(&mut self) {
         for (id, entity) in self.old.rows(ENTITIES) {
             let (kind, name) = (entity.text("kind"), entity.text("folded_name"));
@@ -394,8 +402,8 @@ impl Merge<'_> {
     }
 }
 
-/// A bucket's `later` default encryption, if it is stronger or names another KMS key. Keys are not in the metadata, so
-/// a restore loses none.
+/// Returns a bucket's `later` default encryption if it is stronger or uses another KMS key. Keys
+/// are not stored in the metadata, so a restore loses none.
 fn later_encryption(old: &Row, later: &Row) -> Option<String> {
     let (old, mut later) = (old.json("encryption"), later.json("encryption"));
     let encrypts = |it: &Value| it["by_default"] == true || it["kms"].is_object();
@@ -407,7 +415,8 @@ fn later_encryption(old: &Row, later: &Row) -> Option<String> {
     is_kept.then(|| later.to_string())
 }
 
-/// The settings other than the policy that were restricted since, with their new values and a description.
+/// Returns the bucket settings other than the policy that were restricted since, each with its new
+/// value and a description.
 fn bucket_changes(
     old: &Settings,
     later: &Settings,
@@ -451,7 +460,8 @@ fn bucket_changes(
     changes
 }
 
-/// The ways into the `restored` store, other than the server's root key and objects' ACLs, that the `newer` state does not have.
+/// Lists the access to the `restored` store that the `newer` state does not have. The server's root
+/// key and object ACLs are not included.
 pub(super) fn open(restored: &State, newer: Option<&State>) -> BTreeSet<String> {
     let lacking = |table| {
         let rows = restored.rows(table).iter();
@@ -509,7 +519,7 @@ fn managed(state: &State, id: &Cell) -> Vec<Value> {
     document_in(policy.and_then(|it| state.rows(DOCUMENTS).get(&version_key(it))))
 }
 
-/// The statements of a built-in or managed policy; `None` if it does not exist.
+/// Returns the statements of a built-in or managed policy, or `None` if it does not exist.
 fn attached(state: &State, arn: &str) -> Option<Vec<Value>> {
     if let Some(policy) = builtin::find(arn) {
         return Some(statements::of(policy.text));
@@ -519,7 +529,7 @@ fn attached(state: &State, arn: &str) -> Option<Vec<Value>> {
     exists.then(|| managed(state, id))
 }
 
-/// All statements that apply to a user, group or role.
+/// Returns all statements that apply to a user, group or role.
 fn effective(state: &State, holder: &Cell) -> Vec<Value> {
     let rows = |table| state.rows_of(table, holder).into_iter();
     let inline = rows(INLINE).flat_map(|it| document_in(Some(it)));
@@ -528,7 +538,7 @@ fn effective(state: &State, holder: &Cell) -> Vec<Value> {
     inline.chain(policies.flatten()).chain(groups).collect()
 }
 
-/// The texts that may contain an access policy.
+/// Returns all stored texts that may contain an access policy.
 fn policy_texts(state: &State) -> impl Iterator<Item = &str> {
     let columns = [
         (INLINE, "document"),

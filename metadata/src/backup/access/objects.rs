@@ -1,7 +1,9 @@
-//! Narrows the ACLs and tags of a backup's objects to those of a newer state, and finds those that lose an encryption.
+//! Narrows the ACLs and tags of a backup's objects to those of a newer state, and finds objects
+//! that would lose their encryption.
 //!
-//! A store can have more objects than fit into memory. So the newer versions go into a temporary SQLite database, the
-//! backup is compared with that row by row, and the changes wait there for the restore.
+//! A store can have more objects than fit in memory. The newer versions are therefore written to a
+//! temporary SQLite database, and the backup is compared with it row by row. The resulting changes
+//! are kept there until the restore applies them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +21,7 @@ use crate::identity::object_tags::TagTests;
 use crate::model::Attributes;
 use crate::snapshots::loses_encryption;
 
-/// The members of a version's attributes that decide access.
+/// The attributes of a version that affect access.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Protection {
@@ -28,7 +30,8 @@ pub(super) struct Protection {
 }
 
 impl Protection {
-    /// Empty for a private version without tags, which then needs no parsing.
+    /// Returns the version's attributes as JSON, or an empty string for a private version without
+    /// tags, which needs no parsing.
     fn text_of(version: &Row) -> &str {
         let has_any = |it: &&str| it.contains("\"access\":") || it.contains("\"tags\":");
         Some(version.text("attributes"))
@@ -45,12 +48,12 @@ impl Protection {
     }
 }
 
-/// The new protections of versions.
+/// The pending changes to the ACLs and tags of versions.
 #[derive(Debug)]
 pub(super) struct Changes(Mutex<Connection>);
 
 impl Changes {
-    /// Removes and returns some, each with its `uid`.
+    /// Removes and returns a page of changes, each with its version's `uid`.
     pub(super) fn take_page(&self) -> rusqlite::Result<Vec<(Vec<u8>, Protection)>> {
         let sql = "DELETE FROM changes WHERE rowid IN (SELECT rowid FROM changes ORDER BY rowid LIMIT 1000) RETURNING uid, protection";
         let spool = self.0.lock();
@@ -66,18 +69,20 @@ type Subject = (i64, &'static str);
 
 pub(super) const ACLS: &str = "ACLs";
 
-/// How many objects that lose an encryption are named for each bucket.
+/// Maximum number of objects per bucket that are listed as losing their encryption.
 const MAX_NAMED_KEYS: usize = 20;
 
 /// The result of [`compare`].
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) changes: Option<Changes>,
-    /// How many versions are changed.
+    /// Number of changed versions.
     narrowed: BTreeMap<Subject, u64>,
-    /// Where a version may grant access, and is deleted, overwritten or hidden in the newer state.
+    /// Buckets with a version that may grant access, and that is deleted, overwritten or hidden in
+    /// the newer state.
     pub(super) unknown: BTreeSet<Subject>,
-    /// By bucket, the first keys of the objects that lose an encryption, and the number of the others.
+    /// For each bucket, the first keys of the objects that lose their encryption, and the number of
+    /// further objects.
     unencrypted: BTreeMap<i64, (Vec<String>, u64)>,
 }
 
@@ -113,8 +118,8 @@ impl Outcome {
     }
 }
 
-/// Reads the backup's versions only if one has a shared ACL, a policy tests the tags of objects, or a later object is
-/// encrypted.
+/// Compares the versions of the two states. The backup's versions are read only if one has a shared
+/// ACL, a policy tests object tags, or a later object is encrypted.
 pub(super) async fn compare(
     (backup, old): (&Source, &State),
     (newer, new): (&Source, &State),
@@ -164,12 +169,12 @@ pub(super) async fn compare(
     })
 }
 
-/// One reading of a state's versions.
+/// One pass over a state's versions.
 struct Pass {
     spool: Connection,
-    /// Those that both states have.
+    /// The buckets that exist in both states.
     buckets: BTreeSet<i64>,
-    /// Those of them in which an ACL or a tag may grant access.
+    /// The subset of `buckets` in which an ACL or a tag may grant access.
     narrowed_buckets: BTreeSet<i64>,
     /// Whether the newer state has an encrypted object.
     has_encrypted: bool,
@@ -230,8 +235,8 @@ impl Pass {
         Ok(())
     }
 
-    /// The backup refers to the old bytes, so a restore can't encrypt them. A later version counts even if a delete
-    /// marker hides it.
+    /// Records a version that would lose its later encryption. The backup refers to the old data,
+    /// which a restore can't encrypt. A later version counts even if a delete marker hides it.
     fn check_encryption(&mut self, version: &Row) -> rusqlite::Result<()> {
         let (bucket, key) = (version.number("bucket_id"), version.bytes("key"));
         let sql = "SELECT attributes FROM encrypted WHERE bucket_id = ? AND key = ? AND (is_current = 1 OR sequence > ?) \
@@ -251,8 +256,9 @@ impl Pass {
         Ok(())
     }
 
-    /// The later protections that limit a version: its own, and that of its key's newest object if the version is
-    /// current or was removed since. Also whether it was removed, so that its own last protection is unknown.
+    /// Returns the later ACLs and tags that restrict a version: its own, and those of its key's
+    /// newest object if the version is current or was removed since. Also returns whether it was
+    /// removed, in which case its own last ACL and tags are unknown.
     fn later(&self, version: &Row) -> rusqlite::Result<(Vec<String>, bool)> {
         let sql = "SELECT protection FROM later WHERE uid = ?";
         let mut statement = self.spool.prepare_cached(sql)?;

@@ -11,7 +11,7 @@ use crate::image::{Cell, Target, arguments, of_postgres, of_sqlite, quoted_names
 use crate::model::{Attributes, BucketId, VersionId};
 use crate::queries::row_check::{self, Columns};
 
-/// The changes to the rows of a backup that keep later revocations. The default has none.
+/// The changes to a backup's rows that preserve later revocations. The default is no change.
 #[derive(Debug, Default)]
 pub struct Revocations {
     statements: Vec<(String, Vec<Cell>)>,
@@ -62,7 +62,7 @@ impl Revocations {
         }
     }
 
-    /// The database has the backup's rows and the newest schema.
+    /// Applies the changes to a database that has the backup's rows and the newest schema.
     pub(in crate::backup) async fn apply(
         &self,
         mut database: Target<'_>,
@@ -112,7 +112,8 @@ const CHECKED: [&str; 10] = [
     "attributes",
 ];
 
-/// The stored attributes with another ACL and other tags. `None` for a damaged row, which can't be read and must stay so.
+/// Returns the stored attributes with the ACL and tags replaced. Returns `None` for a damaged row,
+/// which must stay unreadable.
 fn with_protection(row: &Row, protection: &Protection) -> Option<String> {
     let number = |column| row.number(column).cast_unsigned();
     let columns = Columns {
@@ -136,7 +137,7 @@ fn with_protection(row: &Row, protection: &Protection) -> Option<String> {
     row_check::sealed(&columns, &attributes).ok()
 }
 
-/// Runs a statement, and passes on its rows as they arrive.
+/// Runs a statement, and passes each row to `take` as it arrives.
 pub(super) async fn each_row(
     database: &mut Target<'_>,
     sql: String,

@@ -1,4 +1,4 @@
-//! Reads a state of the metadata from an image or a database, and changes neither.
+//! Reads a state of the metadata from an image or a database, without modifying it.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek as _};
@@ -31,7 +31,7 @@ pub(super) enum Source {
     Postgres(Box<PgConnectOptions>),
 }
 
-/// Takes the rows of `versions`.
+/// Receives the rows of `versions`.
 pub(super) trait VersionSink: Send + 'static {
     fn take(&mut self, version: &Row);
 }
@@ -45,7 +45,7 @@ impl Source {
         }
     }
 
-    /// The database of `url` and the others of its owner, by name.
+    /// Returns the database of `url` and the other databases of its owner, ordered by name.
     pub(super) async fn of_server(url: &str) -> Result<Vec<(String, Self)>, RestoreError> {
         let (mut connection, options) = Hosts::parse(url)?.connect_with_options().await?;
         let sql = "SELECT CAST(datname AS TEXT) FROM pg_database WHERE datallowconn AND NOT datistemplate \
@@ -59,7 +59,8 @@ impl Source {
         Ok(names.into_iter().map(source).collect())
     }
 
-    /// `None` if it holds no metadata of the store whose backup is `old`.
+    /// Reads the state. Returns `None` if the source holds no metadata of the store that `old` is a
+    /// backup of.
     pub(super) async fn state(&self, old: &State) -> Result<Option<State>, RestoreError> {
         let state = match self {
             Self::Image(file) => State::of_image(rewound(file)?).await?,
@@ -133,7 +134,8 @@ fn rewound(mut file: &File) -> io::Result<File> {
 async fn open_sqlite(path: &Path) -> sqlx::Result<SqliteConnection> {
     let mut log = path.as_os_str().to_owned();
     log.push("-wal");
-    // Without a log no process has it open, and even a reader would create one.
+    // Without a WAL file, no process has the database open. Open it as immutable, because even a
+    // reader would create that file.
     let options = SqliteConnectOptions::new()
         .filename(path)
         .read_only(true)
@@ -141,7 +143,8 @@ async fn open_sqlite(path: &Path) -> sqlx::Result<SqliteConnection> {
     options.disable_statement_logging().connect().await
 }
 
-/// Only an exclusive lock blocks a reader, and an open `TRUNCATE` holds one until a person ends it.
+/// Connects with a lock timeout. Only an exclusive lock blocks a reader, but an uncommitted
+/// `TRUNCATE` holds one until an operator ends it.
 async fn open_postgres(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
     let mut connection = options.connect().await?;
     sqlx::query("SET lock_timeout = '1s'")

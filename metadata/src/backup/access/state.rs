@@ -1,4 +1,4 @@
-//! The rows of one state of the metadata that decide access, and how two states are related.
+//! The access-related rows of one state of the metadata, and the ordering of two states.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
@@ -27,7 +27,7 @@ pub(super) const ATTACHMENTS: &str = "iam_attachments";
 pub(super) const SETTINGS: &str = "bucket_settings";
 pub(super) const BUCKETS: &str = "buckets";
 
-/// The tables that a restore may change, with their primary keys. All but the last are IAM's.
+/// The tables that a restore may change, with their primary keys. All but the last are IAM tables.
 pub(super) const CHANGED: [(&str, &[&str]); 7] = [
     (KEYS, &["access_key"]),
     (ENTITIES, &["entity_id"]),
@@ -43,7 +43,7 @@ const ONLY_READ: [&str; 4] = ["meta", "backups", "drive_marks", BUCKETS];
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Row(pub(super) BTreeMap<String, Cell>);
 
-/// By primary key.
+/// A table's rows by primary key.
 pub(super) type Rows = BTreeMap<Vec<Cell>, Row>;
 
 #[derive(Debug, Clone, Default)]
@@ -81,7 +81,7 @@ impl Row {
         self.0.get(column).cloned().unwrap_or(Cell::Null)
     }
 
-    /// Empty if it is NULL.
+    /// Returns a text column, or an empty string if it is NULL.
     pub(super) fn text(&self, column: &str) -> &str {
         match self.0.get(column) {
             Some(Cell::Text(text)) => text,
@@ -119,7 +119,7 @@ impl Row {
             && ["", &first].contains(&self.text("account_id"))
     }
 
-    /// As `key_is_enabled!`.
+    /// Whether a key is enabled, by the same rule as `key_is_enabled!`.
     pub(super) fn is_enabled_key(&self) -> bool {
         match self.text("status") {
             "" => self.number("disabled") == 0 || self.0.contains_key("policy"),
@@ -159,7 +159,8 @@ impl State {
             .map_err(io::Error::other)?
     }
 
-    /// Reads only the identity of a database that belongs to another store than `old`.
+    /// Reads the state of a database. If it belongs to a different store than `old`, only its
+    /// cluster identity is read.
     pub(super) async fn of_database(mut database: Target<'_>, old: &Self) -> sqlx::Result<Self> {
         let mut state = Self::default();
         let begin = match database {
@@ -229,7 +230,7 @@ impl State {
         self.tables.contains_key(table)
     }
 
-    /// Empty if the state's schema lacks the table.
+    /// Returns a table's rows, which are empty if the state's schema lacks the table.
     pub(super) fn rows(&self, table: &str) -> &Rows {
         static NONE: Rows = Rows::new();
         self.tables.get(table).unwrap_or(&NONE)
@@ -239,7 +240,7 @@ impl State {
         self.tables.entry(table.to_owned()).or_default()
     }
 
-    /// The rows whose primary key begins with `first`.
+    /// Returns the rows whose primary key begins with `first`.
     pub(super) fn rows_of(&self, table: &str, first: &Cell) -> Vec<&Row> {
         let from = self.rows(table).range(vec![first.clone()]..);
         let rows = from.take_while(|it| it.0[0] == *first);
@@ -260,7 +261,7 @@ impl State {
         self.setting("cluster").get("cluster").cloned()
     }
 
-    /// The epoch and SQLite's last group.
+    /// Returns the epoch and, on SQLite, the number of the last commit group.
     fn position(&self) -> (u64, u64) {
         let group = self.meta("last_group").split(' ').next();
         (
@@ -269,14 +270,16 @@ impl State {
         )
     }
 
-    /// A time that the state has reached. PostgreSQL has no groups, but marks its drives every few seconds.
+    /// Returns a lower bound on the state's time. PostgreSQL has no commit groups, but marks its
+    /// drives every few seconds.
     pub(super) fn reached_ms(&self) -> u64 {
         let marks = self.rows("drive_marks").values();
         let marks = marks.map(|it| it.number("issued_ms").cast_unsigned());
         marks.fold(self.taken_ms, u64::max)
     }
 
-    /// A backup's row is committed before its image is taken.
+    /// Whether this state has the record of the backup `old`. That record is committed before the
+    /// image is taken.
     fn knows_backup(&self, old: &Self) -> bool {
         let key = |id: Uuid| vec![Cell::Bytes(id.as_bytes().to_vec())];
         (old.backup).is_some_and(|id| self.rows("backups").contains_key(&key(id)))
@@ -287,7 +290,8 @@ impl State {
         (self.position(), wins_tie) > (old.position(), false)
     }
 
-    /// Whether this later state is known to continue `old`, and not an earlier state to which the database went back.
+    /// Whether this later state is known to descend from `old`, and not from an earlier state to
+    /// which the database was rolled back.
     pub(super) fn descends_from(&self, old: &Self) -> bool {
         let restored_ms = self.meta(RESTORED_ROW).parse::<u64>();
         let continues = self.position().0 == old.position().0

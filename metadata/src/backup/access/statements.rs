@@ -1,7 +1,7 @@
 //! Intersects the statements of access policies, as JSON.
 //!
-//! The result is conservative: it never matches a request that one of the two statements does not match, and it is
-//! empty where that can't be shown from the text.
+//! The result is conservative. It matches only requests that both statements match, and is empty if
+//! the text does not prove an overlap.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The statements of a document, as they were written.
+/// Returns the statements of a document, as they were written.
 pub(super) fn of(document: &str) -> Vec<Value> {
     let json = serde_json::from_str::<Value>(document.trim_start_matches('\u{feff}'));
     match json.unwrap_or_default().get("Statement") {
@@ -26,7 +26,8 @@ pub(super) fn is_deny(statement: &Value) -> bool {
     statement["Effect"] == "Deny"
 }
 
-/// The Denies of `old` and of `denies`, and what both `old` and `grants` allow. Equal to `old` if that loses nothing.
+/// Returns the Denies of `old` and `denies`, and the Allows that `old` and `grants` have in common.
+/// The result equals `old` if nothing is restricted.
 pub(super) fn narrowed(old: &[Value], grants: &[Value], denies: &[Value]) -> Vec<Value> {
     let mut result = Vec::new();
     for statement in old {
@@ -44,13 +45,13 @@ pub(super) fn narrowed(old: &[Value], grants: &[Value], denies: &[Value]) -> Vec
     result
 }
 
-/// Whether one of `others` has the same effect, and matches all that `statement` does.
+/// Whether one of `others` has the same effect, and matches every request that `statement` matches.
 pub(super) fn is_covered(statement: &Value, others: &[Value]) -> bool {
     let whole = Some(Value::Object(normalized(statement)));
     others.iter().any(|it| common(statement, it) == whole)
 }
 
-/// Without its `Sid`, and with a sorted list wherever a list is allowed.
+/// Returns the statement without its `Sid`, and with a sorted list wherever a list is allowed.
 pub(super) fn normalized(statement: &Value) -> Map<String, Value> {
     let mut fields = statement.as_object().cloned().unwrap_or_default();
     fields.remove("Sid");
@@ -81,7 +82,7 @@ fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// A statement that matches only requests which both match.
+/// Returns a statement that matches only requests which both statements match.
 fn common(a: &Value, b: &Value) -> Option<Value> {
     let (mut result, mut other) = (normalized(a), normalized(b));
     for name in ["Action", "Resource", "Principal"] {
@@ -126,7 +127,7 @@ fn merge(
     Some(())
 }
 
-/// The items of each list that match no more than an item of the other.
+/// Returns the items of either list that are contained in an item of the other.
 fn common_items(a: &Value, b: &Value, is_part: impl Fn(&str, &str) -> bool) -> Option<Value> {
     let is_within = |inner: &Value, outer: &[Value]| {
         let contains =
@@ -143,7 +144,8 @@ fn common_items(a: &Value, b: &Value, is_part: impl Fn(&str, &str) -> bool) -> O
     (!result.is_empty()).then(|| sorted(result))
 }
 
-/// A `*` of `outer` stands for any part of `inner`. Variables have unknown values, so they must be in a shared prefix.
+/// Whether the pattern `outer` includes `inner`. A `*` in `outer` matches any part of `inner`.
+/// Variables have unknown values, so they must be in a shared prefix.
 fn is_within_pattern(inner: &str, outer: &str) -> bool {
     let mut parts = outer.split('*');
     let (rest, last) = (
@@ -161,7 +163,7 @@ fn is_within_pattern(inner: &str, outer: &str) -> bool {
         .is_some()
 }
 
-/// Whether the condition holds with the value `outer` wherever it does with `inner`.
+/// Whether a condition that is true with the value `inner` is always true with `outer`.
 fn is_within_value(operator: &str, inner: &str, outer: &str) -> Option<bool> {
     let date = |it| OffsetDateTime::parse(it, &Rfc3339).ok();
     let name = operator.rsplit(':').next()?.trim_end_matches("IfExists");
@@ -174,7 +176,7 @@ fn is_within_value(operator: &str, inner: &str, outer: &str) -> Option<bool> {
     })
 }
 
-/// The family of a network and the bits of its prefix.
+/// Returns a network's address family and prefix bits as text.
 fn address_bits(network: &str) -> Option<String> {
     let (address, length) = network
         .split_once('/')
@@ -198,7 +200,8 @@ fn common_principals(a: &Value, b: &Value) -> Option<Value> {
     (!kinds.is_empty()).then(|| kinds.into())
 }
 
-/// All conditions must hold. One holds if any of its values matches, or with a negated operator if none does.
+/// Intersects two condition blocks. All conditions must be true. A condition is true if any of its
+/// values matches, or with a negated operator if none does.
 fn common_conditions(a: &Value, b: &Value) -> Option<Value> {
     let mut operators = a.as_object()?.clone();
     merge(&mut operators, b.as_object()?.clone(), |operator, a, b| {
@@ -216,7 +219,7 @@ fn common_conditions(a: &Value, b: &Value) -> Option<Value> {
     Some(operators.into())
 }
 
-/// `None` if the lists share no item.
+/// Returns the items that both lists have, or `None` if there are none.
 pub(super) fn in_both(a: &Value, b: &Value) -> Option<Value> {
     let shared = Vec::from_iter(items(a).iter().filter(|it| items(b).contains(it)).cloned());
     (!shared.is_empty()).then(|| shared.into())
