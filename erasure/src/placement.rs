@@ -1,13 +1,16 @@
-//! Which drives a blob's fragments go to: chosen for each blob, and recorded, not computed.
+//! Chooses the drives for a blob's fragments. The choice (the *placement*) is made per blob and
+//! stored in the metadata, so reads never compute it.
 //!
-//! Drives are picked one after another from the least used zone, in it from the least used node,
-//! and there at random in proportion to free space. So no zone (and no node of a zone) has more
-//! than its even share while another has room, big drives fill with small ones, and any drive can
-//! be added at any time. No drive gets two fragments of a blob. The layout is never shrunk: a
-//! fragment that has no drive is a debt, and with fewer drives than the write rule needs there is
-//! no plan but a reason.
+//! Drives are picked one at a time: from the least used zone, then from its least used node, and
+//! there at random, weighted by free space. No zone or node gets more than its even share while
+//! another has space. Large and small drives fill at the same relative rate, and any drive can be
+//! added at any time. No drive gets two fragments of a blob.
 //!
-//! Only drives of the blob's pool count. In a large pool a group takes the place of chance (`groups.rs`).
+//! The layout is never reduced. A fragment without a drive becomes a debt (a pending repair). With
+//! fewer drives than the write rule needs, placement fails with an explanation.
+//!
+//! Only drives of the blob's pool are considered. In a large pool, a placement group replaces the
+//! random choice (`groups.rs`).
 
 use std::collections::HashMap;
 use std::fmt;
@@ -25,15 +28,15 @@ mod substitute;
 pub(crate) use groups::Group;
 pub(crate) use index::KeptIndex;
 
-/// How many drives beyond the blob's width are kept in mind to replace one that fails.
+/// Number of extra drives that a plan reserves to replace drives that fail.
 const MAX_SPARES: usize = 4;
 
-/// Space that a fragment needs beyond its blocks: headers, checksums, file system records.
+/// Returns the space that a fragment needs, including headers, checksums and file system records.
 pub(crate) const fn room_for(fragment_len: u64) -> u64 {
     fragment_len + fragment_len / 256 + (64 << 10)
 }
 
-/// What is to be placed.
+/// The requirements of a blob that is to be placed.
 #[derive(Debug, Clone)]
 pub(crate) struct Want<'a> {
     pub(crate) layout: Layout,
@@ -43,31 +46,32 @@ pub(crate) struct Want<'a> {
     pub(crate) quorum: Option<u8>,
 }
 
-/// Where the fragments go.
+/// The drives chosen for a blob.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    /// The drive of each fragment, in order; `None` only at the end, so that parity is owed first.
+    /// The drive of each fragment, in order. Any `None` entries come last, so that parity fragments
+    /// become debts first.
     pub(crate) chosen: Vec<Option<Drive>>,
-    /// Drives that may take a fragment whose drive fails, the best first.
+    /// Drives that can take over a fragment whose drive fails, best first.
     pub(crate) spares: Vec<Drive>,
 }
 
-/// There are not enough drives for a blob of this layout, whatever else happens.
+/// There are too few usable drives for a blob of this layout.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct TooFewDrives {
-    /// The layout that was asked for.
+    /// The requested layout.
     pub layout: Layout,
-    /// The class of the drives that it needs.
+    /// The required drive class.
     pub class: DriveClass,
     /// The failure domain whose loss must leave the blob readable.
     pub protect: FailureDomain,
-    /// How many drives there must be at least.
+    /// Minimum number of drives needed.
     pub needed: usize,
-    /// How many could take a fragment.
+    /// Number of drives that could take a fragment.
     pub eligible: usize,
-    /// How many of the others have no room, if the write could be placed with them; else 0.
+    /// Number of full drives, if space on them would make the write possible. Otherwise 0.
     pub full: usize,
-    /// Why each of the others could not.
+    /// The reason why each ineligible drive could not take a fragment.
     pub reasons: Vec<(DriveId, String)>,
 }
 
@@ -101,10 +105,10 @@ impl fmt::Display for TooFewDrives {
 
 /// Chooses drives for one blob.
 ///
-/// Drives that `avoid` names (they have just failed) are used only where it can't be done without.
+/// Drives for which `avoid` is true (because they recently failed) are used only as a last resort.
 ///
 /// # Errors
-/// `TooFewDrives` where even all chosen fragments together would not meet the write rule.
+/// `TooFewDrives` if the write rule would not be met even with all chosen fragments durable.
 pub(crate) fn place(
     drives: &[Drive],
     want: &Want<'_>,
@@ -116,8 +120,8 @@ pub(crate) fn place(
     })
 }
 
-/// The same with another way to choose among drives that are as good as each other: given drives
-/// and some of their positions, it gives one of these.
+/// Like `place`, with a custom choice among equally suitable drives. `choose` receives drives and
+/// candidate positions, and returns one of those positions.
 pub(crate) fn place_by(
     drives: &[Drive],
     want: &Want<'_>,
@@ -156,7 +160,7 @@ pub(crate) fn place_by(
             if full {
                 return Ok(plan);
             }
-            // More drives in a later attempt may leave fewer debts.
+            // A later attempt may place more fragments and so leave fewer debts.
             let drives = |plan: &Plan| plan.chosen.iter().flatten().count();
             if degraded
                 .as_ref()
@@ -207,11 +211,12 @@ fn meets(plan: &Plan, want: &Want<'_>) -> bool {
     WriteRule::new(want.layout, want.protect, want.quorum, &plan.chosen).met_by(set)
 }
 
-/// What is evened out first.
+/// The level over which fragments are balanced first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
     ByZone,
-    /// Where nodes are protected and zones have very different numbers of them.
+    /// Needed when the policy protects against node loss and zones have very different numbers of
+    /// nodes.
     ByNode,
 }
 
@@ -232,8 +237,8 @@ fn plan(
     }
 }
 
-/// Up to `wanted` of the candidates, each once, so that they and the drives that have fragments already
-/// (`taken`) lie evenly over zones and nodes.
+/// Picks up to `wanted` distinct candidates, so that they and the drives that already hold
+/// fragments (`taken`) are spread evenly over zones and nodes.
 pub(crate) fn pick<'a>(
     candidates: &[&'a Drive],
     taken: &[&Drive],
@@ -265,7 +270,7 @@ pub(crate) fn pick<'a>(
     picked
 }
 
-/// The positions `among` without those of damaged drives, unless all are damaged.
+/// Removes the positions of damaged drives from `among`, unless all are damaged.
 pub(crate) fn prefer_undamaged(drives: &[&Drive], mut among: Vec<usize>) -> Vec<usize> {
     if among.iter().any(|&at| !drives[at].is_damaged()) {
         among.retain(|&at| !drives[at].is_damaged());
@@ -273,7 +278,7 @@ pub(crate) fn prefer_undamaged(drives: &[&Drive], mut among: Vec<usize>) -> Vec<
     among
 }
 
-/// The zone and the node of a drive, as numbers: names would be compared thousands of times.
+/// A drive's zone and node as numbers, which avoids thousands of name comparisons.
 type Site = [usize; 2];
 
 fn sites<'a>(drives: impl Iterator<Item = &'a Drive>) -> Vec<Site> {
@@ -288,13 +293,14 @@ fn sites<'a>(drives: impl Iterator<Item = &'a Drive>) -> Vec<Site> {
         .collect()
 }
 
-/// A drive's share of new fragments follows its free space above the reserve. A drive without any is still tried
-/// last, and then reports that it is full.
+/// Returns a drive's weight for new fragments, which is its free space above the reserve. A drive
+/// without free space is still tried as a last resort, and then reports that it is full.
 fn weight(drive: &Drive) -> u64 {
     drive.usable_bytes().max(1)
 }
 
-/// One of the positions `among`, at random in proportion to its drive's [`weight`].
+/// Returns a random position from `among`, with a probability proportional to its drive's
+/// [`weight`].
 pub(crate) fn weighted(drives: &[&Drive], among: &[usize], rng: &mut impl Rng) -> usize {
     let total: u128 = among.iter().map(|&at| u128::from(weight(drives[at]))).sum();
     let mut left = rng.random_range(0..total.max(1));

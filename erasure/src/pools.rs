@@ -1,10 +1,10 @@
-//! One value for each drive class of a region, found by the drives that a blob lies on.
+//! A map with one value per drive class of a region, looked up by the drives of a blob.
 
 use std::collections::{BTreeMap, HashMap};
 
 use holdfast_types::{Drive, DriveClass, DriveId, Placement};
 
-/// See the module.
+/// One value per drive class.
 #[derive(Debug)]
 pub(crate) struct Pools<T> {
     classes: HashMap<DriveId, DriveClass>,

@@ -1,24 +1,25 @@
-//! A put: a body becomes fragments on `k + m` drives, all written at once.
+//! Writes a body as fragments to `k + m` drives concurrently.
 //!
-//! The body is cut into stripes, each is encoded and handed to the fragments' writers, each of which
-//! has a queue of one block: three stripes are in memory at most, whatever the blob's length. A put
-//! reserves one of them. The others are spare memory, which it has only while its body comes fast:
-//! without them each stripe is on the drives before the next is begun.
-//! Nothing is asked to commit before the body has ended as it should, so a wrong, short or broken
-//! body, or a client that leaves, leaves nothing visible.
+//! The body is split into stripes. Each stripe is encoded and passed to the fragment writers, which
+//! queue one block each. At most three stripes are in memory, whatever the blob's length. A put
+//! reserves memory for one stripe, and uses spare memory for the other two only while the body
+//! arrives quickly. Without spare memory, each stripe is written before the next one begins. No
+//! fragment is committed before the body has ended correctly, so an invalid, short or interrupted
+//! body leaves nothing visible.
 //!
-//! **A drive that fails** is replaced by a spare while the first two stripes are at hand (the first one,
-//! of a slow body; blobs of up to three stripes can be re-placed until their very commit); later it is a debt, or, where the
-//! put would fail for want of it, rebuilt at the end from those that are durable. Where no spare
-//! is left and the put would fail, the drives that failed are asked once more, for as long as the
-//! stripes are at hand. One that stalls, or is many times slower, while the others could finish
-//! without it is given up.
+//! **Drive failures.** A failed drive is replaced by a spare while the stripes sent so far are
+//! still in memory. That covers the first two stripes (only the first for a slow body), and blobs
+//! of up to three stripes until their commit. If no spare is left and the put would fail, the
+//! failed drives are retried once in that period. After it, the fragment becomes a debt (a pending
+//! repair). If the put would fail without the fragment, it is instead rebuilt at the end from the
+//! durable ones. A drive that stalls or is many times slower than the others is abandoned, if the
+//! put can succeed without it.
 //!
-//! **Acknowledgement.** The put ends well when the durable fragments meet the write rule
-//! (`quorum.rs`) and the others have had a grace, which follows how long the quorum took. A
-//! straggler's commit goes on behind the receipt's back: its fragment is a debt *with its drive*,
-//! and a repair that writes it there finds it already done. A fragment is in the placement only if
-//! it was durable when the receipt was made.
+//! **Acknowledgement.** The put succeeds when the durable fragments meet the write rule
+//! (`quorum.rs`) and the others have had a grace period, which depends on how long the quorum took.
+//! Slower commits finish in the background. The receipt lists each as a debt *with its drive*, so a
+//! repair that writes there finds the fragment already present. The placement contains only
+//! fragments that were durable when the receipt was created.
 
 use std::fmt;
 use std::pin::pin;
@@ -46,53 +47,56 @@ mod writing;
 pub use together::NotTogether;
 use writing::Writing;
 
-/// Stripes that a put holds: one being filled, one waiting in the queues, one being written. (A
-/// fragment that was just re-placed may hold two blocks more.)
+/// Stripes that a put holds: one being filled, one queued, and one being written. A fragment that
+/// has just moved to a spare drive may hold two more blocks.
 const STRIPES_IN_MEMORY: u64 = 3;
 
-/// A body that takes longer for a stripe gains nothing from filling one while another is written.
+/// A body that takes longer than this per stripe gains nothing from filling one stripe while
+/// another is written.
 const SLOW_STRIPE: Duration = Duration::from_secs(1);
 
-/// Stripes of slow bodies that are encoded and written at one time. Uploads that start together also complete their
-/// stripes together. Writing hundreds at once would need memory for all their parity and delay every other request.
+/// Maximum stripes of slow bodies that are encoded and written concurrently. Uploads that start
+/// together also complete their stripes together. Writing hundreds at once would need memory for
+/// all their parity and delay every other request.
 pub(crate) const SLOW_STRIPES_AT_ONCE: usize = 16;
 
-/// The longest wait for one of these turns, which a hanging drive may hold up. The socket buffers the body meanwhile.
+/// Maximum wait for a turn among the slow stripes, which a hanging drive can hold up. The socket
+/// buffers the body meanwhile.
 pub(crate) const TURN_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How long a fragment may take no block while the write rule could be met without it. Busy
-/// drives pause for a second or two while they flush; a debt costs a repair. (One that is only
-/// somewhat slow is waited for over and over: see `SLOW_FACTOR`.)
+/// How long a fragment may accept no block before it is abandoned, if the write rule can be met
+/// without it. Busy drives pause for a second or two while they flush, and a debt costs a repair.
+/// For a drive that is slow on every block, see `SLOW_FACTOR`.
 pub(crate) const STALL: Duration = Duration::from_secs(5);
 
-/// The same for a drive that has just failed or stalled in another put.
+/// The stall timeout for a drive that recently failed or stalled in another put.
 pub(crate) const STALL_SUSPECT: Duration = Duration::from_millis(250);
 
-/// How long a put waits for drives without which it can't end well.
+/// How long a put waits for drives without which it can't succeed.
 pub(crate) const WRITE_DEADLINE: Duration = Duration::from_secs(30);
 
-/// What is to be put.
+/// The parameters of a put.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutSpec {
-    /// The blob's id, never used before.
+    /// The blob's id, which must never have been used before.
     pub blob: BlobId,
-    /// The body's exact length; not 0.
+    /// The body's exact length in bytes, which must not be 0.
     pub len: u64,
-    /// How it is to be kept.
+    /// The layout in which the blob is stored.
     pub layout: Layout,
-    /// The drives that may take it.
+    /// The pool of drives that may store the blob.
     pub pool: Pool,
-    /// The generation of the placement that comes out.
+    /// The generation of the resulting placement.
     pub generation: Generation,
-    /// The failure domain whose loss must leave it readable.
+    /// The failure domain whose loss must leave the blob readable.
     pub protect: FailureDomain,
-    /// How many fragments must be durable for it to end well, where it is not as many as the
-    /// layout says. Never taken for fewer than `k + 1` where there is parity.
+    /// Overrides the layout's write quorum, the number of fragments that must be durable. For a
+    /// layout with parity, it is raised to at least `k + 1`.
     pub quorum: Option<u8>,
 }
 
 impl PutSpec {
-    /// A put of a blob's first generation.
+    /// Creates the parameters for a blob's first generation.
     #[must_use]
     pub fn new(blob: BlobId, len: u64, scheme: Scheme) -> Self {
         Self {
@@ -106,93 +110,98 @@ impl PutSpec {
         }
     }
 
-    /// How many fragments must be durable at least.
+    /// Returns the minimum number of fragments that must be durable.
     #[must_use]
     pub fn write_quorum(&self) -> u8 {
         write_quorum(self.layout, self.quorum)
     }
 }
 
-/// What a put has made durable. It is not visible to anyone until it is recorded.
+/// The result of a put: the fragments that are durable. The blob is invisible until this is
+/// recorded in the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Receipt {
-    /// The blob.
+    /// The blob's id.
     pub blob: BlobId,
-    /// Its length in bytes.
+    /// The blob's length in bytes.
     pub len: u64,
-    /// The drive of each fragment that is durable.
+    /// The drive of each durable fragment.
     pub placement: Placement,
-    /// The fragments that are not, one entry for each `None` in the placement.
+    /// The fragments that are not durable, one for each `None` in the placement.
     pub debts: Vec<Debt>,
-    /// Fragments that may also lie on a drive that is not in the placement: garbage.
+    /// Possible extra copies of fragments on drives outside the placement. They are garbage.
     pub strays: Vec<Stray>,
 }
 
-/// A fragment that is still to be written.
+/// A fragment that is not durable and that repair must write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Debt {
-    /// Which.
+    /// The fragment's index.
     pub index: FragmentIndex,
-    /// The drive that was to take it, and may even have it; `None` if there was none.
+    /// The drive that was chosen for the fragment and may even have it. `None` if no drive was
+    /// available.
     pub drive: Option<DriveId>,
-    /// Why it is owed.
+    /// Why the fragment is not durable.
     pub reason: String,
 }
 
-/// A fragment that was written elsewhere after this drive failed to commit it, perhaps wrongly.
+/// A possible leftover copy of a fragment. Its commit on this drive appeared to fail, so the
+/// fragment was written elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stray {
-    /// Which fragment.
+    /// The fragment's index.
     pub index: FragmentIndex,
-    /// The drive that may have it.
+    /// The drive that may have the copy.
     pub drive: DriveId,
 }
 
-/// Why nothing was put, by what the caller does now. `E` is the body's own error.
+/// The reason why a put failed. `E` is the error type of the body.
 #[derive(Debug, thiserror::Error)]
 pub enum PutError<E> {
-    /// The body's stream failed. The client's fault, or its leaving.
+    /// The body's stream failed, through a client error or a disconnect.
     #[error("can't read the request body")]
     Body(#[source] E),
-    /// The body is shorter or longer than announced. The client's fault.
+    /// The client sent a body that is shorter or longer than declared.
     #[error("expected a body of {expected} bytes, received {found}")]
     LengthMismatch {
-        /// As announced.
+        /// The declared length.
         expected: u64,
-        /// What came; of a body that is too long, what was seen of it.
+        /// The bytes received. For a body that is too long, only those read before the put stopped.
         found: u64,
     },
-    /// An empty blob has no fragments: do not store it. The caller's fault.
+    /// The caller passed an empty blob, which has no fragments and must not be stored.
     #[error("can't write an empty blob")]
     Empty,
-    /// No such layout. The caller's fault.
+    /// The caller passed an invalid layout.
     #[error(transparent)]
     Layout(#[from] LayoutError),
-    /// The drives there are can't take a blob of this layout. Nothing of the body was read. 503.
+    /// The available drives can't store a blob of this layout. The body was not read. Respond with
+    /// 503.
     #[error(transparent)]
     TooFewDrives(#[from] TooFewDrives),
-    /// Too many drives failed on the way. What is durable is garbage. 503.
+    /// Too many drives failed during the write. Any durable fragments are garbage. Respond with
+    /// 503.
     #[error(transparent)]
     Quorum(#[from] QuorumLost),
-    /// The memory budget is used up. Nothing of the body was read. 503, slow down.
+    /// The memory budget is exhausted. The body was not read. Respond with 503 (slow down).
     #[error(transparent)]
     Busy(#[from] Busy),
 }
 
-/// Too few fragments could be made durable, or too many of them in one failure domain.
+/// Too few fragments became durable, or too many of them are in one failure domain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct QuorumLost {
     /// The layout of the blob.
     pub layout: Layout,
     /// The failure domain whose loss must leave the blob readable.
     pub protect: FailureDomain,
-    /// How many durable fragments are needed at least.
+    /// Minimum number of durable fragments needed.
     pub needed: usize,
-    /// How many were, or could still have become, durable.
+    /// Number of fragments that were durable or could still have become durable.
     pub durable: usize,
-    /// What happened to the others.
+    /// The failures of the other fragments.
     pub reasons: Vec<FragmentFailure>,
-    /// Garbage: where fragments of the blob lie, or may lie.
+    /// Fragments that the put may have left on drives. They are garbage.
     pub left: Vec<(DriveId, FragmentId)>,
 }
 
@@ -200,7 +209,7 @@ pub struct QuorumLost {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Others {
     Allowed,
-    /// Somebody relies on it that nothing is written elsewhere.
+    /// The caller relies on nothing being written to other drives.
     Forbidden,
 }
 
@@ -244,13 +253,13 @@ struct BodyErrorOf<E> {
 }
 
 impl Blobs {
-    /// Puts a body of exactly `spec.len` bytes on the pool's drives.
+    /// Writes a body of exactly `spec.len` bytes to the pool's drives.
     ///
-    /// Memory: one to three stripes of `k + m` blocks (less for a shorter blob), out of the budget.
-    /// Cancelled at any point it leaves garbage at most and blocks nobody.
+    /// Memory: one to three stripes of `k + m` blocks (less for a shorter blob), from the budget.
+    /// Cancelling at any point leaves at most garbage and blocks no other request.
     ///
     /// # Errors
-    /// See [`PutError`]. `TooFewDrives` and `Busy` come before the body is touched.
+    /// See [`PutError`]. `TooFewDrives` and `Busy` occur before the body is read.
     pub async fn put<S, E>(&self, spec: PutSpec, body: S) -> Result<Receipt, PutError<E>>
     where
         S: Stream<Item = Result<Bytes, E>> + Send,
@@ -263,7 +272,8 @@ impl Blobs {
         self.put_as_planned(spec, plan, Others::Allowed, body).await
     }
 
-    /// That drives are away may be old news.
+    /// Plans a put. On failure, refreshes the drive states, which may be stale, and tries once
+    /// more.
     async fn plan_patiently(&self, spec: &PutSpec) -> Result<Plan, TooFewDrives> {
         match self.plan(spec, spec.layout) {
             Ok(plan) => Ok(plan),
@@ -297,18 +307,18 @@ impl Blobs {
         Ok(plan)
     }
 
-    /// Chooses drives for a put that must name them before it writes: see [`Blobs::put_on`].
+    /// Chooses drives for a put that must record them before it writes. See [`Blobs::put_on`].
     ///
     /// # Errors
-    /// `TooFewDrives` if the drives there are can't take a blob of this layout.
+    /// `TooFewDrives` if the available drives can't store a blob of this layout.
     pub fn choose(&self, spec: &PutSpec) -> Result<Vec<Option<DriveId>>, TooFewDrives> {
         let plan = self.plan(spec, spec.layout)?;
         let chosen = plan.chosen.into_iter();
         Ok(chosen.map(|drive| drive.map(|drive| drive.id)).collect())
     }
 
-    /// Like [`Blobs::put`], on the drives that [`Blobs::choose`] gave, one for each fragment, and on
-    /// no others: a drive that fails is not replaced, its fragment is a debt.
+    /// Like [`Blobs::put`], but writes only to the drives that [`Blobs::choose`] returned, one per
+    /// fragment. A failed drive is not replaced, and its fragment becomes a debt.
     ///
     /// # Errors
     /// See [`PutError`].
@@ -354,7 +364,8 @@ impl Blobs {
         self.write(spec, plan, others, body).await
     }
 
-    /// The same for a caller that has [`memory_reserved`].
+    /// Writes the body according to `plan`. The caller must already hold [`memory_reserved`] bytes
+    /// of the budget.
     async fn write<S, E>(
         &self,
         spec: PutSpec,
@@ -411,8 +422,9 @@ impl Blobs {
     }
 }
 
-/// Bytes that a put waits for, and holds until it ends: one stripe. All of a short blob, because drives keep the
-/// fragments that they pack in memory until the commit.
+/// Returns the bytes that a put waits for and holds until it ends. That is one stripe, or all of a
+/// short blob, because drives keep small fragments in memory until the commit packs them into a
+/// segment.
 pub(crate) fn memory_reserved(layout: Layout, len: u64) -> u64 {
     match layout.stripes(len) <= STRIPES_IN_MEMORY {
         true => memory_needed(layout, len),
@@ -420,7 +432,7 @@ pub(crate) fn memory_reserved(layout: Layout, len: u64) -> u64 {
     }
 }
 
-/// Bytes that a put of a blob holds at most.
+/// Returns the maximum bytes that a put of this blob holds.
 pub(crate) fn memory_needed(layout: Layout, len: u64) -> u64 {
     let blocks = match layout {
         Layout::Copies { .. } => 1, // All copies are one block in memory.

@@ -1,9 +1,9 @@
-//! When enough fragments are durable: the write quorum, and the failure domain that is protected.
+//! The *write rule*, which decides when enough fragments are durable to acknowledge a write.
 //!
-//! A write counts when at least `layout.write_quorum()` fragments are durable *and*, where the
-//! policy protects nodes or zones, the loss of any one of them leaves `k` of the durable ones.
-//! Protecting drives asks for nothing more: no two fragments share a drive, and with parity the
-//! quorum is at least `k + 1`. Without parity nothing can be protected, and `k` is all there is.
+//! At least `layout.write_quorum()` fragments must be durable. If the policy protects against the
+//! loss of a node or zone, any such loss must also leave `k` durable fragments. Protection against
+//! drive loss needs no further condition: no two fragments share a drive, and with parity the
+//! quorum is at least `k + 1`. A layout without parity tolerates no loss, and its quorum is `k`.
 
 use std::collections::HashMap;
 
@@ -52,7 +52,7 @@ impl FragmentSet {
         Self(self.0 & !other.0)
     }
 
-    /// In order.
+    /// Iterates over the indices in ascending order.
     pub(crate) fn iter(self) -> impl Iterator<Item = usize> {
         (0..64).filter(move |&index| self.contains(index))
     }
@@ -66,10 +66,10 @@ impl FromIterator<usize> for FragmentSet {
     }
 }
 
-/// The name of a failure domain: its zone and, where nodes count, its node.
+/// The name of a failure domain: its zone and, for a node domain, its node.
 pub(crate) type Domain = (String, String);
 
-/// Which domain of this kind the drive is in.
+/// Returns the failure domain of this kind that contains the drive.
 pub(crate) fn domain_of(drive: &Drive, kind: FailureDomain) -> Domain {
     match kind {
         FailureDomain::Zone => (drive.zone.clone(), String::new()),
@@ -78,7 +78,7 @@ pub(crate) fn domain_of(drive: &Drive, kind: FailureDomain) -> Domain {
     }
 }
 
-/// Whether a set of durable fragments makes a write good.
+/// Decides whether a set of durable fragments suffices to acknowledge a write.
 #[derive(Debug, Clone)]
 pub(crate) struct WriteRule {
     layout: Layout,
@@ -87,8 +87,8 @@ pub(crate) struct WriteRule {
     domains: Vec<Option<Domain>>,
 }
 
-/// How many fragments must be durable: as the policy says, or the layout; never fewer than one more
-/// than gives the blob back (where there is one more), and never more than there are.
+/// Returns the number of fragments that must be durable: the policy's value `wanted`, or else the
+/// layout's. It is at least `k + 1` if there is parity, and at most the number of fragments.
 pub(crate) fn write_quorum(layout: Layout, wanted: Option<u8>) -> u8 {
     if mutant::active(Mutant::AckAtK) {
         return layout.k();
@@ -100,7 +100,7 @@ pub(crate) fn write_quorum(layout: Layout, wanted: Option<u8>) -> u8 {
 }
 
 impl WriteRule {
-    /// The rule for a blob whose fragments are on `drives`.
+    /// Creates the rule for a blob whose fragments are on `drives`.
     pub(crate) fn new(
         layout: Layout,
         protect: FailureDomain,
@@ -118,12 +118,12 @@ impl WriteRule {
         }
     }
 
-    /// Fragment `index` is now on `drive`.
+    /// Records that fragment `index` is now on `drive`.
     pub(crate) fn moved(&mut self, index: usize, drive: &Drive) {
         self.domains[index] = Some(domain_of(drive, self.protect));
     }
 
-    /// Whether it is enough that exactly these fragments are durable.
+    /// Returns whether the rule is met if exactly these fragments are durable.
     pub(crate) fn met_by(&self, durable: FragmentSet) -> bool {
         let survives = match self.protect {
             FailureDomain::Drive => true,
@@ -134,7 +134,7 @@ impl WriteRule {
         durable.len() >= self.quorum && survives
     }
 
-    /// How many of the fragments in `set` are in the same domain as `drive`.
+    /// Returns how many of the fragments in `set` are in the same domain as `drive`.
     pub(crate) fn shared_with(&self, drive: &Drive, set: FragmentSet) -> usize {
         let domain = domain_of(drive, self.protect);
         let inside = |index: &usize| self.domains[*index].as_ref() == Some(&domain);

@@ -1,4 +1,4 @@
-//! The reads in progress of a process, so that the sweeper does not delete bytes that one of them needs.
+//! Tracks a process's running reads, so that the sweep does not delete data that they still need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// The reads in progress of a process. Cheap to clone; clones share them.
+/// The registry of a process's running reads. Cheap to clone; clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct Readers(Arc<Mutex<Begun>>);
 
@@ -14,7 +14,7 @@ pub struct Readers(Arc<Mutex<Begun>>);
 struct Begun {
     next: u64,
     last: Option<tokio::time::Instant>,
-    /// By number: the first began first.
+    /// Keyed by sequence number, so the oldest read comes first.
     reads: BTreeMap<u64, Read>,
 }
 
@@ -24,14 +24,14 @@ struct Read {
     version: Option<u128>,
 }
 
-/// A read in progress, until it is dropped.
+/// A guard that keeps a read registered until it is dropped.
 #[derive(Debug)]
 pub struct Reader {
     readers: Readers,
     number: u64,
 }
 
-/// The reads in progress at one moment.
+/// A snapshot of the running reads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OpenReads {
     /// The versions that the oldest reads are reading.
@@ -41,7 +41,7 @@ pub struct OpenReads {
 }
 
 impl Readers {
-    /// Begins a read. To be called before it is looked up where the bytes are.
+    /// Registers a read. Call this before looking up the data's location.
     #[must_use]
     pub fn begin(&self) -> Reader {
         let mut begun = self.lock();
@@ -60,18 +60,18 @@ impl Readers {
         }
     }
 
-    /// How many reads have begun so far.
+    /// Returns the number of reads begun so far.
     pub(crate) fn begun(&self) -> u64 {
         self.lock().next
     }
 
-    /// Whether a read has begun in the last `window`.
+    /// Returns whether a read began within the last `window`.
     pub(crate) fn began_within(&self, window: Duration) -> bool {
         self.lock().last.is_some_and(|last| last.elapsed() < window)
     }
 
-    /// The reads in progress. Only those that have lasted for `listed_after` are listed by version, which keeps
-    /// the list of a busy process short.
+    /// Returns the running reads. Only reads that have lasted at least `listed_after` are listed by
+    /// version, which keeps the list of a busy process short.
     #[must_use]
     pub fn open(&self, listed_after: Duration) -> OpenReads {
         let mut open = OpenReads::default();
@@ -95,7 +95,8 @@ impl Readers {
 }
 
 impl Reader {
-    /// Names the version that is read. From then on the read holds back the bytes of that version only.
+    /// Records which version is being read. From then on, the read protects only that version's
+    /// data from deletion.
     pub fn set_version(&self, version: u128) {
         if let Some(read) = self.readers.lock().reads.get_mut(&self.number) {
             read.version = Some(version);

@@ -1,4 +1,4 @@
-//! What one read knows: where the blob is, and what was found out about its fragments on the way.
+//! The state of one read: the blob's location, and what the read has learned about its fragments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
@@ -15,7 +15,7 @@ use crate::location::fragment_index;
 use crate::quorum::FragmentSet;
 use crate::route::{Flow, is_far};
 
-/// What all runs of one read share: where the blob is, and what was found out about it.
+/// The state shared by all runs of one read.
 pub(crate) struct Reading {
     pub(crate) shared: Arc<Shared>,
     pub(crate) location: BlobLocation,
@@ -26,24 +26,27 @@ pub(crate) struct Reading {
     pub(crate) is_region_copy: bool,
     /// See [`crate::Blobs::through_spool`].
     pub(crate) spooling: Option<Spooling>,
-    /// Whether nobody is expected to read the same blocks again soon.
+    /// Whether the same blocks are unlikely to be read again soon.
     pub(crate) is_once: bool,
-    /// Set by a run that waited for a disk, and cleared when its window is requested again: see `get/prefetch.rs`.
+    /// Set by a run that waited for a disk, and cleared when its prefetch window is requested
+    /// again. See `get/prefetch.rs`.
     pub(crate) has_missed_cache: AtomicBool,
     found: Mutex<Found>,
 }
 
-/// The fragments of a blob that are far away.
+/// The fragments of a blob that are on far (high-latency) drives.
 pub(crate) struct Far {
     pub(crate) fragments: FragmentSet,
     pub(crate) flow: Arc<Flow>,
-    /// To the farthest of them that is worth waiting for.
+    /// The round-trip time to the farthest of these drives that is worth waiting for.
     round_trip: Duration,
 }
 
 impl Far {
-    /// Fragments on offline nodes count as far if others are. A node that lags far behind enough others makes no blob
-    /// far: its calls must become late, so that the others are read instead.
+    /// Finds the far fragments of a blob. Fragments on offline nodes count as far if any others do.
+    ///
+    /// A node that is much slower than enough other nodes does not make the blob far. Its calls
+    /// must time out as late, so that the other nodes are read instead.
     fn of(shared: &Shared, location: &BlobLocation, but: &[usize]) -> Option<Self> {
         let (mut fragments, mut distances) = (FragmentSet::default(), Vec::new());
         for (index, drive) in location.placement.drives.iter().enumerate() {
@@ -69,7 +72,8 @@ impl Far {
     }
 }
 
-/// The round trip within which `k` fragments are on healthy drives, apart from the fragments `but`.
+/// Returns the round-trip time within which `k` fragments on healthy drives can be reached,
+/// excluding the fragments in `but`.
 fn needed_distance(shared: &Shared, location: &BlobLocation, but: &[usize]) -> Option<Duration> {
     let drives = location.placement.drives.iter().enumerate();
     let mut distances: Vec<Duration> = drives
@@ -84,7 +88,7 @@ fn needed_distance(shared: &Shared, location: &BlobLocation, but: &[usize]) -> O
 
 #[derive(Default)]
 struct Found {
-    /// Fragments that were never written, or are to be rebuilt: nothing is read of them.
+    /// Fragments that are not read, because they were never written or are being rebuilt.
     left_out: BTreeSet<usize>,
     /// Fragments that their drives do not have.
     gone: BTreeSet<usize>,
@@ -93,7 +97,8 @@ struct Found {
     failures: BTreeMap<usize, String>,
 }
 
-/// Fewer than `k` blocks of a stripe can be had: all but `have` of them are known to be lost.
+/// Fewer than `k` blocks of a stripe are available. All but `have` of its blocks are known to be
+/// lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Unavailable {
     pub(crate) have: usize,
@@ -101,7 +106,7 @@ pub(crate) struct Unavailable {
     pub(crate) reasons: Vec<FragmentFailure>,
 }
 
-/// A block that is asked for.
+/// A requested block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub(crate) fragment: usize,
@@ -109,7 +114,7 @@ pub(crate) struct Wanted {
 }
 
 impl Reading {
-    /// A read that knows nothing yet. Of the fragments `but`, nothing is read: they are being rebuilt.
+    /// Creates the state of a new read. The fragments in `but` are being rebuilt and are not read.
     pub(crate) fn new(shared: Arc<Shared>, location: BlobLocation, but: &[usize]) -> Self {
         let mut found = Found::default();
         for (index, drive) in location.placement.drives.iter().enumerate() {
@@ -141,14 +146,14 @@ impl Reading {
         }
     }
 
-    /// `None` if this fragment is not far away.
+    /// Returns the far-read state if this fragment is on a far drive.
     pub(crate) fn far_of(&self, fragment: usize) -> Option<&Far> {
         self.far
             .as_ref()
             .filter(|it| it.fragments.contains(fragment))
     }
 
-    /// After how long a call for a fragment is late.
+    /// Returns the time after which a call for a fragment is late and is hedged.
     pub(crate) fn hedge_after(&self, fragment: usize) -> Duration {
         let (health, region) = (&self.shared.health, &self.location.placement.region);
         let usual = match self.far_of(fragment) {
@@ -157,13 +162,13 @@ impl Reading {
         };
         match self.is_region_copy {
             true => usual.max(HEDGE_REGION_COPY),
-            // Its runs are long, and come from the disk itself.
+            // Such a read uses long runs and is not served from the page cache.
             false if self.is_once => usual.max(HEDGE_MAX),
             false => usual,
         }
     }
 
-    /// A call for a fragment took this long.
+    /// Records the duration of a call for a fragment.
     pub(crate) fn call_took(&self, fragment: usize, elapsed: Duration) {
         let (shared, placement) = (&self.shared, &self.location.placement);
         let Some(far) = self.far_of(fragment) else {
@@ -181,7 +186,8 @@ impl Reading {
             .expect("nothing that holds the lock can panic")
     }
 
-    /// The drive to ask for a fragment, unless it is known to be of no use.
+    /// Returns the drive to read a fragment from, unless the fragment is excluded or known to be
+    /// missing.
     pub(crate) fn drive(&self, fragment: usize) -> Option<DriveId> {
         let is_of_use = {
             let found = self.found();
@@ -190,17 +196,17 @@ impl Reading {
         self.location.placement.drives[fragment].filter(|_| is_of_use)
     }
 
-    /// Why the fragment, or some of it, could not be had.
+    /// Records why a fragment, or part of it, could not be read.
     pub(crate) fn failed(&self, fragment: usize, reason: String) {
         self.found().failures.insert(fragment, reason);
     }
 
-    /// The fragment is not asked for again, unless all are.
+    /// Marks a fragment as missing. It is not requested again until `forget_gone` is called.
     pub(crate) fn gone(&self, fragment: usize) {
         self.found().gone.insert(fragment);
     }
 
-    /// All fragments may be asked for again, those too that their drives did not have.
+    /// Allows the fragments marked as missing to be requested again.
     pub(crate) fn forget_gone(&self) {
         self.found().gone.clear();
     }
@@ -217,12 +223,12 @@ impl Reading {
         });
     }
 
-    /// Fragments that were found damaged.
+    /// Returns the fragments that were found damaged.
     pub(crate) fn found_damaged(&self) -> Vec<usize> {
         self.found().reported.iter().copied().collect()
     }
 
-    /// What went wrong so far.
+    /// Returns the fragment failures so far.
     pub(crate) fn reasons(&self) -> Vec<FragmentFailure> {
         let found = self.found();
         let failures = found

@@ -1,7 +1,7 @@
-//! Fragments made anew on other drives, from any `k` of the blob's others.
+//! Rebuilds fragments on target drives from any `k` other fragments of the blob.
 //!
-//! The same reading, verifying and hedging as a get (`run.rs`), stripe by stripe, so that a blob
-//! of any length takes the memory of one run. What is to be rebuilt is never read itself.
+//! It reads, verifies and hedges like a get (`run.rs`), one run of stripes at a time, so a blob of
+//! any length needs only the memory of one run. The fragments being rebuilt are never read.
 
 mod copy;
 mod encode;
@@ -24,62 +24,65 @@ use crate::run::{Begun, Run};
 
 pub use self::copy::CopyError;
 
-/// How long a drive may take for one block or the commit.
+/// Timeout for a drive to write one block or to commit.
 const WRITE_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Clients count as busy for so long after one began a read. A few requests a second slow no repair.
+/// Clients count as active for this long after a read begins. A few requests per second therefore
+/// don't slow a repair.
 const BUSY_WINDOW: Duration = Duration::from_millis(20);
-/// So that a run which waited for a slow drive does not stop the rebuild for many times as long.
+/// Maximum pause after a run, so that a run that waited for a slow drive does not cause a pause
+/// many times as long.
 const LONGEST_REST: Duration = Duration::from_millis(50);
 
-/// What became of one fragment that was to be rebuilt.
+/// The outcome of rebuilding one fragment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rebuilt {
-    /// It is durable on its drive.
+    /// The fragment is durable on its drive.
     Written,
-    /// The drive has a fragment of this identity already, whose header is right: a write that was
-    /// given up has landed after all. (If it is known to be rotten, delete it first.)
+    /// The drive already has this fragment with a correct header, because an abandoned write
+    /// succeeded after all. A fragment that is known to be corrupt must be deleted before it is
+    /// rebuilt.
     AlreadyThere,
-    /// The drive could not take it. Try another drive.
+    /// The drive could not store the fragment. Try another drive.
     Failed(String),
 }
 
-/// Why nothing could be rebuilt, by what the caller does now.
+/// The reason why no fragment could be rebuilt.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RebuildError {
-    /// Fewer fragments than needed can be read now: try again later; the data is at risk.
+    /// Too few fragments are currently readable. The data is at risk; retry later.
     #[error(
         "at most {have} blocks of a stripe can be read, {need} are needed{}",
         Reasons(reasons)
     )]
     Unavailable {
-        /// How many blocks of the stripe are not known to be lost.
+        /// Number of the stripe's blocks that are not known to be lost.
         have: usize,
-        /// How many it takes.
+        /// Number of blocks needed.
         need: usize,
-        /// What is wrong with the others.
+        /// The failures of the other fragments.
         reasons: Vec<FragmentFailure>,
     },
-    /// The memory budget is used up: try again later.
+    /// The memory budget is exhausted. Retry later.
     #[error(transparent)]
     Busy(#[from] Busy),
-    /// The location can't be right. The caller's fault.
+    /// The caller passed a malformed location.
     #[error(transparent)]
     Placement(#[from] MalformedPlacement),
     /// A target is not in the placement, or is named twice, or the blob is empty.
     #[error("fragment {} can't be rebuilt: it does not exist or was listed twice", .0.0)]
     NoSuchFragment(FragmentIndex),
-    /// The bytes can't be had from another region either: try again later.
+    /// The data can't be read from another region either. Retry later.
     #[error("can't read the data from region {region}: {reason}")]
     Elsewhere {
-        /// The region that was asked.
+        /// The region that was tried.
         region: String,
-        /// Why not.
+        /// The reason for the failure.
         reason: String,
     },
 }
 
-/// A fragment on its way to a drive.
+/// A fragment that is being written to a drive.
 struct Target {
     index: usize,
     drive: DriveId,
@@ -88,17 +91,17 @@ struct Target {
 
 enum State {
     Open(Box<dyn FragmentWriter>),
-    /// The drive has a fragment of this identity already.
+    /// The drive already has a fragment with this id.
     Taken,
     Failed(String),
 }
 
 impl Blobs {
-    /// Rebuilds fragments of a blob, each onto the drive that is named with it, and says what
-    /// became of each, in the order of `targets`. Record what you are about to do before.
+    /// Rebuilds fragments of a blob, each on the drive paired with it in `targets`, and returns
+    /// their outcomes in the same order. The caller must record the intended writes beforehand.
     ///
     /// # Errors
-    /// See [`RebuildError`]; then nothing has become visible.
+    /// See [`RebuildError`]. After an error, no new fragment is visible.
     #[boxed]
     pub async fn rebuild(
         &self,
@@ -201,7 +204,7 @@ impl Blobs {
 }
 
 impl State {
-    /// What a drive's error leaves.
+    /// Returns the state that results from a drive's error.
     fn after(drive: DriveId, error: Option<StoreError>) -> Self {
         match error {
             Some(StoreError::Exists { .. }) => Self::Taken,
@@ -224,7 +227,7 @@ impl Target {
     }
 }
 
-/// The outcome of a store call, or `None` as the error if it took too long.
+/// Runs a store call with a timeout. The error is `None` if it timed out.
 async fn in_time<T>(
     call: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, Option<StoreError>> {

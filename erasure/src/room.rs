@@ -1,27 +1,28 @@
-//! How much more can be stored: the bytes of objects that fit whole, with their fragments spread as
-//! placement does it.
+//! Computes the *room*: how many more object bytes can be stored with full redundancy, under the
+//! rules of placement.
 //!
-//! All fragments of a blob have one length, each is on a drive of its own, zones get even shares, and no node or
-//! zone whose loss the policy protects from has more than may be lost. So the fullest zone decides, however much
-//! is free in others. Headers and file system records are left out: many small objects take more.
+//! All fragments of a blob have the same length, and each is on a different drive. Zones get even
+//! shares. A node or zone whose loss the policy protects against holds no more fragments than may
+//! be lost. The fullest zone therefore limits the result, however much space the others have.
+//! Headers and file system records are ignored, so many small objects need more space.
 
 use std::collections::BTreeMap;
 
 use holdfast_types::{FailureDomain, Layout};
 
-/// What a node can take.
+/// The free space of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeRoom {
-    /// The zone that it is in.
+    /// The node's zone.
     pub zone: String,
-    /// Free bytes of each drive that takes writes.
+    /// Free bytes of each drive that accepts writes.
     pub drives: Vec<u64>,
-    /// Free bytes of all their file systems, each counted once.
+    /// Free bytes of those drives' file systems, counting a shared file system once.
     pub free_bytes: u64,
 }
 
-/// Bytes of objects of `layout` that these nodes can take whole, so that the loss of any one domain of the kind
-/// `protect` leaves them readable.
+/// Returns the object bytes that these nodes can store in `layout` with full redundancy, such that
+/// the objects survive the loss of any one domain of the kind `protect`.
 ///
 /// Cost: 64 passes over all drives.
 #[must_use]
@@ -44,7 +45,7 @@ pub fn room<'a>(
     let most_on_node = may_be_lost(FailureDomain::Node);
     let even_share = width.div_ceil(zones.len().max(1) as u64);
     let most_in_zone = even_share.min(may_be_lost(FailureDomain::Zone));
-    // Whether there is room for that many bytes on each of `width` drives.
+    // Whether `width` fragments of `bytes` each would fit.
     let fits = |bytes: u64| {
         let on_node = |node: &&NodeRoom| {
             let drives: u64 = node.drives.iter().map(|free| (*free).min(bytes)).sum();
@@ -74,7 +75,7 @@ pub fn room<'a>(
 mod tests {
     use super::*;
 
-    /// Nodes with drives of so many free bytes, each on a file system of its own.
+    /// Builds nodes from the free bytes of their drives. Each drive has its own file system.
     fn nodes(all: &[(&str, &[u64])]) -> Vec<NodeRoom> {
         let node = |(zone, drives): &(&str, &[u64])| NodeRoom {
             zone: (*zone).to_owned(),
@@ -92,7 +93,7 @@ mod tests {
     fn each_fragment_needs_a_drive_of_its_own() {
         assert_eq!(room_on(&[("a", &[100; 6])], "4+2"), 400);
         assert_eq!(room_on(&[("a", &[100; 5])], "4+2"), 0);
-        // The large one can't take more than one fragment of each object.
+        // The large drive can't take more than one fragment of each object.
         assert_eq!(room_on(&[("a", &[1000, 100, 100])], "2+1"), 200);
         assert_eq!(room_on(&[("a", &[100; 12])], "4+2"), 800);
         assert_eq!(room_on(&[("a", &[90, 60, 30])], "copies:2"), 90);

@@ -1,8 +1,10 @@
-//! The way to the far drives of one region, which all reads of a process share.
+//! Congestion control for reads from far (high-latency) drives. All reads of a process from one
+//! region share a *route*.
 //!
-//! A call waits here until it fits into the route's window (`route/window.rs`). So the queue of a full link is in this
-//! process, where it delays no other traffic and counts towards no deadline. Waiting calls are admitted by self-clocked fair
-//! queueing: each [`Flow`] gets the same share of the bytes, however far it reads ahead.
+//! A call waits here until it fits into the route's window of bytes in flight (`route/window.rs`).
+//! The queue for a saturated link therefore forms in this process, where it delays no other traffic
+//! and counts towards no timeout. Waiting calls are admitted by self-clocked fair queueing, so each
+//! [`Flow`] gets the same share of the bytes, however far it reads ahead.
 
 mod flow;
 mod window;
@@ -32,7 +34,7 @@ struct State {
     in_flight_bytes: u64,
     waiting_bytes: u64,
     delivered_bytes: u64,
-    /// By turn, then by arrival.
+    /// Ordered by turn (virtual finish time), then by arrival.
     waiting: BTreeMap<(u64, u64), Waiter>,
     arrivals: u64,
     /// The turn of the call that was admitted last.
@@ -46,19 +48,19 @@ struct Waiter {
     admit: oneshot::Sender<Permit>,
 }
 
-/// A call's part of the window, until it is dropped.
+/// A call's part of the window, which is released on drop.
 pub(crate) struct Permit {
     route: Arc<Route>,
     bytes: u64,
     is_in_window: bool,
     waited: bool,
     admitted_at: Instant,
-    /// The route's values at that time.
+    /// The route's delivered bytes and rate at the time of admission.
     delivered_bytes: u64,
     rate: f64,
 }
 
-/// Whether reads of a drive at this distance go through a route.
+/// Returns whether reads from a drive with this round-trip time go through a route.
 pub(crate) fn is_far(store: &dyn FragmentStore, round_trip: Duration) -> bool {
     round_trip >= FAR_ZONE || (round_trip >= FAR_REGION && store.region_count() > 1)
 }
@@ -72,7 +74,8 @@ impl Routes {
 }
 
 impl Blobs {
-    /// The rate of this process's far reads from a region, in bytes a second. 0 while there are none.
+    /// Returns the rate of this process's far reads from a region in bytes per second, or 0 while
+    /// there are none.
     #[must_use]
     pub fn far_rate(&self, region: &Region) -> u64 {
         let route = self.shared.routes.0.lock().get(region).cloned();
@@ -103,7 +106,7 @@ impl Route {
         self.0.lock().in_flight_bytes
     }
 
-    /// The bytes in flight, and those of the calls that wait for the window.
+    /// Returns the bytes in flight plus the bytes of the calls that wait for the window.
     pub(crate) fn requested_bytes(&self) -> u64 {
         let state = self.0.lock();
         state.in_flight_bytes + state.waiting_bytes
@@ -113,8 +116,8 @@ impl Route {
         self.0.lock().window.latency()
     }
 
-    /// Adjusts the window to the latest status requests of some nodes behind the route. The median counts, because a
-    /// busy node or a lost packet delays only one of them.
+    /// Adjusts the window using the latest status requests to some nodes behind the route. Uses the
+    /// median, because a busy node or a lost packet delays only one of the requests.
     pub(crate) fn observe(&self, nodes: impl Iterator<Item = RoundTrip>) {
         if self.0.lock().observed_at.elapsed() < OBSERVE_EVERY {
             return;
@@ -128,7 +131,7 @@ impl Route {
         }
     }
 
-    /// Queues a call behind the last one of its flow, whose `turn` it advances.
+    /// Queues a call behind the previous call of its flow, and advances the flow's `turn`.
     fn enqueue(self: &Arc<Self>, turn: &mut u64, bytes: u64) -> oneshot::Receiver<Permit> {
         let (admit, admitted) = oneshot::channel();
         let mut state = self.0.lock();
@@ -148,7 +151,8 @@ impl Route {
     }
 
     fn admit_waiters(self: &Arc<Self>) {
-        // Sent without the lock: the permit of a cancelled call takes it again.
+        // Send without holding the lock, because dropping the permit of a cancelled call acquires
+        // it.
         while let Some((admit, permit)) = self.next_permit() {
             drop(admit.send(permit));
         }
@@ -199,8 +203,9 @@ impl Permit {
         state.window.record(sample);
     }
 
-    /// Returns when the call is late: after `usual`, plus twice the time that the bytes in flight need. It then leaves the
-    /// window, so that a hanging drive can't block the route.
+    /// Waits until the call is late, which is after `usual` plus twice the transfer time of the
+    /// bytes in flight. The call then leaves the window, so that a hanging drive can't block the
+    /// route.
     pub(crate) async fn late(&mut self, usual: Duration) {
         sleep_until(self.admitted_at + usual).await;
         let transfer_secs = self.route.0.lock().in_flight_bytes as f64 / self.rate;
@@ -229,8 +234,10 @@ impl Drop for Permit {
     }
 }
 
-/// A link between regions may be slow even if it is short.
+/// Round-trip time from which a drive is far in a store with several regions. A link between
+/// regions may have low bandwidth even if its latency is low.
 const FAR_REGION: Duration = Duration::from_millis(3);
-/// Up to here the fixed read-ahead carries 400 MB/s, and busy processors can explain the delay.
+/// Round-trip time from which a drive is always far. Below it, the fixed read-ahead achieves 400
+/// MB/s, and busy CPUs can explain the delay.
 const FAR_ZONE: Duration = Duration::from_millis(10);
 const OBSERVE_EVERY: Duration = Duration::from_millis(100);

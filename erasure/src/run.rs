@@ -1,11 +1,16 @@
-//! A run of stripes being read: wanted blocks come out in order, whatever fails on the way.
+//! Reads a *run* of consecutive stripes, and returns the wanted blocks in order despite drive
+//! failures.
 //!
-//! Every wanted block is asked of its own drive, consecutive blocks of a fragment in one call, unless it
-//! takes less traffic between zones to rebuild them: see `run/sources.rs`.
-//! A block that is missing, rotten, late, or on a drive that is known to be in trouble, is rebuilt
-//! from any `k` other blocks of its stripe, which are asked for only then. What is late is still
-//! welcome if it comes first. Before a read fails for want of blocks, all are asked for once more:
-//! see `run/again.rs`. Memory: at most `k + m` blocks for each stripe of the run.
+//! Each wanted block is requested from its own drive, with consecutive blocks of a fragment in one
+//! call. The exception is when rebuilding it causes less traffic between zones: see
+//! `run/sources.rs`.
+//!
+//! A block that is missing, corrupt, late or on a suspect drive is rebuilt from any `k` other
+//! blocks of its stripe, which are requested only then. A late read is hedged, not cancelled, and
+//! the first result wins. Before a read fails for lack of blocks, all blocks are requested again:
+//! see `run/again.rs`.
+//!
+//! Memory: at most `k + m` blocks for each stripe of the run.
 
 mod again;
 mod far;
@@ -33,41 +38,42 @@ use crate::reading::{Reading, Unavailable, Wanted};
 pub(crate) use again::Begun;
 pub(crate) use sources::sources;
 
-/// A drive that has not answered by then has failed, even if there is no other to ask.
+/// A drive that has not responded within this time has failed, even if there is no alternative.
 pub(crate) const READ_DEADLINE: Duration = Duration::from_secs(30);
 
-/// What is known of one block of the run.
+/// The state of one block of the run.
 #[derive(Debug, Clone)]
 enum Cell {
     Unasked,
     Asked,
-    /// Asked for, and others are asked because it takes too long.
+    /// Requested, but overdue, so other blocks are requested as well.
     Late,
     Have(Bytes),
     Bad(Cause),
 }
 
-/// Why a block could not be had.
+/// The reason why a block could not be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cause {
-    /// Its drive does not have it, or has something else in its place.
+    /// The block is missing or corrupt on its drive.
     Lost,
-    /// Its drive could not be read: it may be back in a moment.
+    /// The drive could not be read, but may be back soon.
     Away,
-    /// Its drive said nothing until [`READ_DEADLINE`].
+    /// The drive did not respond within [`READ_DEADLINE`].
     Silent,
 }
 
-/// A call to a drive, under way.
+/// A pending call to a drive.
 struct Call {
     fragment: usize,
     drive: DriveId,
     stripes: Range<usize>,
-    /// `None` for a far drive, until its task reports that it is late.
+    /// When the call becomes late. For a far drive, this is `None` until the call's task reports it
+    /// as late.
     late_at: Option<Instant>,
 }
 
-/// The error is `None` after [`READ_DEADLINE`].
+/// The error is `None` if the call exceeded [`READ_DEADLINE`].
 type CallResult = Result<ReadBlocks, Option<StoreError>>;
 
 struct Answer {
@@ -78,7 +84,7 @@ struct Answer {
 
 enum Event {
     Answer(Answer),
-    /// The call with this number is late, and its answer follows.
+    /// The call with this number is late. The future yields its eventual response.
     Late(usize, BoxFuture<'static, Event>),
     /// The call with this number was not sent.
     Withdrawn(usize),
@@ -88,7 +94,7 @@ enum Event {
 pub(crate) struct Run {
     reading: Arc<Reading>,
     first: u64,
-    /// By stripe of the run, then by fragment.
+    /// Indexed by stripe within the run, then by fragment.
     cells: Vec<Vec<Cell>>,
     wanted: VecDeque<Wanted>,
     begun: Begun,
@@ -124,7 +130,7 @@ impl Run {
         run
     }
 
-    /// The next wanted block; `None` when all were given. After an error there is nothing more.
+    /// Returns the next wanted block, or `None` after the last block or an error.
     pub(crate) async fn next(&mut self) -> Option<Result<(Wanted, Bytes), Unavailable>> {
         let wanted = *self.wanted.front()?;
         let at = self.row(wanted.stripe);
@@ -152,7 +158,7 @@ impl Run {
         usize::try_from(stripe - self.first).expect("a run has few stripes")
     }
 
-    /// Asks for the wanted blocks, or for others that are nearer; no drive that is in trouble.
+    /// Requests the wanted blocks, or nearer blocks to rebuild them from. Skips suspect drives.
     fn ask_for_wanted(&mut self) {
         let mut by_row: BTreeMap<usize, FragmentSet> = BTreeMap::new();
         for wanted in &self.wanted {
@@ -183,8 +189,8 @@ impl Run {
         }
     }
 
-    /// Asks for the blocks of a fragment that were not asked for, consecutive ones in one call. They
-    /// are lost without a call where another run has found out that the fragment is.
+    /// Requests a fragment's blocks that were not requested yet, consecutive ones in one call. If
+    /// another run has found the fragment missing, marks them as lost without a call.
     fn ask(&mut self, fragment: usize, rows: &[usize]) {
         let drive = self.reading.drive(fragment);
         let mut open: Option<Range<usize>> = None;
@@ -257,8 +263,8 @@ impl Run {
         });
     }
 
-    /// Waits for an answer, or for one to be late. Only after [`Run::mend`] has seen to it that one
-    /// is to come.
+    /// Waits until a response arrives or a call becomes late. Call this only after [`Run::mend`]
+    /// has ensured that a response is pending.
     async fn wait(&mut self) {
         let late = |cell: &Cell| matches!(cell, Cell::Asked);
         let next_late = self
@@ -399,7 +405,7 @@ impl Run {
         }
     }
 
-    /// Sets the cells of a call that are still open.
+    /// Updates the cells of a call, except those that already have their block.
     fn set(&mut self, call: &Call, mut to: impl FnMut(usize) -> Cell) {
         for row in call.stripes.clone() {
             let new = to(row);

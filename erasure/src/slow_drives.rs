@@ -1,10 +1,12 @@
-//! Finds drives that commit much later than the other drives of the same writes.
+//! Detects drives that commit much later than the other drives of the same writes.
 //!
-//! The fragments of one write have the same size, class and region, and commit at the same time. So their median is a
-//! baseline that follows the load, and a pause of this process makes no drive look slow. A slow node shows as slow drives.
+//! The fragments of one write have the same size, class and region, and commit at the same time.
+//! Their median commit time is therefore a baseline that follows the load, and a pause of this
+//! process makes no drive look slow. A slow node appears as slow drives.
 //!
-//! Writes avoid slow drives (`placement/substitute.rs`), except for an occasional *trial* that notices a recovery. All
-//! drives share the trials, so a node with many drives delays no more writes than one drive does.
+//! Writes avoid slow drives (`placement/substitute.rs`), except for an occasional *trial* write
+//! that detects a recovery. All drives share the trials, so a slow node with many drives delays no
+//! more writes than one slow drive.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -13,11 +15,12 @@ use holdfast_types::DriveId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// See the module.
+/// The commit latency scores of the drives.
 #[derive(Debug, Default)]
 pub(crate) struct SlowDrives(Mutex<State>);
 
-/// The commit of one fragment. If the write stopped waiting for it, `took` is the time until then.
+/// The timing of one fragment's commit. If the write stopped waiting for the commit, `took` is the
+/// time until then.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CommitTime {
     pub(crate) drive: DriveId,
@@ -29,7 +32,7 @@ pub(crate) struct CommitTime {
 struct State {
     /// Only drives with a score above 0.
     drives: HashMap<DriveId, Record>,
-    /// `None`: a trial is due.
+    /// The time of the last trial, or `None` if a trial is due.
     last_trial: Option<Instant>,
     writes_since_trial: u32,
 }
@@ -42,7 +45,8 @@ struct Record {
     measured: Instant,
     /// When the score first reached [`SLOW_SCORE`].
     slow_since: Option<Instant>,
-    /// How much later than the median its last late commit was. Set once it has been slow for [`REPORT_AFTER`].
+    /// The delay of the last late commit relative to the median. Set once the drive has been slow
+    /// for [`REPORT_AFTER`].
     reported_delay: Option<Duration>,
 }
 
@@ -71,7 +75,8 @@ impl SlowDrives {
         }
     }
 
-    /// The drives that a write should avoid: none if no `planned` drive is slow, or if this write is a trial.
+    /// Returns the drives that a write should avoid. The set is empty if no `planned` drive is
+    /// slow, or if this write is a trial.
     pub(crate) fn to_avoid(&self, mut planned: impl Iterator<Item = DriveId>) -> HashSet<DriveId> {
         let mut state = self.0.lock();
         let is_slow = |drive| state.drives.get(&drive).is_some_and(Record::is_slow);
@@ -127,7 +132,7 @@ impl State {
             return;
         }
         if record.is_slow() {
-            // This trial delayed no client.
+            // This trial delayed no client, so the next one is due immediately.
             self.last_trial = None;
         }
         record.score -= 1;
@@ -149,7 +154,8 @@ impl State {
 }
 
 impl Record {
-    /// Whether the commit counts. Commits that overlap count once: they may have waited for the same pause.
+    /// Returns whether the commit counts. Overlapping commits count once, because they may have
+    /// waited for the same pause.
     fn advance_to(&mut self, commit: &CommitTime) -> bool {
         let is_later = commit.began >= self.measured;
         if is_later {
@@ -167,16 +173,18 @@ impl Record {
     }
 }
 
-/// A commit is late if it takes more than this many times the median,
+/// A commit is late if it exceeds both this multiple of the median and the median plus `LATE_MIN`.
 const LATE_FACTOR: u32 = 4;
-/// and this much longer: more than a few seeks, or the distance between zones.
+/// Minimum delay of a late commit. It exceeds a few seeks and the latency between zones.
 const LATE_MIN: Duration = Duration::from_millis(100);
-/// One or two late commits are chance.
+/// The score at which a drive is slow. One or two late commits can be chance.
 const SLOW_SCORE: u32 = 3;
-/// Avoiding a drive costs little and begins at once. Operators are notified only of a drive that stays slow.
+/// Avoiding a drive is cheap and begins immediately. Operators are notified only if the drive stays
+/// slow for this long.
 const REPORT_AFTER: Duration = Duration::from_secs(15);
 const TRIAL_INTERVAL: Duration = Duration::from_secs(5);
-/// Without this limit, every write of a quiet store would be a trial.
+/// Minimum number of writes between trials. Otherwise every write of a quiet store would be a
+/// trial.
 const WRITES_PER_TRIAL: u32 = 16;
-/// A drive that has taken no write for this long is no longer known to be slow.
+/// A drive that has had no write for this long no longer counts as slow.
 const EXPIRY: Duration = Duration::from_secs(600);

@@ -1,14 +1,17 @@
-//! Which fragments of a placement must move so that it lies over zones and nodes as well as a new
-//! write's would on the drives as they are.
+//! Chooses the fragment moves that spread a blob over zones and nodes as evenly as a new write
+//! would be.
 //!
-//! A blob that was written while a zone was away lies in the others, and the loss of one more may take
-//! too much of it. Each move is from a zone to one with at least two fragments fewer, or within a zone
-//! between two such nodes. So the sum of the squares of what zones have falls with each move, or it
-//! stays and that of the nodes falls: moves come to an end, and no other worker takes them back as
-//! long as it goes by the rule in `balance/occupancy.rs`. What `placement.rs` chooses
-//! while all drives are well needs no move.
+//! A blob written while a zone was offline is concentrated in the other zones, so losing one of
+//! those may make it unreadable. Each move goes from a zone to another with at least two fewer
+//! fragments, or between two such nodes within a zone.
 //!
-//! Each drive class is spread by itself. A fragment on a drive of another class than its blob's moves first.
+//! Each move therefore lowers the sum of the squared fragment counts of the zones, or keeps it and
+//! lowers that of the nodes. This guarantees termination. No other task undoes the moves as long as
+//! it follows the rule in `balance/occupancy.rs`. A placement that `placement.rs` chooses while all
+//! drives are healthy needs no moves.
+//!
+//! Each drive class is spread separately. A fragment on a drive of a different class than its
+//! blob's moves first.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -25,14 +28,14 @@ use crate::pools::Pools;
 use crate::quorum::domain_of;
 use crate::what_if::as_if_well;
 
-/// A fragment that would lie better on another drive.
+/// A proposed move of one fragment to a better drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BetterPlace {
-    /// Which fragment of its blob.
+    /// The fragment's index in its blob.
     pub index: FragmentIndex,
-    /// Where it is.
+    /// The fragment's current drive.
     pub from: DriveId,
-    /// Where it should be.
+    /// The target drive.
     pub to: DriveId,
 }
 
@@ -40,7 +43,7 @@ pub struct BetterPlace {
 #[derive(Debug)]
 pub struct Spread {
     pools: Pools<Sites>,
-    /// The drives of all classes that can be read.
+    /// The readable drives of all classes.
     readable: HashSet<DriveId>,
 }
 
@@ -62,8 +65,8 @@ struct Site {
 }
 
 impl Spread {
-    /// Over the drives as they are; `None` if they are all on one node and of one class: no drive is better than
-    /// another then.
+    /// Creates a planner for the drives in their current state. Returns `None` if all are on one
+    /// node and of one class, because no drive is then better than another.
     #[must_use]
     pub fn over(drives: &[Drive]) -> Option<Self> {
         let pools = Pools::new(drives, Sites::of);
@@ -75,8 +78,8 @@ impl Spread {
         })
     }
 
-    /// The same as if each drive that is not being emptied were well and had room: what it would move
-    /// waits for drives.
+    /// Like `over`, but assumes that every drive that is not draining is healthy and has free
+    /// space. This reveals the moves that are waiting for drives to become available.
     #[must_use]
     pub fn if_all_were_well(drives: &[Drive]) -> Option<Self> {
         let drives: Vec<Drive> = drives
@@ -89,7 +92,8 @@ impl Spread {
         Self::over(&drives)
     }
 
-    /// What must move, the most urgent first; nothing if no drive that can take a fragment is better.
+    /// Returns the moves for a blob, most urgent first. Empty if no writable drive would be an
+    /// improvement.
     #[must_use]
     pub fn moves(&self, location: &BlobLocation) -> Vec<BetterPlace> {
         let pool = self.pools.of(&location.placement);
@@ -146,8 +150,9 @@ impl Sites {
         while let Some(one) = lie.next_move(0, &mut rng) {
             moves.push(one);
         }
-        // Where a zone has few nodes, one of them may have to take more than any has now. That is
-        // worth it only if then any zone can go, and still any node.
+        // In a zone with few nodes, one node may have to take more fragments than any node has now.
+        // That is worthwhile only if the blob then survives the loss of any zone, and still of any
+        // node.
         let spares = usize::from(layout.width() - layout.k());
         let sure = moves.len();
         while let Some(one) = lie.next_move(spares, &mut rng) {
@@ -160,18 +165,19 @@ impl Sites {
     }
 }
 
-/// How one blob lies, with the moves that were chosen.
+/// The distribution of one blob, including the moves chosen so far.
 struct Lie<'a> {
     over: &'a Sites,
-    /// In a large pool: chooses among equally good drives, so that blobs on the same drives move alike.
+    /// In a large pool, chooses among equally good drives, so that blobs on the same drives get the
+    /// same moves.
     group: Option<Group>,
     /// Fragments on readable drives of another class.
     foreign: Vec<(FragmentIndex, DriveId)>,
-    /// Fragments that may move, with where they are.
+    /// The fragments that may move, each with its current drive.
     fragments: Vec<(FragmentIndex, usize)>,
-    /// Drives that could take one.
+    /// The drives that could take a fragment.
     free: Vec<usize>,
-    /// How many fragments each zone and node has.
+    /// The number of fragments in each zone and on each node.
     of_zone: Vec<usize>,
     of_node: Vec<usize>,
 }
@@ -217,7 +223,7 @@ impl<'a> Lie<'a> {
         lie.free = (0..over.sites.len())
             .filter(|&at| takes(&over.sites[at]) && !is_taken(at))
             .collect();
-        // What is owed and has no drive is the repair's, which takes the best.
+        // Repair will put fragments that have no drive on the best drives, so reserve those drives.
         for _ in 0..homeless {
             let best = (0..lie.free.len()).min_by_key(|&at| lie.load(lie.free[at]));
             if let Some(best) = best {
@@ -225,7 +231,7 @@ impl<'a> Lie<'a> {
                 lie.count(at);
             }
         }
-        // And so is what can't be read.
+        // Unreadable fragments are also left to repair.
         lie.fragments
             .retain(|fragment| over.sites[fragment.1].drive.state.readable());
         lie
@@ -246,14 +252,16 @@ impl<'a> Lie<'a> {
         self.of_zone.iter().copied().max().unwrap_or_default()
     }
 
-    /// Whether nothing can be better, whatever the drives are: the common case in a big cluster.
+    /// Returns whether the blob is spread optimally, whichever drives are available. This is the
+    /// common case in a large cluster.
     fn is_even(&self) -> bool {
         let least = self.of_zone.iter().copied().min().unwrap_or_default();
         self.most_in_one_zone() < least + 2 && self.of_node.iter().all(|count| *count < 2)
     }
 
-    /// Whether a fragment lies better on the second drive, which may bring its node to `node_limit`
-    /// fragments whatever the first one's has.
+    /// Returns whether moving a fragment from `from` to `to` improves the spread. A move between
+    /// zones may bring the target node up to `node_limit` fragments, even if the source node has
+    /// fewer.
     fn is_better(&self, from: usize, to: usize, node_limit: usize) -> bool {
         let ((zone_has, node_has), (zone_gets, node_gets)) = (self.load(from), self.load(to));
         if self.over.sites[from].zone == self.over.sites[to].zone {
@@ -262,7 +270,8 @@ impl<'a> Lie<'a> {
         zone_gets + 1 < zone_has && node_gets < node_has.max(node_limit)
     }
 
-    /// Takes the next move from a drive of another class, to where the blob has least.
+    /// Chooses the next move off a drive of another class. The target is in the zone and node with
+    /// the fewest fragments.
     fn next_foreign_move(&mut self, rng: &mut StdRng) -> Option<BetterPlace> {
         let (index, from) = self.foreign.pop()?;
         let least = self.free.iter().map(|&to| self.load(to)).min()?;
@@ -273,7 +282,7 @@ impl<'a> Lie<'a> {
         Some(BetterPlace { index, from, to })
     }
 
-    /// Gives a fragment to one of the drives at the positions `among` of `free`.
+    /// Assigns a fragment to one of the drives at the positions `among` in `free`.
     fn take(&mut self, among: &[usize], rng: &mut StdRng) -> DriveId {
         let sites = &self.over.sites;
         let drives: Vec<&Drive> = self.free.iter().map(|&at| &sites[at].drive).collect();
@@ -287,10 +296,10 @@ impl<'a> Lie<'a> {
         sites[to].drive.id
     }
 
-    /// Takes the next move to be made.
+    /// Chooses the next move.
     fn next_move(&mut self, node_limit: usize, rng: &mut StdRng) -> Option<BetterPlace> {
-        // From where most is to where least is, so that no fragment goes twice. Of several as good any
-        // goes, so that what lay evenly on drives does so afterwards.
+        // Move from the most loaded location to the least loaded, so that no fragment moves twice.
+        // Break ties randomly, so that evenly filled drives stay even.
         let places: Vec<(usize, _, _)> = (0..self.fragments.len())
             .filter_map(|which| {
                 let from = self.fragments[which].1;

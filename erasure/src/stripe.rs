@@ -1,25 +1,28 @@
-//! A body cut into stripes: `k` data blocks of one length, the last one padded with zeros.
+//! Splits a body into stripes of `k` data blocks of equal length. The last stripe is padded with
+//! zeros.
 //!
-//! A chunk that is one block in page-aligned memory is taken as it is; all others are copied.
+//! A chunk of the body that is exactly one block in page-aligned memory is used directly. All other
+//! chunks are copied.
 //!
-//! The body must have exactly the announced length. That it ends there is checked by
-//! [`StripeReader::finish`], before anything becomes visible: a body's stream may report a wrong
-//! checksum or signature as late as its end.
+//! The body must have exactly the declared length. [`StripeReader::finish`] checks its end before
+//! anything becomes visible, because a body's stream may report a wrong checksum or signature only
+//! at its end.
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use holdfast_types::{Buffer, Layout};
 
-/// What was wrong with the body.
+/// An error in the body.
 #[derive(Debug)]
 pub(crate) enum BodyError<E> {
     /// The stream's own error.
     Body(E),
-    /// It ended early, or has more (then `found` is what was seen of it).
+    /// The body is too short or too long. If it is too long, `found` counts only the bytes read so
+    /// far.
     Length { found: u64 },
 }
 
-/// Reads a body by stripes.
+/// Reads a body one stripe at a time.
 pub(crate) struct StripeReader<S> {
     body: S,
     layout: Layout,
@@ -44,7 +47,7 @@ where
         }
     }
 
-    /// The data blocks of the next stripe; `None` when `len` bytes were taken.
+    /// Returns the data blocks of the next stripe, or `None` after `len` bytes.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Bytes>>, BodyError<E>> {
         let block_len = self.layout.block_len_at(self.stripe, self.len) as usize;
         if block_len == 0 {
@@ -58,7 +61,7 @@ where
         Ok(Some(blocks))
     }
 
-    /// Reads the body to its end, which must be here.
+    /// Verifies that the body ends here without an error.
     pub(crate) async fn finish(&mut self) -> Result<(), BodyError<E>> {
         if self.fill().await? {
             return Err(BodyError::Length {
@@ -92,7 +95,7 @@ where
         Ok(block.freeze())
     }
 
-    /// Makes sure that there are bytes at hand; `false` at the body's end.
+    /// Ensures that the current chunk is not empty. Returns `false` at the end of the body.
     async fn fill(&mut self) -> Result<bool, BodyError<E>> {
         while self.chunk.is_empty() {
             match self.body.next().await {
@@ -116,7 +119,7 @@ mod tests {
     #[tokio::test]
     async fn whole_blocks_are_not_copied_and_a_body_that_ends_after_one_is_short() {
         let block = Buffer::aligned(4096).freeze();
-        // It panics if it is polled after its end.
+        // This stream panics if it is polled after its end.
         let body = pin!(unfold(Some(block.clone()), async |block| {
             Some((Ok::<_, !>(block?), None))
         }));

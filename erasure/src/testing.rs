@@ -1,4 +1,4 @@
-//! Drives in memory for tests, and where they are.
+//! Test helpers that create in-memory drives and their topology.
 
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{Drive, DriveClass, DriveId, DriveState, Pool, Region};
@@ -11,7 +11,7 @@ pub(crate) fn pool() -> Pool {
     Pool::default_in(region())
 }
 
-/// A healthy drive on the given node of the given zone.
+/// Returns a healthy drive on the given node of the given zone.
 pub(crate) fn drive_in(zone: &str, node: &str) -> Drive {
     Drive {
         id: DriveId::generate(),
@@ -28,12 +28,12 @@ pub(crate) fn drive_in(zone: &str, node: &str) -> Drive {
     }
 }
 
-/// A store with these drives, over which a mistake of ours is a panic.
+/// Returns a store with these drives that panics on misuse by the data path.
 pub(crate) fn store_of(drives: Vec<Drive>) -> MemoryStore {
     MemoryStore::new(drives).strict()
 }
 
-/// The same with `count` drives, each on a node and in a zone of its own.
+/// Like `store_of`, with `count` drives, each on its own node in its own zone.
 pub(crate) fn store_with(count: usize) -> MemoryStore {
     let names = (0..count).map(|n| n.to_string());
     store_of(names.map(|name| drive_in(&name, &name)).collect())

@@ -1,4 +1,4 @@
-//! The data path as a whole, over a store whose drives can be made to fail.
+//! Tests of the whole data path, on a store with fault injection.
 
 use std::sync::{Arc, Mutex};
 
@@ -27,7 +27,7 @@ mod slow_clients;
 mod slow_drives;
 mod zones;
 
-/// Remembers what it is told.
+/// Collects damage reports.
 #[derive(Default)]
 pub(crate) struct Reports(Mutex<Vec<FragmentReport>>);
 
@@ -54,7 +54,7 @@ impl Lab {
         Self::over(store_with(drives), 64 << 20)
     }
 
-    /// With so little memory that reads go in runs of 512 KiB.
+    /// Creates a test setup with so little memory that reads use runs of 512 KiB.
     fn with_short_runs(drives: usize) -> Self {
         Self::over(store_with(drives), 5 << 20)
     }
@@ -114,7 +114,7 @@ fn location(receipt: &Receipt) -> BlobLocation {
     }
 }
 
-/// Bytes without a pattern that a mistake could hide in.
+/// Returns pseudo-random bytes, so that no pattern can hide a bug.
 fn bytes(len: usize, seed: u64) -> Bytes {
     use rand::{Rng as _, SeedableRng as _};
     let mut data = vec![0; len];
@@ -130,7 +130,7 @@ fn body(data: &Bytes, chunk: usize) -> impl Stream<Item = Result<Bytes, !>> + Se
     )
 }
 
-/// A body in whose middle, or at whose end, something happens.
+/// Returns a body that calls `happens` when it reaches offset `at`, which may be its end.
 fn body_with(
     data: &Bytes,
     at: usize,

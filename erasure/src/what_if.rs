@@ -1,12 +1,14 @@
-//! What a failure would do: which drives, nodes and zones can be lost, alone or in pairs, before
-//! data is lost or writes stop.
+//! Predicts the effect of failures: which drives, nodes and zones can be lost, alone or in pairs,
+//! before data is lost or writes stop.
 //!
-//! Nothing is estimated: the very code that places a put says where fragments can come to lie and
-//! whether a put would find enough drives. Where it chooses among drives that are as good as each
-//! other, the worst is assumed: that it chose those that fail. Of drives that are alike (one node,
-//! one state) two stand for all. The answer is for blobs that are placed on the drives as they are
-//! now, and for those that were placed while all drives were well and have not been repaired since:
-//! drives that can't be read now are gone already.
+//! The results are exact, because the real placement code determines where fragments can be and
+//! whether a put would find enough drives. Where placement chooses among equally good drives, the
+//! worst case is assumed: it chose the drives that fail. Of equivalent drives (same node and
+//! state), two represent all.
+//!
+//! The results cover blobs placed on the drives in their current state, and blobs that were placed
+//! while all drives were healthy and have not been repaired since. Drives that are unreadable now
+//! count as already failed.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,34 +18,34 @@ use holdfast_types::{Drive, DriveId, DriveState, FailureDomain, Layout, Pool, Sc
 use crate::placement::{Want, place_by};
 use crate::quorum::{domain_of, write_quorum};
 
-/// What is asked about.
+/// The drives and the storage scheme to analyse.
 #[derive(Debug, Clone, Copy)]
 pub struct WhatIf<'a> {
     /// All drives of all regions.
     pub drives: &'a [Drive],
-    /// The pool that the blob is in.
+    /// The blob's pool.
     pub pool: &'a Pool,
-    /// How it is kept.
+    /// The blob's layout.
     pub layout: Layout,
-    /// The failure domain that its policy protects.
+    /// The failure domain whose loss the blob's policy protects against.
     pub protect: FailureDomain,
-    /// The write quorum, where it is not the layout's.
+    /// The write quorum, if it differs from the layout's.
     pub quorum: Option<u8>,
 }
 
-/// Something that fails whole.
+/// A drive, node or zone that fails as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Unit {
-    /// What kind of thing it is.
+    /// The kind of failure domain.
     pub kind: FailureDomain,
-    /// Its name: a drive's path (or id where it has none), after that of its node if there are several; a
-    /// node's or a zone's name.
+    /// The name of the node or zone, or the drive's path. A path is prefixed with the node's name
+    /// if there are several nodes. A drive without a path is named by its id.
     pub name: String,
     drives: BTreeSet<DriveId>,
 }
 
 impl Unit {
-    /// The drives in it.
+    /// Returns the drives in this unit.
     #[must_use]
     pub const fn drives(&self) -> &BTreeSet<DriveId> {
         &self.drives
@@ -61,32 +63,33 @@ impl fmt::Display for Unit {
     }
 }
 
-/// What becomes of writes.
+/// The effect of a failure on new writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Writes {
-    /// They go on, and each is whole.
+    /// Writes succeed with all fragments.
     Whole,
-    /// They go on, and each owes fragments until there are drives for them.
+    /// Writes succeed, but some fragments stay pending until there are drives for them.
     Owing,
-    /// They are refused.
+    /// Writes are refused.
     Blocked,
 }
 
-/// What becomes of blobs and writes while some units are gone.
+/// The effect on blobs and writes while some units are down.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
-    /// What failed: one unit or two.
+    /// The failed units: one or two.
     pub failed: Vec<Unit>,
-    /// Fragments of one blob that are gone then at worst, those on drives that are away included.
+    /// Worst-case number of unavailable fragments of one blob, including those on drives that are
+    /// already offline.
     pub fragments: usize,
-    /// Whether a blob can't be read while they are away, and is lost if they never come back.
+    /// Whether some blob is unreadable while the units are down, and is lost if they never return.
     pub loses: bool,
-    /// What becomes of writes.
+    /// The effect on new writes.
     pub writes: Writes,
 }
 
 impl<'a> WhatIf<'a> {
-    /// For blobs that are stored by `scheme`.
+    /// Creates an analysis for blobs stored with `scheme`.
     #[must_use]
     pub const fn new(drives: &'a [Drive], scheme: &'a Scheme) -> Self {
         Self {
@@ -98,13 +101,13 @@ impl<'a> WhatIf<'a> {
         }
     }
 
-    /// How many fragments more than `k` are durable when a write is acknowledged.
+    /// Returns how many fragments beyond `k` are durable when a write is acknowledged.
     #[must_use]
     pub fn spares_at_acknowledgement(&self) -> u8 {
         write_quorum(self.layout, self.quorum) - self.layout.k()
     }
 
-    /// What becomes of a write on the drives as they are.
+    /// Returns the outcome of a write on the drives in their current state.
     #[must_use]
     pub fn writes(&self) -> Writes {
         match place_by(self.drives, &self.want(), |_| false, &mut |_, among| {
@@ -116,7 +119,8 @@ impl<'a> WhatIf<'a> {
         }
     }
 
-    /// How many fragments more than `k` a write of `blob_len` bytes gets on the drives as they are; `None` if it is refused.
+    /// Returns how many fragments beyond `k` a write of `blob_len` bytes would get now, or `None`
+    /// if it would be refused.
     #[must_use]
     pub fn spares_of_write(&self, blob_len: u64) -> Option<usize> {
         let want = Want {
@@ -128,15 +132,16 @@ impl<'a> WhatIf<'a> {
         placed.checked_sub(self.layout.k().into())
     }
 
-    /// What becomes of it if nothing fails: a store with too few drives is in trouble already.
+    /// Returns the outcome without any further failure. A store with too few drives is already
+    /// affected.
     #[must_use]
     pub fn now(&self) -> Outcome {
         self.outcome(Vec::new())
     }
 
-    /// What becomes of it when each unit fails alone, and each pair together: of every pair of kinds
-    /// that the topology has, and of one that holds the other only the larger. Nodes and zones count
-    /// where there are several.
+    /// Returns the outcomes for each unit failing alone, and for each pair of units of any kinds. A
+    /// pair in which one unit contains the other is skipped. Nodes and zones count as units only if
+    /// there are several.
     #[must_use]
     pub fn failures(&self) -> Vec<Outcome> {
         let units = self.units();
@@ -154,7 +159,7 @@ impl<'a> WhatIf<'a> {
         outcomes
     }
 
-    /// The outcome of one failure.
+    /// Returns the outcome if the given units fail together.
     #[must_use]
     pub fn outcome(&self, failed: Vec<Unit>) -> Outcome {
         let gone = |id: &DriveId| failed.iter().any(|unit| unit.drives.contains(id));
@@ -192,14 +197,15 @@ impl<'a> WhatIf<'a> {
         }
     }
 
-    /// How many fragments of a blob that is placed on `drives` can be gone, and whether too many.
+    /// Returns the worst-case number of unavailable fragments of a blob placed on `drives`, and
+    /// whether the blob is then unreadable.
     fn worst(&self, drives: &[Drive], gone: &dyn Fn(&DriveId) -> bool) -> (usize, bool) {
         let mut prefers_gone = |drives: &[&Drive], among: &[usize]| {
             let doomed = among.iter().find(|at| gone(&drives[**at].id));
             *doomed.unwrap_or(&among[0])
         };
         match place_by(drives, &self.want(), |_| false, &mut prefers_gone) {
-            // There is no such blob.
+            // No blob can be placed on these drives, so none is lost.
             Err(_) => (0, false),
             Ok(plan) => {
                 let placed: Vec<_> = plan.chosen.iter().flatten().collect();
@@ -210,7 +216,7 @@ impl<'a> WhatIf<'a> {
         }
     }
 
-    /// Zones, nodes and (two of each kind of) drives.
+    /// Returns the zones, the nodes, and up to two of each group of equivalent drives.
     #[must_use]
     pub fn units(&self) -> Vec<Unit> {
         let here: Vec<&Drive> = self
@@ -274,7 +280,7 @@ impl<'a> WhatIf<'a> {
     }
 }
 
-/// The drive as it was while nothing was wrong with it.
+/// Returns a copy of the drive that is online and empty.
 #[must_use]
 pub fn as_if_well(drive: &Drive) -> Drive {
     Drive {
@@ -284,7 +290,7 @@ pub fn as_if_well(drive: &Drive) -> Drive {
     }
 }
 
-/// Drives that stand for all that are alike: two, for pairs of them.
+/// Number of drives that represent a group of equivalent drives. Two are needed to form a pair.
 const ALIKE: usize = 2;
 
 #[cfg(test)]

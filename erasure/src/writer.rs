@@ -1,11 +1,12 @@
-//! One fragment being written, step by step: it is created, takes its blocks, and commits.
+//! Writes one fragment in steps: create it, write each block, and commit.
 //!
-//! A step runs where it is asked for, while its block is in the processor's cache. Only one that has to wait goes on in a
-//! task, and one more may queue behind it: enough to keep the drive busy, and the least memory. The commit is run by whoever
-//! waits for its outcome.
+//! A step starts inline in the caller, while its block is in the CPU cache. It moves to a task only
+//! if it has to wait. One more step may queue behind it, which keeps the drive busy with the least
+//! memory. The commit runs in the task that awaits its outcome.
 //!
-//! A put that is dropped while it streams stops the steps, and the writer's drop leaves nothing visible. Once the commit
-//! was asked for, nobody's leaving stops it: a half-done commit would be a lie to whoever asked.
+//! Dropping a put while it streams cancels the steps and leaves nothing visible. Once the commit
+//! was requested, it runs to completion even if the put is dropped, because the caller may count on
+//! the fragment.
 
 mod step;
 
@@ -20,42 +21,42 @@ use tokio::time::{Instant, sleep};
 
 use self::step::{Step, Unstoppable};
 
-/// The pauses before a drive that had failed is asked again to take the fragment: 3.75 s together,
-/// since one that is back is opened when it is next looked at, about once a second.
+/// The pauses between attempts to create the fragment on a drive that failed before, 3.75 s in
+/// total. A returning drive is reopened at its next check, about once a second.
 const RETURN_PAUSES_MS: [u64; 4] = [250, 500, 1000, 2000];
 
 /// Whether the fragment's drive has failed before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Attempt {
     First,
-    /// Without this fragment the put fails: its drive is waited for.
+    /// The put fails without this fragment, so the writer waits for its drive to return.
     Last,
 }
 
-/// What a fragment is to do next.
+/// The next operation for a fragment.
 #[derive(Debug, Clone)]
 pub(crate) enum Message {
     Block(Bytes),
-    /// Writes nothing, and takes a block's place in the queue.
+    /// Writes nothing, but occupies a block's slot in the queue.
     Marker,
     Commit,
 }
 
-/// See the module.
+/// The write of one fragment.
 pub(crate) struct FragmentWrite {
     stage: Stage,
-    /// Told when the step that is queued has begun; closed if the one before has failed.
+    /// Signalled when the queued step begins. Closed if the previous step failed.
     queued: Option<oneshot::Receiver<()>>,
     busy_us: Arc<AtomicU64>,
 }
 
 enum Stage {
-    /// The last step, which gives the fragment to the next one.
+    /// The latest step, whose result passes the open fragment to the next step.
     Open(Step<Box<Open>>),
     Committing(Unstoppable),
 }
 
-/// A fragment that takes blocks.
+/// A fragment that accepts blocks.
 struct Open {
     writer: Box<dyn FragmentWriter>,
     store: Arc<dyn FragmentStore>,
@@ -65,7 +66,7 @@ struct Open {
 }
 
 impl FragmentWrite {
-    /// Begins to write a fragment; `backlog` are the blocks that it has missed.
+    /// Starts writing a fragment. `backlog` holds the earlier blocks that must be written first.
     pub(crate) fn start(
         store: Arc<dyn FragmentStore>,
         drive: DriveId,
@@ -92,13 +93,14 @@ impl FragmentWrite {
         }
     }
 
-    /// What to wait for before the next [`FragmentWrite::send`]; `None` if there is room now. If it is closed
-    /// instead, the write has failed.
+    /// Returns the signal to await before the next [`FragmentWrite::send`], or `None` if the queue
+    /// has space now. A closed signal means that the write has failed.
     pub(crate) fn take_room_signal(&mut self) -> Option<oneshot::Receiver<()>> {
         self.queued.take().filter(oneshot::Receiver::is_empty)
     }
 
-    /// Takes the next step. `false` if an earlier one has failed, as [`FragmentWrite::outcome`] says.
+    /// Queues the next step. Returns `false` if an earlier step failed, in which case
+    /// [`FragmentWrite::outcome`] returns the reason.
     pub(crate) fn send(&mut self, message: Message) -> bool {
         let Stage::Open(last) = &mut self.stage else {
             unreachable!("nothing is sent after the commit");
@@ -131,24 +133,25 @@ impl FragmentWrite {
         }))
     }
 
-    /// Whether the commit was asked for: it is done even if this is dropped.
+    /// Returns whether the commit was requested. It then completes even if this value is dropped.
     pub(crate) const fn is_committing(&self) -> bool {
         matches!(self.stage, Stage::Committing(_))
     }
 
-    /// Begins a commit that was asked for, because the caller has to wait for something else first.
+    /// Starts a requested commit in its own task, for a caller that must wait for something else
+    /// first.
     pub(crate) fn commit_meanwhile(&mut self) {
         if let Stage::Committing(commit) = &mut self.stage {
             commit.spawn();
         }
     }
 
-    /// How long the drive has taken for the blocks that it took.
+    /// Returns the total time that the drive took for the blocks written so far.
     pub(crate) fn busy(&self) -> Duration {
         Duration::from_micros(self.busy_us.load(Ordering::Relaxed))
     }
 
-    /// Waits until the fragment is durable, or says why it is not.
+    /// Waits until the fragment is durable, or returns the reason for its failure.
     pub(crate) async fn outcome(self) -> Result<(), String> {
         match self.stage {
             Stage::Open(last) => last
@@ -174,7 +177,8 @@ async fn create(
     let mut pauses_ms = pauses_ms.iter();
     let mut writer = loop {
         match (store.create(drive, header.clone()).await, pauses_ms.next()) {
-            // `Exists`: an earlier try was given up, and the drive may not have cleaned up after it yet.
+            // `Exists` means that an earlier attempt was abandoned and the drive may not have
+            // cleaned it up yet.
             (
                 Err(
                     StoreError::Unavailable { .. }
@@ -204,7 +208,8 @@ impl Open {
     async fn commit(self: Box<Self>) -> Result<(), StoreError> {
         match self.writer.commit().await {
             Err(exists @ StoreError::Exists { .. }) => {
-                // Nobody else writes it: the request came twice, or an earlier one has landed.
+                // No other put writes this fragment, so the request was duplicated or an earlier
+                // attempt succeeded.
                 match self.store.stat(self.drive, &self.header.id).await {
                     Ok(found) if found == self.header => Ok(()),
                     _ => Err(exists),

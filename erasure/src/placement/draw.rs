@@ -1,16 +1,18 @@
-//! Draws zones, nodes or drives without replacement, so that each is among those drawn in proportion to its weight.
+//! Samples zones, nodes or drives without replacement, so that each item's probability of inclusion
+//! is proportional to its weight.
 //!
-//! Drawing each in proportion to its weight does not achieve that. Of drives with 200, 100 and 100 GB, the first
-//! must take one of every two copies, but would get only five in six. The small drives would then be full with a
-//! tenth of the space unused.
+//! Making each single draw proportional to the weights does not achieve that. With drives of 200,
+//! 100 and 100 GB and two copies, the first drive must get a copy of every blob, but would get one
+//! only for five in six. The small drives would then fill up with a tenth of the space unused.
 //!
 //! Source: Brewer, "A simple procedure for sampling πpswor" (1975).
 
 use rand::{Rng, RngExt as _};
 
-/// The first of `picks` draws from `items`, each given with a weight above 0. `None` if there are none.
+/// Performs the first of `picks` draws from `items`, whose weights must be positive. Returns `None`
+/// if there are no items.
 ///
-/// The next draw is from the other items, with one pick fewer. Cost: five passes over `items`.
+/// For the next draw, pass the remaining items and one pick fewer. Cost: five passes over `items`.
 pub(super) fn first_of<T>(
     items: impl Iterator<Item = (T, u64)> + Clone,
     picks: usize,
@@ -18,7 +20,7 @@ pub(super) fn first_of<T>(
 ) -> Option<T> {
     let weights = || items.clone().map(|(_, weight)| weight as f64);
     let total: f64 = weights().sum();
-    // If all are drawn anyway, only their order is at stake.
+    // If all items are drawn anyway, the draws only decide their order.
     let picks = if picks < weights().count() {
         picks as f64
     } else {

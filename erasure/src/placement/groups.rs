@@ -1,19 +1,23 @@
-//! Placement groups: in a large pool, writes choose among a bounded number of sets of drives.
+//! Placement groups: in a large pool, writes choose among a bounded number of drive sets.
 //!
-//! The metadata indexes placements by their set of drives, and the census reads every set. With a free choice nearly
-//! every blob of a large pool would have a set of its own. So a write draws one of 16 to 32 groups per drive, and the
-//! group ranks the drives by weighted rendezvous hashing (Schindelhauer and Schomaker, "Weighted distributed hash
-//! tables", 2005). Among the drives that the rules of [`place`](super::place) allow, the first in rank is taken.
+//! The metadata indexes placements by their set of drives, and the census (the count of blobs at
+//! risk) reads every set. With a free choice, nearly every blob of a large pool would have its own
+//! set. A write therefore draws a random group, of which there are 16 to 32 per drive. The group
+//! ranks the drives by weighted rendezvous hashing (Schindelhauer and Schomaker, "Weighted
+//! distributed hash tables", 2005). Among the drives that the rules of [`place`](super::place)
+//! allow, the best ranked is chosen.
 //!
-//! Every process computes the same ranks, and a drive that comes, goes or fills changes only the groups that it is in.
-//! Groups are not stored and reads never use them, so this function may change between releases.
+//! Every process computes the same ranks. Adding, removing or filling a drive changes only the
+//! groups that contain it. Groups are not stored and reads never use them, so this function may
+//! change between releases.
 
 use holdfast_types::{Drive, DriveId};
 use rand::{Rng, RngExt as _};
 
 use super::weight;
 
-/// Pools of up to so many drives have few sets of drives anyway, and too few groups to fill evenly.
+/// Pools up to this size use no groups. They have few drive sets anyway, and would have too few
+/// groups to fill evenly.
 const MOST_DRIVES_WITHOUT_GROUPS: usize = 16;
 /// At 4+2 a drive is in about a hundred groups or more, which gives it its share of writes within about a tenth.
 const GROUPS_PER_DRIVE: usize = 16;
@@ -23,7 +27,7 @@ const GROUPS_PER_DRIVE: usize = 16;
 pub(crate) struct Group(u64);
 
 impl Group {
-    /// How many groups a pool of so many drives has; `None` if writes choose freely.
+    /// Returns the number of groups for a pool of this size, or `None` if the pool uses no groups.
     pub(crate) const fn count(pool_drives: usize) -> Option<usize> {
         match pool_drives > MOST_DRIVES_WITHOUT_GROUPS {
             true => Some(GROUPS_PER_DRIVE * pool_drives.next_power_of_two()),
@@ -35,13 +39,13 @@ impl Group {
         Self(mix(number as u64))
     }
 
-    /// The group of a new write.
+    /// Draws a random group for a new write.
     pub(crate) fn draw(pool_drives: usize, rng: &mut impl Rng) -> Option<Self> {
         Self::count(pool_drives).map(|count| Self::numbered(rng.random_range(0..count)))
     }
 
-    /// The group for moving fragments of blobs that lie on `drives`, in any order. All those blobs get the same new
-    /// drives, so a repair or a drain does not split their set.
+    /// Returns the group for moving fragments of the blobs stored on `drives`, in any order. All
+    /// those blobs get the same new drives, so a repair or a drain does not split their set.
     pub(crate) fn of_set(
         pool_drives: usize,
         drives: impl Iterator<Item = DriveId>,
@@ -50,19 +54,20 @@ impl Group {
         Some(Self(mix(drives.map(hash).fold(0, u64::wrapping_add))))
     }
 
-    /// For other random choices that must be the same throughout the group.
+    /// Returns a seed for other random choices that must be the same throughout the group.
     pub(crate) const fn seed(self) -> u64 {
         self.0
     }
 
-    /// Of the positions `among`, the one whose drive ranks first.
+    /// Returns the position in `among` whose drive ranks first.
     pub(crate) fn choose(self, drives: &[&Drive], among: &[usize]) -> usize {
         let entrants = among.iter().map(|&at| (at, Entrant::of(drives[at])));
         self.first(entrants).map_or(among[0], |(at, _)| at)
     }
 
-    /// The first in rank, and its score. Scores are exponentially distributed with the weight as their rate, so each
-    /// entrant has the lowest in proportion to its weight.
+    /// Returns the best ranked entrant and its score. Scores are exponentially distributed with the
+    /// weight as their rate, so the probability of having the lowest score is proportional to the
+    /// weight.
     pub(super) fn first(
         self,
         entrants: impl Iterator<Item = (usize, Entrant)>,
@@ -83,7 +88,7 @@ impl Group {
     }
 }
 
-/// What a drive's rank depends on.
+/// The inputs to a drive's rank.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Entrant {
     hash: u64,
@@ -91,7 +96,8 @@ pub(super) struct Entrant {
 }
 
 impl Entrant {
-    /// The weight is the free space, rounded down to a power of √2: groups change only when a drive crosses a step.
+    /// The weight is the free space, rounded down to a power of √2, so that groups change only when
+    /// a drive crosses such a step.
     pub(super) fn of(drive: &Drive) -> Self {
         let half_octaves = u128::from(weight(drive)).pow(2).ilog2();
         Self {

@@ -1,8 +1,10 @@
-//! The drives of a pool by node, so that choosing among thousands takes a write microseconds.
+//! An index of a pool's drives by node, which lets a write choose among thousands of drives in
+//! microseconds.
 //!
-//! [`DriveIndex::draw`] follows the rules of [`place`], with chances that fill unequal drives together (`draw.rs`).
-//! It looks at nodes and not at drives, and asks whether a drive will do only when it is drawn. Where no whole plan comes of it
-//! soon, because drives are too few, full or in trouble, it gives none, and `place` is to decide.
+//! [`DriveIndex::draw`] follows the rules of [`place`], with probabilities that fill drives of
+//! unequal size at the same time (`draw.rs`). It scans nodes instead of drives, and checks a
+//! drive's suitability only after drawing it. If it can't quickly find a complete plan, because
+//! drives are too few, full or suspect, it gives up and the caller falls back to `place`.
 //! [`DriveIndex::of_group`] does the same for a placement group.
 
 use std::collections::HashMap;
@@ -17,15 +19,15 @@ use super::draw::first_of;
 use super::groups::{Entrant, Group};
 use super::{MAX_SPARES, Plan, TooFewDrives, Want, meets, place, place_by, room_for, weight};
 
-/// Drives that were drawn and would not do, after which `place` is cheaper.
+/// Number of unsuitable draws after which falling back to `place` is cheaper.
 const MOST_REFUSED: usize = 32;
 
-/// The index of each pool that was written to since the drives last changed.
+/// A cache of the index of each pool that was written to since the drives last changed.
 #[derive(Debug, Default)]
 pub(crate) struct KeptIndex(Mutex<Vec<Arc<DriveIndex>>>);
 
 impl KeptIndex {
-    /// The index of a pool, rebuilt if `drives` are not those of the last call.
+    /// Returns the index of a pool. Rebuilds it if `drives` is not the list from the previous call.
     pub(crate) fn of(&self, drives: &Arc<Vec<Drive>>, pool: &Pool) -> Arc<DriveIndex> {
         let mut kept = self.0.lock();
         kept.retain(|index| Arc::ptr_eq(&index.drives, drives));
@@ -38,25 +40,25 @@ impl KeptIndex {
     }
 }
 
-/// See the module.
+/// The writable drives of one pool, grouped by node.
 #[derive(Debug)]
 pub(crate) struct DriveIndex {
     drives: Arc<Vec<Drive>>,
     pool: Pool,
-    /// Drives in any state, so that an outage does not change the number of groups.
+    /// Number of drives in any state, so that an outage does not change the number of groups.
     pool_drives: usize,
     zones: usize,
     nodes: Vec<Node>,
-    /// Of the drives of each node, together.
+    /// The total weight of each node's drives.
     weights: Vec<u64>,
 }
 
 #[derive(Debug)]
 struct Node {
     zone: usize,
-    /// Where those of its drives are in the list that may take writes.
+    /// Positions of the node's writable drives in the drive list.
     drives: Vec<usize>,
-    /// One for each of `drives`.
+    /// The ranking inputs of each of `drives`.
     entrants: Vec<Entrant>,
 }
 
@@ -122,7 +124,8 @@ impl DriveIndex {
         Ok(plan)
     }
 
-    /// The drives of a group, without those that `avoid` names. Cost: one hash for each drive of the pool.
+    /// Returns a group's plan, without the drives that `avoid` names. Cost: one hash per drive of
+    /// the pool.
     pub(super) fn of_group(
         &self,
         group: Group,
@@ -146,7 +149,7 @@ impl DriveIndex {
             let ranks = firsts.iter().enumerate().filter_map(|(node, first)| {
                 let (at, score) = (*first)?;
                 let load = (of_zone[self.nodes[node].zone], of_node[node]);
-                // The bits of positive floats are in the order of their values.
+                // The bit patterns of positive floats sort in the order of their values.
                 Some((load, score.abs().to_bits(), node, at))
             });
             let Some((_, _, node, at)) = ranks.min() else {
@@ -198,7 +201,8 @@ impl DriveIndex {
     }
 }
 
-/// The plan with the first of `picked`, if each fragment gets a drive and the write rule is met.
+/// Builds a plan from `picked`, with the extra drives as spares. Returns `None` unless every
+/// fragment gets a drive and the write rule is met.
 fn complete_plan(mut picked: Vec<Drive>, want: &Want<'_>) -> Option<Plan> {
     let width = usize::from(want.layout.width());
     let spares = picked.split_off(width.min(picked.len()));
@@ -209,7 +213,7 @@ fn complete_plan(mut picked: Vec<Drive>, want: &Want<'_>) -> Option<Plan> {
     (plan.chosen.len() == width && meets(&plan, want)).then_some(plan)
 }
 
-/// What is left to draw from, and how many fragments zones and nodes have.
+/// The drives that can still be drawn, and the fragment counts of zones and nodes so far.
 struct Left<'a> {
     index: &'a DriveIndex,
     weights: Vec<u64>,
@@ -229,8 +233,9 @@ impl<'a> Left<'a> {
         }
     }
 
-    /// One of the drives on the least used nodes of the least used zones, with its node. `missing` fragments have no
-    /// drive yet. The zone is drawn first, then the node, then the drive, each for its part of these fragments.
+    /// Draws a drive from the least used nodes of the least used zones, and returns its node and
+    /// position. `missing` is the number of fragments without a drive. The zone is drawn first,
+    /// then the node, then the drive, each according to its part of those fragments.
     fn draw(&self, missing: usize, rng: &mut impl Rng) -> Option<(usize, usize)> {
         let zone_of = |node: usize| self.index.nodes[node].zone;
         let load = |node: usize| (self.of_zone[zone_of(node)], self.of_node[node]);
@@ -261,8 +266,8 @@ impl<'a> Left<'a> {
     }
 }
 
-/// How many of `missing` fragments are sure to go to the zone or node that takes the next one. Each of the
-/// `least_used` takes one, and then `all` take turns.
+/// Returns how many of the `missing` fragments are certain to go to the zone or node that takes the
+/// next one. Each of the `least_used` takes one fragment, and then `all` take turns.
 const fn share(missing: usize, least_used: usize, all: usize) -> usize {
     1 + missing.saturating_sub(least_used) / all
 }

@@ -1,7 +1,8 @@
-//! Replaces unwanted drives of a plan where that costs no protection.
+//! Replaces unwanted drives in a plan, if that does not reduce fault tolerance.
 //!
-//! A fragment goes only to a zone and a node that hold no more of the blob's other fragments than its planned zone and
-//! node do. So the blob survives as many failures of zones and nodes as planned, whatever its policy requires.
+//! A fragment moves only to a zone and a node that hold no more of the blob's other fragments than
+//! its planned zone and node do. The blob therefore survives as many zone and node failures as
+//! planned, whatever its policy requires.
 
 use holdfast_types::Drive;
 use parking_lot::Mutex;
@@ -10,8 +11,9 @@ use rand::Rng;
 use super::{Group, Plan, Want, room_for, weighted};
 
 impl Plan {
-    /// Replaces each unwanted drive with an equally well placed one of `drives` that is wanted, if there is one.
-    /// Unwanted drives become the last spares. Cost: a pass over `drives` for each.
+    /// Replaces each unwanted drive with an equally well placed drive from `drives`, if there is
+    /// one. The replaced drives become the last spares. Cost: one pass over `drives` per unwanted
+    /// drive.
     pub(crate) fn substitute(
         &mut self,
         drives: &[Drive],
@@ -51,7 +53,8 @@ impl Plan {
         self.spares.sort_by_key(is_unwanted);
     }
 
-    /// The positions in `free` of the best substitutes for `old`, which was taken out of the plan.
+    /// Returns the positions in `free` of the best substitutes for `old`, which was removed from
+    /// the plan.
     fn best_substitutes(&self, old: &Drive, free: &[&Drive]) -> Vec<usize> {
         let (in_zone, on_node) = self.neighbours(old);
         let loads: Vec<_> = free.iter().map(|it| self.neighbours(it)).collect();
@@ -62,7 +65,7 @@ impl Plan {
             .collect()
     }
 
-    /// How many fragments are in the drive's zone, and on its node.
+    /// Returns the numbers of planned fragments in the drive's zone and on its node.
     fn neighbours(&self, drive: &Drive) -> (usize, usize) {
         let chosen = self.chosen.iter().flatten();
         let in_zone = chosen.filter(|it| it.zone == drive.zone);

@@ -1,4 +1,5 @@
-//! Placement spreads, weighs, explains, and never doubles up.
+//! Tests that placement spreads fragments, follows free space, explains its failures, and never
+//! uses a drive twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,7 +82,8 @@ proptest! {
         let first_debt = plan.chosen.iter().position(Option::is_none).unwrap_or(width);
         prop_assert!(plan.chosen[first_debt..].iter().all(Option::is_none));
 
-        // Filled evenly, like water: a zone with less than the fullest has no drive left.
+        // Zones are filled evenly: a zone that is more than one fragment behind the fullest has no
+        // drive left.
         let counts = per_zone(chosen);
         let most = *counts.values().max().unwrap();
         for (zone, &of_zone) in drives_of_zones.iter().enumerate() {
@@ -138,8 +140,8 @@ fn big_drives_get_more() {
     }
 }
 
-/// Fills drives, given by zone, node and MiB above the reserve, with fragments of 1 MiB. Returns the percentage of
-/// the offered space that fitted with full redundancy.
+/// Fills drives with fragments of 1 MiB. Each drive is given by its zone, node and MiB above the
+/// reserve. Returns the percentage of the space that was filled with full redundancy.
 fn percent_filled(shape: &[(&str, &str, u64)], layout: &str) -> u64 {
     const RESERVE: u64 = 1 << 30;
     let mut drives = Vec::new();
@@ -212,7 +214,7 @@ fn unequal_drives_take_all_the_space_that_is_offered() {
 }
 
 proptest! {
-    /// Of drives that are empty, full or in trouble, on nodes and in zones as they come.
+    /// Uses random zones and nodes, with drives that are empty, full or unhealthy.
     #[test]
     fn what_the_index_draws_is_what_could_have_been_placed(
         drives in prop::collection::vec((0..4_u8, 0..4_u8, 0..8_u8), 1..40),
@@ -242,7 +244,7 @@ proptest! {
             plan.chosen.iter().flatten().chain(&plan.spares).map(|it| it.id).collect()
         };
         let Some(drawn) = drawn else {
-            // Then it takes suspects or debts, or can't be done.
+            // The index gave up, so `place` must use suspect drives, leave debts, or fail.
             let placed = place(&drives, &want, avoid, &mut StdRng::seed_from_u64(seed));
             let is_whole = placed.is_ok_and(|plan| {
                 let mut chosen = plan.chosen.iter();
@@ -350,7 +352,7 @@ fn a_zone_is_protected_or_the_write_is_refused() {
         "five can't do it"
     );
 
-    // Full drives are told only where room on them is what is missing.
+    // Full drives are reported only if space on them would make the write possible.
     let mut full = three.clone();
     full[2].free_bytes = 0;
     let error = place_on(&full, "4+2", FailureDomain::Zone).unwrap_err();
@@ -362,7 +364,7 @@ fn a_zone_is_protected_or_the_write_is_refused() {
 
 #[test]
 fn nodes_are_protected_even_where_zones_are_uneven() {
-    // By zones alone the one node of zone a would get three of six.
+    // Balancing by zone alone would put three of six fragments on the only node of zone a.
     let mut drives: Vec<_> = (0..6).map(|_| drive_in("a", "a1")).collect();
     drives.extend((0..5).map(|node| drive_in("b", &format!("b{node}"))));
     let plan = place_on(&drives, "4+2", FailureDomain::Node).unwrap();

@@ -1,7 +1,9 @@
-//! One body to the drives of several regions at once: all of them hold it, or nobody is told that any does.
+//! Writes one body to the drives of several regions at once. The put succeeds only if every region
+//! succeeds.
 //!
-//! The body is handed on while it comes, at the pace of the slowest region. Each encodes it as it keeps it. The
-//! memory for all is asked for at once, so that two puts never wait for each other's.
+//! The body is forwarded as it arrives, at the speed of the slowest region. Each region's copy is
+//! encoded in its own layout. The memory for all regions is acquired in one step, so that two puts
+//! can't deadlock.
 
 use std::pin::pin;
 
@@ -14,29 +16,30 @@ use tokio::sync::mpsc;
 use super::{Others, PutError, PutSpec, Receipt, memory_reserved};
 use crate::blobs::Blobs;
 
-/// A body that was not put into all regions.
+/// A put that failed in at least one region.
 #[derive(Debug)]
 pub struct NotTogether<E> {
-    /// The region that did not take it; any of them where it is the body's fault.
+    /// The region that failed. If the body was at fault, this can be any region.
     pub region: Region,
-    /// Why.
+    /// The cause.
     pub error: PutError<E>,
-    /// What others have made durable: garbage.
+    /// The receipts of the regions that succeeded. Their fragments are garbage.
     pub left: Vec<Receipt>,
 }
 
-/// The body has ended for a reason that another one tells.
+/// Tells a region's put that the body failed. The actual error is reported separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cut;
 
 impl Blobs {
-    /// Puts one body into several regions: `specs` name the same blob, each another region. A receipt for each.
+    /// Writes one body to several regions and returns a receipt for each. All `specs` must name the
+    /// same blob, each in a different region.
     ///
     /// # Errors
-    /// See [`PutError`], which is of the region that failed first.
+    /// The [`PutError`] of the first region that failed.
     ///
     /// # Panics
-    /// Never: there is a spec for each channel.
+    /// Never, because there is a spec for each channel.
     pub async fn put_together<S, E>(
         &self,
         specs: Vec<PutSpec>,
@@ -84,7 +87,8 @@ impl Blobs {
     }
 }
 
-/// Hands each piece to all, until one of them takes no more; the body's own error.
+/// Forwards each piece of the body to all regions until one of them stops receiving. Returns the
+/// body's error, if any.
 async fn hand_on<E>(
     body: impl Stream<Item = Result<Bytes, E>> + Send,
     senders: Vec<mpsc::Sender<Result<Bytes, Cut>>>,
@@ -96,7 +100,7 @@ async fn hand_on<E>(
             Err(error) => (Err(Cut), Some(error)),
         };
         for sender in &senders {
-            // One that has failed needs no more, and then neither do the others.
+            // If one region has failed, the others need no more data either.
             if sender.send(piece.clone()).await.is_err() && error.is_none() {
                 return None;
             }
@@ -114,7 +118,8 @@ fn judge<E>(
     ended: Vec<Result<Receipt, PutError<Cut>>>,
 ) -> Result<Vec<Receipt>, NotTogether<E>> {
     let mut receipts = Vec::with_capacity(specs.len());
-    // What a body that was cut looks like is told only where nothing else is wrong.
+    // Stopping the body early makes other regions see a length mismatch, so report that only if
+    // there is no other error.
     let (mut reason, mut mismatch) = (None, None);
     for (spec, ended) in specs.iter().zip(ended) {
         let error = match ended {
@@ -146,7 +151,7 @@ fn judge<E>(
     }
 }
 
-/// Pieces that one region may be behind another.
+/// Number of pieces by which one region may lag behind another.
 const IN_BETWEEN: usize = 4;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The fragments of one put, from the first block to the receipt.
+//! Tracks the fragments of one put, from the first block to the receipt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,31 +26,33 @@ mod peers;
 mod rebuild;
 mod replace;
 
-/// Stripes that are kept for a drive that takes over: what is in memory anyway. When the block
-/// after them is in a fragment's queue, the drive has made the fragment's file. It writes in
-/// batches, so a write that fails may be noticed too late for this.
+/// Number of initial stripes kept for replay on a replacement drive. They are in memory anyway. By
+/// the time the next block is in a fragment's queue, the drive has created the fragment's file.
+/// Drives write in batches, so a failed write may be noticed too late for a replay.
 const REPLAY_STRIPES: usize = 2;
 
-/// A drive may set the put's pace while it takes at most this many times as long as the median
-/// drive (and [`STALL`] in all): a debt costs a repair, which reads `k` times what it writes.
+/// A put waits for a slow drive while its total busy time is within this multiple of the median
+/// drive's, plus [`STALL`]. Abandoning the drive costs a repair, which reads `k` times as much as
+/// it writes.
 const SLOW_FACTOR: u32 = 4;
 
-/// How long commits without which the put can't end well are waited for while others could take their
-/// fragments: what is left of [`WRITE_DEADLINE`] is for rebuilding them.
+/// How long to wait for essential commits if other drives could take their fragments. The rest of
+/// [`WRITE_DEADLINE`] is left for rebuilding them.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(WRITE_DEADLINE.as_secs() / 2);
 
-/// The grace for stragglers: this many times what the quorum took, within the bounds.
+/// The grace period for slow commits is this multiple of the time that the quorum took, within the
+/// bounds below.
 const GRACE_FACTOR: u32 = 4;
-/// A drive in good health can pause this long to flush.
+/// A healthy drive can pause this long to flush.
 const GRACE_MIN: Duration = Duration::from_secs(1);
-/// Longer than this a client should not wait for what it does not need.
+/// A client should not wait longer than this for fragments beyond the quorum.
 const GRACE_MAX: Duration = Duration::from_secs(5);
 
-/// One fragment of the put.
+/// The state of one fragment of the put.
 enum Fragment {
-    /// Takes blocks.
+    /// Accepting blocks.
     Open(FragmentWrite, DriveId),
-    /// Was asked to commit.
+    /// The commit was requested.
     Committing(DriveId),
     Durable(DriveId),
     Lost {
@@ -61,7 +63,7 @@ enum Fragment {
 }
 
 impl Fragment {
-    /// The drive that it is meant for.
+    /// Returns the drive assigned to the fragment.
     const fn drive(&self) -> Option<DriveId> {
         match self {
             Self::Open(_, drive) | Self::Committing(drive) | Self::Durable(drive) => Some(*drive),
@@ -69,7 +71,7 @@ impl Fragment {
         }
     }
 
-    /// The drive that has it, or may have it, for good: it was asked to commit there.
+    /// Returns the drive that was asked to commit the fragment, and so may hold it durably.
     const fn committed_on(&self) -> Option<DriveId> {
         match self {
             Self::Committing(drive)
@@ -83,7 +85,7 @@ impl Fragment {
         }
     }
 
-    /// How long its drive has taken for blocks so far.
+    /// Returns the time that the fragment's drive has spent writing blocks so far.
     fn busy(&self) -> Option<Duration> {
         match self {
             Self::Open(write, _) => Some(write.busy()),
@@ -100,12 +102,13 @@ pub(super) struct Writing<'a> {
     rule: WriteRule,
     fragments: Vec<Fragment>,
     spares: Vec<Drive>,
-    /// The first stripes, all that were sent so far; `None` when there have been more.
+    /// All stripes sent so far, for replay. `None` once they are no longer kept.
     replay: Option<Vec<Vec<Bytes>>>,
     strays: Vec<Stray>,
-    /// Fragments whose drives are not asked once more: they were, or have said nothing for long.
+    /// Fragments whose drives are not retried, because they were retried already or timed out.
     given_up: FragmentSet,
-    /// Fragments that were found to be enough, because the others can be rebuilt from them; and when.
+    /// The last set of fragments found sufficient to rebuild the others, and the time of that
+    /// check.
     rebuildable: Option<(FragmentSet, Instant)>,
 }
 
@@ -148,7 +151,7 @@ impl<'a> Writing<'a> {
         writing
     }
 
-    /// Hands the blocks of the next stripe to the fragments.
+    /// Sends the blocks of the next stripe to the fragment writers.
     pub(super) async fn send(&mut self, blocks: Vec<Bytes>) -> Result<(), QuorumLost> {
         let data = blocks.iter().take(self.spec.layout.k().into());
         let counting = &self.shared.counting;
@@ -160,17 +163,18 @@ impl<'a> Writing<'a> {
             stripes.push(blocks);
             self.replace_lost(stripes);
         }
-        // A drive packs such a fragment, and may fail no sooner than at its commit.
+        // A drive packs such a short fragment into a segment, so a failure may not show until the
+        // commit.
         let fits_in_memory = self.spec.layout.stripes(self.spec.len) <= STRIPES_IN_MEMORY;
         self.replay = sent.filter(|stripes| fits_in_memory || stripes.len() <= REPLAY_STRIPES);
         self.check_open()
     }
 
-    /// Waits until the drives have taken all blocks that were sent, and keeps none of them.
+    /// Waits until the drives have written all blocks sent so far, and discards the replay buffer.
     pub(super) async fn settle(&mut self) -> Result<(), QuorumLost> {
         let sent = self.replay.take();
         loop {
-            // A fragment has room for the second marker when its last block is written.
+            // A fragment's queue accepts the second marker only after its last block is written.
             self.deliver(|_| Message::Marker).await;
             self.deliver(|_| Message::Marker).await;
             if sent
@@ -182,7 +186,7 @@ impl<'a> Writing<'a> {
         }
     }
 
-    /// Makes the fragments durable, and says which are.
+    /// Commits the fragments and returns the receipt.
     pub(super) async fn commit(mut self) -> Result<Receipt, QuorumLost> {
         let deadline = Instant::now() + WRITE_DEADLINE;
         self.commit_open().await;
@@ -239,8 +243,8 @@ impl<'a> Writing<'a> {
         )
     }
 
-    /// Hands a message to every open fragment. Those that have ended, or take nothing while the
-    /// others could do without them, are lost.
+    /// Sends a message to every open fragment. A fragment is marked lost if its writer has ended,
+    /// or if it stalls while the put can succeed without it.
     async fn deliver(&mut self, message: impl Fn(usize) -> Message) {
         let (mut taken, mut waiting) = (FragmentSet::default(), FragmentSet::default());
         let mut refused = Vec::new();
@@ -291,8 +295,8 @@ impl<'a> Writing<'a> {
         }
     }
 
-    /// How long to wait for these fragments while the others could do without them: not at all
-    /// where their drives are many times slower than most.
+    /// Returns how long to wait for these fragments when the put can succeed without them. Zero if
+    /// their drives are many times slower than the median.
     fn patience(&self, fragments: FragmentSet) -> Duration {
         let mut busy: Vec<Duration> = self.fragments.iter().filter_map(Fragment::busy).collect();
         busy.sort_unstable();
@@ -312,7 +316,7 @@ impl<'a> Writing<'a> {
         }
     }
 
-    /// Takes note of why a fragment has ended before it was asked to commit.
+    /// Records why a fragment's writer ended before it was asked to commit.
     async fn reap(&mut self, index: usize) {
         if let Fragment::Open(write, drive) = self.take(index) {
             let reason = match write.outcome().await {
@@ -332,7 +336,7 @@ impl<'a> Writing<'a> {
 
     fn lose(&mut self, index: usize, drive: DriveId, reason: String, after_commit: bool) {
         self.shared.health.failed(drive, Use::Write);
-        // Said once for the whole write, when it is over.
+        // Only a debug message, because one warning is logged when the whole write ends.
         tracing::debug!(blob = %self.spec.blob, index, %drive, reason, "a fragment was not written");
         self.fragments[index] = Fragment::Lost {
             drive: Some(drive),
@@ -361,7 +365,7 @@ impl<'a> Writing<'a> {
             if let Some(sent) = &replay {
                 for index in self.replace_lost(sent) {
                     if let Fragment::Open(write, _) = &mut self.fragments[index] {
-                        // If it has failed already, its outcome says so.
+                        // If the writer has already failed, its outcome reports that.
                         write.send(Message::Commit);
                     }
                 }
@@ -410,7 +414,7 @@ impl<'a> Writing<'a> {
         self.leave_stragglers();
     }
 
-    /// What has not committed by now goes on by itself, and is a debt.
+    /// Turns unfinished commits into debts. They continue in the background.
     fn leave_stragglers(&mut self) {
         for index in 0..self.fragments.len() {
             if let Fragment::Committing(drive) = self.fragments[index] {
@@ -419,7 +423,7 @@ impl<'a> Writing<'a> {
         }
     }
 
-    /// How long to wait for the rest once the write rule is met.
+    /// Returns how long to wait for the remaining commits once the write rule is met.
     fn grace(&self, took: Duration) -> Duration {
         let rest = (0..self.fragments.len())
             .filter(|&index| matches!(self.fragments[index], Fragment::Committing(_)));
@@ -442,7 +446,7 @@ impl<'a> Writing<'a> {
         self.those(|fragment| matches!(fragment, Fragment::Durable(_)))
     }
 
-    /// Those that are, or may still become, durable.
+    /// Returns the fragments that are durable or may still become durable.
     fn kept(&self) -> FragmentSet {
         self.those(|fragment| !matches!(fragment, Fragment::Lost { .. }))
     }
@@ -453,7 +457,7 @@ impl<'a> Writing<'a> {
             .collect()
     }
 
-    /// Gives up early when the write rule can't be met any more.
+    /// Fails early if the write rule can no longer be met.
     fn check_open(&mut self) -> Result<(), QuorumLost> {
         let kept = self.kept();
         if self.rule.met_by(kept) || self.can_rebuild_from(kept) {

@@ -1,5 +1,5 @@
-//! A fragment copied from one drive to another, as it is: one read and one write of its length,
-//! where a rebuild reads `k` times as much. Every block is verified on the way.
+//! Copies a fragment unchanged from one drive to another, verifying every block. This reads the
+//! fragment once, whereas a rebuild reads `k` times as much.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
@@ -10,20 +10,20 @@ use crate::blobs::Blobs;
 use crate::check::FragmentCheck;
 use crate::location::Located as _;
 
-/// Why a fragment was not copied, by what the caller does now. Nothing has become visible.
+/// The reason why a fragment was not copied. No new fragment is visible.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CopyError {
-    /// There is no whole fragment to copy: rebuild it from others.
+    /// The source fragment is not intact. Rebuild it from the other fragments.
     #[error("the source fragment is not intact: {0:?}")]
     Source(FragmentCheck),
-    /// It was not begun.
+    /// The copy could not start.
     #[error(transparent)]
     Refused(#[from] RebuildError),
 }
 
 impl Blobs {
-    /// Copies a fragment of a blob from one drive to another, and says what became of it there.
-    /// Record what you are about to do before. The one that is there stays.
+    /// Copies a fragment from one drive to another and returns the outcome on the target. The
+    /// source is kept. The caller must record the intended write beforehand.
     ///
     /// # Errors
     /// See [`CopyError`].

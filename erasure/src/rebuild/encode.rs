@@ -1,4 +1,5 @@
-//! Fragments made anew from the bytes that another region has, where too few of this region's are left.
+//! Rebuilds fragments from another region's copy of the blob, for when too few local fragments
+//! remain.
 
 use std::pin::pin;
 
@@ -13,10 +14,11 @@ use crate::put::memory_needed;
 use crate::stripe::{BodyError, StripeReader};
 
 impl Blobs {
-    /// Like [`Blobs::rebuild`], out of the blob as it is at `from`: its own fragments are not asked for.
+    /// Like [`Blobs::rebuild`], but re-encodes the copy of the blob at `from` and reads no
+    /// fragments of `location`.
     ///
     /// # Errors
-    /// See [`RebuildError`]; then nothing has become visible.
+    /// See [`RebuildError`]. After an error, no new fragment is visible.
     #[boxed]
     pub async fn rebuild_from(
         &self,

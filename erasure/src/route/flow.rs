@@ -1,4 +1,4 @@
-//! One reader on a route: its place in the fair queue, and how fast it consumes the bytes.
+//! One reader on a route: its position in the fair queue, and the rate at which it consumes bytes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +15,14 @@ pub(crate) struct Flow {
     recent: Mutex<Recent>,
 }
 
-/// Sums that decay exponentially, over the time of [`CALLS_AHEAD`] calls in a row.
+/// Exponentially decaying sums, with the duration of [`CALLS_AHEAD`] consecutive calls as the time
+/// constant.
 #[derive(Clone, Copy)]
 struct Recent {
     as_of: Instant,
     consumed_bytes: f64,
     elapsed_secs: f64,
-    /// The part of that time in which the reader waited for blocks.
+    /// The part of `elapsed_secs` in which the reader waited for blocks.
     waited_secs: f64,
 }
 
@@ -39,8 +40,9 @@ impl Flow {
         }
     }
 
-    /// Queues a call for `bytes` at once, and waits for its turn. Fails if the drive's node goes offline meanwhile, as
-    /// the call would have: on a dead link the queue hardly moves.
+    /// Queues a call for `bytes` immediately, and returns a future that waits for its turn. The
+    /// future fails if the drive's node goes offline meanwhile, because the queue of a dead link
+    /// hardly moves.
     pub(crate) fn admit(
         &self,
         store: Arc<dyn FragmentStore>,
@@ -66,7 +68,7 @@ impl Flow {
         }
     }
 
-    /// The reader got a block after waiting so long for it.
+    /// Records that the reader received a block after waiting `waited` for it.
     pub(crate) fn consume(&self, bytes: usize, waited: Duration) {
         let mut recent = self.recent_now();
         recent.consumed_bytes += bytes as f64;
@@ -74,7 +76,8 @@ impl Flow {
         *self.recent.lock() = recent;
     }
 
-    /// The read-ahead that the reader needs: what it would consume during [`CALLS_AHEAD`] calls if it never had to wait.
+    /// Returns the read-ahead that the reader needs: the bytes that it would consume during
+    /// [`CALLS_AHEAD`] calls if it never had to wait.
     pub(crate) fn demand_bytes(&self) -> u64 {
         let recent = self.recent_now();
         let waiting_share = recent.waited_secs / recent.elapsed_secs.max(f64::EPSILON);
@@ -96,10 +99,12 @@ impl Flow {
     }
 }
 
-/// Covers calls that take longer than the average.
+/// Read-ahead, in average call durations. The margin covers slower calls.
 const CALLS_AHEAD: u32 = 3;
-/// A read-ahead that is too short grows up to sixteenfold with each round of calls. On new connections that takes six round trips.
+/// Lets an insufficient read-ahead grow up to sixteenfold with each round of calls. On new
+/// connections, a round takes six round trips.
 const MAX_WAITING_SHARE: f64 = 15.0 / 16.0;
-/// The buffers of a slow client take so much at once, which proves no speed.
+/// Even a slow client's buffers absorb this much at once, so these bytes say nothing about its
+/// speed.
 const BUFFERED_BYTES: f64 = (2 << 20) as f64;
 const CHECK_NODE_EVERY: Duration = Duration::from_millis(500);

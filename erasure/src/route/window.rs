@@ -1,12 +1,16 @@
-//! How many bytes may be in flight on a route: its measured rate times a *horizon*.
+//! The limit on a route's bytes in flight: its measured rate times a duration called the *horizon*.
 //!
-//! The rate is the highest recent delivery rate, sampled as in BBR. On a full link a call takes one horizon, so the
-//! horizon should be as long as a call takes on an idle link, and little more. A call's own duration can't show that: it
-//! includes handshakes, TCP's slow start, lost packets and the disk. The status requests to the nodes include none of
-//! these. So the horizon grows until they wait in a queue, and is then cut by their wait, which drains the queue.
+//! The rate is the highest recent delivery rate, sampled as in BBR. On a saturated link, a call
+//! takes one horizon. The horizon should therefore be only slightly longer than a call takes on an
+//! idle link.
 //!
-//! Busy processors delay status requests too. So on a fast link their wait counts only as far as the fastest recent call
-//! has shared it.
+//! A call's duration does not reveal queueing, because it includes handshakes, TCP slow start,
+//! packet loss and disk time. The status requests to the nodes include none of these. The horizon
+//! therefore grows until status requests show a queueing delay. It is then cut by that delay, which
+//! drains the queue.
+//!
+//! Busy CPUs delay status requests too. On a fast link, their delay therefore counts only up to the
+//! delay of the fastest recent call.
 
 use std::time::Duration;
 
@@ -15,7 +19,7 @@ use tokio::time::Instant;
 
 #[derive(Debug)]
 pub(super) struct Window {
-    /// The highest samples of this period and the one before, in bytes a second.
+    /// The highest rate samples of this period and the previous one, in bytes per second.
     rates: [f64; 2],
     period_began: Instant,
     /// The shortest call since [`Window::observe`] was last called.
@@ -25,11 +29,12 @@ pub(super) struct Window {
     horizon: Duration,
     /// Whether a call has waited since the last status request.
     was_full: bool,
-    /// Status requests that were sent before this don't show the effect of the horizon.
+    /// Status requests sent before this time don't reflect the current horizon.
     settled_at: Instant,
     steps_since_cut: u32,
     cuts_in_a_row: u32,
-    /// Queueing that cuts did not remove. Yielding to it would starve the route.
+    /// Queueing delay that cuts did not remove, and so is caused by other traffic. Backing off for
+    /// it would starve the route.
     foreign_queueing: Duration,
 }
 
@@ -38,7 +43,7 @@ pub(super) struct Window {
 pub(super) struct Sample {
     pub(super) bytes: u64,
     pub(super) took: Duration,
-    /// By all calls during that time.
+    /// Bytes that all calls on the route delivered during this call.
     pub(super) delivered_bytes: u64,
     /// Whether the call had to wait for the window.
     pub(super) waited: bool,
@@ -64,7 +69,7 @@ impl Window {
         ((self.rate() * self.horizon.as_secs_f64()) as u64).max(BLOCK_BYTES)
     }
 
-    /// In bytes a second.
+    /// Returns the estimated rate in bytes per second.
     pub(super) fn rate(&self) -> f64 {
         self.rates[0].max(self.rates[1]).max(MIN_RATE)
     }
@@ -88,7 +93,7 @@ impl Window {
         self.fastest_call = Some(self.fastest_call.map_or(took, |it| it.min(took)));
     }
 
-    /// Starts over: the link may have become much slower.
+    /// Lowers the rate to at most its initial value, because the link may have become much slower.
     pub(super) fn forget_rate(&mut self) {
         self.rates = self.rates.map(|rate| rate.min(INITIAL_RATE));
     }
@@ -149,9 +154,10 @@ impl Window {
 }
 
 const BLOCK_BYTES: u64 = Layout::DEFAULT_BLOCK_LEN as u64;
-/// 5 Mbit/s, which makes the first window one stripe of 4+2.
+/// 5 Mbit/s, which makes the first window about one stripe of 4+2.
 const INITIAL_RATE: f64 = 625_000.0;
-/// 250 Mbit/s. Enough calls end between two observations that one of them meets no other delay than the link's queue.
+/// 250 Mbit/s. At this rate, so many calls end between two observations that one of them is delayed
+/// only by the link's queue.
 const FAST_RATE: f64 = 31_250_000.0;
 const MIN_RATE: f64 = 8192.0;
 /// On an idle link of 100 ms, the window grows eightfold with each round trip.
@@ -159,19 +165,21 @@ const INITIAL_HORIZON: Duration = Duration::from_millis(800);
 /// Well below the two seconds after which a status request counts as lost.
 const MAX_HORIZON: Duration = Duration::from_millis(1200);
 const RATE_PERIOD: Duration = Duration::from_secs(2);
-/// Busy processors delay a status request by less.
+/// Queueing delay that is always tolerated. Busy CPUs delay a status request by less than this.
 const MIN_TOLERATED: Duration = Duration::from_millis(50);
-/// The first cut may rest on a queue that was still growing. With fewer cuts, processes that share a link take each
-/// other's queue for a foreign one, and it never drains.
+/// Consecutive cuts after which the remaining delay is attributed to other traffic. The first cut
+/// may be based on a queue that was still growing. With fewer cuts, processes that share a link
+/// blame each other for the queue, and it never drains.
 const MAX_CUTS_IN_A_ROW: u32 = 4;
-/// If so many steps bring no queue back, the cut was too deep or had another cause.
+/// Number of small increases after a cut. If the queue has not returned by then, the cut was too
+/// deep or had another cause.
 const SMALL_STEPS: u32 = 3;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A second of calls of 400 ms at 100 MB/s. Returns the horizon in milliseconds.
+    /// Simulates one second of 400 ms calls at 100 MB/s. Returns the horizon in milliseconds.
     async fn busy_second(window: &mut Window, queueing_ms: u64) -> u128 {
         let ms = Duration::from_millis;
         tokio::time::advance(ms(1000)).await;

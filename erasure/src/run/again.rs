@@ -1,11 +1,13 @@
-//! The last resort of a read: all blocks are asked for once more before it fails for want of them.
+//! A read's last resort: requests all unavailable blocks again before failing.
 //!
-//! While drives go and others come back, enough of them may be there at every moment, and still a
-//! read may have met each at its worst. So what could not be had is asked for again, of all drives
-//! at once. Where bytes were given already, an error would cut off a client in the middle: there it
-//! is asked for several times, over some seconds, since a drive that is back is opened again only
-//! when it is next looked at. A read that has not begun fails at once: its client is told, and can
-//! retry without the memory that a waiting read holds.
+//! While some drives go offline and others return, enough drives may be online at every moment, and
+//! yet a read may have tried each while it was offline. The failed blocks are therefore requested
+//! again, from all drives at once.
+//!
+//! If the response has begun, an error would truncate it. The read then retries several times over
+//! a few seconds, because a returning drive is reopened only at its next periodic check. A read
+//! that has not begun fails after one immediate retry. Its client gets an error and can retry,
+//! without the read holding memory meanwhile.
 
 use std::time::Duration;
 
@@ -15,19 +17,20 @@ use tokio::time::sleep;
 use super::{Cause, Cell, Run};
 use crate::reading::Wanted;
 
-/// Whether the reader has had bytes already, of this run or of what comes before it.
+/// Whether the reader has already received bytes, from this run or an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Begun {
     No,
     Yes,
 }
 
-/// The pauses before all is asked for again: 7.75 s together. Drives are looked at about once a
-/// second, and on a busy machine one takes a few more to open.
+/// The pauses before each retry, 7.75 s in total. Drives are checked about once a second, and on a
+/// busy machine opening one takes a few seconds more.
 const PAUSES_MS: [u64; 6] = [0, 250, 500, 1000, 2000, 4000];
 
 impl Begun {
-    /// The pause before all is asked for again, after it was asked again so many times.
+    /// Returns the pause before the next retry, or `None` if no retry is left after `asked_again`
+    /// retries.
     fn pause(self, asked_again: usize) -> Option<Duration> {
         let allowed = match self {
             Self::No => &PAUSES_MS[..1],
@@ -38,7 +41,8 @@ impl Begun {
 }
 
 impl Run {
-    /// Asks for all blocks again that could not be had, where that may be of use to the `wanted` one.
+    /// Requests all failed blocks again, if that could make the `wanted` block available. Returns
+    /// whether it retried.
     pub(super) async fn ask_again(&mut self, wanted: Wanted, asked_again: usize) -> bool {
         let Some(pause) = self.begun.pause(asked_again) else {
             return false;
@@ -51,7 +55,7 @@ impl Run {
         let may_come = |run: &Self, fragment: usize| match run.cells[row][fragment] {
             Cell::Unasked | Cell::Asked | Cell::Late | Cell::Have(_) => true,
             Cell::Bad(Cause::Away) => run.reading.drive(fragment).is_some(),
-            // What a drive does not have it will not have in a second either.
+            // A missing block will still be missing a second later, so retry it only once.
             Cell::Bad(Cause::Lost) => asked_again == 0 && run.reading.drive(fragment).is_some(),
             Cell::Bad(Cause::Silent) => false,
         };
@@ -76,7 +80,7 @@ impl Run {
         true
     }
 
-    /// Goes on taking answers in for a while.
+    /// Processes incoming responses for the duration of `pause`.
     async fn take_answers_for(&mut self, pause: Duration) {
         let mut over = std::pin::pin!(sleep(pause));
         loop {

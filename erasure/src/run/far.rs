@@ -1,6 +1,8 @@
-//! A call to a far drive. It waits for its turn on the route first, and only the time after that counts against the drive.
+//! A call to a far drive. It first waits for its turn on the route, and only the time after that
+//! counts as the drive's latency.
 //!
-//! It is a task of its own, so a reader that is not polled for a while neither blocks the route nor distorts its measurements.
+//! It runs in its own task, so that a reader that is not polled for a while neither blocks the
+//! route nor distorts its measurements.
 
 use std::pin::pin;
 use std::time::Duration;

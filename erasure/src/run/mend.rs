@@ -1,4 +1,4 @@
-//! Blocks that do not come from their own drive, or not in time: rebuilt from others of their stripe.
+//! Rebuilds failed or late blocks from other blocks of their stripe.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::health::Use;
 use crate::reading::Unavailable;
 
 impl Run {
-    /// Rebuilds the wanted blocks that are in trouble, or asks for what that takes.
+    /// Rebuilds the wanted blocks that failed or are late, or requests the blocks needed to do so.
     pub(super) async fn mend(&mut self) -> Result<(), Unavailable> {
         let troubled = self.troubled();
         for (&row, fragments) in &troubled {
@@ -26,7 +26,8 @@ impl Run {
         Ok(())
     }
 
-    /// The wanted blocks, by stripe, that will not come from their own drive, or not in time.
+    /// Returns the wanted blocks, by stripe, that failed, are late, or were not requested from
+    /// their own drive.
     fn troubled(&self) -> BTreeMap<usize, Vec<usize>> {
         let mut troubled: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for wanted in &self.wanted {
@@ -63,7 +64,7 @@ impl Run {
         }
     }
 
-    /// Asks so many other drives that, if all answer, the stripe can be rebuilt.
+    /// Requests enough other blocks that the stripe can be rebuilt if all of them arrive.
     fn ask_others(
         &mut self,
         row: usize,
@@ -75,7 +76,8 @@ impl Run {
             .filter(|&other| other >= row)
             .collect();
         loop {
-            // Looked at anew each time: a fragment that was to be asked may prove to be lost.
+            // Recount in each iteration, because a fragment that was about to be requested may turn
+            // out to be lost.
             let have = self.count(row, |cell| !matches!(cell, Cell::Bad(_)));
             if have < self.k() {
                 if self.front_may_come() {
@@ -98,7 +100,7 @@ impl Run {
         }
     }
 
-    /// Whether the block that is to be given next may still come from its own drive.
+    /// Returns whether the next block to return may still arrive from its own drive.
     fn front_may_come(&self) -> bool {
         self.wanted.front().is_some_and(|front| {
             let cell = &self.cells[self.row(front.stripe)][front.fragment];
@@ -106,7 +108,8 @@ impl Run {
         })
     }
 
-    /// A fragment that can still be asked for its block: healthy drives first, then near ones, then punctual ones.
+    /// Returns the best fragment whose block was not requested yet. Prefers healthy drives, then
+    /// near drives, then drives that were not recently late.
     fn best_other(&self, row: usize) -> Option<usize> {
         let health = &self.reading.shared.health;
         let unasked = self.cells[row].iter().enumerate();

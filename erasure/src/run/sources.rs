@@ -1,13 +1,15 @@
-//! Which blocks of a stripe are asked for first: the wanted ones, or nearer ones to rebuild them from.
+//! Decides which blocks of a stripe to request first: the wanted blocks, or nearer blocks to
+//! rebuild them from.
 //!
-//! Any `k` blocks of a stripe give all others. Traffic between zones costs money in clouds and time
-//! everywhere; a block is decoded in a thousandth of that. So the blocks of the own zone are read and the
-//! others rebuilt, wherever fewer blocks come from other zones that way.
+//! Any `k` blocks of a stripe determine all others. Traffic between zones adds latency and, in
+//! clouds, costs money, whereas decoding a block costs a thousandth of that. The blocks in this
+//! process's zone are therefore read and the others rebuilt, whenever that fetches fewer blocks
+//! from other zones.
 
 use crate::quorum::FragmentSet;
 
-/// The blocks to ask for, where `wanted` are needed. `well`: those whose drives are worth asking; `near`:
-/// those in the own zone.
+/// Returns the blocks to request in order to obtain `wanted`. `well` are the blocks on healthy
+/// drives, and `near` are those in this process's zone.
 pub(crate) fn sources(
     wanted: FragmentSet,
     well: FragmentSet,
@@ -60,7 +62,8 @@ mod tests {
             if gives_all(asked) {
                 assert_eq!(far(asked, near), least, "{wanted:?} {well:?} {near:?}");
             } else {
-                // A wanted block is in trouble: what it takes to rebuild it is asked for next.
+                // A wanted block is on an unhealthy drive. The blocks needed to rebuild it are
+                // requested later.
                 assert!(far(asked, near) <= least, "{wanted:?} {well:?} {near:?}");
             }
         }

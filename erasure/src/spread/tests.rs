@@ -1,4 +1,5 @@
-//! What is placed while all is well stays, and what was placed in need ends as well as that.
+//! Tests that blobs placed on a healthy cluster don't move, and that blobs placed during an outage
+//! end up equally well spread.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use super::*;
 use crate::placement::{Want, place};
 use crate::testing::{drive_in, pool, region};
 
-/// Drives by the zone and node of each: `a1 a1 a2 b1`.
+/// Builds drives from node names whose first letter is the zone, such as `a1 a1 a2 b1`.
 fn drives(names: &str) -> Vec<Drive> {
     let names = names.split_whitespace();
     names.map(|name| drive_in(&name[..1], name)).collect()
@@ -28,7 +29,7 @@ fn lies_on(layout: Layout, on: &[Option<DriveId>]) -> BlobLocation {
     }
 }
 
-/// A blob at 4+2 on the drives with these numbers.
+/// Returns a blob at 4+2 on the drives with these indices.
 fn blob(drives: &[Drive], on: [usize; 6]) -> BlobLocation {
     let on = on.map(|at| Some(drives[at].id));
     lies_on("4+2".parse().unwrap(), &on)
@@ -126,13 +127,14 @@ fn a_fragment_that_is_owed_has_its_place_kept() {
 
 #[test]
 fn a_zone_of_one_node_takes_what_lets_any_zone_go() {
-    // Written without zone b: three in zone a are too many, and the one node of zone b has to take two.
+    // The blob was written without zone b. Three fragments in zone a are too many, so the only node
+    // of zone b must take two.
     let drives = drives("a1 a2 a3 a3 b1 b1 c1 c1");
     let written = blob(&drives, [0, 1, 2, 3, 6, 7]);
     let spread = moved(&written, &moves(&drives, &written));
     assert_eq!(counts(&drives, &spread, FailureDomain::Zone), [2, 2, 2]);
 
-    // Two zones can't protect 4+2, so nodes stay as even as they were put.
+    // With two zones, 4+2 can't survive a zone loss, so the blob stays evenly spread over nodes.
     let uneven = super::tests::drives("a1 a1 a1 b1 b2 b3 b4 b5");
     let by_node = blob(&uneven, [0, 3, 4, 5, 6, 7]);
     assert_eq!(moves(&uneven, &by_node), []);

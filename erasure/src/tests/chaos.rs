@@ -1,4 +1,4 @@
-//! Many seeds of everything at once: whatever fails, a byte that comes out is right.
+//! Randomized tests that combine all faults. Whatever fails, every returned byte must be correct.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ fn write_fault(rng: &mut StdRng) -> Fault {
     .unwrap()
 }
 
-/// Breaks a fragment's drive or the fragment itself, for good or for a while.
+/// Breaks a fragment or its drive, permanently or temporarily.
 fn break_one(lab: &Lab, receipt: &Receipt, index: usize, rng: &mut StdRng) {
     let location = location(receipt);
     let (drive, id) = location.fragments().nth(index).unwrap();
@@ -63,7 +63,7 @@ fn break_one(lab: &Lab, receipt: &Receipt, index: usize, rng: &mut StdRng) {
     }
 }
 
-/// All bytes that come out, and how it ended.
+/// Reads a range. Returns the bytes received and the error, if any.
 async fn drain(lab: &Lab, receipt: &Receipt, from: u64, to: u64) -> (Vec<u8>, Option<GetError>) {
     let mut stream = lab.blobs.get(location(receipt), from..to);
     let mut got = Vec::new();

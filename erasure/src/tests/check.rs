@@ -1,4 +1,5 @@
-//! A fragment is good only if all of it is, and a new place for one shares no drive with another.
+//! Tests that fragment checks cover every block, and that a new target never holds another fragment
+//! of the blob.
 
 use std::assert_matches;
 use std::collections::BTreeSet;

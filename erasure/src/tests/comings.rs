@@ -1,5 +1,6 @@
-//! Drives that go while others return, and more gone than there is parity: at each moment enough are
-//! there, or it is an error and never a panic.
+//! Tests with drives that go offline while others return, and with more offline drives than parity
+//! fragments. An operation must succeed if enough drives are online at every moment, and must
+//! otherwise fail without a panic.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ fn drives_of(receipt: &Receipt, fragments: &[usize]) -> Vec<DriveId> {
     fragments.iter().map(|&it| drives[it].unwrap()).collect()
 }
 
-/// All sets of `count` out of six fragments.
+/// Returns all subsets of `count` of the six fragments.
 fn sets_of(count: u32) -> impl Iterator<Item = Vec<usize>> {
     let sets = (0..1_u32 << 6).filter(move |set| set.count_ones() == count);
     sets.map(|set| (0..6).filter(|&it| set & (1 << it) != 0).collect())
@@ -29,7 +30,7 @@ fn sets_of(count: u32) -> impl Iterator<Item = Vec<usize>> {
 
 #[tokio::test(start_paused = true)]
 async fn two_drives_return_while_two_others_go_at_any_point_of_a_read() {
-    // One stripe, and then three runs at once.
+    // The read takes one stripe, and then three concurrent runs.
     let data = bytes(90 * STRIPE, 1);
     let mut other_drives = 0;
     for first in sets_of(2) {
@@ -59,7 +60,8 @@ async fn a_read_that_has_begun_waits_for_drives_that_are_noticed_late() {
         lab.store.away(&drives_of(&receipt, &[0, 1]));
         let mut stream = lab.blobs.get(location(&receipt), 0..receipt.len);
         let mut got = stream.next().await.unwrap().unwrap().to_vec();
-        // Two are gone at once; that the two others are back shows only later.
+        // Two more drives go offline immediately. The return of the first two is noticed only
+        // later.
         lab.store.away(&drives_of(&receipt, &[0, 1, 2, 3]));
         let store = lab.store.clone();
         tokio::spawn(async move {
@@ -147,7 +149,7 @@ async fn what_another_run_found_lost_is_not_waited_for() {
         stripe: 0,
     });
     let mut run = Run::start(Arc::clone(&reading), 0..1, wanted, Begun::No);
-    // After this run has begun, and before it asks for parity.
+    // The parity is found missing after this run has begun, but before it requests parity.
     reading.gone(4);
     reading.gone(5);
     let error = run.next().await.unwrap().unwrap_err();

@@ -1,4 +1,5 @@
-//! Far drives, in simulated time: the bytes that a link carries, and those that wait in its queue.
+//! Tests of reads from far drives in simulated time, which measure the link's utilization and its
+//! queue.
 
 mod laggards;
 mod link;
@@ -22,7 +23,7 @@ use crate::testing::{drive_in, store_of};
 use crate::{BlobStream, Blobs, Config, NoObserver};
 
 const BLOCK: u64 = 128 << 10;
-/// In bytes a second.
+/// One Mbit/s in bytes per second.
 const MBIT: u64 = 125_000;
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -50,7 +51,7 @@ async fn blob(lab: &Lab, mib: usize) -> BlobLocation {
     location(&lab.blobs.put(spec("4+2", mib << 20), body).await.unwrap())
 }
 
-/// A download of an object that has the same blob as each of its parts.
+/// Starts a download of an object whose parts are all the same blob.
 fn download(blobs: &Blobs, part: &BlobLocation, parts: usize) -> BlobStream {
     let (blobs, part) = (blobs.for_download(), part.clone());
     (0..parts).for_each(|_| blobs.announce(part.clone(), 0..part.len));
@@ -61,7 +62,7 @@ fn drain(stream: BlobStream) {
     tokio::spawn(stream.for_each(|block| async { drop(block.unwrap()) }));
 }
 
-/// Keeps so many region copies running.
+/// Keeps `at_once` region copies running.
 fn copy(blobs: &Blobs, blob: &BlobLocation, at_once: usize) {
     for _ in 0..at_once {
         let (blobs, blob) = (blobs.for_region_copies(), blob.clone());
@@ -72,7 +73,7 @@ fn copy(blobs: &Blobs, blob: &BlobLocation, at_once: usize) {
 
 #[derive(Debug)]
 struct Load {
-    /// Of the bytes that the link could have carried.
+    /// Utilization of the link's capacity.
     percent: u64,
     mean_queued_bytes: u64,
 }
@@ -157,7 +158,7 @@ async fn a_backlog_fills_a_link_without_a_standing_queue() {
         let workers: Vec<_> = (0..processes).map(|_| process(&link, 1 << 30)).collect();
         workers.iter().for_each(|it| copy(it, &blob, 16));
         sleep(10 * SECOND).await;
-        // One round trip's worth, and the calls that can't be split.
+        // Allow a queue of one round trip's bytes, plus the calls that can't be split.
         loads.push((
             load(&link, 90).await,
             mbit * MBIT / 10 + 2 * processes * BLOCK,
@@ -228,7 +229,7 @@ async fn long_read_aheads_leave_half_of_the_budget() {
     (0..3).for_each(|_| drain(download(&blobs, &blob, 100)));
     for _ in 0..100 {
         sleep(SECOND / 50).await;
-        // And a single block of each download.
+        // The limit includes a single block for each download.
         assert!(blobs.memory_use().reads_bytes <= (32 << 20) + 3 * 6 * BLOCK);
     }
 }
@@ -338,7 +339,7 @@ async fn fast_local_reads_do_not_make_far_ones_late() {
     assert!(lab.store.take_reads().iter().all(|read| read.index.0 < 4));
     assert_eq!(health.hedge_after(), local);
 
-    // A drive that hangs there is still read around.
+    // A far drive that hangs is still bypassed.
     lab.store
         .fault(receipt.placement.drives[0].unwrap(), MemoryFault::HangRead);
     assert_eq!(lab.get(&receipt).await.unwrap(), data);

@@ -1,4 +1,4 @@
-//! Gets: ranges, what is read for them, slow and failing drives.
+//! Tests of gets: ranges, the blocks read for them, and slow or failing drives.
 
 use std::assert_matches;
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ fn drive(receipt: &Receipt, fragment: usize) -> DriveId {
     receipt.placement.drives[fragment].unwrap()
 }
 
-/// Every block that was read, and that no block was read twice.
+/// Returns every block that was read, and asserts that none was read twice.
 fn blocks_read(lab: &Lab) -> BTreeSet<(u8, u64)> {
     let mut blocks = BTreeSet::new();
     for read in lab.store.take_reads() {
@@ -109,7 +109,7 @@ async fn consecutive_small_blocks_are_read_in_one_call() {
     let receipt = lab.put(LAYOUT, &data).await;
     assert_eq!(lab.get(&receipt).await.unwrap(), data);
     let reads = lab.store.take_reads().len();
-    // One stripe for the first byte, then 32 (512 KiB) at a time, of four fragments.
+    // One stripe for the first byte, then 32 stripes (512 KiB) at a time, each from four fragments.
     assert_eq!(reads, (1 + 320 / 32) * 4);
 }
 
@@ -199,7 +199,7 @@ async fn a_slow_block_that_comes_first_is_welcome() {
     let lab = Lab::with_short_runs(6);
     let data = bytes(STRIPE, 1);
     let receipt = lab.put(LAYOUT, &data).await;
-    // Late, but its replacements are later.
+    // This read is late, but the hedged reads take even longer.
     let late = HEDGE_INITIAL + Duration::from_millis(10);
     lab.store.fault(drive(&receipt, 0), Fault::SlowRead(late));
     for fragment in [4, 5] {

@@ -1,4 +1,4 @@
-//! The transfers that reach hard disks with a cold cache. On a busy disk each costs a seek.
+//! Counts the transfers that reach hard disks with a cold cache. On a busy disk, each costs a seek.
 
 use std::time::Duration;
 
@@ -68,12 +68,12 @@ impl Disks {
         self.disks.iter().for_each(|it| it.1.start_cold_hard_disk());
     }
 
-    /// Of the data fragments' disks.
+    /// Returns the transfers of the disks that hold the data fragments.
     fn data_transfers(&self, location: &BlobLocation) -> [Transfers; 4] {
         [0, 1, 2, 3].map(|fragment| self.disk_of(location, fragment).1.transfers())
     }
 
-    /// Downloads a range as a client that is too slow for a read-ahead in memory.
+    /// Downloads a range as a client that is too slow to get an in-memory read-ahead.
     async fn play(&self, location: &BlobLocation, range: std::ops::Range<usize>) -> Bytes {
         let range = range.start as u64..range.end as u64;
         let mut stream = self.blobs.for_download().get(location.clone(), range);
@@ -98,7 +98,8 @@ async fn never_late<T>(reads: impl Future<Output = T>) -> T {
 
 #[test]
 fn a_slow_download_reads_windows_that_grow_and_end_with_its_range() {
-    // The first two windows are requested together. On another thread, the second could read the head first.
+    // The first two windows are requested together. With a second thread, the second window could
+    // read the fragment's header first.
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.max_blocking_threads(1).enable_all().build();
     runtime.unwrap().block_on(async {
@@ -108,7 +109,7 @@ fn a_slow_download_reads_windows_that_grow_and_end_with_its_range() {
         assert!(never_late(disks.play(&location, 0..16 * MIB)).await == data[..16 * MIB]);
         assert!(disks.blobs.counters().reads > 60, "it was read in pieces");
         for transfers in disks.data_transfers(&location) {
-            // 1, 1 and 2 MiB, the first with the head.
+            // Windows of 1, 1 and 2 MiB. The first includes the header.
             assert_eq!(transfers.reads, 3);
             assert_eq!(transfers.read_bytes as usize, 4 * MIB + 8 * KIB);
         }
@@ -185,7 +186,8 @@ async fn fragments_that_share_a_disk_are_written_in_long_pieces() {
     header.id.blob = BlobId::generate();
     let (drive, disk) = disks.disk_of(&other, 0);
     let _other_writer = disks.store.create(*drive, header).await.unwrap();
-    // A part in one piece. A longer fragment in pieces of 4 MiB, and its rest with the head.
+    // A part takes one write. A longer fragment is written in pieces of 4 MiB, and its remainder
+    // together with the header.
     for (len, writes) in [(8 * MIB, 1), (20 * MIB, 2)] {
         disks.cool();
         disks.put(&bytes(len, 7)).await;
@@ -221,7 +223,7 @@ async fn a_rebuilt_part_is_read_in_one_piece_from_each_disk_and_read_back_in_one
     assert_eq!(rebuilt.unwrap(), [Rebuilt::Written]);
     let check = disks.blobs.check_fragment(&location, index, *drive).await;
     assert_eq!(check, crate::FragmentCheck::Good);
-    // The head, and then the blocks past the cache.
+    // One read for the header, and one for the blocks, which bypasses the cache.
     assert_eq!(disks.data_transfers(&location).map(|it| it.reads), [2; 4]);
     assert_eq!(
         (disk.transfers().reads, disk.transfers().growing_syncs),

@@ -1,11 +1,11 @@
-//! Every layout, length and loss that a layout promises to survive.
+//! Tests every layout with boundary lengths and with every loss that the layout must survive.
 
 use holdfast_types::Layout;
 
 use super::{Lab, bytes, location, read};
 use crate::{Damage, GetError};
 
-/// Lengths around every edge of a layout's blocks and stripes.
+/// Returns lengths around the block and stripe boundaries of a layout.
 fn edges(layout: Layout) -> Vec<usize> {
     let block = layout.block_len() as usize;
     let stripe = layout.stripe_data_len() as usize;
@@ -50,7 +50,7 @@ async fn every_k_and_m_survives_the_loss_of_any_m_drives() {
             let data = bytes(layout.stripe_data_len() as usize + 777, u64::from(k));
             let receipt = lab.put(&layout.to_string(), &data).await;
             let fragments: Vec<_> = location(&receipt).fragments().collect();
-            // Data first: each of them has to be rebuilt.
+            // Lose data fragments first, because each of them must be rebuilt.
             for (drive, id) in fragments.iter().take(usize::from(m)) {
                 assert!(lab.store.lose(*drive, id));
             }
@@ -119,7 +119,7 @@ async fn every_combination_of_m_losses_is_read_and_reported_and_none_of_m_plus_1
     }
 }
 
-/// Whether a lost fragment is one that a read takes its bytes from.
+/// Returns whether the lost fragments include one that a read would take its bytes from.
 fn data_is_lost(layout: Layout, lost: u32) -> bool {
     match layout {
         Layout::Copies { n } => lost.count_ones() == u32::from(n),

@@ -1,4 +1,5 @@
-//! However many requests come at once, the blocks that they hold stay within the budget.
+//! Tests that the blocks held by requests stay within the budget, however many requests arrive at
+//! once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +18,7 @@ const LAYOUT: &str = "4+2/4096";
 const STRIPE: u64 = 4 * 4096;
 const CHUNK: u64 = 4096;
 
-/// A body without end that counts what is taken from it.
+/// Returns an endless body that counts the bytes read from it.
 fn counted(taken: &Arc<AtomicU64>) -> impl futures::Stream<Item = Result<Bytes, !>> + use<> {
     let taken = Arc::clone(taken);
     stream::repeat_with(move || {
@@ -40,13 +41,13 @@ async fn puts_take_no_more_from_their_clients_than_the_budget_holds() {
             tokio::spawn(async move { blobs.put(spec(LAYOUT, 1 << 30), body).await.map(drop) })
         })
         .collect();
-    // Nothing that was taken has left memory: no drive takes a block.
+    // No drive accepts a block, so all bytes read from the bodies are still in memory.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let need = put::memory_reserved(LAYOUT.parse().unwrap(), 1 << 30);
     assert_eq!(need, 6 * 4096);
     let held = lab.blobs.memory_use().writes_bytes;
     assert!((limit - need..=limit).contains(&held));
-    // Those that came while less than half was in use have two stripes more.
+    // Puts that started while less than half of the budget was in use hold two more stripes.
     let at_once = held / need - 2 * (limit / 2 / (3 * need));
     let taken = taken.load(Ordering::SeqCst);
     assert!(taken > at_once * STRIPE, "they do read ahead");
@@ -152,7 +153,7 @@ fn a_small_request_takes_a_small_share() {
 
 #[tokio::test]
 async fn a_get_and_a_put_of_the_same_process_do_not_wait_for_each_other() {
-    // As a re-encode does it; one budget for both would be used up by the get.
+    // Re-encoding does this. With a single budget for both, the get would exhaust it.
     let lab = Lab::over(store_with(6), 8192);
     let data = bytes(10 * STRIPE as usize, 1);
     let receipt = lab.put(LAYOUT, &data).await;

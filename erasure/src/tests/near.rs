@@ -1,4 +1,4 @@
-//! Reads take what they can from their own zone, and lose nothing by it.
+//! Tests that reads prefer their own zone without losing fault tolerance.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn lab() -> Lab {
     Lab::over(store_of(drives.collect()), 64 << 20)
 }
 
-/// Reads a range and says how many blocks came from the zone `a`, and how many from others.
+/// Reads a range. Returns the numbers of blocks that came from zone `a` and from other zones.
 async fn traffic(lab: &Lab, receipt: &Receipt, range: Range<usize>, data: &[u8]) -> (u64, u64) {
     lab.store.take_reads();
     let asked = range.start as u64..range.end as u64;

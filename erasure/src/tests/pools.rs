@@ -10,7 +10,7 @@ use super::{Lab, spec};
 use crate::testing::{drive_in, region, store_of};
 use crate::{DriveUsage, PutSpec, Spread};
 
-/// Drives on one node, so many of each class.
+/// Returns drives on one node, with the given number of each class.
 fn drives(classes: &[(&str, usize)]) -> Vec<Drive> {
     let drive = |class: &str| Drive {
         class: class.parse().unwrap(),

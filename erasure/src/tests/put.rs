@@ -1,4 +1,5 @@
-//! Puts: bad bodies, drives that fail at each step, stalls, stragglers, clients that leave.
+//! Tests of puts: invalid bodies, drive failures at each step, stalls, slow commits and client
+//! disconnects.
 
 use std::assert_matches;
 use std::pin::pin;
@@ -21,7 +22,7 @@ use crate::{Debt, PutError, PutSpec, Rebuilt};
 const STRIPE: usize = 4 * 4096;
 const LAYOUT: &str = "4+2/4096";
 
-/// The drives by the fragment that they hold, in a put that nothing disturbed.
+/// Returns the ids of all drives in the store.
 fn drives(lab: &Lab) -> Vec<DriveId> {
     lab.store.drives().iter().map(|drive| drive.id).collect()
 }
@@ -126,12 +127,12 @@ async fn five_of_six_drives_take_a_write_and_the_sixth_fragment_is_owed() {
     assert_eq!(lab.get(&receipt).await.unwrap(), data);
 }
 
-/// A put of `stripes` stripes while one of `count` drives has a fault. Asserts that the bytes can
-/// be read, and gives the receipt and the drive.
+/// Puts `stripes` stripes while one of `count` drives has a fault. Asserts that the blob is
+/// readable, and returns the receipt and the faulty drive.
 async fn put_with(fault: Fault, count: usize, stripes: usize) -> (Lab, crate::Receipt, DriveId) {
     let lab = Lab::new(count);
     let data = bytes(stripes * STRIPE - 5, 1);
-    // The seed is fixed: a first put shows which drive the next lab's put gives fragment 1.
+    // The seed is fixed, so a dry run shows which drive gets fragment 1 in the next setup.
     let dry = lab.put(LAYOUT, &data).await;
     let bad = dry.placement.drives[1].unwrap();
     let lab = Lab::over(store_of(lab.store.drives()), 64 << 20);
@@ -289,7 +290,7 @@ async fn the_others_commit_while_a_stalled_drive_is_waited_for() {
     for drive in drives(&lab) {
         lab.store.fault(drive, Fault::SlowCommit(STALL / 2));
     }
-    // The last block is queued behind this one, so the commit finds no room.
+    // The last block is queued behind this one, so the queue has no space for the commit.
     lab.store.fault(drives(&lab)[3], Fault::HangWrite(4));
     let start = Instant::now();
     assert_eq!(lab.put(LAYOUT, &bytes(6 * STRIPE, 1)).await.debts.len(), 1);
@@ -299,7 +300,7 @@ async fn the_others_commit_while_a_stalled_drive_is_waited_for() {
 #[tokio::test(start_paused = true)]
 async fn a_rebuild_that_runs_out_of_time_names_what_it_has_committed() {
     let data = bytes(8 * STRIPE, 1);
-    // The seed is fixed: a first put shows which drives are spare.
+    // The seed is fixed, so a dry run shows which drives are spares.
     let dry = Lab::new(8);
     let chosen = dry.put(LAYOUT, &data).await.placement.drives;
     let lab = Lab::over(store_of(dry.store.drives()), 64 << 20);
@@ -308,7 +309,8 @@ async fn a_rebuild_that_runs_out_of_time_names_what_it_has_committed() {
     for drive in chosen.iter().flatten().take(2) {
         lab.store.fault(*drive, Fault::Write(5));
     }
-    // At the deadline this spare has no room for its commit yet, and the other one has committed.
+    // At the deadline, this spare's queue has no space for its commit yet, and the other spare has
+    // committed.
     let per_block = WRITE_DEADLINE * 2 / 13;
     lab.store.fault(spares[0], Fault::SlowWrite(per_block));
     let Err(PutError::Quorum(lost)) = lab.try_put(LAYOUT, &data).await else {
@@ -444,7 +446,7 @@ async fn a_client_that_leaves_at_any_moment_leaves_no_half_fragment() {
             0,
             "after {polls} polls"
         );
-        // The test store refuses a commit without all blocks, so what is there is whole.
+        // The test store refuses a commit without all blocks, so every stored fragment is complete.
         let seen = lab.store.fragment_count();
         assert!(
             seen <= 6 && (!done || seen == 6),

@@ -1,4 +1,4 @@
-//! Rebuilds give the very same fragments, and deletes say what is gone.
+//! Tests that rebuilds reproduce fragments exactly, and that deletes report their outcomes.
 
 use std::assert_matches;
 

@@ -1,4 +1,4 @@
-//! Memory follows a client's speed: what slow and paused downloads and uploads hold, and that they all complete.
+//! Tests that slow and paused downloads and uploads hold little memory, and that they all complete.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::{BlobStream, Receipt};
 const BLOCK: usize = 128 << 10;
 const SMALL_LAYOUT: &str = "4+2/4096";
 const SMALL_STRIPE: usize = 4 * 4096;
-/// With its parity.
+/// Memory of one small stripe, including its parity.
 const SMALL_STRIPE_MEMORY: u64 = 6 * 4096;
 const PAUSE: Duration = Duration::from_secs(2);
 
@@ -28,7 +28,7 @@ fn download(lab: &Lab, receipt: &Receipt) -> BlobStream {
     blobs.get(location(receipt), 0..receipt.len)
 }
 
-/// Takes so many blocks, and pauses after each.
+/// Consumes `blocks` blocks, and pauses after each.
 async fn take(stream: &mut BlobStream, blocks: usize, pause: Duration) -> Vec<u8> {
     let mut taken = Vec::new();
     for _ in 0..blocks {
@@ -38,13 +38,13 @@ async fn take(stream: &mut BlobStream, blocks: usize, pause: Duration) -> Vec<u8
     taken
 }
 
-/// Calls to drives since the last count, and the blocks that they read.
+/// Returns the number of drive calls since the last count, and the number of blocks that they read.
 fn reads(lab: &Lab) -> (usize, u64) {
     let reads = lab.store.take_reads();
     (reads.len(), reads.iter().map(|read| read.count).sum())
 }
 
-/// A body that pauses at these offsets.
+/// Returns a body that pauses at these offsets.
 fn pausing(data: &Bytes, offsets: &[usize]) -> impl Stream<Item = Result<Bytes, !>> + Send + use<> {
     let (offsets, mut at) = (offsets.to_vec(), 0);
     body(data, 4096).then(move |piece| {
@@ -103,7 +103,7 @@ async fn read_ahead_ends_with_a_pause_and_returns_with_the_speed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_thousand_paused_downloads_hold_nothing_and_all_complete() {
-    // Enough for the read-ahead of three.
+    // Enough memory for the read-ahead of three downloads.
     let lab = Lab::over(store_with(6), 16 << 20);
     let data = bytes(8 * BLOCK, 1);
     let receipt = lab.put("4+2", &data).await;
@@ -226,7 +226,7 @@ async fn a_new_download_does_not_queue_behind_slow_ones() {
     for drive in lab.store.drives() {
         lab.store.fault(drive.id, Fault::SlowRead(call));
     }
-    // More than may read ahead on trial.
+    // More new downloads than the trial budget has read-ahead for.
     let mut new: Vec<_> = (0..150).map(|_| download(&lab, &receipt)).collect();
     let first_blocks = async {
         sleep(call / 4).await;

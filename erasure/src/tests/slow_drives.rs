@@ -1,4 +1,4 @@
-//! Writes avoid slow drives, and keep their protection. The clock is simulated.
+//! Tests that writes avoid slow drives without losing fault tolerance. The clock is simulated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::testing::{drive_in, store_of};
 
 const DELAY: Duration = Duration::from_millis(300);
 
-/// Eight nodes. Zone c has only two, so it needs both for 4+2.
+/// Creates eight nodes. Zone c has only two, so 4+2 needs both of them.
 fn cluster(drives_per_node: usize, slow_nodes: &[&str]) -> Lab {
     let nodes = ["a1", "a2", "a3", "b1", "b2", "b3", "c1", "c2"].repeat(drives_per_node);
     let drives = nodes.iter().map(|node| drive_in(&node[..1], node));
@@ -26,7 +26,8 @@ fn cluster(drives_per_node: usize, slow_nodes: &[&str]) -> Lab {
     lab
 }
 
-/// How many of 200 writes, ten a second, use the node. Each must lie on six nodes, two in each zone.
+/// Performs 200 writes, ten per second, and returns how many use `node`. Asserts that each uses six
+/// nodes, two in each zone.
 async fn writes_on(lab: &Lab, node: &str) -> usize {
     let mut count = 0;
     for _ in 0..200 {

@@ -1,4 +1,5 @@
-//! Puts that lose more drives on the way than the write rule allows, and end well on others.
+//! Tests of puts that lose more drives mid-write than the write rule allows, and succeed on other
+//! drives.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -30,7 +31,8 @@ fn in_zone(lab: &Lab, zone: &str) -> Vec<DriveId> {
     inside.map(|drive| drive.id).collect()
 }
 
-/// Every fragment of the store is in the receipt, and is where it says.
+/// Asserts that the receipt accounts for every fragment in the store, and that each is on the drive
+/// that the receipt names.
 fn nothing_is_unknown(lab: &Lab, receipt: &Receipt) {
     let location = location(receipt);
     let mut known: Vec<_> = location.fragments().collect();
@@ -45,7 +47,7 @@ fn nothing_is_unknown(lab: &Lab, receipt: &Receipt) {
     assert_eq!(lab.blobs.memory_use().reads_bytes, 0);
 }
 
-/// How many fragments are left when the fullest node goes too.
+/// Returns the number of fragments left if the node with the most fragments also fails.
 fn without_a_node(lab: &Lab, receipt: &Receipt) -> usize {
     let mut nodes: BTreeMap<(String, String), usize> = BTreeMap::new();
     let has_one = |drive: &Drive| receipt.placement.drives.contains(&Some(drive.id));
@@ -55,7 +57,7 @@ fn without_a_node(lab: &Lab, receipt: &Receipt) -> usize {
     nodes.values().sum::<usize>() - nodes.values().max().unwrap()
 }
 
-/// The drives that write nothing.
+/// Returns the drives with no write in progress.
 fn idle(store: &MemoryStore) -> impl Iterator<Item = Drive> {
     let busy: Vec<DriveId> = store.writing().into_iter().map(|it| it.0).collect();
     let drives = store.drives().into_iter();
@@ -90,7 +92,7 @@ async fn a_zone_that_goes_at_any_point_of_a_put_does_not_end_it() {
     }
 }
 
-/// A put of 20 stripes at whose ninth something happens.
+/// Puts 20 stripes, and calls `happens` at the ninth.
 async fn put_while(
     lab: &Lab,
     protect: FailureDomain,
@@ -126,7 +128,8 @@ async fn where_zones_are_protected_two_of_them_are_too_few() {
         let lost = lost.await.unwrap_err();
         assert_eq!(lost.durable, 4, "{lost}");
         tokio::time::sleep(Duration::from_secs(1)).await;
-        // Where it is known that no drives can take the place of those, it does not wait for the end.
+        // If the put knows that no drives can replace the failed ones, it fails before the body
+        // ends.
         let left = if is_noticed { 0 } else { 4 };
         assert_eq!((lost.left.len(), lab.store.fragment_count()), (left, left));
     }
@@ -145,7 +148,7 @@ async fn drives_that_fail_at_the_rebuilding_are_replaced_too() {
         let (store, away) = (lab.store.clone(), in_zone(&lab, "a"));
         let receipt = put_while(&lab, FailureDomain::Drive, move || {
             store.away(&away);
-            // One drive of each other zone, where two could take a fragment.
+            // Fail one drive in each other zone, where two drives could take a fragment.
             let fail = idle(&store).filter(|drive| drive.zone != "a" && drive.node == "1");
             fail.for_each(|drive| store.fault(drive.id, fault));
         });
@@ -177,7 +180,8 @@ async fn what_can_not_be_rebuilt_in_time_is_an_error_that_names_what_is_left() {
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_whose_answer_is_lost_is_found_done() {
-    // One that was asked for twice is known to be done, whatever the others say.
+    // A commit that was requested twice is recognized as successful, whatever the other drives
+    // report.
     for (fault, count) in [(Fault::LostReply, 4), (Fault::Twice, 1), (Fault::Twice, 6)] {
         let lab = Lab::new(6);
         for drive in &lab.store.drives()[..count] {

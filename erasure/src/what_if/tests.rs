@@ -1,5 +1,5 @@
-//! The answers against the code that they are about: every choice that placement could make, and
-//! real puts and gets with the drives taken away.
+//! Checks the predictions against every choice that placement could make, and against real puts and
+//! gets with the drives offline.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use super::*;
 use crate::testing::{drive_in, pool, store_of};
 use crate::{Blobs, Config, NoObserver, PutSpec};
 
-/// Drives by zone: each string is a zone, each letter a drive on the node of that letter.
+/// Builds drives by zone. Each string is a zone, and each letter is a drive on the node named by
+/// that letter.
 fn topology(zones: &[&str]) -> Vec<Drive> {
     let mut drives = Vec::new();
     for (at, nodes) in zones.iter().enumerate() {
@@ -57,9 +58,9 @@ const CASES: &[(&[&str], &str, FailureDomain)] = &[
     (&["aa", "aa"], "1+1", FailureDomain::Zone),
 ];
 
-/// The most fragments in `gone` over every choice that placement could make.
+/// Returns the maximum number of fragments in `gone` over every choice that placement could make.
 fn worst(what: &WhatIf<'_>, gone: &BTreeSet<DriveId>) -> usize {
-    // Each run follows a list of choices; where it ends, all that could come next are tried.
+    // Each run replays a list of choices, and then queues all alternatives for the next choice.
     let (mut most, mut todo) = (0, vec![Vec::<usize>::new()]);
     while let Some(choices) = todo.pop() {
         let (mut at, mut open) = (0, None);
@@ -77,7 +78,7 @@ fn worst(what: &WhatIf<'_>, gone: &BTreeSet<DriveId>) -> usize {
             most = most.max(inside.filter(|drive| gone.contains(&drive.id)).count());
         }
         if let Some((at, ways)) = open {
-            // What only chooses spares changes nothing, and would be most of the tree.
+            // Choices of spares don't affect the result, and would make up most of the search tree.
             if at < usize::from(what.layout.width()) {
                 let mut choices = choices.clone();
                 choices.resize(at, 0);
@@ -130,7 +131,8 @@ async fn put(blobs: &Blobs, what: &WhatIf<'_>, data: &Bytes) -> Option<(BlobLoca
     Some((location, receipt.debts.is_empty()))
 }
 
-/// Puts blobs, takes the drives of each failure away, and sees who can be read and what a put says.
+/// Puts blobs, takes the drives of each failure offline, and compares the results of reads and puts
+/// with the prediction.
 #[tokio::test(start_paused = true)]
 async fn drives_that_are_taken_away_do_what_was_said() {
     let pool = pool();
@@ -197,7 +199,7 @@ async fn drives_that_are_taken_away_do_what_was_said() {
     assert!(lost > 5 && blocked > 5, "{lost} {blocked}");
 }
 
-/// What was written before a drive went away has one fragment less to lose.
+/// A blob written before a drive went offline can afford to lose one fragment fewer.
 #[tokio::test(start_paused = true)]
 async fn drives_that_are_away_already_count() {
     let pool = pool();
@@ -229,7 +231,7 @@ async fn drives_that_are_away_already_count() {
         }
         let now = store.drives();
         let what = ask(&now, &pool, layout, FailureDomain::Drive);
-        // Any one of the others stands for all of them.
+        // Any one of the other drives represents all of them.
         for outcome in what.failures() {
             let gone = outcome.failed.iter().flat_map(Unit::drives);
             for drive in gone.clone() {

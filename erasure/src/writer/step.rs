@@ -1,4 +1,5 @@
-//! Work that gets a task only when it needs one. An error is a reason in words, and so is a panic.
+//! Futures that get their own task only when they need one. Errors and panics are both reported as
+//! a message string.
 
 use std::panic::AssertUnwindSafe;
 
@@ -10,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 const DIED: &str = "the fragment's writer died";
 
-/// Work that is begun at once, and goes on in a task if it has to wait. Dropped, it stops.
+/// Work that starts inline and continues in a task if it has to wait. Dropping it cancels the work.
 pub(super) enum Step<T> {
     Ended(Result<T, String>),
     Running(AbortOnDropHandle<Result<T, String>>),
@@ -34,12 +35,12 @@ impl<T: Send + 'static> Step<T> {
         matches!(self, Self::Ended(Err(_)))
     }
 
-    /// As of the last [`Step::has_failed`].
+    /// Returns whether the step was still running at the last [`Step::has_failed`].
     pub(super) const fn is_running(&self) -> bool {
         matches!(self, Self::Running(_))
     }
 
-    /// Leaves one that has failed in its place.
+    /// Takes the step, leaving a failed placeholder.
     pub(super) const fn take(&mut self) -> Self {
         std::mem::replace(self, Self::Ended(Err(String::new())))
     }
@@ -52,9 +53,9 @@ impl<T: Send + 'static> Step<T> {
     }
 }
 
-/// Work that is done by whoever waits for it. Dropped, it goes on in a task.
+/// Work that runs in the task that awaits it. If dropped, it continues in its own task.
 pub(super) struct Unstoppable {
-    /// `None` once it has ended, or is in the task.
+    /// `None` once the work has ended or has moved to `task`.
     work: Option<BoxFuture<'static, Result<(), String>>>,
     task: Option<JoinHandle<Result<(), String>>>,
 }
@@ -67,7 +68,7 @@ impl Unstoppable {
         }
     }
 
-    /// Lets it go on without being waited for.
+    /// Moves the work to its own task, so that it progresses without being awaited.
     pub(super) fn spawn(&mut self) {
         if let Ok(runtime) = Handle::try_current()
             && let Some(work) = self.work.take()
@@ -109,7 +110,7 @@ mod tests {
 
     use super::{DIED, Step, Unstoppable};
 
-    /// Work that waits for the sender, and then tells the receiver.
+    /// Returns work that waits for the sender and then notifies the receiver.
     fn waiting() -> (
         oneshot::Sender<()>,
         impl Future<Output = Result<(), String>>,

@@ -1,6 +1,7 @@
-//! Groups bound the sets of drives, fill drives evenly, and change little when the drives do.
+//! Tests that groups bound the number of drive sets, fill drives evenly, and change little when
+//! drives change.
 //!
-//! Ids and chance are fixed, so each run is the same.
+//! Ids and random seeds are fixed, so the tests are deterministic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::testing::{drive_in, pool};
 
 const TIB: u64 = 1 << 40;
 
-/// Four drives on each node, and the nodes in three zones in turn.
+/// Returns drives with four per node, and the nodes assigned round-robin to three zones.
 fn drives(count: u128) -> Vec<Drive> {
     let drive = |number: u128| Drive {
         id: DriveId::from_bytes(number.to_be_bytes()),
@@ -42,7 +43,7 @@ fn ids(plan: &Plan) -> Vec<DriveId> {
     plan.chosen.iter().flatten().map(|it| it.id).collect()
 }
 
-/// The drives of so many writes, in the order of their fragments.
+/// Returns the drives of `count` writes, each in fragment order.
 fn writes(drives: &[Drive], count: usize, seed: u64) -> Vec<Vec<DriveId>> {
     let (pool, rng) = (pool(), Mutex::new(StdRng::seed_from_u64(seed)));
     let index = DriveIndex::new(Arc::new(drives.to_vec()), &pool);
@@ -54,7 +55,7 @@ fn sets(writes: Vec<Vec<DriveId>>) -> BTreeSet<BTreeSet<DriveId>> {
     writes.into_iter().map(BTreeSet::from_iter).collect()
 }
 
-/// The drives of each group.
+/// Returns the drives of each group.
 fn groups(drives: &[Drive]) -> Vec<BTreeSet<DriveId>> {
     let pool = pool();
     let index = DriveIndex::new(Arc::new(drives.to_vec()), &pool);
@@ -69,7 +70,8 @@ fn ten_times_the_writes_use_no_more_sets_than_there_are_groups() {
     let drives = drives(24);
     let all = BTreeSet::from_iter(groups(&drives));
     assert!((480..=512).contains(&all.len()), "{}", all.len());
-    // Another process, which lists the drives in another order and knows of other writes.
+    // Simulate another process, which lists the drives in another order and sees different free
+    // space.
     let other = drives.iter().rev().map(|drive| Drive {
         free_bytes: drive.free_bytes - TIB / 2,
         ..drive.clone()
@@ -107,7 +109,7 @@ fn a_drive_that_comes_or_fills_changes_only_its_own_groups() {
     let fuller = groups(&drives);
     for (fewer, more) in [(&without, &with), (&fuller, &with)] {
         let changed: Vec<_> = fewer.iter().zip(more).filter(|(a, b)| a != b).collect();
-        // It is in about 6 of 49 groups.
+        // The drive is in about 6 of every 49 groups.
         assert!((30..=160).contains(&changed.len()), "{}", changed.len());
         assert!(changed.iter().all(|it| it.1.contains(&drives[48].id)));
     }

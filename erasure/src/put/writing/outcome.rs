@@ -1,4 +1,4 @@
-//! What a put says at its end: the receipt, or why there is none.
+//! Builds the result of a put: the receipt or the quorum error.
 
 use holdfast_types::{DriveId, FragmentId, Placement};
 
@@ -35,7 +35,7 @@ impl Writing<'_> {
         }
     }
 
-    /// Where fragments may lie that were asked to commit.
+    /// Returns the fragments that may remain on drives because they were asked to commit.
     fn left(&self) -> Vec<(DriveId, FragmentId)> {
         let strays = self.strays.iter();
         let strays = strays.map(|stray| (stray.drive, self.header(usize::from(stray.index.0)).id));

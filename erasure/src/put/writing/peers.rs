@@ -1,4 +1,5 @@
-//! The drives that a drive's speed is compared with. Behind a long or narrow link all drives of a zone lag, and none is slow.
+//! Selects the drives with which a drive's speed is compared. Behind a high-latency or
+//! low-bandwidth link, all drives of a zone lag, and none of them should count as slow.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use crate::route::is_far;
 use crate::slow_drives::CommitTime;
 
 impl Writing<'_> {
-    /// Compares the commits of near drives with each other, and those of each far zone.
+    /// Records commit times, comparing near drives with each other and the drives of each far zone
+    /// with each other.
     pub(super) fn record_commits(&self, mut commits: Vec<CommitTime>) {
         let mut by_zone = BTreeMap::<String, Vec<CommitTime>>::new();
         // All drives of another region are behind the same link.
@@ -30,7 +32,7 @@ impl Writing<'_> {
         }
     }
 
-    /// Whether a fragment is in a far zone, and about as fast as another one there.
+    /// Returns whether a fragment is in a far zone and is about as fast as another fragment there.
     pub(super) fn keeps_up_with_far_zone(&self, index: usize) -> bool {
         let measure = |index: usize| {
             let fragment = &self.fragments[index];
@@ -49,7 +51,8 @@ fn is_far_drive(store: &dyn FragmentStore, drive: DriveId) -> bool {
     round_trip.is_some_and(|it| is_far(store, it.shortest))
 }
 
-/// The zone of a far drive. `None` also if another node of the zone is near: then the drive's own node is slow.
+/// Returns the zone of a far drive. Also returns `None` if another node of the zone is near,
+/// because the drive's own node is then slow.
 fn far_zone(store: &dyn FragmentStore, drive: DriveId) -> Option<String> {
     let drives = is_far_drive(store, drive).then(|| store.known_drives())?;
     let drive = drives.iter().find(|it| it.id == drive)?;

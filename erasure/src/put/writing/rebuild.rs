@@ -1,10 +1,10 @@
-//! Fragments whose drives failed too late for a spare, rebuilt from the durable ones before the answer.
+//! Rebuilds fragments whose drives failed too late for a spare, before the put returns.
 //!
-//! When a whole zone goes, the uploads in progress lose more fragments than the write rule allows, and
-//! the stripes that other drives would need are no longer at hand. But once the body has ended and `k`
-//! fragments are durable the blob is there, and others can be made from them, as a repair does it. That
-//! reads the whole blob, so it is done only where the put would fail otherwise. A put whose missing
-//! fragments no drives could take fails as soon as that shows.
+//! When a whole zone fails, running uploads lose more fragments than the write rule allows, and
+//! their earlier stripes are no longer in memory. Once the body has ended and `k` fragments are
+//! durable, however, the missing fragments can be rebuilt from those, as in a repair. That reads
+//! the whole blob, so it is done only if the put would otherwise fail. If no drives can take the
+//! missing fragments, the put fails as soon as that is known.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,9 +25,11 @@ use crate::run::{Begun, Run};
 use crate::writer::Message;
 
 impl Writing<'_> {
-    /// Whether these fragments would be enough, because other drives can take the missing ones.
+    /// Returns whether the `kept` fragments suffice, given that the missing ones can be rebuilt on
+    /// other drives.
     pub(super) fn can_rebuild_from(&mut self, kept: FragmentSet) -> bool {
-        // Asked with each stripe. That a whole zone is away shows a little later than the first failures.
+        // This runs for every stripe, so the result is cached. It expires, because a zone outage
+        // becomes known shortly after the first failures.
         let is_known =
             |(of, at): (FragmentSet, Instant)| of == kept && at.elapsed() < LOOKED_AT_EVERY;
         if !self.rebuildable.is_some_and(is_known) {
@@ -36,7 +38,7 @@ impl Writing<'_> {
         self.rebuildable.is_some()
     }
 
-    /// Drives for all fragments but `kept`, if the write rule is met with them.
+    /// Returns target drives for all fragments outside `kept`, if they would meet the write rule.
     pub(super) fn targets(&self, kept: FragmentSet) -> Option<Vec<(usize, Drive)>> {
         let (layout, shared) = (self.spec.layout, self.shared);
         if self.others == Others::Forbidden || kept.len() < usize::from(layout.k()) {
@@ -75,14 +77,16 @@ impl Writing<'_> {
             })
     }
 
-    /// Whether a fragment may lie on a drive that is not to have it: no other one shall join it there.
+    /// Returns whether the drive may hold a leftover fragment of this blob. It must then not
+    /// receive another one.
     fn may_have_some(&self, drive: DriveId) -> bool {
         let mut fragments = self.fragments.iter();
         fragments.any(|it| it.committed_on() == Some(drive))
             || self.strays.iter().any(|stray| stray.drive == drive)
     }
 
-    /// Makes durable what the write rule lacks, if that can be done before `deadline`.
+    /// Rebuilds and commits the fragments that the write rule still needs, if that is possible
+    /// before `deadline`.
     pub(super) async fn rebuild_lost(&mut self, deadline: Instant) {
         let in_time = timeout_at(deadline, self.rebuild_until_enough()).await;
         if let Ok(Err(unavailable)) = in_time {
@@ -102,7 +106,7 @@ impl Writing<'_> {
         if self.rule.met_by(self.durable()) {
             return Ok(());
         }
-        // What is known of the drives may be older than the failures.
+        // The known drive states may predate the failures.
         self.shared.store.look_again().await;
         while !self.rule.met_by(self.durable())
             && let Some(targets) = self.targets(self.durable())
@@ -112,8 +116,8 @@ impl Writing<'_> {
         Ok(())
     }
 
-    /// Asks the drives whose commits seem to have failed whether they have the fragment after all: only the
-    /// answer may have been lost.
+    /// Checks whether drives whose commits appeared to fail have the fragment anyway, because only
+    /// the response may have been lost.
     async fn find_committed(&mut self) {
         let lost = self.fragments.iter().enumerate();
         let lost = lost.filter_map(|(index, fragment)| match fragment {
@@ -135,9 +139,10 @@ impl Writing<'_> {
         }
     }
 
-    /// Rebuilds fragments on these drives. One that fails is lost again, and the others go on.
+    /// Rebuilds fragments on the target drives. A fragment that fails is marked lost again, and the
+    /// others continue.
     ///
-    /// Memory: a stripe that is being read, and two blocks for each fragment that is rebuilt.
+    /// Memory: one stripe that is being read, and two blocks per rebuilt fragment.
     async fn rebuild_on(&mut self, targets: Vec<(usize, Drive)>) -> Result<(), Unavailable> {
         let drives = self.fragments.iter().map(|fragment| match fragment {
             Fragment::Durable(drive) => Some(*drive),
@@ -174,7 +179,7 @@ impl Writing<'_> {
         fed
     }
 
-    /// Writes the fragments that were begun anew, and makes them durable.
+    /// Writes the rebuilt blocks of the restarted fragments, and commits them.
     async fn feed(&mut self, reading: &Arc<Reading>, begun: &[usize]) -> Result<(), Unavailable> {
         for stripe in 0..self.spec.layout.stripes(self.spec.len) {
             let blocks = rebuilt(reading, begun, stripe).await?;
@@ -190,10 +195,10 @@ impl Writing<'_> {
     }
 }
 
-/// As often as stores look at their drives.
+/// The interval at which fragment stores check their drives.
 const LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
 
-/// The blocks of these fragments in one stripe.
+/// Rebuilds the blocks of these fragments in one stripe.
 async fn rebuilt(
     reading: &Arc<Reading>,
     fragments: &[usize],

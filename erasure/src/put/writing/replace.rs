@@ -1,5 +1,5 @@
-//! Another chance for fragments that were not written, while the blocks they have missed are at hand:
-//! on a spare drive, or on their own.
+//! Retries failed fragments on a spare drive or on the same drive, while their earlier blocks are
+//! still in memory.
 
 use bytes::Bytes;
 use holdfast_types::Drive;
@@ -9,8 +9,8 @@ use crate::location::fragment_index;
 use crate::writer::Attempt;
 
 impl Writing<'_> {
-    /// Gives lost fragments to spare drives, from their first block on; where there are none and the
-    /// put would fail, to their own drives once more. Returns which.
+    /// Restarts lost fragments on spare drives. If there are no spares and the put would fail,
+    /// retries them once on their own drives. Returns the indices of the restarted fragments.
     pub(super) fn replace_lost(&mut self, sent: &[Vec<Bytes>]) -> Vec<usize> {
         let lost: Vec<usize> = (0..self.fragments.len())
             .filter(|&index| matches!(self.fragments[index], Fragment::Lost { drive: Some(_), .. }))
@@ -27,7 +27,7 @@ impl Writing<'_> {
         replaced
     }
 
-    /// Begins a lost fragment anew on another drive.
+    /// Restarts a lost fragment on another drive.
     pub(super) fn hand_over(&mut self, index: usize, drive: &Drive, backlog: Vec<Bytes>) {
         if let Some(old) = self.fragments[index].committed_on() {
             self.strays.push(Stray {
@@ -41,8 +41,9 @@ impl Writing<'_> {
         self.shared.counting.fragments_replaced.add(1);
     }
 
-    /// Gives lost fragments to the drives that failed to take them, if the write rule can't be met
-    /// without: a drive may have been away for a moment only. Returns which.
+    /// Retries lost fragments on the drives that failed, if the write rule can't be met without
+    /// them. A drive may have been offline only briefly. Returns the indices of the retried
+    /// fragments.
     fn try_again(&mut self, sent: &[Vec<Bytes>]) -> Vec<usize> {
         let mut tried = Vec::new();
         if self.rule.met_by(self.kept()) {
@@ -63,7 +64,7 @@ impl Writing<'_> {
         tried
     }
 
-    /// The spare whose failure domain has the fewest of the fragments that are not lost.
+    /// Takes the spare whose failure domain holds the fewest of the remaining fragments.
     fn take_spare(&mut self) -> Option<Drive> {
         let kept = self.kept();
         let best = (0..self.spares.len())
@@ -72,7 +73,7 @@ impl Writing<'_> {
     }
 }
 
-/// A fragment's blocks of the stripes that were sent.
+/// Returns a fragment's blocks from the stripes sent so far.
 fn backlog(sent: &[Vec<Bytes>], index: usize) -> Vec<Bytes> {
     sent.iter().map(|stripe| stripe[index].clone()).collect()
 }

@@ -1,4 +1,4 @@
-//! One slow node or hanging drive must not set the pace of all reads.
+//! Tests that one slow node or hanging drive does not slow down all reads.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! Drives in memory behind a simulated link, whose queue is first in, first out and never drops a packet.
+//! In-memory drives behind a simulated link, whose queue is first in, first out and never drops a
+//! packet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,11 +24,12 @@ pub(super) struct State {
     pub(super) bytes_per_sec: u64,
     /// Drives that are not behind the link.
     pub(super) near: Vec<DriveId>,
-    /// The delay in a queue of other traffic.
+    /// The queueing delay caused by other traffic.
     pub(super) foreign_queue: Duration,
-    /// How long busy processors delay each status request.
+    /// The delay that busy CPUs add to each status request.
     pub(super) status_delay: Duration,
-    /// If set, calls need TCP connections. These are the congestion windows of the idle ones, in bytes.
+    /// If set, calls need TCP connections. Holds the congestion windows of the idle connections, in
+    /// bytes.
     pub(super) connections: Option<Vec<u64>>,
     pub(super) is_cut: bool,
     pub(super) carried_bytes: u64,
@@ -68,7 +70,8 @@ impl Link {
         }
     }
 
-    /// A new connection takes two round trips with TLS, and then doubles its window with each.
+    /// Simulates a call. A new connection takes two round trips with TLS, and then doubles its
+    /// window with each round trip.
     async fn call(&self, mut bytes: u64) {
         let idle = self.state.lock().connections.as_mut().map(Vec::pop);
         let Some(idle) = idle else {

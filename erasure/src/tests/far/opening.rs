@@ -1,4 +1,5 @@
-//! How fast the window opens for a process's first transfer, over connections that begin with TCP's slow start.
+//! Tests how fast the window grows during a process's first transfer, when connections are in TCP
+//! slow start.
 
 use super::*;
 
