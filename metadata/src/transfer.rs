@@ -1,10 +1,12 @@
-//! Moving the metadata from one kind of database to the other, exactly: every row is there, numbers go on
-//! where they were, and readers of the change log stand where they stood.
+//! Moves the metadata between SQLite and PostgreSQL. All rows, counters and change log cursors are
+//! preserved.
 //!
-//! A copy counts for nothing by itself. Whose database is the store's says its data folder, which the
-//! caller changes at one moment, after the copy is durable; until then a copy in PostgreSQL says what it
-//! is ([`CopyOf`]), and may be replaced by a newer one. With each move the epoch rises: the database that
-//! was left, and the journal that the drives have of it, can't be taken for the newer one afterwards.
+//! A copy has no effect by itself. The store's data folder names its database, and the caller
+//! switches that atomically once the copy is durable. Until then, a copy in PostgreSQL is marked as
+//! such ([`CopyOf`]) and may be replaced by a newer copy.
+//!
+//! Each move raises the epoch. The old database, and its journal on the drives, therefore can't be
+//! mistaken for the new one.
 
 mod change_log;
 mod chunks;
@@ -28,23 +30,23 @@ use crate::image::{ImageError, ImageReader, Target, load_counting, schema_of_pos
 use crate::journal::{Position, create_unsynced, put_in_place, remove_database};
 use crate::schema;
 
-/// What is moved.
+/// The parameters of a move.
 #[derive(Debug, Clone)]
 pub struct Transfer {
-    /// Whose metadata it is.
+    /// The cluster that owns the metadata.
     pub cluster: ClusterId,
-    /// The newest epoch that the drives know of.
+    /// The newest epoch recorded on the drives.
     pub on_drives: u64,
-    /// How far it is.
+    /// The progress counters.
     pub rows: Rows,
 }
 
-/// Rows that were copied so far, of how many.
+/// The number of rows copied so far, and the total.
 #[derive(Debug, Clone, Default)]
 pub struct Rows(Arc<[AtomicU64; 2]>);
 
 impl Rows {
-    /// Copied rows, and how many there are; 0 of 0 before they were counted.
+    /// Returns the number of copied rows and the total. Both are 0 until the rows are counted.
     #[must_use]
     pub fn read(&self) -> (u64, u64) {
         let [copied, all] = &*self.0;
@@ -52,47 +54,47 @@ impl Rows {
     }
 }
 
-/// What was copied.
+/// The result of a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Copied {
-    /// Rows of all tables.
+    /// Number of rows in all tables.
     pub rows: u64,
-    /// The epoch from now on.
+    /// The new epoch.
     pub epoch: u64,
-    /// The new name of what was in the new database's place, if there was something.
+    /// The new path of the file that was in the new database's place, if there was one.
     pub set_aside: Option<PathBuf>,
 }
 
-/// Why nothing was moved.
+/// The reason why a move failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
-    /// Give another database: this one holds metadata.
+    /// The target database already holds metadata.
     #[error(
         "the target database is not empty and is not left over from an earlier move of this \
          store: use an empty database"
     )]
     NotEmpty,
-    /// The database that was to be left is newer: this is an old copy of the store.
+    /// The other database has a newer state, so this is an old copy of the store.
     #[error(
         "the target database has a newer state of this store (epoch {theirs}) than the source \
          (epoch {ours}): nothing was changed"
     )]
     Newer {
-        /// That of the database that the store has.
+        /// The epoch of the store's database.
         ours: u64,
-        /// That of the other one.
+        /// The epoch of the other database.
         theirs: u64,
     },
     /// The metadata can't be read.
     #[error("the metadata can't be read: {0}")]
     Source(#[from] MetadataError),
-    /// It can't be written to the new database.
+    /// The metadata can't be written to the new database.
     #[error("can't copy the metadata: {0}")]
     Image(#[from] ImageError),
     /// The database can't be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The database said no.
+    /// The database returned an error.
     #[error("the database failed: {0}")]
     Database(#[from] sqlx::Error),
     /// A file can't be written.
@@ -100,8 +102,8 @@ pub enum TransferError {
     Io(#[from] io::Error),
 }
 
-/// Says in `meta` that a database is a copy that its store does not have yet: of which state of which
-/// store. `CLUSTER EPOCH GROUP`.
+/// A marker in `meta` for a copy that its store does not use yet. It identifies the store and the
+/// copied state as `CLUSTER EPOCH GROUP`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CopyOf {
     cluster: ClusterId,
@@ -109,7 +111,7 @@ struct CopyOf {
     group: u64,
 }
 
-/// Where that stands in `meta`.
+/// The name of the marker's row in `meta`.
 pub(crate) const COPY: &str = "unserved_copy";
 
 impl CopyOf {
@@ -126,15 +128,16 @@ impl CopyOf {
         })
     }
 
-    /// Whether it may give way to a copy of `newer`: nobody was ever served from it, and it has nothing
-    /// that the other lacks.
+    /// Whether this unused copy may be replaced by a copy of `newer`: it is of the same store, and
+    /// has nothing that `newer` lacks.
     fn may_be_replaced_by(self, newer: Self) -> bool {
         self.cluster == newer.cluster && (self.epoch, self.group) <= (newer.epoch, newer.group)
     }
 }
 
-/// Copies the metadata that `from` has into the PostgreSQL database at `url`, which is empty or has what an
-/// earlier try has left. All of it or nothing is there afterwards. Nobody may use either meanwhile.
+/// Copies the metadata of `from` into the PostgreSQL database at `url`. That database must be empty
+/// or hold a copy from an earlier attempt. The copy is atomic. No other process may use either
+/// database meanwhile.
 ///
 /// # Errors
 /// See [`TransferError`].
@@ -184,8 +187,8 @@ pub fn into_postgres<'a>(
     })
 }
 
-/// Copies the metadata that `from` has into a new embedded database in the place of `database`; what is
-/// there is set aside. Nobody may use either meanwhile.
+/// Copies the metadata of `from` into a new embedded database at the path `database`. An existing
+/// file there is set aside. No other process may use either database meanwhile.
 ///
 /// # Errors
 /// See [`TransferError`].
@@ -243,7 +246,8 @@ pub fn into_sqlite<'a>(
 const SET: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
                    ON CONFLICT (name) DO UPDATE SET value = excluded.value";
 
-/// Whoever held a lease has ended; its generations go on.
+/// Expires all leases and unregisters all processes, which have stopped. Lease generations are
+/// preserved.
 const NOBODY_HOLDS: &str = "UPDATE worker_leases SET until_ms = 0; DELETE FROM processes";
 
 impl Transfer {
@@ -252,7 +256,7 @@ impl Transfer {
     }
 }
 
-/// Begins to read everything that `from` has.
+/// Starts reading an image of `from`.
 async fn read(
     from: &Metadata,
     transfer: &Transfer,
@@ -268,11 +272,12 @@ async fn read(
     }
 }
 
-/// Whether a database has anything of a store.
+/// Whether a database contains any data of a store.
 pub(crate) const IS_USED: &str = "SELECT EXISTS (SELECT 1 FROM settings) OR EXISTS (SELECT 1 FROM buckets) \
                        OR EXISTS (SELECT 1 FROM blobs) OR EXISTS (SELECT 1 FROM drives)";
 
-/// Empties a database that has an older copy of ours; refuses one that has anything else.
+/// Empties a database that has an older copy of this store. Rejects a database with any other
+/// content.
 async fn make_room(connection: &mut PgConnection, ours: CopyOf) -> Result<(), TransferError> {
     let is_used: bool = sqlx::query_scalar(IS_USED)
         .fetch_one(&mut *connection)
@@ -289,7 +294,7 @@ async fn make_room(connection: &mut PgConnection, ours: CopyOf) -> Result<(), Tr
         return Err(TransferError::NotEmpty);
     }
     let tables = schema_of_postgres(connection).await?.tables.into_iter();
-    // The schema's version stands in `meta`.
+    // `meta` holds the schema's version.
     let tables = tables.filter(|table| table.name != "meta");
     let names: Vec<String> = tables.map(|table| format!("\"{}\"", table.name)).collect();
     let sql = format!("TRUNCATE {} RESTART IDENTITY", names.join(", "));
@@ -299,21 +304,21 @@ async fn make_room(connection: &mut PgConnection, ours: CopyOf) -> Result<(), Tr
     Ok(())
 }
 
-/// The metadata that a PostgreSQL database still has, from which a store has moved.
+/// Identifies the metadata that a store left behind in a PostgreSQL database when it moved.
 #[derive(Debug, Clone)]
 pub struct Left<'a> {
     /// A setting that only this store has with this value.
     pub setting: (&'a str, &'a str),
-    /// The epoch of the metadata that the store has now.
+    /// The epoch of the store's current metadata.
     pub epoch: u64,
 }
 
-/// Moves the tables that a store has left in the database at `url` to a schema of their own, whose name
-/// is given back: nobody is served from them by mistake, and the database can be moved into again. `None`
-/// if there is nothing.
+/// Moves the tables that a store has left in the database at `url` to a separate schema. This keeps
+/// them from being served by mistake, and frees the database for another move. Returns the schema's
+/// name, or `None` if there are no such tables.
 ///
 /// # Errors
-/// `Newer` if the database knows more than the store; see [`TransferError`].
+/// `Newer` if the database is not older than the store. See [`TransferError`].
 pub fn set_aside<'a>(
     url: &'a str,
     left: Left<'a>,

@@ -24,7 +24,7 @@ pub const REQUEST_TABLES: [&str; 11] = [
 /// The result of a leader's probe.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Vitals {
-    /// Holdfast's role finds none of its tables.
+    /// Whether Holdfast's role finds none of its tables.
     pub is_empty: bool,
     /// Where the tables are in that case, if they still exist.
     pub hidden_tables: Option<HiddenTables>,
@@ -32,13 +32,14 @@ pub struct Vitals {
     pub standby_names: String,
     /// Where `default_transaction_read_only` is set, if it is on.
     pub read_only_source: Option<String>,
-    /// The last attempt to archive a file of the log failed.
+    /// Whether the last attempt to archive a file of the write-ahead log failed.
     pub is_archiving_failing: bool,
-    /// The server's database with the oldest rows. Any of them can stop all writes.
+    /// The server's database with the oldest unfrozen rows. Wraparound in any database stops all
+    /// writes.
     pub oldest: OldestDatabase,
     /// `autovacuum_freeze_max_age`: the age at which PostgreSQL begins a vacuum by itself.
     pub freeze_age: u64,
-    /// The oldest of what keeps a vacuum from removing and freezing rows.
+    /// The oldest holder that keeps a vacuum from removing and freezing rows.
     pub vacuum_blocker: Option<VacuumBlocker>,
     /// The lock that has the widest effect on Holdfast.
     pub lock: Option<BlockingLock>,
@@ -46,14 +47,15 @@ pub struct Vitals {
     pub slots: Vec<ReplicationSlot>,
     /// `max_wal_size`: how much log the server keeps anyway.
     pub usual_log_bytes: u64,
-    /// Object versions, by the planner's estimate.
+    /// The planner's estimate of the number of object versions.
     pub objects: u64,
-    /// Parts of objects and of open uploads, likewise.
+    /// The planner's estimate of the number of parts of objects and open uploads.
     pub parts: u64,
 }
 
 impl Vitals {
-    /// False for an asynchronous standby while commits wait for others.
+    /// Whether commits may rely on `standby`. False for an asynchronous standby while commits wait
+    /// for other standbys.
     #[must_use]
     pub fn may_confirm_commits(&self, standby: &str) -> bool {
         let (_, names) = standby_rule::parse(&self.standby_names);
@@ -65,11 +67,11 @@ impl Vitals {
 /// See [`Vitals::hidden_tables`]. The names are quoted for SQL.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct HiddenTables {
-    /// The schema that has them.
+    /// The schema that contains the tables.
     pub schema: String,
     /// Holdfast's role.
     pub role: String,
-    /// Whether the role may use the schema. Then its `search_path` lacks it.
+    /// Whether the role may use the schema. If so, the schema is missing from its `search_path`.
     pub is_usable: bool,
 }
 
@@ -78,7 +80,7 @@ pub struct HiddenTables {
 pub struct OldestDatabase {
     /// Its name.
     pub name: String,
-    /// Transactions since its oldest row that is not frozen, or multixacts if those are more.
+    /// The age of its oldest unfrozen row, in transactions or in multixacts, whichever is greater.
     pub age: u64,
     /// False for `template0`, which only PostgreSQL itself can vacuum.
     pub allows_connections: bool,
@@ -108,14 +110,14 @@ pub enum Holder {
 pub struct VacuumBlocker {
     /// The session, standby, slot or prepared transaction.
     pub holder: Holder,
-    /// Transactions since the oldest one that it needs.
+    /// Number of transactions since the oldest one that the holder needs.
     pub age: u64,
 }
 
 /// See [`Vitals::lock`].
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct BlockingLock {
-    /// It has the lock, or waits for it ahead of Holdfast.
+    /// The holder, which has the lock or waits for it ahead of Holdfast.
     pub holder: Holder,
     /// The table that can't be written. `None` for a lock on rows.
     pub table: Option<String>,
@@ -130,7 +132,7 @@ pub struct ReplicationSlot {
     pub is_physical: bool,
     /// Whether its client is connected.
     pub is_active: bool,
-    /// The log that it keeps.
+    /// Bytes of log that the slot retains.
     pub retained_bytes: u64,
 }
 
@@ -139,7 +141,7 @@ pub struct ReplicationSlot {
 pub struct TableStatistics {
     /// Its name.
     pub name: String,
-    /// With its indexes.
+    /// Size in bytes, including indexes.
     pub bytes: u64,
     /// Live rows.
     pub rows: u64,

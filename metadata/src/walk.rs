@@ -1,16 +1,16 @@
-//! The walk over the placements of all live blobs in the order of their ids.
-//! Work that concerns some drives only goes by [`crate::placement_index`] instead.
+//! Walks the placements of all live blobs in id order. Work that concerns only some drives uses
+//! [`crate::placement_index`] instead.
 //!
-//! A row that can't be read is passed over and told: what stands behind it does not wait for it. So
-//! a walk does not prove an absence. Whoever would delete or give up something because no placement
-//! names it asks [`PlacementPage::whole`], or leaves the unreadable blobs alone.
+//! An unreadable row is skipped and reported, so that it does not block later rows. A walk
+//! therefore does not prove that a placement is absent. Code that deletes or abandons data because
+//! no placement names it must call [`PlacementPage::whole`], or skip the unreadable blobs.
 
 use holdfast_types::{BlobId, BlobLocation};
 
 use crate::error::{MetadataError, Result};
 
-/// How far a walk has come. The next page is [`crate::Metadata::next_placements`]'; a step that fails
-/// is done again as long as the page was not passed.
+/// The position of a walk. [`crate::Metadata::next_placements`] reads the next page. It returns the
+/// same page until the caller passes it, so a failed step is repeated.
 #[derive(Debug, Clone)]
 pub struct PlacementWalk {
     pub(crate) after: Option<BlobId>,
@@ -18,7 +18,7 @@ pub struct PlacementWalk {
 }
 
 impl PlacementWalk {
-    /// Meets each blob once, where it is now.
+    /// Creates a walk that visits each blob once, with its current placement.
     #[must_use]
     pub const fn of_newest() -> Self {
         Self {
@@ -27,7 +27,7 @@ impl PlacementWalk {
         }
     }
 
-    /// The same from one blob on, this one included.
+    /// Creates a walk that starts at the blob `first`, inclusive.
     #[must_use]
     pub fn of_newest_from(first: BlobId) -> Self {
         let before = u128::from_be_bytes(*first.as_bytes()).saturating_sub(1);
@@ -37,54 +37,54 @@ impl PlacementWalk {
         }
     }
 
-    /// Goes on behind a page.
+    /// Advances the walk past a page.
     pub fn pass(&mut self, page: &PlacementPage) {
         self.after = Some(page.end);
         self.unreadable += page.unreadable.len() as u64;
     }
 
-    /// Whether a page was passed that covers this blob, or one behind it.
+    /// Whether the walk has advanced to or beyond this blob.
     #[must_use]
     pub fn is_past(&self, blob: BlobId) -> bool {
         self.after.is_some_and(|after| after >= blob)
     }
 
-    /// Placements that were passed and can't be read.
+    /// Returns the number of unreadable placements in the pages passed so far.
     #[must_use]
     pub const fn unreadable(&self) -> u64 {
         self.unreadable
     }
 }
 
-/// The next placements of a walk, in the order of their blobs.
+/// A page of a walk's placements, ordered by blob id.
 #[derive(Debug, Clone)]
 pub struct PlacementPage {
-    /// Those that can be read; there may be none.
+    /// The readable placements. May be empty.
     pub placed: Vec<BlobLocation>,
-    /// The blobs of the others.
+    /// The blobs with an unreadable placement.
     pub unreadable: Vec<BlobId>,
-    /// The last one that the page covers.
+    /// The last blob that the page covers.
     pub(crate) end: BlobId,
 }
 
 impl PlacementPage {
-    /// The last blob that the page covers.
+    /// Returns the last blob that the page covers.
     #[must_use]
     pub const fn end(&self) -> BlobId {
         self.end
     }
 
-    /// Whether it is unknown where a blob of this page is, so that nothing may be concluded from a
-    /// fragment of it.
+    /// Whether a blob's placement in this page is unreadable, so that no conclusion may be drawn
+    /// about its fragments.
     #[must_use]
     pub fn hides(&self, blob: BlobId) -> bool {
         self.unreadable.contains(&blob)
     }
 
-    /// All its placements.
+    /// Returns all placements of the page.
     ///
     /// # Errors
-    /// `Corrupt` if one can't be read.
+    /// `Corrupt` if a placement is unreadable.
     pub fn whole(self) -> Result<Vec<BlobLocation>> {
         match self.unreadable.first() {
             None => Ok(self.placed),

@@ -1,7 +1,8 @@
-//! Statements on SQLite, run by the thread that has them.
+//! Runs statements on SQLite, on the caller's thread or in the blocking pool.
 //!
-//! sqlx sends each statement to a thread of its own and each row back, which costs several times the statement. So
-//! commands and queries use rusqlite, over the same SQLite library. Their errors are sqlx's, like PostgreSQL's.
+//! sqlx sends each statement to a dedicated thread and each row back, which costs several times as
+//! much as the statement. Commands and queries therefore use rusqlite, with the same SQLite
+//! library. Errors are converted to sqlx's type, as for PostgreSQL.
 
 mod error;
 mod rows;
@@ -22,15 +23,16 @@ pub(crate) use self::rows::Rows;
 pub(crate) use self::stalls::Stalls;
 use super::Value;
 
-/// How long SQLite itself waits for another process (a backup, a person with `sqlite3`).
+/// How long SQLite waits for a lock held by another process, such as a backup or the `sqlite3`
+/// shell.
 pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Prepared statements kept a connection: more than all that exist here.
+/// Size of each connection's statement cache. It exceeds the number of statements in this crate.
 const STATEMENTS: usize = 512;
 
 /// A connection to SQLite.
 pub(crate) struct Embedded {
-    /// A blocking thread keeps it until its statement ends, also when the caller has gone.
+    /// Shared, so that a blocking thread can finish its statement after the caller was cancelled.
     connection: Arc<Shared>,
     run_on: RunOn,
 }
@@ -40,11 +42,11 @@ type Shared = Mutex<dyn Borrow<Connection> + Send>;
 /// Which thread runs a statement.
 #[derive(Clone)]
 pub(crate) enum RunOn {
-    /// The caller's, which may block.
+    /// The caller's thread, which is allowed to block.
     Caller,
-    /// One of the blocking pool.
+    /// A thread of the blocking pool.
     BlockingPool,
-    /// The caller's while such statements are quick, else one of the blocking pool.
+    /// The caller's thread while recent statements were quick, and otherwise the blocking pool.
     CallerUnless(Arc<Stalls>),
 }
 
@@ -79,7 +81,7 @@ impl Embedded {
         with(&self.connection, work)
     }
 
-    /// Runs one statement to its end.
+    /// Runs one statement to completion.
     pub(crate) async fn run(
         &mut self,
         sql: &'static str,
@@ -87,7 +89,8 @@ impl Embedded {
     ) -> Result<Rows, sqlx::Error> {
         let admitted = match &self.run_on {
             RunOn::CallerUnless(stalls) => {
-                // A page of common prefixes is a thousand statements.
+                // Yield now and then, because a page of common prefixes can take a thousand
+                // statements.
                 tokio::task::coop::consume_budget().await;
                 stalls.admit_soon().await
             }

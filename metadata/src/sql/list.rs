@@ -1,7 +1,8 @@
 //! Statements that work on a list of rows, so that a batch costs one statement.
 //!
-//! The list is `$1`, as JSON, and the statement reads it as the table `listed`. Two placeholders select rows of
-//! another table by it. Unlike joins, they probe an index whatever the planner believes about that table's size:
+//! The list is passed as JSON in `$1`, and the statement reads it as the table `listed`. Two
+//! placeholders filter another table by the list. Unlike joins, they probe an index regardless of
+//! the planner's estimate of that table's size:
 //!
 //! - `column {IN_LIST}`: the value is in the list's first column.
 //! - `{ROW_IN_LIST table}`: the row is in the list, whose columns are the table's primary key.
@@ -13,12 +14,12 @@ use serde::Serialize;
 use super::{Dialect, Statement, Tx, Value};
 use crate::error::{MetadataError, Result};
 
-/// A column of a list, by its name.
+/// The type and name of a list column.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Column {
     Number(&'static str),
     Text(&'static str),
-    /// Hexadecimal in the list.
+    /// Bytes, encoded as hexadecimal in the list.
     Bytes(&'static str),
 }
 
@@ -30,7 +31,7 @@ pub(crate) struct ListSql {
     postgres: OnceLock<String>,
 }
 
-/// The list of these rows, each a tuple.
+/// Serializes rows, each a tuple, as a list.
 pub(crate) fn list<T: Serialize>(rows: impl IntoIterator<Item = T>) -> Result<String> {
     let rows: Vec<T> = rows.into_iter().collect();
     serde_json::to_string(&rows).map_err(|error| MetadataError::Corrupt(error.to_string()))
@@ -46,7 +47,7 @@ impl ListSql {
         }
     }
 
-    /// The statement as a database takes it.
+    /// Returns the statement's SQL for a dialect.
     pub(crate) fn text(&self, dialect: Dialect) -> &str {
         let text = match dialect {
             Dialect::Sqlite => &self.sqlite,
@@ -55,7 +56,7 @@ impl ListSql {
         text.get_or_init(|| self.expand(dialect))
     }
 
-    /// The same with its values, of which the list is the first.
+    /// Builds the statement with its values. The list is the first value.
     pub(crate) fn with<'v>(&'static self, tx: &Tx<'_>, values: &[Value<'v>]) -> Statement<'v> {
         Statement::new(self.text(tx.dialect()), values)
     }

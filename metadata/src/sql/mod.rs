@@ -1,9 +1,11 @@
-//! One small transaction over two databases.
+//! A small transaction type that works on both SQLite and PostgreSQL.
 //!
-//! Statements are written once, in the SQL that both understand, with `$1` placeholders; a locking
-//! clause may stand at the very end and is cut off for SQLite, whose single writer needs none. What
-//! else differs is named in [`Dialect`]. (`sqlx::Any` and code generic over `Database` are worse:
-//! the first loses types, the second spreads bounds over every function.)
+//! Statements are written once, in SQL that both databases understand, with `$1` placeholders. A
+//! trailing locking clause is removed for SQLite, whose single writer needs none. [`Dialect`]
+//! handles the other differences.
+//!
+//! `sqlx::Any` is not used because it loses types. Code that is generic over `Database` would need
+//! trait bounds on every function.
 
 mod batch;
 mod begin;
@@ -49,17 +51,17 @@ use crate::pin::Pin;
 use crate::rule_cache::RuleCache;
 use crate::samples::SampleRule;
 
-/// Which database speaks.
+/// The SQL dialect of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// The embedded one.
+    /// The embedded database.
     Sqlite,
-    /// The cluster's.
+    /// A cluster's database.
     Postgres,
 }
 
 impl Dialect {
-    /// The statement as this database takes it.
+    /// Adapts a statement to this dialect.
     fn statement(self, sql: &'static str) -> &'static str {
         match self {
             Self::Postgres => sql,
@@ -67,7 +69,7 @@ impl Dialect {
         }
     }
 
-    /// `postgres` where it is PostgreSQL, else `sqlite`: for the few statements that differ.
+    /// Returns the variant for this dialect, for the few statements that differ.
     pub(crate) const fn pick(self, sqlite: &'static str, postgres: &'static str) -> &'static str {
         match self {
             Self::Sqlite => sqlite,
@@ -78,18 +80,18 @@ impl Dialect {
 
 /// A connection of either kind.
 pub(crate) enum Connection<'c> {
-    /// See [`Dialect`].
+    /// A connection to SQLite.
     Sqlite(&'c mut Embedded),
-    /// See [`Dialect`].
+    /// A connection to PostgreSQL.
     Postgres(&'c mut PgConnection),
-    /// A share in a PostgreSQL transaction.
+    /// One of several commands that share a PostgreSQL transaction.
     Member(set::Member<'c>),
-    /// A query's share in statements of PostgreSQL. It can only read.
+    /// A read-only query whose PostgreSQL statements are merged with those of other queries.
     Shared(&'c dyn ReadSharing),
 }
 
-/// A connection inside a transaction (or about to send a single statement), and what commands need
-/// beside it.
+/// A connection inside a transaction (or about to send a single statement), with the context that
+/// commands need.
 pub(crate) struct Tx<'c> {
     connection: Connection<'c>,
     begin: Begin,
@@ -107,14 +109,14 @@ pub(crate) struct Tx<'c> {
     rows_visited: u64,
     /// Only commands on PostgreSQL have these.
     pub(crate) reservations: Option<Arc<Reservations>>,
-    /// What the names in the running command must resolve to.
+    /// The targets that the names in the running command must resolve to.
     pub(crate) pin: Pin,
     /// The region of this process.
     pub(crate) region: Region,
 }
 
 impl<'c> Tx<'c> {
-    /// Statements go to `connection`; the time is `now_ms` throughout.
+    /// Creates a transaction on `connection`. Its time stays fixed at `now_ms`.
     pub(crate) const fn new(
         connection: Connection<'c>,
         hook: Option<Arc<dyn StatementHook>>,
@@ -149,7 +151,7 @@ impl<'c> Tx<'c> {
         }
     }
 
-    /// A transaction with the same time and settings on another connection.
+    /// Creates a transaction with the same time and settings on another connection.
     fn on<'o>(&self, connection: Connection<'o>) -> Tx<'o> {
         let (drives, rules) = (Arc::clone(&self.drives), Arc::clone(&self.rules));
         let (grace_ms, region) = (self.garbage_grace_ms, self.region.clone());
@@ -178,36 +180,36 @@ impl<'c> Tx<'c> {
         }
     }
 
-    /// The same, which chooses writes to be read again by a rule.
+    /// Sets the rule that selects writes for read-back sampling.
     pub(crate) const fn sampling(mut self, rule: SampleRule) -> Self {
         self.samples = Some(rule);
         self
     }
 
-    /// The same; `in_regions` if several regions may share the database.
+    /// Sets whether several regions may share the database.
     pub(crate) const fn in_regions(mut self, in_regions: bool) -> Self {
         self.in_regions = in_regions;
         self
     }
 
-    /// The same; `is_set` if its time comes from a clock that is set by hand.
+    /// Sets whether the time comes from a manually set clock.
     pub(crate) const fn by_clock(mut self, is_set: bool) -> Self {
         self.clock_is_set = is_set;
         self
     }
 
-    /// The same, whose trusted time is another than the one that it dates by.
+    /// Sets a trusted time that differs from the time used for timestamps.
     pub(crate) const fn trusting(mut self, trusted_ms: u64) -> Self {
         self.trusted_ms = trusted_ms;
         self
     }
 
-    /// Makes it another time, for the next of several commands that share the transaction.
+    /// Sets the time for the next of several commands that share the transaction.
     pub(crate) const fn set_moment(&mut self, moment: Moment) {
         (self.now_ms, self.trusted_ms) = (moment.now_ms, moment.trusted_ms);
     }
 
-    /// Which database this is.
+    /// Returns the connection's dialect.
     pub(crate) const fn dialect(&self) -> Dialect {
         match self.connection {
             Connection::Sqlite(_) => Dialect::Sqlite,
@@ -217,7 +219,7 @@ impl<'c> Tx<'c> {
         }
     }
 
-    /// SQLite's connection itself, for what no hook may see.
+    /// Returns the raw SQLite connection, for statements that must bypass the hook.
     pub(crate) const fn sqlite(&mut self) -> Option<&mut Embedded> {
         match &mut self.connection {
             Connection::Sqlite(connection) => Some(connection),
@@ -225,7 +227,7 @@ impl<'c> Tx<'c> {
         }
     }
 
-    /// PostgreSQL's connection itself, for statements that are generated from the schema.
+    /// Returns the raw PostgreSQL connection, for statements that are generated from the schema.
     pub(crate) const fn postgres(&mut self) -> Option<&mut PgConnection> {
         match &mut self.connection {
             Connection::Sqlite(_) | Connection::Member(_) | Connection::Shared(_) => None,
@@ -233,12 +235,12 @@ impl<'c> Tx<'c> {
         }
     }
 
-    /// The time of this attempt, in milliseconds since 1970.
+    /// Returns the time of this attempt, in milliseconds since 1970.
     pub(crate) const fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
-    /// How far dates of two processes for the same moment may be apart.
+    /// Returns the maximum difference between two processes' timestamps for the same moment.
     pub(crate) const fn dates_apart_ms(&self) -> u64 {
         match self.dialect() {
             Dialect::Postgres if !self.clock_is_set => database_clock::APART_MS,
@@ -246,14 +248,14 @@ impl<'c> Tx<'c> {
         }
     }
 
-    /// By which it is judged whether something is old enough to go: everything that deletes by time
-    /// asks for this one. It stands still while the clock is not trusted.
+    /// Returns the time that all age-based deletion must use. It stands still while the clock is
+    /// not trusted.
     pub(crate) const fn trusted_ms(&self) -> u64 {
         self.trusted_ms
     }
 
-    /// What time it is by the clock of the database, which all processes share: for what they must
-    /// agree on. Not the transaction's: it goes on while a lock is waited for.
+    /// Reads the database's clock, for times on which all processes must agree. Unlike the
+    /// transaction's time, it advances during a wait for a lock.
     pub(crate) async fn database_now_ms(&mut self) -> Result<u64> {
         if self.clock_is_set || self.dialect() == Dialect::Sqlite {
             return Ok(self.now_ms);
@@ -275,17 +277,17 @@ impl<'c> Tx<'c> {
         Ok((fetched, now_ms))
     }
 
-    /// When bytes that are let go now may leave their drives.
+    /// Returns the earliest time at which data freed now may be deleted from the drives.
     pub(crate) const fn garbage_not_before_ms(&self) -> u64 {
         self.now_ms.saturating_add(self.garbage_grace_ms)
     }
 
-    /// The numbers that drives have in packed placements.
+    /// Returns the mapping between drives and their numbers in packed placements.
     pub(crate) fn drives(&self) -> &DriveNumbers {
         &self.drives
     }
 
-    /// Which writes are read again.
+    /// Returns the rule for read-back sampling.
     pub(crate) fn sample_rule(&self) -> SampleRule {
         self.samples.unwrap_or_default()
     }
@@ -295,17 +297,17 @@ impl<'c> Tx<'c> {
         self.in_regions
     }
 
-    /// Lifecycle rules that were read before.
+    /// Returns the cache of lifecycle rules.
     pub(crate) fn rules(&self) -> &RuleCache {
         &self.rules
     }
 
-    /// Rows that the database has handed over so far.
+    /// Returns the number of rows that the database has returned so far.
     pub(crate) const fn rows_visited(&self) -> u64 {
         self.rows_visited
     }
 
-    /// Runs a statement that gives no rows; how many rows it changed.
+    /// Runs a statement that returns no rows, and returns the number of rows changed.
     pub(crate) fn execute<'t>(
         &'t mut self,
         sql: &'static str,
@@ -336,14 +338,14 @@ impl<'c> Tx<'c> {
         Ok(changed)
     }
 
-    /// Runs writes that do the same whether they see what those before them have changed or not.
-    /// PostgreSQL gets them as one statement: one round trip, in which all
-    /// see the state before it. So one that must see what a lock was waited for does not belong here.
+    /// Runs writes that do not depend on each other's changes. PostgreSQL receives them as one
+    /// statement in one round trip, and all see the state before it. Do not include a write that
+    /// must see a commit which one of the others waits for.
     pub(crate) async fn execute_all(&mut self, writes: &[Statement<'_>]) -> Result<()> {
         self.count_all(writes).await.map(drop)
     }
 
-    /// [`Tx::execute`] of a [`Statement`].
+    /// Like [`Tx::execute`], for a [`Statement`].
     pub(crate) fn execute_statement<'t>(
         &'t mut self,
         write: &'t Statement<'t>,
@@ -391,7 +393,7 @@ impl<'c> Tx<'c> {
         Ok((changed, row))
     }
 
-    /// Runs a statement and takes all its rows, which its LIMIT or its key bounds.
+    /// Runs a statement and returns all its rows. A LIMIT or a key must bound their number.
     pub(crate) fn fetch<'t>(
         &'t mut self,
         sql: &'static str,
@@ -424,7 +426,7 @@ impl<'c> Tx<'c> {
         Ok(rows)
     }
 
-    /// [`Tx::fetch`] of a [`Statement`].
+    /// Like [`Tx::fetch`], for a [`Statement`].
     pub(crate) fn fetch_statement<'t>(
         &'t mut self,
         statement: &'t Statement<'t>,
@@ -436,7 +438,7 @@ impl<'c> Tx<'c> {
         self.fetch(statement.sql, &statement.values)
     }
 
-    /// Runs a statement that gives at most one row.
+    /// Runs a statement that returns at most one row.
     pub(crate) async fn fetch_one(
         &mut self,
         sql: &'static str,
@@ -450,7 +452,7 @@ impl<'c> Tx<'c> {
         Ok(!self.fetch(sql, values).await?.is_empty())
     }
 
-    /// The number that a statement returns, or 0 if it returns no row.
+    /// Returns the number that a statement selects, or 0 if it returns no row.
     pub(crate) async fn number_or_zero(
         &mut self,
         sql: &'static str,
@@ -460,8 +462,8 @@ impl<'c> Tx<'c> {
         row.map_or(Ok(0), |row| row.number(0))
     }
 
-    /// Sends one of the words that begin and end transactions. Its error is the database's own,
-    /// because what follows depends on which it is.
+    /// Sends a transaction control statement, such as `COMMIT`. Returns the raw database error,
+    /// because the caller's next step depends on it.
     pub(crate) async fn control(&mut self, sql: &'static str) -> Result<(), sqlx::Error> {
         if matches!(self.begin, Begin::Due(_)) {
             // A transaction that has sent nothing has nothing to end.

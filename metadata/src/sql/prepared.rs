@@ -13,7 +13,7 @@ use super::checked::Check;
 use super::{Statement, Value, set};
 use crate::commands::open;
 
-/// Only the types of their values matter.
+/// The prepared statements. Only the types of their values matter.
 static STATEMENTS: LazyLock<Vec<Statement<'static>>> = LazyLock::new(|| {
     let frequent = open::frequent_statements();
     let mut merged = Vec::from_iter(frequent.iter().filter_map(|it| {
@@ -24,7 +24,7 @@ static STATEMENTS: LazyLock<Vec<Statement<'static>>> = LazyLock::new(|| {
     [frequent, merged, vec![Check::statement()]].concat()
 });
 
-/// Prepares them on a new connection, in one round trip.
+/// Prepares the statements on a new connection, in one round trip.
 pub(crate) async fn prepare(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     let mut sql = String::new();
     for (number, statement) in STATEMENTS.iter().enumerate() {

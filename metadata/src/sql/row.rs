@@ -1,5 +1,5 @@
-//! What a statement gives back, column by column, or [`MetadataError::Corrupt`] where a column does
-//! not hold what it must.
+//! Typed access to the columns of a result row. A column with an invalid value gives
+//! [`MetadataError::Corrupt`].
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::embedded::Rows;
 use crate::error::{MetadataError, Result};
 
-/// A row of either database, or its columns from one of them on.
+/// A row from either database, optionally without its first columns.
 #[derive(Clone)]
 pub(crate) struct Row {
     cells: Cells,
@@ -35,7 +35,7 @@ impl From<PgRow> for Row {
 }
 
 impl Row {
-    /// The rows of one of SQLite's statements.
+    /// Splits the result of a SQLite statement into rows.
     pub(crate) fn of_sqlite(rows: Rows) -> Vec<Self> {
         let rows = Arc::new(rows);
         let row = |index| Self {
@@ -83,7 +83,7 @@ impl Row {
         }
     }
 
-    /// The row without its first `count` columns: what comes behind them is counted from 0.
+    /// Skips the first `count` columns, so that the next column has index 0.
     pub(crate) fn without(self, count: usize) -> Self {
         Self {
             first: self.first + count,
@@ -109,12 +109,12 @@ impl Row {
         u64::try_from(number).map_err(|_| corrupt(column, &format!("{number} is negative")))
     }
 
-    /// The BIGINT in `column`, or its amount where it is negative: for what shows a damaged row.
+    /// The absolute value of the BIGINT in `column`, for displaying a corrupt row.
     pub(crate) fn number_as_it_is(&self, column: usize) -> Result<u64> {
         Ok(self.signed(column)?.unsigned_abs())
     }
 
-    /// The BIGINT in `column`, which fits a smaller type.
+    /// The BIGINT in `column`, which must fit into a smaller type.
     pub(crate) fn small<T: TryFrom<u64>>(&self, column: usize) -> Result<T> {
         let number = self.number(column)?;
         T::try_from(number).map_err(|_| corrupt(column, &format!("{number} is too large")))
@@ -131,7 +131,7 @@ impl Row {
         self.optional_small(column)
     }
 
-    /// The truth in `column`: 0 or 1.
+    /// The boolean in `column`, stored as 0 or 1.
     pub(crate) fn truth(&self, column: usize) -> Result<bool> {
         Ok(self.number(column)? != 0)
     }
@@ -141,7 +141,7 @@ impl Row {
         self.str(column).map(str::to_owned)
     }
 
-    /// The TEXT in `column`, whatever bytes it has: for what shows a damaged row.
+    /// The TEXT in `column` with invalid UTF-8 replaced, for displaying a corrupt row.
     pub(crate) fn text_as_it_is(&self, column: usize) -> Result<String> {
         self.text(column)
             .or_else(|_| Ok(String::from_utf8_lossy(&self.bytes(column)?).into_owned()))

@@ -1,11 +1,13 @@
-//! Runs several commands in one PostgreSQL transaction, with one statement for what each would send alone.
+//! Runs a *set* of commands in one PostgreSQL transaction, and merges their similar statements.
 //!
-//! PostgreSQL's cost is in starting statements. So each command runs as a [`Member`], whose statements are collected
-//! instead of sent. When all members wait, those with the same text become one statement over arrays (`merge.rs`).
-//! Writes wait until no member has reads left, so PUTs and DELETEs take as many round trips together as one alone.
+//! Most of PostgreSQL's cost is in starting statements. Each command therefore runs as a
+//! [`Member`], whose statements are collected instead of sent. When all members are waiting,
+//! statements with the same text become one statement over arrays (`merge.rs`). Writes wait until
+//! no member has reads left, so a set of PUTs and DELETEs takes as many round trips as a single
+//! command.
 //!
-//! Members must lock different keys. They see no less of each other than concurrent transactions do. There are no
-//! savepoints: if one member fails, the caller must roll back.
+//! Members must lock different keys. They see at least as much of each other as concurrent
+//! transactions do. There are no savepoints, so the caller must roll back if one member fails.
 
 mod member;
 mod merge;
@@ -22,14 +24,15 @@ pub(super) use self::text::of_read;
 use super::{Connection, Tx};
 use crate::error::{MetadataError, Result};
 
-/// Why a member keeps its set from committing.
+/// The reason why a member prevents its set from committing.
 pub(crate) enum Dropout {
     Failed(MetadataError),
-    /// One of its statements has no form for sets.
+    /// One of the member's statements can't be merged.
     Unmergeable,
 }
 
-/// Returns the members that dropped out, by their index. An error is the whole transaction's.
+/// Runs the commands as a set, and returns the members that dropped out, with their indexes. An
+/// error applies to the whole transaction.
 pub(crate) async fn run<C: Send>(
     tx: &mut Tx<'_>,
     commands: &mut [C],
@@ -43,7 +46,8 @@ pub(crate) async fn run<C: Send>(
         running.push(async move { (index, apply(command, &mut tx).await) });
     }
     let (mut reads, mut writes, mut dropouts) = (Vec::new(), Vec::new(), Vec::new());
-    // They get no response, so their commands can't mistake it for the database's.
+    // These requests get no response, so that their commands can't mistake it for a database
+    // result.
     let mut unmergeable = Vec::new();
     loop {
         while reads.len() + writes.len() + unmergeable.len() < running.len() {

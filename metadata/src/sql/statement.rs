@@ -1,8 +1,9 @@
-//! A statement with its values, and how PostgreSQL gets several of them in one round trip.
+//! A statement with its values, and two ways to send several statements to PostgreSQL in one round
+//! trip.
 //!
 //! - **Together**: writes become one prepared statement. All see the state from before it.
-//! - **In turn**: statements become one message of the simple protocol. Each sees what was committed
-//!   when it began, so also what the one before it has waited for.
+//! - **In turn**: statements become one message of the simple protocol. Each sees the data
+//!   committed before it began, including commits that the previous statement waited for.
 
 use std::fmt::Write as _;
 
@@ -13,19 +14,20 @@ use super::{Value, prepared};
 pub(crate) struct Statement<'v> {
     pub(super) sql: &'static str,
     pub(super) values: Vec<Value<'v>>,
-    /// Whether only PostgreSQL gets it, because it only takes a lock.
+    /// Whether the statement only takes a lock, and so is sent only to PostgreSQL.
     pub(super) is_lock: bool,
     pub(super) comes_after: bool,
     /// Whether the caller reads how many rows it changed.
     pub(super) is_counted: bool,
-    /// The least and the most rows that its caller [expects](super::Writes::expect) it to change.
+    /// The minimum and maximum number of rows that the caller [expects](super::Writes::expect) to
+    /// change.
     pub(super) expected: Option<(u64, u64)>,
     pub(super) id_column: Option<&'static str>,
     pub(super) set_sql: Option<&'static str>,
 }
 
 impl<'v> Statement<'v> {
-    /// The statement `sql` with [`super::values!`].
+    /// Creates a statement from `sql` and a [`super::values!`] list.
     pub(crate) fn new(sql: &'static str, values: &[Value<'v>]) -> Self {
         Self {
             sql,
@@ -39,14 +41,16 @@ impl<'v> Statement<'v> {
         }
     }
 
-    /// Gives an `UPDATE`, a `DELETE` or a key's lock its text for a [set](super::set), where each placeholder is an
-    /// array. It must do what the statement does for each index. Avoid joins with the target, which may scan it.
+    /// Sets the SQL that an `UPDATE`, a `DELETE` or a key's lock uses in a [set](super::set), where
+    /// each placeholder is an array. It must have the statement's effect for each array index.
+    /// Avoid joins with the target table, which may scan it.
     pub(crate) const fn in_sets(mut self, sql: &'static str) -> Self {
         self.set_sql = Some(sql);
         self
     }
 
-    /// Names the column that has the UUID `$1` in every changed row. By it, a set counts the rows of each member.
+    /// Names the column that has the UUID `$1` in every changed row. A set uses it to count the
+    /// rows of each member.
     pub(crate) const fn counted_by(mut self, column: &'static str) -> Self {
         self.id_column = Some(column);
         self
@@ -62,7 +66,7 @@ impl<'v> Statement<'v> {
         self.expected.map_or(0, |(least, _)| least)
     }
 
-    /// The same kind of statement with another text and other values.
+    /// Copies the statement with another text and other values.
     pub(super) const fn with<'o>(
         &self,
         sql: &'static str,
@@ -80,7 +84,8 @@ impl<'v> Statement<'v> {
         }
     }
 
-    /// A statement that takes a lock of PostgreSQL's. SQLite, with its one writer, never gets it.
+    /// Creates a statement that only takes a PostgreSQL lock. It is skipped on SQLite, which has a
+    /// single writer.
     pub(crate) fn lock(sql: &'static str, values: &[Value<'v>]) -> Self {
         Self {
             is_lock: true,
@@ -88,8 +93,9 @@ impl<'v> Statement<'v> {
         }
     }
 
-    /// The same write, for a place in a unique index that a write before it frees: writes that are
-    /// sent together are otherwise done in any order. It must end with a condition.
+    /// Makes this write run after the earlier writes that are sent with it, which otherwise run in
+    /// any order. Use it when an earlier write frees an entry in a unique index. The SQL must end
+    /// with a condition.
     pub(crate) fn after_those_before(self) -> Self {
         Self {
             comes_after: true,
@@ -98,10 +104,12 @@ impl<'v> Statement<'v> {
     }
 }
 
-/// One statement for PostgreSQL that does all the writes and gives one row: how many rows each of
-/// them changed. The same writes give the same text, which the server has prepared.
+/// Combines writes into one PostgreSQL statement, which returns one row with the number of rows
+/// that each write changed. The same writes always give the same text, so the server can reuse the
+/// prepared statement.
 ///
-/// A merged write that is [counted by an id](Statement::counted_by) adds a column at the end, with all changed ids.
+/// A merged write that is [counted by an id](Statement::counted_by) adds a column at the end, with
+/// all changed ids.
 pub(super) fn together<'v>(writes: &[Statement<'v>]) -> (String, Vec<Value<'v>>) {
     let (mut sql, mut counts, mut values) = (String::new(), String::new(), Vec::new());
     let mut ids = String::new();
@@ -117,7 +125,7 @@ pub(super) fn together<'v>(writes: &[Statement<'v>]) -> (String, Vec<Value<'v>>)
             let _ = write!(sql, "${}", before + placeholder);
         });
         if write.comes_after && number > 0 {
-            // Whoever counts another's rows waits until it has done them all.
+            // Counting the rows of the earlier writes forces them to finish first.
             let _ = write!(sql, " AND {} >= 0", counts.replace(", ", " + "));
         }
         if let (Some(id), [Value::Array(_), ..]) = (write.id_column, &write.values[..]) {
@@ -135,16 +143,17 @@ pub(super) fn together<'v>(writes: &[Statement<'v>]) -> (String, Vec<Value<'v>>)
     (format!("{sql} SELECT {counts}{ids}"), values)
 }
 
-/// How a message names the statements that are [`prepared`].
+/// How a message refers to the statements that are [`prepared`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
-    /// By their text, as all others.
+    /// By their text, like all other statements.
     Text,
     /// By `EXECUTE`.
     Prepared,
 }
 
-/// One message for PostgreSQL with all the statements. It has no parameters: the values stand in it.
+/// Builds one PostgreSQL message with all the statements. It has no parameters, so the values are
+/// inlined as literals.
 pub(super) fn in_turn(begin: Option<&str>, statements: &[Statement<'_>], form: Form) -> String {
     let mut sql = begin.map_or_else(String::new, |begin| format!("{begin}; "));
     for (number, statement) in statements.iter().enumerate() {
@@ -163,7 +172,7 @@ pub(super) fn in_turn(begin: Option<&str>, statements: &[Statement<'_>], form: F
     sql
 }
 
-/// Adds a statement, with what `put` writes in the place of each placeholder.
+/// Appends a statement to `sql`, and calls `put` to write each placeholder.
 pub(super) fn replace_placeholders(
     sql: &mut String,
     statement: &str,

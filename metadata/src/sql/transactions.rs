@@ -4,10 +4,11 @@
 //! any application. A snapshot's `xmax` is one more than the newest id that has *ended*: running
 //! transactions may be above it. Only a newly assigned id (`transaction_id!`) is above all of them.
 
-/// An SQL expression: every transaction of this database with a lower id has ended.
+/// An SQL expression for the transaction id below which every transaction of this database has
+/// ended.
 ///
-/// A transaction is left out only if it is known to belong to another database. Every role may read that.
-/// The statistics show 32 bits of an id.
+/// A running transaction is ignored only if it is known to belong to another database. Every role
+/// may read that information. The statistics show only 32 bits of an id.
 macro_rules! oldest_running {
     () => {
         "(SELECT CAST(CAST(COALESCE((SELECT running FROM pg_snapshot_xip(pg_current_snapshot()) AS running \

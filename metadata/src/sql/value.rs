@@ -1,4 +1,4 @@
-//! What a statement is given: 64-bit numbers, texts and bytes, and nothing else.
+//! Statement parameters, which are limited to 64-bit integers, text and bytes.
 
 use std::fmt::Write as _;
 
@@ -21,7 +21,7 @@ pub(crate) enum Value<'v> {
 }
 
 impl Value<'_> {
-    /// Adds it to a statement's arguments.
+    /// Adds the value to a statement's arguments.
     pub(super) fn bind(&self, arguments: &mut PgArguments) -> Result<(), sqlx::Error> {
         macro_rules! add_array {
             ($all:expr, $variant:path) => {
@@ -53,8 +53,8 @@ impl Value<'_> {
         }
     }
 
-    /// Adds it to a statement of PostgreSQL's that has no parameters. Texts and bytes are written as
-    /// hexadecimal digits, so that nothing in them can end the literal, whatever the server's settings.
+    /// Appends the value as a PostgreSQL literal. Text and bytes are written as hexadecimal digits,
+    /// so their content can't end the literal under any server settings.
     pub(super) fn write_literal(&self, sql: &mut String) {
         let hex = |sql: &mut String, bytes: &[u8]| {
             sql.push_str("decode('");
@@ -87,7 +87,8 @@ impl Value<'_> {
         }
     }
 
-    /// Adds it to an array in an escape string. The string and the array each remove one level of backslashes.
+    /// Appends the value as an array element inside an escape string. The string and the array each
+    /// remove one level of backslashes.
     fn write_element(&self, sql: &mut String) {
         let _ = match *self {
             Self::Number(Some(number)) => write!(sql, "{number}"),
@@ -123,8 +124,8 @@ impl From<i64> for Value<'_> {
 }
 
 impl From<u64> for Value<'_> {
-    /// No length, time or number that is stored comes near 2^63; the end of an open range may, and
-    /// then means "no end".
+    /// Saturates at `i64::MAX`. No stored length, time or number comes near that. The end of an
+    /// open range may, and then means "no end".
     fn from(number: u64) -> Self {
         Self::Number(Some(i64::try_from(number).unwrap_or(i64::MAX)))
     }

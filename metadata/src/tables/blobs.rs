@@ -1,14 +1,15 @@
-//! Blobs, and ids that can never become one.
+//! The table `blobs`: stored blobs, and ids that can never become a blob.
 //!
-//! - **One insert decides.** A publish inserts `live`, whoever resolves a lost attempt `aborted`,
-//!   whoever found fragments without a row `condemned`: the primary key lets one of them win.
-//! - **`live` becomes `dead`; nothing else changes, and nothing comes back.** Only the sweeper says
-//!   so, with the row locked, after it has found no reference and no garbage row that is not due.
-//! - **References need a live blob.** Whoever takes one shares the blob's lock (`commands/locks.rs`), and
-//!   the sweeper takes that alone. Whoever decides about fragments (sweep, repair, re-encode, stray)
-//!   locks the row.
-//! - A row that is not `live` is deleted when no COMMIT that could publish its id can be under way,
-//!   and no placement is left.
+//! - **The first insert decides an id's state.** A write inserts `live`. Resolving an attempt with
+//!   an unknown outcome inserts `aborted`. Finding fragments without a row inserts `condemned`. The
+//!   primary key lets only one of them win.
+//! - **The only transition is from `live` to `dead`.** Only the sweep makes it, with the row
+//!   locked, after finding no reference and no garbage row that is not yet due.
+//! - **References need a live blob.** A transaction that adds a reference takes the blob's lock in
+//!   shared mode (`commands/locks.rs`), and the sweep takes it exclusively. Transactions that
+//!   decide about fragments (sweep, repair, re-encode, stray deletion) lock the row.
+//! - A row that is not `live` is deleted once no COMMIT that could publish its id can still be in
+//!   flight, and no placement is left.
 
 use holdfast_types::BlobId;
 
@@ -17,7 +18,7 @@ use crate::model::{Rewrapped, Seal, WrappedRow};
 use crate::sql::{ListSql, Statement, Tx, values};
 use crate::tables::BLOB;
 
-/// Inserts a row if the id has none; how many were inserted.
+/// Inserts a row if the id has none, and returns the number of rows inserted.
 pub(crate) async fn insert(
     tx: &mut Tx<'_>,
     blob: &BlobId,
@@ -37,8 +38,8 @@ fn insertion<'v>(blob: &'v BlobId, state: &'static str, len: u64, now_ms: u64) -
     .counted_by("blob_id")
 }
 
-/// Inserts the row of a live blob; nothing if its id has one, or if its master key was retired. The
-/// caller shares that key's lock.
+/// Inserts the row of a live blob, unless its id already has a row or its master key was retired.
+/// The caller holds that key's lock in shared mode.
 pub(crate) fn publish<'v>(
     blob: &'v BlobId,
     len: u64,
@@ -66,12 +67,12 @@ pub(crate) fn publish<'v>(
     .counted_by("blob_id")
 }
 
-/// Condemns an id that has no row; whether it had none.
+/// Condemns an id that has no row, so that no write can commit it. Returns whether it had no row.
 pub(crate) async fn condemn_unknown(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
     Ok(insert(tx, blob, "condemned", 0).await? > 0)
 }
 
-/// A blob's state, without a lock.
+/// Reads a blob's state without a lock.
 pub(crate) async fn state(tx: &mut Tx<'_>, blob: &BlobId) -> Result<Option<String>> {
     let row = tx
         .fetch_one("SELECT state FROM blobs WHERE blob_id = $1", values![blob])
@@ -79,13 +80,13 @@ pub(crate) async fn state(tx: &mut Tx<'_>, blob: &BlobId) -> Result<Option<Strin
     row.map(|row| row.text(0)).transpose()
 }
 
-/// A blob's state, which stays as it is until the transaction ends.
+/// Locks a blob's row until the transaction ends, and returns its state.
 pub(crate) async fn lock(tx: &mut Tx<'_>, blob: &BlobId) -> Result<Option<String>> {
     let row = tx.fetch_statement(&locked_state(blob)).await?.pop();
     row.map(|row| row.text(0)).transpose()
 }
 
-/// Locks a blob's row and gives its state.
+/// Builds the statement that locks a blob's row and selects its state.
 pub(crate) fn locked_state(blob: &BlobId) -> Statement<'_> {
     Statement::new(
         "SELECT state FROM blobs WHERE blob_id = $1 FOR UPDATE",
@@ -93,19 +94,20 @@ pub(crate) fn locked_state(blob: &BlobId) -> Statement<'_> {
     )
 }
 
-/// Locks a blob; whether it is live.
+/// Locks a blob's row and returns whether the blob is live.
 pub(crate) async fn lock_live(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
     Ok(lock(tx, blob).await?.as_deref() == Some("live"))
 }
 
-/// Declares blobs dead at the time `$2`. The caller has locked their rows. Their keys go at once.
+/// Marks blobs as dead at time `$2`, and erases their data keys. The caller must have locked their
+/// rows.
 pub(crate) static DECLARE_DEAD: ListSql = ListSql::new(
     BLOB,
     "UPDATE blobs SET state = 'dead', since_ms = $2, wrapped_key = NULL, master_key = NULL WHERE blob_id {IN_LIST}",
 );
 
-/// Forgets ids that ended before a time, `limit` at most; how many. A dead blob whose fragments are
-/// still somewhere is not forgotten.
+/// Deletes up to `limit` rows that have not been live since `before_ms`, and returns their number.
+/// Keeps a dead blob that still has a placement.
 pub(crate) async fn expire(tx: &mut Tx<'_>, before_ms: u64, limit: usize) -> Result<u64> {
     tx.execute(
         "DELETE FROM blobs WHERE blob_id IN (SELECT blob_id FROM blobs \
@@ -127,7 +129,7 @@ pub(crate) async fn is_any_wrapped_by(tx: &mut Tx<'_>, master_key: &str) -> Resu
     .await
 }
 
-/// Blobs whose data keys are wrapped by `master_key`, in the order of their ids, after one.
+/// Returns the blobs after `after` whose data keys are wrapped by `master_key`, ordered by id.
 pub(crate) async fn wrapped_by(
     tx: &mut Tx<'_>,
     master_key: &str,
@@ -153,7 +155,8 @@ pub(crate) async fn wrapped_by(
         .collect()
 }
 
-/// Puts a data key under another master key, if it is still as it was read; how many.
+/// Stores a data key wrapped by the master key `to`, if the row still has the master key that was
+/// read. Returns the number of rows changed.
 pub(crate) async fn rewrap(
     tx: &mut Tx<'_>,
     Rewrapped { row, wrapped_key }: &Rewrapped,

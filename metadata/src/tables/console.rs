@@ -1,6 +1,6 @@
-//! The statements on `console_records`: see [`crate::console`].
+//! Statements on `console_records`. See [`crate::console`].
 //!
-//! No worker cleans the table. Each insert removes more expired rows than it adds.
+//! No worker cleans the table. Instead, each insert also removes up to 16 expired rows.
 
 use async_trait::async_trait;
 
@@ -46,7 +46,8 @@ impl Apply for AddRecord {
     }
 }
 
-/// Replaces the detail of a record, or with `None` removes the record. Does nothing unless it is still as it was read.
+/// Replaces the detail of a record, or removes the record if `detail` is `None`. Does nothing if
+/// the record has changed since it was read.
 pub(crate) struct SwapRecord {
     pub(crate) read: ConsoleRecord,
     pub(crate) detail: Option<String>,

@@ -1,12 +1,13 @@
-//! Fragments that are not where they should be.
+//! The table `debts`: missing or damaged fragments that await repair.
 //!
-//! - **A debt is of a placement that counts.** Whoever records one does so in the transaction that
-//!   makes the placement, or with the blob and the placement locked and still as the reader saw them. A
-//!   debt of anything else is forgotten under the blob's lock ([`forget_stale`]).
-//! - **It ends** when the fragment is durable on the drive that the placement then names.
-//! - **`unwritten` may still come.** The drive that such a fragment was meant for may get it late: a
-//!   debt that ends or is forgotten leaves a stray there.
-//! - While a fragment is owed, strays of its blob are kept: one may be the only one there is.
+//! - **A debt belongs to a current placement.** It is recorded by the transaction that creates the
+//!   placement, or with the blob and the placement locked and unchanged since the damage was seen.
+//!   Any other debt is deleted under the blob's lock ([`forget_stale`]).
+//! - **A debt ends** when the fragment is durable on the drive that the placement then names.
+//! - **An `unwritten` fragment may still arrive** late on its intended drive. Ending or deleting
+//!   such a debt therefore records a stray there.
+//! - While a fragment has a debt, the strays of its blob are kept, because one of them may be its
+//!   only copy.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ use crate::sql::{Dialect, ListSql, Row, Statement, Tx, list, values};
 /// A debt with the number of its drive.
 pub(crate) type NumberedDebt = (Debt, u32);
 
-/// A blob, and its owed fragments with the number of the drive that each was meant for.
+/// A blob and its fragments with debts, each with the number of its intended drive.
 pub(crate) type NumberedOwed = (PackedBlob, Vec<(OwedFragment, u32)>);
 
 const fn kind_text(kind: DebtKind) -> &'static str {
@@ -34,7 +35,7 @@ const fn kind_text(kind: DebtKind) -> &'static str {
     }
 }
 
-/// A debt's kind from its column.
+/// Parses the column `kind`.
 pub(crate) fn kind(text: &str) -> Result<DebtKind> {
     match text {
         "unwritten" => Ok(DebtKind::Unwritten),
@@ -46,7 +47,7 @@ pub(crate) fn kind(text: &str) -> Result<DebtKind> {
     }
 }
 
-/// Records a debt of a placement that this transaction makes.
+/// Records a debt of a placement that this transaction creates.
 pub(crate) fn insertion(
     fragment: &FragmentId,
     drive: u32,
@@ -68,8 +69,9 @@ pub(crate) fn insertion(
     )
 }
 
-/// Owes the fragments of a new placement whose drive was removed, as `commands/duty.rs` asks for it.
-/// `numbers` are those of its drives, as the dialect takes a list.
+/// Records debts for the fragments of a new placement whose drives were removed, as
+/// `commands/duty.rs` requires. `numbers` lists the placement's drive numbers in the dialect's list
+/// format.
 pub(crate) fn insert_of_removed<'v>(
     dialect: Dialect,
     blob: &'v BlobId,
@@ -108,7 +110,7 @@ pub(crate) static INSERT_ALL: ListSql = ListSql::new(
      ON CONFLICT (blob_id, region, generation, fragment_index) DO NOTHING",
 );
 
-/// The list of [`INSERT_ALL`]: each debt with the number of its drive.
+/// Builds the list for [`INSERT_ALL`] from debts and their drive numbers.
 pub(crate) fn rows_to_insert<'f>(
     debts: impl Iterator<Item = (&'f FragmentId, u32, DebtKind)>,
 ) -> Result<String> {
@@ -131,7 +133,8 @@ pub(crate) async fn insert_all(
     tx.execute(sql, values![&rows, now_ms]).await.map(drop)
 }
 
-/// The number of the drive that an owed fragment was meant for (0: none); `None` if it is not owed.
+/// Returns the number of a fragment's intended drive (0 for none), or `None` if the fragment has no
+/// debt.
 pub(crate) async fn meant_for(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<Option<u32>> {
     let row = tx
         .fetch_one(
@@ -153,7 +156,7 @@ static OF_BLOBS: ListSql = ListSql::new(
     "SELECT blob_id, region, generation, fragment_index FROM debts WHERE blob_id {IN_LIST}",
 );
 
-/// The fragments of these blobs that have a debt.
+/// Returns the fragments of these blobs that have a debt.
 pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<FragmentId>> {
     let (sql, blobs) = (OF_BLOBS.text(tx.dialect()), blob_list(blobs)?);
     let rows = tx.fetch(sql, values![&blobs]).await?;
@@ -171,8 +174,8 @@ static SETTLE_ALL: ListSql = ListSql::new(
      RETURNING blob_id, region, generation, fragment_index, drive_number",
 );
 
-/// Ends the debts of fragments that are where they should be. Returns those that had one, each with the number of the
-/// drive that it was meant for.
+/// Deletes the debts of repaired fragments. Returns the fragments that had a debt, each with the
+/// number of its intended drive.
 pub(crate) async fn settle_all(
     tx: &mut Tx<'_>,
     fragments: &[&FragmentId],
@@ -187,8 +190,9 @@ pub(crate) async fn settle_all(
     rows.iter().map(read).collect()
 }
 
-/// Ends the debts of a blob that is not live any more, or of a placement that is gone. Where a
-/// late writer may still put a fragment, a stray is left. The caller has locked the blob's row.
+/// Deletes the debts of a blob that is no longer live, or of a placement that is gone. Records a
+/// stray wherever a late write may still store a fragment. The caller must have locked the blob's
+/// row.
 pub(crate) async fn forget_stale(tx: &mut Tx<'_>, blob: &BlobId, region: &Region) -> Result<()> {
     for write in stale_removal(tx, blob, region) {
         tx.execute_statement(&write).await?;
@@ -196,7 +200,7 @@ pub(crate) async fn forget_stale(tx: &mut Tx<'_>, blob: &BlobId, region: &Region
     Ok(())
 }
 
-/// The statements of [`forget_stale`], in their order.
+/// Builds the statements of [`forget_stale`], in execution order.
 pub(crate) fn stale_removal<'v>(
     tx: &Tx<'_>,
     blob: &'v BlobId,
@@ -212,7 +216,7 @@ pub(crate) fn stale_removal<'v>(
     [strays::leave_for_stale_debts(tx, blob, region), delete]
 }
 
-/// Debts in the order of blob, region, generation, index, after one of them.
+/// Returns the debts after `after`, ordered by blob, region, generation and index.
 pub(crate) async fn page(
     tx: &mut Tx<'_>,
     after: Option<&Debt>,
@@ -239,8 +243,9 @@ fn read_debt(row: &Row) -> Result<NumberedDebt> {
     Ok((debt, row.small(4)?))
 }
 
-/// Live blobs with debts of their newest placement in a region, by id, after one of them. At most
-/// `limit` debts; a blob's are never torn apart (which needs a limit above a blob's fragments).
+/// Returns the live blobs after `after` whose newest placement in a region has debts, ordered by
+/// id. Reads at most `limit` debts, and never splits a blob's debts across pages. `limit` must
+/// exceed a blob's number of fragments.
 pub(crate) async fn owed(
     tx: &mut Tx<'_>,
     region: &Region,

@@ -1,6 +1,7 @@
-//! The writes of atomic groups: see [`crate::groups`].
+//! The staged writes of atomic groups. See [`crate::groups`].
 //!
-//! - A group has one write a key: a later one replaces the earlier, so that clients can retry.
+//! - A group has one write per key. A later write replaces the earlier one, so that clients can
+//!   retry.
 //! - Rows change only while the group is open, under its upload's shared lock.
 
 use uuid::Uuid;
@@ -12,7 +13,7 @@ use crate::regions::tables::copies;
 use crate::regions::tables::intact::protects;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
-/// Reads how a group of a bucket stands, for [`read_state`].
+/// Selects the state of a bucket's group, for [`read_state`].
 pub(crate) fn state<'v>(bucket: &'v str, group: &'v Uuid) -> Statement<'v> {
     Statement::new(
         "SELECT state FROM uploads WHERE upload_id = $1 AND key = $2 \
@@ -21,7 +22,7 @@ pub(crate) fn state<'v>(bucket: &'v str, group: &'v Uuid) -> Statement<'v> {
     )
 }
 
-/// One that was aborted or has expired is `NoSuchGroup`.
+/// Parses a group's state. An aborted or expired group gives `NoSuchGroup`.
 pub(crate) fn read_state(rows: &[Row]) -> Result<GroupState> {
     match rows.first().map(|row| row.text(0)).transpose()?.as_deref() {
         Some("open") => Ok(GroupState::Open),
@@ -30,7 +31,7 @@ pub(crate) fn read_state(rows: &[Row]) -> Result<GroupState> {
     }
 }
 
-/// How a group of a bucket stands.
+/// Returns the state of a bucket's group.
 pub(crate) async fn state_of(tx: &mut Tx<'_>, bucket: &str, group: &Uuid) -> Result<GroupState> {
     read_state(&tx.fetch_statement(&state(bucket, group)).await?)
 }
@@ -51,7 +52,7 @@ pub(crate) fn all(group: &Uuid) -> Statement<'_> {
     )
 }
 
-/// See [`all`].
+/// Parses the rows of [`all`].
 pub(crate) fn read(rows: &[Row]) -> Result<Vec<GroupWrite>> {
     let write = |row: &Row| {
         Ok(GroupWrite {
@@ -63,15 +64,17 @@ pub(crate) fn read(rows: &[Row]) -> Result<Vec<GroupWrite>> {
     rows.iter().map(write).collect()
 }
 
-/// Records a write, whose JSON is `detail`. Returns the number of its part, which stays the same for its key.
+/// Records a write, whose JSON is `detail`. Returns its part number, which stays the same when its
+/// key is written again.
 pub(crate) async fn upsert(
     tx: &mut Tx<'_>,
     group: &Uuid,
     write: &GroupWrite,
     detail: &str,
 ) -> Result<u32> {
-    // Numbers from the database need no lock on the group. A part's has 32 bits: two of a group would be the same
-    // only with 2^32 staged writes between them, and the commit would refuse that group.
+    // The database allocates the numbers, so the group needs no lock. Part numbers have 32 bits.
+    // Two in one group collide only with 2^32 staged writes between them, and the commit would
+    // reject that group.
     let row = tx
         .fetch_one(
             "INSERT INTO group_writes (group_id, key, uid, detail) VALUES ($1, $2, $3, $4) \
@@ -83,7 +86,7 @@ pub(crate) async fn upsert(
     row.ok_or(MetadataError::SourceChanged)?.small(0)
 }
 
-/// Reads the key of a write whose bytes are gone, as with a region that was given up.
+/// Selects the key of a write whose bytes are gone, for example with a forgotten region.
 pub(crate) fn lost(group: &Uuid) -> Statement<'_> {
     Statement::new(
         "SELECT staged.key FROM group_writes AS staged WHERE staged.group_id = $1 \
@@ -94,7 +97,7 @@ pub(crate) fn lost(group: &Uuid) -> Statement<'_> {
     )
 }
 
-/// Whether any region is still owed bytes of a group.
+/// Whether a group has pending copies to any region.
 pub(crate) async fn is_owed(tx: &mut Tx<'_>, bucket: BucketId, group: &Uuid) -> Result<bool> {
     let sql = "SELECT 1 FROM group_writes JOIN slices ON slices.owner = group_writes.uid \
                JOIN owed_copies ON owed_copies.blob_id = slices.blob_id \
@@ -102,7 +105,7 @@ pub(crate) async fn is_owed(tx: &mut Tx<'_>, bucket: BucketId, group: &Uuid) -> 
     tx.exists(sql, values![group, bucket.0]).await
 }
 
-/// A group of a bucket.
+/// Returns a bucket's group.
 pub(crate) async fn group(tx: &mut Tx<'_>, bucket: &str, id: &Uuid) -> Result<Group> {
     let regions = Statement::new(
         concat!(

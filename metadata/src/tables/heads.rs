@@ -1,10 +1,12 @@
-//! Reclaiming the rows of `heads` whose keys have no versions. `versions/write.rs` creates and locks heads.
+//! Reclaims the rows of `heads` whose keys have no versions. A *head* is a key's lock and sequence
+//! counter. `versions/write.rs` creates and locks heads.
 //!
 //! - **A transaction that may leave a key without versions queues it** in `deleted_keys`.
-//! - **A new head begins above the floor, and only heads at or below the floor are deleted.** So a key's sequence never
-//!   goes back, however often its head is reclaimed.
-//! - **A head is deleted only while it is unchanged and unlocked.** Every writer raises `last_sequence`, so an equal
-//!   number proves that the conditions of [`is_unused!`] still hold. The delete never waits, so it can't deadlock.
+//! - **A new head begins above the floor, and only heads at or below the floor are deleted.** A
+//!   key's sequence therefore never decreases, even if its head is reclaimed.
+//! - **A head is deleted only while it is unchanged and unlocked.** Every writer raises
+//!   `last_sequence`, so an equal number proves that the conditions of [`is_unused!`] still hold.
+//!   The delete never waits, so it can't deadlock.
 
 use crate::error::Result;
 use crate::model::BucketId;
@@ -18,7 +20,7 @@ macro_rules! first_sequence {
 }
 pub(crate) use first_sequence;
 
-/// Whether the row `heads` has rows in `$table`, which has its key's columns.
+/// Whether `$table` has rows for the bucket and key of the row `heads`.
 macro_rules! key_is_in {
     ($table:literal) => {
         concat!(
@@ -29,10 +31,11 @@ macro_rules! key_is_in {
     };
 }
 
-/// Whether the row `heads` stays for as long as its key does not change. Such a key leaves the queue.
+/// Whether the row `heads` must be kept for as long as its key does not change. Such a key leaves
+/// the queue.
 ///
-/// A feature that gives meaning to a head without versions must add its condition here, and queue the keys when the
-/// condition ends.
+/// A feature that needs a head without versions must add its condition here, and queue the keys
+/// when the condition ends.
 macro_rules! is_kept {
     () => {
         key_is_in!("versions")
@@ -55,7 +58,8 @@ macro_rules! is_unused {
             key_is_in!("fallbacks"),
             " AND NOT ",
             key_is_in!("changes"),
-            // The next open upload is of another key: see `open_uploads_after!` for the form.
+            // The next open upload must be for another key. `open_uploads_after!` explains the form
+            // of the query.
             " AND COALESCE((SELECT other.key <> heads.key FROM uploads AS other \
              WHERE other.bucket_id = heads.bucket_id AND other.state = 'open' AND other.key >= heads.key \
              AND (other.state, other.key) >= ('open', heads.key) ORDER BY other.key LIMIT 1), true)"
@@ -88,7 +92,7 @@ pub(crate) fn queue(bucket: BucketId, key: &[u8], now_ms: u64) -> Statement<'_> 
     )
 }
 
-/// Dates the key's next write after `past_ms`, whatever the clock says.
+/// Ensures that the key's next write is dated after `past_ms`, regardless of the clock.
 pub(crate) fn advance_clock(bucket: BucketId, key: &[u8], past_ms: u64) -> Statement<'_> {
     Statement::new(
         "UPDATE heads SET last_modified_ms = $3 WHERE bucket_id = $1 AND key = $2 AND last_modified_ms < $3",
@@ -111,7 +115,7 @@ pub(crate) fn record_arrival<'k>(bucket: &'k str, key: &'k [u8], arrived_ms: u64
     )
 }
 
-/// When the first key of the queue was queued.
+/// Returns when the oldest key in the queue was queued.
 pub(crate) async fn oldest_queued_ms(tx: &mut Tx<'_>) -> Result<Option<u64>> {
     let sql = "SELECT queued_ms FROM deleted_keys ORDER BY queued_ms LIMIT 1";
     let row = tx.fetch_one(sql, values![]).await?;
@@ -136,7 +140,8 @@ pub(crate) async fn raise_floor(tx: &mut Tx<'_>, by: u64) -> Result<()> {
     tx.execute(sql, values![by, now_ms]).await.map(drop)
 }
 
-/// The first keys that were queued by `until_ms`. A head that changed later counts as needed.
+/// Returns the oldest keys that were queued by `until_ms`. A head that changed later counts as
+/// needed.
 pub(crate) async fn queued(
     tx: &mut Tx<'_>,
     until_ms: u64,

@@ -1,12 +1,15 @@
-//! The queue of blobs whose layout may no longer be that of their hottest owner.
+//! The queue of blobs whose layout may no longer match the owner with the hottest storage class.
 //!
-//! - **A row is added by the transaction that changes a blob's owners or their classes**: a transition, a copy into
-//!   another class or policy, a rename across a policy's rule, and the sweep that finds a dropped blob still in use. Each region
-//!   that has the blob, or is still to get it, gets a row.
-//! - **A row names no layout.** The region's re-encode worker reads the owners and policies afterwards, so a surplus
-//!   row is harmless, and the last row of a blob leaves it right.
-//! - **A row may name an owner** that needs more [protection](crate::protection). It may not refer to the blob yet.
-//! - Requests only append. A change during a check adds a new row, which the end of that check does not remove.
+//! - **A transaction that changes a blob's owners or their classes adds a row**: a transition, a
+//!   copy into another class or policy, a rename across a policy's rule, or a sweep that finds a
+//!   dropped blob still in use. Each region that has the blob or a pending copy of it gets a row.
+//! - **A row names no layout.** The region's re-encode worker reads the owners and policies
+//!   afterwards. An extra row is therefore harmless, and processing a blob's last row leaves it
+//!   with the right layout.
+//! - **A row may name an owner** that needs more [protection](crate::protection). That owner may
+//!   not refer to the blob yet.
+//! - Requests only append. A change during a check adds a new row, which completing that check does
+//!   not remove.
 
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
@@ -36,7 +39,8 @@ macro_rules! check_slices {
     };
 }
 
-/// Whether the attributes that a query gives name a storage class. A tag of that name only costs a check.
+/// Whether the attributes that a query returns include a storage class. A tag named `storage_class`
+/// also matches, which only costs an extra check.
 macro_rules! has_class {
     ($attributes:literal) => {
         concat!("(", $attributes, ") LIKE '%\"storage_class\":%'")
@@ -99,8 +103,8 @@ pub(crate) fn for_owner<'v>(
     )
 }
 
-/// Queues blobs that have lost an owner, perhaps their hottest. A blob can only get colder if all remaining owners have
-/// a class, so testing one of them is enough.
+/// Queues blobs that have lost an owner, possibly their hottest. A blob can only get colder if all
+/// remaining owners have a class, so testing one of them is enough.
 pub(crate) static CHECK_AFTER_DROP: ListSql = ListSql::new(
     BLOB,
     concat!(
@@ -114,7 +118,7 @@ pub(crate) static CHECK_AFTER_DROP: ListSql = ListSql::new(
     ),
 );
 
-/// A region's checks that are due, new ones first, each with its blob's placement still packed.
+/// Returns a region's due checks, new checks first, each with its blob's placement still packed.
 pub(crate) async fn due(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -157,14 +161,14 @@ pub(crate) async fn due(
     rows.iter().map(read).collect()
 }
 
-/// How many checks a region has, up to `most`.
+/// Counts a region's checks, up to `most`.
 pub(crate) async fn count(tx: &mut Tx<'_>, region: &Region, most: usize) -> Result<u64> {
     let sql =
         "SELECT COUNT(*) FROM (SELECT 1 FROM layout_checks WHERE region = $1 LIMIT $2) AS pending";
     tx.number_or_zero(sql, values![region.as_str(), most]).await
 }
 
-/// How many of them are for stored owners.
+/// Counts a region's checks for committed, underprotected owners, up to `most`.
 pub(crate) async fn count_underprotected(
     tx: &mut Tx<'_>,
     region: &Region,

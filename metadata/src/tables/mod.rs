@@ -1,11 +1,11 @@
-//! Statements on the tables that say what is stored and where, one file a table.
+//! Statements on the tables that record what is stored and where, with one file per table.
 //!
-//! The rules that a table's rows follow stand at the top of its file, beside every statement that
-//! writes them. Commands decide what is done, and in which order. A blob's row is locked before any
-//! row of its placements, debts and strays.
+//! Each file starts with its table's invariants, and contains every statement that writes the
+//! table. Commands decide which statements run, and in which order. A blob's row is locked before
+//! any row of its placements, debts and strays.
 //!
-//! Elsewhere are only statements that read several tables to add up or to compare: an audit
-//! (`queries/audit.rs`), the totals, and the walks that begin at an object's references.
+//! Only statements that read several tables to sum or compare them live elsewhere: the audit
+//! (`queries/audit.rs`), the totals, and the walks that start at an object's references.
 
 pub(crate) mod blobs;
 pub(crate) mod console;
@@ -26,18 +26,18 @@ use crate::sql::{Column, Row, list};
 /// The columns of a [`blob_list`].
 pub(crate) const BLOB: &[Column] = &[Column::Bytes("blob_id")];
 
-/// Blobs as the list of a [`crate::sql::ListSql`].
+/// Serializes blob ids as the list of a [`crate::sql::ListSql`].
 pub(crate) fn blob_list(blobs: &[BlobId]) -> Result<String> {
     list(blobs.iter().map(|blob| [hex::encode(blob.as_bytes())]))
 }
 
-/// Blob, region, generation and index of a fragment, for a row of a list.
+/// Returns the blob, region, generation and index of a fragment, as a row of a list.
 fn listed_fragment(id: &FragmentId) -> (String, &str, u32, u8) {
     let blob = hex::encode(id.blob.as_bytes());
     (blob, id.region.as_str(), id.generation.0, id.index.0)
 }
 
-/// A fragment from the first four columns of a row: blob, region, generation, index.
+/// Reads a fragment id from the first four columns of a row: blob, region, generation and index.
 fn read_fragment(row: &Row) -> Result<FragmentId> {
     Ok(FragmentId {
         blob: row.blob(0)?,
@@ -48,7 +48,7 @@ fn read_fragment(row: &Row) -> Result<FragmentId> {
     })
 }
 
-/// The same columns of the row that a page begins behind.
+/// Converts a page cursor to those four columns. `None` sorts before all rows.
 fn place_after(after: Option<&FragmentId>) -> (&[u8], &str, u32, i64) {
     after.map_or((&[], "", 0, -1), |fragment| {
         (

@@ -1,8 +1,9 @@
-//! The commands on `move_tasks`: see [`crate::move_tasks`].
+//! The commands on `move_tasks`. See [`crate::move_tasks`].
 //!
-//! - `claimed_until_ms` is 0 until a task is claimed, and never again.
-//! - `region` names a queue. Copies have one of their own, so that older releases don't claim them.
-//! - Each transaction of the claimer locks the task's row, so the holder takes a task back only between two of them.
+//! - `claimed_until_ms` is 0 until a task is claimed, and is never reset.
+//! - `region` names a queue. Copies have their own queue, so that older releases don't claim them.
+//! - Each transaction of the claiming process locks the task's row. The lease holder can therefore
+//!   take a task back only between two such transactions.
 
 use async_trait::async_trait;
 
@@ -11,7 +12,7 @@ use crate::error::Result;
 use crate::move_tasks::{CLAIM_MS, CollectedTasks};
 use crate::sql::{Column, ListSql, Tx, list, values};
 
-/// Whose tasks: a worker of a region, under a term of a lease.
+/// The owner of some tasks: a region's worker, during one generation of its lease.
 pub(crate) struct Poster {
     pub(crate) queue: String,
     pub(crate) worker: &'static str,
@@ -19,7 +20,7 @@ pub(crate) struct Poster {
     pub(crate) generation: u64,
 }
 
-/// Posts tasks; their numbers, in order.
+/// Posts tasks and returns their numbers, in order.
 pub(crate) struct PostTasks(pub(crate) Poster, pub(crate) Vec<String>);
 
 static POST: ListSql = ListSql::new(
@@ -50,8 +51,9 @@ impl Apply for PostTasks {
     }
 }
 
-/// Removes the poster's tasks that are finished or whose claim has expired, and all tasks of earlier terms. Also removes
-/// its unclaimed ones up to a number, or without a number the oldest.
+/// Removes the poster's tasks that are finished or whose claim has expired, and all tasks of
+/// earlier lease generations. Also removes its unclaimed tasks up to the given number or, without a
+/// number, the oldest unclaimed task.
 pub(crate) struct CollectTasks(pub(crate) Poster, pub(crate) Option<u64>);
 
 macro_rules! collect {
@@ -115,7 +117,8 @@ impl Apply for CollectTasks {
     }
 }
 
-/// The next task of the queue `$1`: repairs first, and none of a worker that is paused or of a term that is over.
+/// Selects the next task of the queue `$1`, repairs first. Skips the tasks of paused workers and of
+/// earlier lease generations.
 macro_rules! next_task {
     () => {
         "SELECT task_number FROM move_tasks WHERE region = $1 AND claimed_until_ms = 0 \
@@ -130,7 +133,7 @@ pub(crate) async fn any_waiting(tx: &mut Tx<'_>, queue: &str) -> Result<bool> {
     tx.exists(next_task!(), values![queue]).await
 }
 
-/// Claims the next task of a queue; its number, lease, generation and jobs.
+/// Claims the next task of a queue, and returns its number, lease, generation and jobs.
 pub(crate) struct ClaimTask(pub(crate) String);
 
 macro_rules! claim {
@@ -185,7 +188,7 @@ impl Apply for ReportTask {
     }
 }
 
-/// Whether a task still exists. It then does until the transaction ends.
+/// Locks a task's row until the transaction ends, and returns whether the task still exists.
 pub(crate) async fn hold(tx: &mut Tx<'_>, task: u64) -> Result<bool> {
     let sql = "SELECT task_number FROM move_tasks WHERE task_number = $1 FOR UPDATE";
     tx.exists(sql, values![task]).await

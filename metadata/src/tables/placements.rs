@@ -1,12 +1,14 @@
-//! Which drives have a blob's fragments, in a region and of a generation.
+//! The table `placements`: the drives that hold a blob's fragments, per region and generation.
 //!
-//! - **A row changes only under its blob's lock**, and only while the blob is live; it goes when the
-//!   blob is swept, or when a re-encode puts its next generation there in the same transaction.
-//! - **The newest generation counts.** None is given twice: `last_generation` is the highest that a
-//!   re-encode was ever given, or that was found on a drive.
-//! - **No row names a removed drive without a debt.** Whoever names one asks in the same transaction
-//!   whether it was removed (`commands/duty.rs`), and owes the fragment or is refused.
-//! - A drive that a repair or a re-encode names was reserved before (`strays.rs`).
+//! - **A row changes only under its blob's lock**, and only while the blob is live. It is deleted
+//!   when the blob is swept, or by the transaction in which a re-encode inserts the next
+//!   generation.
+//! - **The newest generation is current.** Generations are never reused: `last_generation` is the
+//!   highest that was ever allocated to a re-encode or found on a drive.
+//! - **No row names a removed drive without a debt.** A transaction that adds a drive to a
+//!   placement checks whether it was removed (`commands/duty.rs`). If so, it records a debt or
+//!   fails.
+//! - A repair or re-encode reserves a drive before adding it to a placement (`strays.rs`).
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -18,8 +20,9 @@ use crate::error::{MetadataError, Result};
 use crate::sql::{Column, ListSql, Row, Statement, Tx, list, values};
 use crate::walk::PlacementWalk;
 
-/// Whether a row of `$table` is for this region: its blob is here, or nowhere. `$all` is 1 where there is one
-/// region only, whose name is `$region`. `OFFSET 0` keeps PostgreSQL from reading all placements into a hash.
+/// Whether a row of `$table` concerns the region `$region`: its blob has a placement there, or none
+/// at all. `$all` is 1 if the store has only one region. `OFFSET 0` keeps PostgreSQL from reading
+/// all placements into a hash.
 macro_rules! concerns_region {
     ($table:literal, $all:literal, $region:literal) => {
         concat!(
@@ -40,7 +43,7 @@ pub(crate) use concerns_region;
 /// A blob, its length and its packed placement.
 pub(crate) type PackedBlob = (BlobId, u64, PackedPlacement);
 
-/// A placement from three columns of a row, from `column` on: generation, layout, drives.
+/// Reads a placement from three columns starting at `column`: generation, layout and drives.
 pub(crate) fn read(row: &Row, column: usize, region: &Region) -> Result<PackedPlacement> {
     let layout = row.text(column + 1)?;
     Ok(PackedPlacement {
@@ -53,7 +56,7 @@ pub(crate) fn read(row: &Row, column: usize, region: &Region) -> Result<PackedPl
     })
 }
 
-/// The number of each fragment's drive in a packed placement, with the fragment's index.
+/// Iterates over the fragment indexes and drive numbers of a packed placement.
 pub(crate) fn numbers(drives: &[u8]) -> impl Iterator<Item = (FragmentIndex, u32)> + '_ {
     (0..=u8::MAX)
         .map(FragmentIndex)
@@ -61,13 +64,14 @@ pub(crate) fn numbers(drives: &[u8]) -> impl Iterator<Item = (FragmentIndex, u32
         .map(|(index, bytes)| (index, u32::from_be_bytes(*bytes)))
 }
 
-/// The number of one fragment's drive: 0 for none, `None` if the placement has no such fragment.
+/// Returns the number of one fragment's drive: 0 for none, or `None` if the placement has no such
+/// fragment.
 pub(crate) fn number_at(drives: &[u8], index: FragmentIndex) -> Option<u32> {
     numbers(drives).find_map(|(at, number)| (at == index).then_some(number))
 }
 
-/// Makes the first placement of a blob whose row the same transaction inserts: where the id was taken
-/// nothing is made here either. `packed` are the placement's drives.
+/// Inserts the first placement of a blob whose row the same transaction inserts. Does nothing if
+/// the placement already exists. `packed` holds the placement's drives.
 pub(crate) fn publish<'v>(
     blob: &'v BlobId,
     placement: &'v Placement,
@@ -87,7 +91,7 @@ pub(crate) fn publish<'v>(
     )
 }
 
-/// Makes the placement that a re-encode has written; `packed` are its drives.
+/// Inserts the placement that a re-encode has written. `packed` holds its drives.
 pub(crate) async fn insert_reencoded(
     tx: &mut Tx<'_>,
     blob: &BlobId,
@@ -114,7 +118,7 @@ pub(crate) async fn insert_reencoded(
     Ok(())
 }
 
-/// Deletes a blob's placements in a region: its fragments are gone, or strays.
+/// Deletes a blob's placements in a region. Its fragments must be deleted or recorded as strays.
 pub(crate) fn deletion<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
     Statement::new(
         "DELETE FROM placements WHERE blob_id = $1 AND region = $2",
@@ -122,13 +126,13 @@ pub(crate) fn deletion<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v
     )
 }
 
-/// The same for a list of blobs, in the region `$2`.
+/// Deletes the placements of a list of blobs in the region `$2`.
 pub(crate) static DELETE_ALL: ListSql = ListSql::new(
     BLOB,
     "DELETE FROM placements WHERE blob_id {IN_LIST} AND region = $2",
 );
 
-/// Notes with a placement that a later generation was given out.
+/// Records in a placement that a later generation was allocated.
 pub(crate) async fn set_last_generation(
     tx: &mut Tx<'_>,
     blob: &BlobId,
@@ -145,8 +149,8 @@ pub(crate) async fn set_last_generation(
     Ok(())
 }
 
-/// Whether a fragment is of a later generation than a placement of its blob. None that is as high is
-/// given out from now on.
+/// Returns whether a fragment has a later generation than a placement of its blob. If so, raises
+/// `last_generation`, so that only higher generations are allocated from now on.
 pub(crate) async fn raise_last_generation(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<bool> {
     let later = tx
         .execute(
@@ -186,7 +190,7 @@ pub(crate) async fn is_anywhere(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> 
     .await
 }
 
-/// The packed drives of one placement.
+/// Returns the packed drives of one placement.
 pub(crate) async fn drives_of(
     tx: &mut Tx<'_>,
     blob: &BlobId,
@@ -203,8 +207,8 @@ pub(crate) async fn drives_of(
     row.map(|row| row.bytes(0)).transpose()
 }
 
-/// The number of the drive that a fragment's placement names for it: 0 for none, `None` if there is no
-/// such placement or fragment.
+/// Returns the number of the drive that a fragment's placement names for it: 0 for none, or `None`
+/// if there is no such placement or fragment.
 pub(crate) async fn drive_of(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<Option<u32>> {
     let drives = drives_of(tx, &fragment.blob, &fragment.region, fragment.generation).await?;
     Ok(drives.and_then(|drives| number_at(&drives, fragment.index)))
@@ -217,7 +221,7 @@ type Key = (BlobId, String, Generation);
 pub(crate) struct Locked {
     /// Whether each blob that has a row is live, and its length.
     blobs: HashMap<BlobId, (bool, u64)>,
-    /// The layout and the packed drives of each.
+    /// The layout and the packed drives of each placement.
     rows: HashMap<Key, (String, Vec<u8>)>,
     changed: BTreeSet<Key>,
 }
@@ -272,19 +276,19 @@ pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<Lock
 }
 
 impl Locked {
-    /// `None` if the blob has no row.
+    /// Whether a blob is live, or `None` if it has no row.
     pub(crate) fn is_live(&self, blob: BlobId) -> Option<bool> {
         self.blobs.get(&blob).map(|it| it.0)
     }
 
-    /// The length of a fragment; `None` if its placement is gone or damaged.
+    /// Returns the length of a fragment, or `None` if its placement is gone or corrupt.
     pub(crate) fn fragment_len(&self, id: &FragmentId) -> Option<u64> {
         let key = (id.blob, id.region.as_str().to_owned(), id.generation);
         let layout: Layout = self.rows.get(&key)?.0.parse().ok()?;
         Some(layout.fragment_len(self.blobs.get(&id.blob)?.1))
     }
 
-    /// The packed drives of a placement; `None` if it is gone or its blob is not live.
+    /// Returns the packed drives of a placement, or `None` if it is gone or its blob is not live.
     pub(crate) fn drives(
         &self,
         blob: BlobId,
@@ -297,7 +301,8 @@ impl Locked {
         row.map(|(_, drives)| drives.as_slice())
     }
 
-    /// The blobs that have a placement whose layout can't be read, or does not fit its list of drives.
+    /// Returns the blobs with a placement whose layout is unreadable or does not match its list of
+    /// drives.
     pub(crate) fn damaged(&self) -> BTreeSet<BlobId> {
         let is_whole = |(layout, drives): &(String, Vec<u8>)| {
             let width = layout.parse().map(|it: Layout| usize::from(it.width()));
@@ -332,14 +337,14 @@ impl Locked {
     }
 }
 
-/// What a re-encode must know of the placement that it replaces.
+/// The data that a re-encode needs from the placement that it replaces.
 pub(crate) struct Newest {
     pub(crate) generation: Generation,
     pub(crate) last_generation: u32,
     pub(crate) drives: Vec<u8>,
 }
 
-/// A blob's newest placement in a region.
+/// Returns a blob's newest placement in a region.
 pub(crate) async fn newest_of(
     tx: &mut Tx<'_>,
     blob: &BlobId,
@@ -366,8 +371,9 @@ fn read_blob(row: &Row, region: &Region) -> Result<PackedBlob> {
     Ok((row.blob(0)?, row.number(1)?, read(row, 2, region)?))
 }
 
-/// Rows of live blobs with their newest placement in a region, in the order of their ids, after one. Compared with
-/// `MAX(generation)`, PostgreSQL would expect almost no rows, and sort the rest of the table for every page.
+/// Returns the live blobs after `after` with their newest placement in a region, ordered by id.
+/// With a comparison to `MAX(generation)`, PostgreSQL would expect almost no rows, and sort the
+/// rest of the table for every page.
 async fn newest(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -395,7 +401,7 @@ pub(crate) struct PackedPage {
     pub(crate) end: BlobId,
 }
 
-/// The next page of a walk; `None` if it is over.
+/// Returns the next page of a walk, or `None` at its end.
 pub(crate) async fn next_page(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -414,14 +420,14 @@ pub(crate) async fn next_page(
     for row in &rows {
         match read_blob(row, region) {
             Ok(placed) if placed.2.is_whole() => page.placed.push(placed),
-            // Its id is sound: two tables agree on it.
+            // The blob id is still reliable, because two tables agree on it.
             _ => page.unreadable.push(row.blob(0)?),
         }
     }
     Ok(Some(page))
 }
 
-/// A live blob's placement of one generation in a region.
+/// Returns a live blob's placement of one generation in a region.
 pub(crate) async fn one(
     tx: &mut Tx<'_>,
     region: &Region,

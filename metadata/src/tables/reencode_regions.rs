@@ -1,9 +1,11 @@
-//! The progress of re-encodes in the regions that were added to the first.
+//! The progress of re-encode jobs in the regions other than the first.
 //!
-//! - **Each region walks the bucket by itself** and moves its own placements, so no bytes cross regions and none waits
-//!   for another. The first region keeps its progress in the job's row, as in a store of one region.
+//! - **Each region walks the bucket independently** and moves its own placements, so no bytes cross
+//!   regions and no region waits for another. The first region keeps its progress in the job's row,
+//!   as in a single-region store.
 //! - A job gets its rows when it starts. It is done when every region that has drives is done.
-//! - The region's worker lease keeps a row to one worker. `holder` only tells a former one that its cursor is old.
+//! - The region's worker lease limits each row to one worker. `holder` only lets a former worker
+//!   detect that its cursor is stale.
 
 use holdfast_types::Region;
 use uuid::Uuid;
@@ -15,19 +17,19 @@ use crate::reencode::{JobProgress, ReencodeJob, SaveJob};
 use crate::regions::queries::regions::region as read_region;
 use crate::sql::{Tx, values};
 
-/// Whether a region was added to the first.
+/// Whether `region` is a region other than the first.
 pub(crate) async fn is_added(tx: &mut Tx<'_>, region: &Region) -> Result<bool> {
     let sql = "SELECT 1 FROM regions WHERE name = $1";
     Ok(tx.has_regions() && tx.exists(sql, values![region.as_str()]).await?)
 }
 
-/// Whether other regions than the first work at a job.
+/// Whether regions other than the first take part in a job.
 pub(crate) async fn exist_for(tx: &mut Tx<'_>, job: u64) -> Result<bool> {
     let sql = "SELECT 1 FROM reencode_regions WHERE job_number = $1 LIMIT 1";
     Ok(tx.has_regions() && tx.exists(sql, values![job]).await?)
 }
 
-/// Makes the rows of a new job, and deletes those of jobs that are gone.
+/// Creates the rows of a new job, and deletes the rows of deleted jobs.
 pub(crate) async fn start(tx: &mut Tx<'_>, job: u64) -> Result<()> {
     tx.execute(
         "DELETE FROM reencode_regions WHERE job_number NOT IN (SELECT job_number FROM reencode_jobs)",
@@ -44,7 +46,8 @@ pub(crate) async fn start(tx: &mut Tx<'_>, job: u64) -> Result<()> {
     Ok(())
 }
 
-/// Takes the oldest running job that a region has not finished, with that region's progress.
+/// Claims the oldest running job that a region has not finished, and returns it with that region's
+/// progress.
 pub(crate) async fn take(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -70,7 +73,8 @@ pub(crate) async fn take(
     Ok(Some(job))
 }
 
-/// Saves a region's progress if `save` is from the holder of one of these rows; the job's state then.
+/// Saves a region's progress if `save` comes from the holder of one of these rows. Returns the
+/// job's state in that case.
 pub(crate) async fn save(tx: &mut Tx<'_>, save: &SaveJob) -> Result<Option<String>> {
     let progress = json(&save.progress)?;
     let row = tx
@@ -84,7 +88,8 @@ pub(crate) async fn save(tx: &mut Tx<'_>, save: &SaveJob) -> Result<Option<Strin
     row.map_or(Ok(None), |row| row.optional_text(0))
 }
 
-/// Ends the jobs of several regions that each region with drives has finished. One that was given up has no drives.
+/// Ends the multi-region jobs that every region with drives has finished. A forgotten region has no
+/// drives.
 pub(crate) async fn end_finished_jobs(tx: &mut Tx<'_>) -> Result<()> {
     macro_rules! end {
         ($region_of_drive:literal) => {

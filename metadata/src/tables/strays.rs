@@ -1,19 +1,23 @@
-//! Fragments that may lie on a drive although no placement says so, and drives that are reserved.
+//! The table `strays`: fragments that may be on a drive although no placement refers to them. Its
+//! rows also reserve drives for fragments that are about to be written.
 //!
-//! The sweeper deletes what is noted here, so these rules keep it from eating live data:
-//! - **Noted before written.** Repair, drain, rebalance and re-encode record (fragment, drive) in a
-//!   transaction of its own before the first byte is written there. To put the drive into a placement
-//!   is to delete that row, and it must still be there: no row, no placement.
-//! - **Doomed before deleted.** `doomed` is set under the blob's lock, when the time has come and no
-//!   placement or debt wants the fragment. A doomed row is never reserved, taken or reset; it goes
-//!   when the fragment is off the drive.
-//! - **`not_before_ms` is later than whoever may still need the fragment**: readers that have read the
-//!   placement before (the grace), a writer at work (an attempt's time), an unexpired backup.
-//! - A fragment that was moved away, or may come late from a writer that was given up, is noted in the
-//!   transaction that makes it surplus: nobody else would know of it.
-//! - **Only an old copy may go before `not_before_ms`**: a fragment that a placement named, which `old_copy_bytes`
-//!   marks. No writer is at work on it, and a reservation removes the mark.
-//! - What is on a removed drive is nobody's: nothing is noted there, and its rows go with it.
+//! The sweep deletes the fragments listed here. These rules keep it from deleting live data:
+//!
+//! - **Recorded before written.** Repair, drain, rebalance and re-encode record the fragment and
+//!   drive in a separate transaction before writing the first byte. Adding the drive to a placement
+//!   deletes that row, and fails if the row is gone.
+//! - **Doomed before deleted.** `doomed` marks a stray for deletion. It is set under the blob's
+//!   lock, when the stray is due and no placement or debt needs the fragment. A doomed row is never
+//!   reserved, taken or reset. It is deleted once the fragment is off the drive.
+//! - **`not_before_ms` outlasts every user of the fragment**: readers of the earlier placement (the
+//!   grace period), an active writer (the attempt's timeout), and unexpired backups.
+//! - A fragment that was moved away, or that an abandoned write may still deliver, is recorded by
+//!   the transaction that makes it surplus. No later transaction would know about it.
+//! - **Only an old copy may be deleted before `not_before_ms`.** That is a fragment that a
+//!   placement once named, marked by `old_copy_bytes`. No writer is active on it, and a reservation
+//!   clears the mark.
+//! - Removed drives have no strays. None are recorded for them, and their existing rows are
+//!   deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +29,7 @@ use crate::queries::horizon;
 use crate::repair::{DueStray, OldCopies, StrayPage};
 use crate::sql::{Column, ListSql, Reads, Row, Statement, Tx, Value, list, values};
 
-/// Strays of a removed drive that one transaction forgets.
+/// Number of a removed drive's stray rows that one transaction deletes.
 const FORGOTTEN_AT_ONCE: u64 = 500;
 
 /// Fragments, each with the number of a drive.
@@ -96,7 +100,7 @@ static TAKE_ALL: ListSql = ListSql::new(
      RETURNING blob_id, region, generation, fragment_index, drive_number",
 );
 
-/// [`take_reservation`] for each; those that were taken.
+/// Applies [`take_reservation`] to each entry, and returns the reservations that were taken.
 pub(crate) async fn take_reservations(tx: &mut Tx<'_>, wanted: &OnDrives) -> Result<OnDrives> {
     if wanted.is_empty() {
         return Ok(OnDrives::new());
@@ -106,7 +110,7 @@ pub(crate) async fn take_reservations(tx: &mut Tx<'_>, wanted: &OnDrives) -> Res
     read_keys(&rows)
 }
 
-/// Reserves a drive for a fragment of a generation that was never given before.
+/// Reserves a drive for a fragment of a newly allocated generation.
 pub(crate) async fn reserve_new(
     tx: &mut Tx<'_>,
     drive: u32,
@@ -122,8 +126,8 @@ pub(crate) async fn reserve_new(
     Ok(())
 }
 
-/// Ends a reservation because a placement is about to name the drive. `false`: it is gone or doomed,
-/// and the placement must not name it.
+/// Consumes a reservation because a placement is about to name the drive. Returns `false` if the
+/// reservation is gone or doomed. The placement must then not name the drive.
 pub(crate) async fn take_reservation(
     tx: &mut Tx<'_>,
     drive: u32,
@@ -139,7 +143,7 @@ pub(crate) async fn take_reservation(
     Ok(taken == 1)
 }
 
-/// Notes a fragment that was found on a drive; whether there was no note of it yet.
+/// Records a fragment that was found on a drive, and returns whether it was not recorded yet.
 pub(crate) async fn note_found(
     tx: &mut Tx<'_>,
     drive: u32,
@@ -158,7 +162,7 @@ pub(crate) async fn note_found(
     Ok(noted == 1)
 }
 
-/// Fragments on drives, each with its length if it is an old copy, and else with 0.
+/// Fragments on drives, each with its length if it is an old copy, and otherwise with 0.
 pub(crate) type Left = BTreeMap<(u32, FragmentId), u64>;
 
 static LEAVE_ALL: ListSql = ListSql::new(
@@ -181,9 +185,9 @@ static LEAVE_ALL: ListSql = ListSql::new(
      WHERE excluded.old_copy_bytes IS NOT NULL",
 );
 
-/// Notes fragments that are, or may still come, where no placement names them any more. Readers that
-/// began before may be on their way to them, and a late writer at them, hence the grace. An old copy that has a row
-/// already gets the later time.
+/// Records as strays the fragments that are on, or may still reach, a drive that no placement names
+/// any more. They get the grace period, because earlier readers and late writers may still access
+/// them. An old copy that already has a row gets the later of the two times.
 pub(crate) async fn leave_all(tx: &mut Tx<'_>, left: &Left) -> Result<()> {
     if left.is_empty() {
         return Ok(());
@@ -199,7 +203,7 @@ pub(crate) async fn leave_all(tx: &mut Tx<'_>, left: &Left) -> Result<()> {
         .map(drop)
 }
 
-/// The same for one fragment that is no old copy, as a statement.
+/// Builds the statement that records one stray that is not an old copy.
 pub(crate) fn leaving(drive: u32, fragment: &FragmentId, not_before_ms: u64) -> Statement<'_> {
     Statement::new(
         "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
@@ -210,8 +214,8 @@ pub(crate) fn leaving(drive: u32, fragment: &FragmentId, not_before_ms: u64) -> 
     )
 }
 
-/// Notes what late writers may still put on drives for debts that are about to be forgotten: see
-/// [`super::debts::forget_stale`].
+/// Records strays for the fragments that late writers may still store, for debts that are about to
+/// be deleted. See [`super::debts::forget_stale`].
 pub(super) fn leave_for_stale_debts<'v>(
     tx: &Tx<'_>,
     blob: &'v BlobId,
@@ -234,7 +238,8 @@ pub(super) fn leave_for_stale_debts<'v>(
     )
 }
 
-/// Makes what a re-encode has written in one generation due after the grace, if it would be later.
+/// Makes the strays of one re-encode generation due after the grace period, if they would be due
+/// later.
 pub(crate) async fn hasten(
     tx: &mut Tx<'_>,
     blob: &BlobId,
@@ -252,7 +257,7 @@ pub(crate) async fn hasten(
     Ok(())
 }
 
-/// The same for all generations beyond `current`.
+/// Like `hasten`, for all generations after `current`.
 pub(crate) fn hasten_beyond<'v>(
     tx: &Tx<'_>,
     blob: &'v BlobId,
@@ -267,7 +272,7 @@ pub(crate) fn hasten_beyond<'v>(
     )
 }
 
-/// A blob's strays in all regions, except the doomed ones.
+/// Returns a blob's strays in all regions, except the doomed ones.
 pub(crate) async fn undoomed(tx: &mut Tx<'_>, blob: &BlobId) -> Result<OnDrives> {
     let sql = "SELECT blob_id, region, generation, fragment_index, drive_number FROM strays \
                WHERE drive_number IN (SELECT drive_number FROM drives) AND blob_id = $1 AND doomed = 0";
@@ -282,7 +287,8 @@ pub(crate) struct Reservation<'v> {
 }
 
 impl<'v> Reservation<'v> {
-    /// Makes them last until a time at least. The caller has locked the blob's row.
+    /// Extends the reservations to at least `not_before_ms`. The caller must have locked the blob's
+    /// row.
     pub(crate) fn renew(&self, not_before_ms: u64) -> Statement<'v> {
         Statement::new(
             "UPDATE strays SET not_before_ms = $4 \
@@ -302,7 +308,7 @@ fn on_drive(drive: u32, fragments: &[FragmentId]) -> Result<String> {
     key_list(&fragments.iter().map(|it| (drive, it.clone())).collect())
 }
 
-/// Strays whose time is not later than this may be deleted.
+/// The deletion horizons. Strays that are due at or before these times may be deleted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Due {
     pub(crate) any_ms: u64,
@@ -310,7 +316,8 @@ pub(crate) struct Due {
 }
 
 impl Due {
-    /// Old copies may go `sooner_ms` before their grace period ends. `None` if nothing may be deleted.
+    /// Reads the horizons. Old copies may be deleted `sooner_ms` before their grace period ends.
+    /// Returns `None` if nothing may be deleted.
     pub(crate) async fn read(tx: &mut Tx<'_>, sooner_ms: i64) -> Result<Option<Self>> {
         let any_ms = horizon::due_ms(tx).await?;
         if any_ms == horizon::NOTHING {
@@ -355,7 +362,7 @@ static DOOMED: ListSql = ListSql::new(
      WHERE {ROW_IN_LIST strays} AND doomed = 1",
 );
 
-/// Those of a drive's strays that are doomed.
+/// Returns those of `fragments` that are doomed strays on `drive`.
 pub(crate) async fn doomed_among(
     tx: &mut Tx<'_>,
     drive: u32,
@@ -371,7 +378,7 @@ static FORGET_DELETED: ListSql = ListSql::new(
     "DELETE FROM strays WHERE {ROW_IN_LIST strays} AND doomed = 1",
 );
 
-/// Forgets doomed strays that are off their drive.
+/// Deletes the rows of doomed strays that were removed from their drive.
 pub(crate) async fn forget_deleted(
     tx: &mut Tx<'_>,
     drive: u32,
@@ -384,7 +391,7 @@ pub(crate) async fn forget_deleted(
     tx.execute(sql, values![&listed]).await.map(drop)
 }
 
-/// Forgets a note of a fragment that is where the placement wants it.
+/// Deletes the stray row of a fragment that its placement names on this drive.
 pub(crate) async fn forget_placed(
     tx: &mut Tx<'_>,
     drive: u32,
@@ -399,7 +406,8 @@ pub(crate) async fn forget_placed(
     Ok(())
 }
 
-/// Forgets the next strays and reservations on a removed drive; whether there may be others.
+/// Deletes a batch of stray rows and reservations of a removed drive, and returns whether more may
+/// remain.
 pub(crate) async fn forget_some_of(tx: &mut Tx<'_>, drive: u32) -> Result<bool> {
     let last = tx
         .fetch_one(
@@ -421,7 +429,7 @@ pub(crate) async fn forget_some_of(tx: &mut Tx<'_>, drive: u32) -> Result<bool> 
     Ok(true)
 }
 
-/// Whether a fragment is noted as a stray on a drive.
+/// Whether a fragment is recorded as a stray on a drive.
 pub(crate) async fn is_noted(tx: &mut Tx<'_>, drive: u32, fragment: &FragmentId) -> Result<bool> {
     tx.exists(
         "SELECT doomed FROM strays WHERE drive_number = $1 AND blob_id = $2 AND region = $3 \
@@ -431,7 +439,7 @@ pub(crate) async fn is_noted(tx: &mut Tx<'_>, drive: u32, fragment: &FragmentId)
     .await
 }
 
-/// The numbers of the drives that have any stray.
+/// Returns the numbers of the drives that have strays.
 pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<u32>> {
     let sql = "SELECT drive_number FROM drives WHERE (SELECT doomed FROM strays \
                WHERE strays.drive_number = drives.drive_number LIMIT 1) IS NOT NULL";
@@ -439,8 +447,8 @@ pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<u32>> {
     rows.iter().map(|row| row.small(0)).collect()
 }
 
-/// Strays on one drive that are doomed or due, in order, after one of
-/// them. Damaged rows are logged and left out.
+/// Returns the doomed or due strays on one drive, in order, starting after `after`. Corrupt rows
+/// are logged and omitted.
 pub(crate) async fn due_page(
     tx: &mut Tx<'_>,
     drive: DriveId,
@@ -478,7 +486,8 @@ pub(crate) async fn due_page(
     Ok(page)
 }
 
-/// The old copies by the number of their drive. The drives that have strays share a limit of about `most` rows.
+/// Counts the old copies per drive number. The drives that have strays share a limit of about
+/// `most` rows.
 pub(crate) async fn old_copies(tx: &mut Tx<'_>, most: u64) -> Result<Vec<(u32, OldCopies)>> {
     let drives = drives(tx).await?;
     let Some(share) = most.checked_div(drives.len() as u64) else {
@@ -508,7 +517,7 @@ pub(crate) async fn old_copies(tx: &mut Tx<'_>, most: u64) -> Result<Vec<(u32, O
     Ok(all)
 }
 
-/// All strays, due or not.
+/// Counts all strays, due or not.
 pub(crate) async fn count(tx: &mut Tx<'_>) -> Result<u64> {
     let row = tx
         .fetch_one("SELECT COUNT(*) FROM strays", values![])

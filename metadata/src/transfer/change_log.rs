@@ -1,17 +1,20 @@
-//! The change log of PostgreSQL as the embedded database has it.
+//! Converts PostgreSQL's change log for the embedded database.
 //!
-//! There the order is that of transactions, and of numbers within one; here it is that of numbers alone,
-//! and what comes next has a higher number than all before. So the rows get new numbers, in their order
-//! and above all that were ever given, and everything that names a place in the log names the same place
-//! afterwards. (The other way nothing is to be done: transaction 0 comes before all of PostgreSQL's.)
+//! PostgreSQL orders the log by transaction, and by number within a transaction. The embedded
+//! database orders it by number alone, and each new row has a higher number than all earlier rows.
+//! The rows are therefore renumbered in log order, above all numbers ever allocated. Every stored
+//! position in the log is adjusted to match.
+//!
+//! A move to PostgreSQL needs no conversion, because transaction 0 sorts before all of its
+//! transactions.
 
 use sqlx::SqliteConnection;
 
-/// `$1` is the highest number that was ever given.
+/// The conversion statements. `$1` is the highest number that was ever allocated.
 const STEPS: [&str; 7] = [
     // The cursors of change feeds are no longer valid.
     "DELETE FROM change_consumers WHERE name LIKE 'feed/%' AND $1 >= 0",
-    // A reader has passed as many rows as before.
+    // Each consumer stays after the same number of rows.
     "UPDATE change_consumers SET transaction_id = 0, change_number = $1 + (SELECT COUNT(*) FROM changes \
      WHERE (changes.transaction_id, changes.change_number) <= \
      (change_consumers.transaction_id, change_consumers.change_number))",
@@ -21,7 +24,8 @@ const STEPS: [&str; 7] = [
      WHERE until_transaction IS NOT NULL",
     "INSERT INTO temp.log_order (was, now) SELECT change_number, \
      $1 + ROW_NUMBER() OVER (ORDER BY transaction_id, change_number) FROM changes",
-    // Most letters are of changes that are in the log no more, and stand before all that are.
+    // Most dead letters are for changes that were trimmed from the log, and sort before all
+    // remaining rows.
     "UPDATE OR IGNORE dead_letters SET transaction_id = 0, change_number = COALESCE((SELECT now \
      FROM temp.log_order WHERE was = dead_letters.change_number), change_number) WHERE $1 >= 0",
     "UPDATE changes SET transaction_id = 0, change_number = \
@@ -29,7 +33,7 @@ const STEPS: [&str; 7] = [
     "UPDATE sqlite_sequence SET seq = $1 + (SELECT COUNT(*) FROM changes) WHERE name = 'changes'",
 ];
 
-/// See the module; in the transaction that `connection` is in.
+/// Renumbers the change log, in the current transaction of `connection`.
 pub(super) async fn number_anew(connection: &mut SqliteConnection) -> Result<(), sqlx::Error> {
     let highest: i64 = sqlx::query_scalar(
         "SELECT MAX((SELECT COALESCE(MAX(seq), 0) FROM sqlite_sequence WHERE name = 'changes'), \

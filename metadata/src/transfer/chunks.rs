@@ -1,4 +1,4 @@
-//! An image on its way from one database to the other, without a file between them.
+//! Streams an image from one database to the other, without an intermediate file.
 
 use std::io::{self, Read};
 
@@ -9,10 +9,10 @@ use tokio::task::JoinHandle;
 use crate::handle::ImageStream;
 use crate::image::ImageError;
 
-/// Where the image comes from.
+/// The task that produces the image.
 pub(super) struct Chunks(JoinHandle<Result<(), ImageError>>);
 
-/// Its bytes, for whoever may block.
+/// A blocking reader of the image's bytes.
 pub(super) struct ChunkReader {
     chunks: mpsc::Receiver<Bytes>,
     rest: Bytes,
@@ -27,8 +27,8 @@ impl Chunks {
         (Self(image.done), reader)
     }
 
-    /// Why the image could not be read. Where the source broke off that is the reason, and not that the
-    /// image has no end.
+    /// Returns the cause of a failed read. If the source failed, returns its error instead of the
+    /// resulting damaged-image error.
     pub(super) async fn reason(self, read: ImageError) -> ImageError {
         match (read, self.0.await) {
             (ImageError::Damaged { .. } | ImageError::NotAnImage, Ok(Err(error))) => error,

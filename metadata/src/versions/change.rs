@@ -24,7 +24,8 @@ use crate::sql::{Counts, Statement, Tx, Writes};
 use crate::tables::layout_checks::ClassChange;
 use holdfast_identity::ObjectAccess;
 
-/// What happens to the key. Reading a [`Version`] verifies its checksum, so a damaged row never gets a valid one.
+/// The kind of change to a key. Reading a [`Version`] verifies its checksum, so a corrupt row is
+/// never rewritten with a valid checksum.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind<'c> {
     /// Adds the current version. Unless versioning is enabled, it replaces the null version.
@@ -33,7 +34,7 @@ pub(crate) enum Kind<'c> {
     Remove(&'c Existing, Bypass, Logged<'c>),
     /// An import removes its own outdated copy.
     Retract(&'c Existing),
-    /// Deletes an unversioned object that only the source of an import has so far.
+    /// Deletes an unversioned object that so far exists only at an import's source.
     Hide(Logged<'c>),
     /// Adds an imported version, or a replica beneath newer versions, at the head's sequence.
     Adopt(&'c NewVersion<'c>, Position<'c>),
@@ -67,7 +68,7 @@ pub(crate) enum LockEdit {
 
 #[derive(Clone, Copy)]
 pub(crate) enum Position<'c> {
-    /// On top of the version that was current.
+    /// The new version becomes current, above the given previous version.
     Current(Option<&'c Existing>),
     NoncurrentSince(u64),
 }
@@ -81,20 +82,20 @@ pub(crate) struct Before<'c> {
 }
 
 impl<'c> Before<'c> {
-    /// The version that is removed.
+    /// Returns the version that is removed.
     pub(super) fn replaced(self, bucket: &Bucket) -> Option<&'c Existing> {
         self.null
             .filter(|_| bucket.versioning != Versioning::Enabled)
     }
 
-    /// The version that becomes noncurrent.
+    /// Returns the version that becomes noncurrent.
     pub(super) fn superseded(self, bucket: &Bucket) -> Option<&'c Existing> {
         let replaced = self.replaced(bucket).map(|old| old.uid);
         self.current.filter(|it| Some(it.uid) != replaced)
     }
 }
 
-/// An admitted change, with the values that its statements borrow.
+/// A validated change, with the values that its statements borrow.
 pub(crate) struct KeyChange<'c> {
     pub(super) writing: Writing<'c>,
     pub(super) kind: Kind<'c>,
@@ -115,7 +116,8 @@ impl<'c> KeyChange<'c> {
         change.run(tx, Writes::new()).await.map(drop)
     }
 
-    /// Fails if object lock, the bucket's history or a later write forbids the change. `disposal` is for a version that it removes.
+    /// Validates a change. Fails if Object Lock, the bucket's history or a later write forbids it.
+    /// `disposal` applies to a version that the change removes.
     pub(crate) fn new(
         tx: &Tx<'_>,
         writing: Writing<'c>,
@@ -132,7 +134,8 @@ impl<'c> KeyChange<'c> {
             Kind::Write(new, before, _) => {
                 undo_log::check_admitted(bucket, new)?;
                 if let Some(old) = before.replaced(bucket) {
-                    // A noncurrent version is no fallback, because the one that was current stays.
+                    // A noncurrent version does not become a fallback, because the previously
+                    // current version stays.
                     if new.is_owed && old.is_current && !old.is_marker {
                         disposal = Disposal::Fallback;
                     }
@@ -182,12 +185,13 @@ impl<'c> KeyChange<'c> {
         })
     }
 
-    /// The same change, in a transaction that changes other keys too.
+    /// Orders the change after `cut`, for a transaction that changes several keys.
     pub(crate) fn after(self, cut: AfterCut) -> Self {
         Self { cut, ..self }
     }
 
-    /// Checks the quota and sends the change behind the writes `with`. Returns how many rows each of those changed.
+    /// Checks the quota and sends the change after the writes `with`. Returns the number of rows
+    /// that each of those changed.
     pub(crate) async fn run(&self, tx: &mut Tx<'_>, with: Writes<'_>) -> Result<Counts> {
         if self.is_limited_by_quota() {
             quota::check(tx, self.writing.bucket, self.growth()).await?;
@@ -197,8 +201,9 @@ impl<'c> KeyChange<'c> {
         Ok(changed)
     }
 
-    /// [`Self::run`] for a caller that checks the quota for several changes together. The change must need no read for
-    /// lifecycle: it is a write, or a delete in an unversioned bucket.
+    /// Like [`Self::run`], for a caller that checks the quota for several changes together. The
+    /// change must need no lifecycle read, so it must be a write, or a delete in an unversioned
+    /// bucket.
     pub(crate) async fn send(&self, tx: &mut Tx<'_>, with: Writes<'_>) -> Result<Counts> {
         let (Writing { bucket, key, .. }, mut writes) = (self.writing, with);
         writes.extend(self.first_writes(tx));

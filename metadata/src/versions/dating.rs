@@ -1,7 +1,8 @@
-//! Dates versions in the transaction that writes them.
+//! Computes a version's lifecycle due time in the transaction that writes it.
 //!
-//! The tags of a version that becomes noncurrent, or current again, are not read for this: a rule
-//! that asks for tags is taken to fit, and the look at the version finds out.
+//! This does not read the tags of a version that becomes noncurrent, or current again. A rule with
+//! a tag filter is assumed to match, and the lifecycle worker checks the tags when the version is
+//! due.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use crate::versions::rows::{
 };
 use crate::versions::write::{Existing, NewVersion};
 
-/// The rules of a bucket; `None` where it has none. They are the bucket's own as long as its row is
-/// locked.
+/// Returns a bucket's lifecycle rules, or `None` if it has none. They stay valid while the bucket's
+/// row is locked.
 pub(crate) async fn rules_of(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
@@ -36,19 +37,19 @@ pub(crate) async fn rules_of(
             values![bucket.id.0],
         )
         .await?;
-    // A reader that holds no lock may come when they have just been taken away, or changed.
+    // Without the bucket's lock, the rules may just have been removed or changed.
     row.map(|row| Ok(tx.rules().remember(row.number(0)?, row.json(1)?)))
         .transpose()
 }
 
-/// What a bucket's rules say of the versions that a write touches.
+/// Computes due times from a bucket's rules for the versions that a write affects.
 pub(crate) struct Dating {
     rules: Option<Arc<LifecycleRules>>,
     day: LifecycleDay,
 }
 
 impl Dating {
-    /// By the rules of a bucket that the transaction has locked.
+    /// Loads the rules of a bucket that the transaction has locked.
     pub(crate) async fn of(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Self> {
         Ok(Self {
             rules: rules_of(tx, bucket).await?,
@@ -56,8 +57,8 @@ impl Dating {
         })
     }
 
-    /// When a version that is written now is to be looked at. `may_be_alone`: there may be no other
-    /// version of its key.
+    /// Returns the due time of a new version. `may_be_alone` means that it may be its key's only
+    /// version.
     pub(crate) fn of_new(
         &self,
         key: &[u8],
@@ -78,7 +79,7 @@ impl Dating {
         })
     }
 
-    /// When the version is to be looked at whose successor is written now.
+    /// Returns the due time of the version that a write makes noncurrent.
     pub(crate) fn of_replaced(
         &self,
         key: &[u8],
@@ -93,8 +94,8 @@ impl Dating {
         })
     }
 
-    /// After a write has made one more version noncurrent: those that just so many newer ones are
-    /// enough for may now have one too many above them.
+    /// Builds the updates for a write that made one more version noncurrent. An older version may
+    /// now exceed a rule's number of newer noncurrent versions to keep, so it becomes due.
     pub(crate) fn one_more_noncurrent<'k>(
         &self,
         tx: &Tx<'_>,
@@ -103,8 +104,7 @@ impl Dating {
     ) -> Vec<Statement<'k>> {
         let (mut writes, now_ms) = (Vec::new(), tx.trusted_ms());
         for keep in self.rules.iter().flat_map(|rules| rules.kept_newer(key)) {
-            // The current one is the first, so the first that has `keep` noncurrent ones above it
-            // comes after `keep` and one more.
+            // Skip the current version and the `keep` newest noncurrent versions.
             writes.push(advance_lifecycle_due_of_nth(
                 bucket,
                 key,
@@ -115,8 +115,8 @@ impl Dating {
         writes
     }
 
-    /// After a version was removed: the newest one that is left may have become current, or a
-    /// marker that is alone.
+    /// Updates the due time after a version was removed. The newest remaining version may have
+    /// become current, or be a lone delete marker.
     pub(crate) async fn one_less(
         &self,
         tx: &mut Tx<'_>,
@@ -153,7 +153,7 @@ impl Dating {
         date(tx, &newest.uuid(0)?, self.look_at(&subject)).await
     }
 
-    /// After a version was given other tags.
+    /// Updates the due time after a version's tags changed.
     pub(crate) async fn other_tags(
         &self,
         tx: &mut Tx<'_>,
@@ -190,7 +190,7 @@ impl Dating {
         date(tx, &tagged.uid, self.look_at(&subject)).await
     }
 
-    /// When an upload that is begun now is to be looked at.
+    /// Returns the due time of a new upload.
     pub(crate) fn of_upload(&self, key: &[u8], begun_ms: u64) -> Option<u64> {
         let rules = self.rules.as_ref()?;
         rules.abort_of(key, begun_ms, self.day).map(|due| due.0)
@@ -201,12 +201,12 @@ impl Dating {
     }
 }
 
-/// Gives a version its place in the queue, or takes it out.
+/// Sets a version's due time, or clears it if `due_ms` is `None`.
 pub(crate) async fn date(tx: &mut Tx<'_>, uid: &Uuid, due_ms: Option<u64>) -> Result<()> {
     tx.execute_all(&[set_lifecycle_due(uid, due_ms)]).await
 }
 
-/// The same, unless its date is earlier already. This needs no lock on the key.
+/// Sets a version's due time unless it is already earlier. This needs no lock on the key.
 pub(crate) async fn advance(tx: &mut Tx<'_>, uid: &Uuid, due_ms: u64) -> Result<()> {
     tx.execute_all(&[advance_lifecycle_due(uid, due_ms)]).await
 }

@@ -1,13 +1,14 @@
-//! Lets bytes go: references are removed and garbage rows say when the sweeper may look.
+//! Frees an owner's bytes: removes its references to blobs, and inserts garbage rows that schedule
+//! the sweep.
 //!
-//! Every reference that goes leaves a garbage row for its blob, even if others may still refer to
-//! it: two transactions that drop the last two references at once can't see each other, and the
-//! sweeper finds out.
+//! Every removed reference leaves a garbage row for its blob, even if other references remain. Two
+//! transactions that remove the last two references concurrently can't see each other, so the sweep
+//! decides whether the blob is unused.
 //!
-//! A version or a part may have tens of thousands of references, and on SQLite every other write
-//! waits for the transaction that removes them. So one transaction removes at most [`ROWS_AT_ONCE`]
-//! of them and leaves the rest to the release queue (`release.rs`): clients and totals have done with
-//! it, while its blobs are still referred to.
+//! A version or part may have tens of thousands of references, and on SQLite every other write
+//! waits for the transaction that removes them. One transaction therefore removes at most
+//! [`ROWS_AT_ONCE`], and leaves the rest to the release queue (`release.rs`). The owner is then
+//! gone for clients and totals, while some of its blobs are still referenced.
 
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
@@ -20,7 +21,8 @@ use crate::snapshots::kept;
 use crate::sql::{CountHandle, Counts, Statement, Tx, Writes};
 use crate::versions::slices;
 
-/// References that one transaction removes of one owner: some 50 ms of SQLite's writer.
+/// Maximum number of an owner's references that one transaction removes. That takes SQLite's writer
+/// about 50 ms.
 pub(crate) const ROWS_AT_ONCE: u64 = 250;
 
 /// The writes of a batch that drop an owner's rows, each up to [`ROWS_AT_ONCE`].
@@ -53,21 +55,23 @@ impl Dropped {
     }
 }
 
-/// What becomes of the bytes of a version that goes.
+/// How the bytes of a removed version are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Disposal {
-    /// This transaction lets them go.
+    /// This transaction frees them.
     Now,
-    /// They become a part of an upload in the release queue: for transactions that remove many versions.
+    /// They become a part of an upload in the release queue. For transactions that remove many
+    /// versions.
     Queued { upload: Uuid, part_number: u32 },
-    /// The version keeps them, as a fallback, until its successor is where it is to be.
+    /// The version keeps them, as a fallback, until its successor has reached its regions.
     Fallback,
     /// The version keeps them until no cut needs it.
     Kept,
 }
 
 impl Disposal {
-    /// In a bucket with history, the worker decides when bytes go. It also does when a fallback ends.
+    /// Adjusts the disposal for a bucket with history. There the worker decides when bytes are
+    /// freed, also after a fallback ends.
     pub(super) fn within(self, bucket: &Bucket) -> Self {
         let is_kept = bucket.mode.has_history() && !mutant::active(Mutant::FreeSnapshotBytes);
         if is_kept && self != Self::Fallback {
@@ -91,15 +95,16 @@ impl Disposal {
     }
 }
 
-/// Removes an owner's last references, so that those that are left still lie end to end, and the last
-/// rows of what the parts of an object were.
+/// Removes an owner's references and object part rows, up to the limit for one transaction. It
+/// starts at the end, so that the remaining slices stay contiguous.
 pub(crate) async fn drop_all(tx: &mut Tx<'_>, owner: &Uuid) -> Result<()> {
     let writes = drop_all_writes(owner, tx.garbage_not_before_ms());
     tx.execute_all(&writes).await?;
     Ok(())
 }
 
-/// Removes all that an owner has, or as much as one transaction may and leaves the rest to the release queue.
+/// Removes an owner's rows up to the limit for one transaction, and leaves any others to the
+/// release queue.
 pub(crate) async fn drop_or_queue(tx: &mut Tx<'_>, owner: &Uuid, place: Place<'_>) -> Result<()> {
     let mut writes = Writes::new();
     let dropped = Dropped::add(&mut writes, owner, tx.garbage_not_before_ms());

@@ -1,4 +1,5 @@
-//! What each kind of change does: one exhaustive match per effect, with the reason for each omission.
+//! The effects of each kind of change. Each effect is one exhaustive match, with a reason for every
+//! kind that it skips.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -40,7 +41,7 @@ impl KeyChange<'_> {
         let (writing, sealed, at_ms) = (&self.writing, &self.sealed, head.last_modified_ms);
         match self.kind {
             Write(new, before, dating) => {
-                // Other stores order the key's versions by date, so no two may have the same.
+                // Other stores order a key's versions by date, so no two may have the same date.
                 if bucket.mode.has_routes {
                     writes.push(heads::advance_clock(bucket.id, key, at_ms));
                 }
@@ -54,7 +55,7 @@ impl KeyChange<'_> {
             }
             Remove(old, ..) | Retract(old) if !old.is_current => {}
             Remove(old, ..) | Retract(old) => {
-                // This may have been the key's last version. Without versioning it was.
+                // This may have been the key's last version, and always is without versioning.
                 writes.push(heads::queue(bucket.id, key, tx.now_ms()));
                 if bucket.versioning != Versioning::Unversioned {
                     writes.push(rows::promote_next(bucket.id, key, &old.uid));
@@ -102,7 +103,7 @@ impl KeyChange<'_> {
         )
     }
 
-    /// The row from which notifications, change feeds and links learn of the change.
+    /// Builds the change log row, which feeds notifications, change feeds and links.
     pub(super) fn change_log(&self) -> Option<Statement<'_>> {
         // The bucket is locked, so its notification rules can't change before this commits.
         let mut sql =
@@ -168,7 +169,7 @@ impl KeyChange<'_> {
             Hide(_) => Some(deleted("null")),
             Update(old, Tags(..) | Acl(_)) => Some(overrides::of_update(&old.uid, tx.now_ms())),
             Lock(old, ..) => Some(overrides::of_update(&old.uid, tx.now_ms())),
-            // Its sequence is above those of all imported versions.
+            // The new version's sequence is above those of all imported versions.
             Write(..) => None,
             // These are the import's own changes.
             Adopt(..) | Retract(_) | SourceLock(..) | Update(_, SourceTags(..)) => None,
@@ -177,7 +178,7 @@ impl KeyChange<'_> {
         }
     }
 
-    /// Keeps a region's lag true when a noncurrent version is removed before the region has it.
+    /// Keeps a region's lag accurate when a noncurrent version is removed before the region has it.
     pub(super) fn pending_copies(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
         let Writing { bucket, key, .. } = self.writing;
         match self.kind {
@@ -205,7 +206,7 @@ impl KeyChange<'_> {
         (ends && tx.has_regions()).then(|| fallbacks::end(bucket.id, key))
     }
 
-    /// What the change adds to the bucket's totals. Delete markers don't count.
+    /// Returns the change's effect on the bucket's totals. Delete markers don't count.
     pub(crate) fn growth(&self) -> Growth {
         let (new, old) = match self.kind {
             Write(new, before, _) => (Some(new), before.replaced(self.writing.bucket)),
@@ -225,7 +226,7 @@ impl KeyChange<'_> {
     pub(super) const fn is_limited_by_quota(&self) -> bool {
         match self.kind {
             Write(..) | Adopt(..) => true,
-            // It precedes every change of the key, so a refusal would block deletes too.
+            // Inheriting precedes every change of the key, so a refusal would block deletes too.
             Inherit(_) => false,
             // These add nothing.
             Remove(..) | Retract(_) | Hide(_) | Reorder(_) => false,
@@ -251,9 +252,10 @@ impl KeyChange<'_> {
                 due.push(rows::advance_lifecycle_due(&new.uid, tx.trusted_ms()));
                 tx.fetch_in_turn(&due).await.map(drop)
             }
-            // The end of an import dates all versions. A fork has no rules.
+            // The end of an import sets the due times of all versions. A fork has no rules.
             Adopt(..) | Retract(_) | Hide(_) | Update(_, SourceTags(..)) | Inherit(_) => Ok(()),
-            // A write's own statements carry the dates. The lifecycle worker dates the version that it transitions.
+            // A write's own statements set the due times. The lifecycle worker sets that of a
+            // version that it transitions.
             Write(..) | Update(_, Class(..)) => Ok(()),
             // No rule depends on these. A version that is due but locked is checked daily.
             Update(_, Acl(_)) | Lock(..) | SourceLock(..) | Reorder(_) => Ok(()),
@@ -261,7 +263,8 @@ impl KeyChange<'_> {
     }
 }
 
-/// The regions that select a version only with its `new` attributes. No region loses a copy or a pending one.
+/// Returns copies for the regions that select a version only with its `new` attributes. No region
+/// loses a stored or pending copy.
 pub(super) fn further_copies(
     bucket: &Bucket,
     old: &Version,
@@ -272,7 +275,8 @@ pub(super) fn further_copies(
         Tags(_, policies, _) => (policies, Some(old.last_modified_ms), Turn::Written),
         // An imported version counts as a new write, whatever its date.
         SourceTags(_, policies) => (policies, None, Turn::Written),
-        // As a backfill: a day's transitions come at once, and must not delay the copies of new writes.
+        // Use backfill priority, because a day's transitions come at once and must not delay the
+        // copies of new writes.
         Class(_, policies) => (policies, Some(old.last_modified_ms), Turn::Older),
         // No filter selects by ACL.
         Acl(_) => return None,

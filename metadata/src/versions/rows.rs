@@ -66,7 +66,7 @@ pub(super) fn insert_noncurrent<'w>(
     insertion(sql, version, writing, attributes, Some(since_ms))
 }
 
-/// `sealed` has the row's checksum.
+/// Changes a version's sequence. `sealed` is its attributes with the row's new checksum.
 pub(super) fn set_sequence<'w>(uid: &'w Uuid, sequence: u64, sealed: &'w str) -> Statement<'w> {
     let sql = "UPDATE versions SET sequence = $2, attributes = $3 WHERE uid = $1";
     Statement::new(sql, values![uid, sequence, sealed])
@@ -111,7 +111,7 @@ pub(super) fn promote_next<'w>(
     .after_those_before()
 }
 
-/// `sealed` has the row's checksum.
+/// Replaces a version's attributes. `sealed` includes the row's checksum.
 pub(super) fn set_attributes<'w>(uid: &'w Uuid, sealed: &'w str) -> Statement<'w> {
     let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1";
     Statement::new(sql, values![uid, sealed])
@@ -147,7 +147,8 @@ pub(super) fn advance_lifecycle_due(uid: &Uuid, due_ms: u64) -> Statement<'_> {
     )
 }
 
-/// The same for the version that has `newer` newer ones. `due_ms` is the transaction's time, which a set shares.
+/// Like `advance_lifecycle_due`, for the version that has `newer` newer versions. `due_ms` is the
+/// transaction's time, so it is the same for a whole set.
 pub(super) fn advance_lifecycle_due_of_nth(
     bucket: BucketId,
     key: &[u8],

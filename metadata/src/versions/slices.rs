@@ -1,7 +1,8 @@
 //! All writes to `slices` and `object_parts`.
 //!
-//! A slice is a reference to a blob. A writer that adds one shares the blob's lock or publishes the blob; one that
-//! removes one leaves a row in `garbage`.
+//! A slice is a reference to a byte range of a blob. A writer that adds a slice must hold the
+//! blob's lock in shared mode, or publish the blob. A writer that removes a slice must insert a row
+//! into `garbage`.
 
 use std::ops::Range;
 
@@ -25,7 +26,7 @@ pub(crate) fn insert<'w>(
     )
 }
 
-/// Gives `to` the slices, then the parts, of `from`.
+/// Copies the slices and the object parts of `from` to `to`.
 pub(crate) fn copy<'w>(from: &'w Uuid, to: &'w Uuid) -> [Statement<'w>; 2] {
     [
         "INSERT INTO slices (owner, start, part_number, blob_id, blob_offset, len) \
@@ -38,7 +39,8 @@ pub(crate) fn copy<'w>(from: &'w Uuid, to: &'w Uuid) -> [Statement<'w>; 2] {
     .map(|sql| Statement::new(sql, values![from, to]))
 }
 
-/// For a set: deletes each owner's last rows. Nothing else changes them, so their addresses stay valid.
+/// The set form of deleting each owner's last rows. Nothing else changes these rows, so their
+/// `ctid`s stay valid.
 macro_rules! delete_last {
     ($table:literal, $order:literal) => {
         concat!(
@@ -56,7 +58,7 @@ macro_rules! delete_last {
 
 /// Inserts garbage rows for the owner's last `most` slices, removes those slices, and removes its last `most` parts.
 pub(super) fn remove_last(owner: &Uuid, most: u64, not_before_ms: u64) -> [Statement<'_>; 3] {
-    // The step before may have been in the same millisecond and have met the same blob.
+    // The previous step may have inserted a row for the same blob in the same millisecond.
     let garbage = Statement::new(
         "INSERT INTO garbage (not_before_ms, blob_id, owner) \
          SELECT DISTINCT $2, blob_id, owner FROM slices WHERE owner = $1 AND start >= COALESCE(\
@@ -82,8 +84,8 @@ pub(super) fn remove_last(owner: &Uuid, most: u64, not_before_ms: u64) -> [State
     [garbage, slices, parts].map(|write| write.counted_by("owner"))
 }
 
-/// The slices of $1 that overlap the range from $2 to $3. They lie end to end: the one that holds the
-/// first byte is the last that begins at or before it.
+/// Matches the slices of $1 that overlap the range from $2 to $3. Slices are contiguous, so the
+/// first byte is in the last slice that starts at or before it.
 macro_rules! overlap {
     () => {
         "slices.owner = $1 AND slices.start < $3 AND slices.start + slices.len > $2 \
@@ -92,7 +94,7 @@ macro_rules! overlap {
     };
 }
 
-/// How many bytes of the range a slice has.
+/// The number of a slice's bytes that are in the range.
 macro_rules! overlap_len {
     () => {
         "CASE WHEN slices.start + slices.len < $3 THEN slices.start + slices.len ELSE $3 END \
@@ -101,7 +103,7 @@ macro_rules! overlap_len {
 }
 pub(crate) use {overlap, overlap_len};
 
-/// Makes the part refer to the bytes of `range` that `source` refers to.
+/// Gives `part` slices that share the bytes of `source` in `range`.
 pub(crate) fn take_references<'s>(
     source: &'s Uuid,
     range: &Range<u64>,

@@ -1,8 +1,8 @@
-//! The way of every write to a key: lock the key, look at what is there, put the new version in its
-//! place, let the old one's bytes go.
+//! The steps of every write to a key: lock the key, read its existing versions, insert the new
+//! version, and free the old version's bytes.
 //!
-//! The key's head row is the lock, and it hands out sequence and Last-Modified, so neither depends
-//! on a clock that may go back or on ids.
+//! The key's row in `heads` is the lock. It also assigns the sequence and Last-Modified, so neither
+//! depends on ids or on a clock that may go back.
 
 use uuid::Uuid;
 
@@ -21,12 +21,12 @@ use crate::versions::dating::Dating;
 use crate::versions::drop_bytes::Disposal;
 use crate::versions::{Before, KeyChange, Kind};
 
-/// What a key's lock gives to the write that holds it.
+/// The values that a write gets when it locks a key.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Head {
     pub(crate) sequence: u64,
     pub(crate) last_modified_ms: u64,
-    /// Under which transaction the change log has the change: see the schema.
+    /// The transaction id under which the change is logged. See the schema.
     pub(crate) transaction_id: u64,
     /// The time of the change. A foreign version has another Last-Modified.
     pub(super) changed_ms: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Head {
     pub(super) is_overtaken: bool,
 }
 
-/// A version that is there, as far as a write must know it.
+/// The fields of an existing version that a write needs.
 #[derive(Debug, Clone)]
 pub(crate) struct Existing {
     pub(crate) uid: Uuid,
@@ -47,26 +47,27 @@ pub(crate) struct Existing {
     pub(crate) lock: VersionLock,
 }
 
-/// The version that a write makes.
+/// The version that a write creates.
 pub(crate) struct NewVersion<'v> {
     pub(crate) uid: Uuid,
     pub(crate) version_id: VersionId,
     pub(crate) is_marker: bool,
     pub(crate) size: u64,
     pub(crate) etag: &'v str,
-    /// How many of its bytes were counted as those of parts until now.
+    /// The number of its bytes that were counted as upload parts until now.
     pub(crate) of_parts: u64,
     pub(crate) parts: Option<u32>,
     pub(crate) attributes: &'v Attributes,
     pub(crate) lock: LockState,
-    /// Whether a region is still to get its bytes: what it replaces stays as a fallback.
+    /// Whether a copy to another region is pending. If so, the replaced version is kept as a
+    /// fallback.
     pub(crate) is_owed: bool,
     pub(crate) logged: Logged<'v>,
 }
 
-/// Takes a key's lock for rows that `$source` gives: makes its head, or raises its sequence.
+/// Locks the keys that `$source` selects, by creating each head or raising its sequence.
 ///
-/// An arrival that is over a minute ahead was dated by a wrong clock, and is forgotten.
+/// A recorded arrival time that is over a minute ahead came from a wrong clock, and is discarded.
 macro_rules! locked_head {
     ($source:expr) => {
         concat!(
@@ -85,7 +86,8 @@ macro_rules! locked_head {
     };
 }
 
-/// The same for a set, in the order of the keys. `$bucket` selects the `bucket_id` of a `member` that is to be locked.
+/// The set form of `locked_head!`, which locks in key order. `$bucket` selects the `bucket_id` of a
+/// `member` that is to be locked.
 macro_rules! locked_heads {
     ($bucket:literal) => {
         concat!(
@@ -108,7 +110,7 @@ macro_rules! locked_heads {
 
 pub(crate) use {locked_head, locked_heads};
 
-/// Takes the key's lock until the transaction ends, and the next sequence.
+/// Locks the key until the transaction ends, and allocates its next sequence.
 pub(crate) async fn lock_key(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8]) -> Result<Head> {
     let now_ms = tx.now_ms();
     let sql = tx.dialect().pick(
@@ -132,7 +134,7 @@ pub(crate) async fn lock_key(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8]) -> R
     read_head(&row.ok_or_else(headless)?, tx.pin)
 }
 
-/// What [`locked_head!`] gives.
+/// Parses a row from [`locked_head!`].
 pub(crate) fn read_head(row: &Row, pin: Pin) -> Result<Head> {
     Ok(Head {
         sequence: row.number(0)?,
@@ -143,7 +145,8 @@ pub(crate) fn read_head(row: &Row, pin: Pin) -> Result<Head> {
     })
 }
 
-/// When a key was last written or deleted, if it has a head. Takes its lock where there is one.
+/// Selects when a key was last written or deleted, and locks its head. Returns no row if the key
+/// has no head.
 pub(crate) fn last_change<'k>(bucket: &'k str, key: &'k [u8]) -> Statement<'k> {
     Statement::new(
         "SELECT last_modified_ms FROM heads WHERE key = $2 \
@@ -152,7 +155,7 @@ pub(crate) fn last_change<'k>(bucket: &'k str, key: &'k [u8]) -> Statement<'k> {
     )
 }
 
-/// The columns of a version as [`Existing::read`] takes them.
+/// The columns of a version, in the order of [`Existing::read`].
 macro_rules! existing_columns {
     () => {
         "uid, version_id, is_current, is_marker, size, etag, last_modified_ms, lock_mode, \
@@ -161,7 +164,7 @@ macro_rules! existing_columns {
 }
 pub(crate) use existing_columns;
 
-/// The key's version with this id.
+/// Returns the key's version with this id.
 pub(crate) async fn exact(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -181,7 +184,7 @@ pub(crate) async fn exact(
     row.as_ref().map(Existing::read).transpose()
 }
 
-/// The id of a version that is written now.
+/// Returns the version id for a new version.
 pub(crate) fn new_version_id(versioning: Versioning, uid: &Uuid) -> VersionId {
     match versioning {
         Versioning::Enabled => VersionId(uid.simple().to_string()),
@@ -197,12 +200,12 @@ pub(crate) struct Writing<'w> {
     pub(crate) head: Head,
 }
 
-/// Makes `new` the key's current version. Where the bucket keeps no versions, the null version
-/// makes room and its bytes are let go.
+/// Makes `new` the key's current version. Unless versioning is enabled, the null version is removed
+/// and its bytes are freed.
 ///
-/// What else the command writes, `with`, is sent with it and done first: the new version's slices must
-/// be there by then, so that a copy onto itself never loses its last reference. How many rows each of
-/// those writes has changed is the caller's to look at.
+/// The command's other writes, `with`, are sent in the same batch and come first. They must insert
+/// the new version's slices, so that a copy onto itself never loses its last reference. Returns the
+/// row counts of those writes, which the caller must check.
 pub(crate) async fn replace(
     tx: &mut Tx<'_>,
     writing: Writing<'_>,
@@ -215,7 +218,7 @@ pub(crate) async fn replace(
         .filter(|current| current.version_id.is_null())
         .cloned();
     if null.is_none() && bucket.versioning == Versioning::Suspended {
-        // The null version, if any, is an old one.
+        // The null version, if any, is noncurrent.
         null = exact(tx, bucket.id, key, &VersionId::null()).await?;
     }
     let dating = Dating::of(tx, bucket).await?;
@@ -246,7 +249,7 @@ impl<'v> NewVersion<'v> {
         }
     }
 
-    /// An unlocked version with the content and attributes of `source`.
+    /// Creates an unlocked version with the content and attributes of `source`.
     pub(crate) fn copy(
         bucket: &Bucket,
         uid: Uuid,
@@ -268,7 +271,7 @@ impl<'v> NewVersion<'v> {
         }
     }
 
-    /// Its attributes as its row has them.
+    /// Serializes the attributes with the row's checksum.
     pub(super) fn sealed_attributes(&self, writing: &Writing<'_>) -> Result<String> {
         let row = Columns {
             uid: &self.uid,
@@ -287,7 +290,7 @@ impl<'v> NewVersion<'v> {
 }
 
 impl Existing {
-    /// A version from its [`existing_columns!`].
+    /// Reads a version from its [`existing_columns!`].
     pub(crate) fn read(row: &Row) -> Result<Self> {
         Ok(Self {
             uid: row.uuid(0)?,

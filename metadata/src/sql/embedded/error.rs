@@ -1,4 +1,5 @@
-//! SQLite's errors in the form that sqlx gives them, so that one function sorts those of both databases.
+//! Converts SQLite errors to sqlx's form, so that one function can classify the errors of both
+//! databases.
 
 use std::borrow::Cow;
 use std::error::Error;
@@ -13,7 +14,7 @@ struct SqliteError {
     message: String,
 }
 
-/// See the module.
+/// Converts a rusqlite error to an sqlx error.
 pub(crate) fn failed(error: rusqlite::Error) -> sqlx::Error {
     let code = error
         .sqlite_error()

@@ -1,16 +1,16 @@
-//! The result of a statement, in two allocations however many rows it has.
+//! The result of a statement, stored in two allocations regardless of its number of rows.
 
 use std::ops::Range;
 
 use rusqlite::types::ValueRef;
 
-/// See the module.
+/// The rows that a statement returned.
 pub(crate) struct Rows {
     /// How many rows the statement has changed, if it is a write.
     pub(crate) changed: u64,
     width: usize,
     cells: Vec<Cell>,
-    /// All texts and blobs, end to end.
+    /// All text and blob values, concatenated.
     bytes: Vec<u8>,
 }
 

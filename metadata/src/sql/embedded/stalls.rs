@@ -1,25 +1,27 @@
-//! Whether index lookups have been waiting for the disk.
+//! Tracks whether index lookups have recently waited for the disk.
 //!
-//! A lookup in cached pages takes less time than waking another thread. One that waits for a disk must not run on a
-//! thread that serves other requests. Nothing tells them apart beforehand, so recent lookups decide.
+//! A lookup in cached pages takes less time than waking another thread. A lookup that waits for a
+//! disk must not run on a thread that serves other requests. The two can't be told apart in
+//! advance, so the timing of recent lookups decides.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// A statement has stalled for the time beyond this, and [`PER_ROW`] for each of its rows.
+/// A statement's time counts as a stall beyond this, plus [`PER_ROW`] for each of its rows.
 const QUICK: Duration = Duration::from_micros(500);
 const PER_ROW: Duration = Duration::from_micros(10);
-/// What each statement pays off: the mean stall that is tolerated.
+/// The tolerated mean stall. Each statement drains this much from the leaky bucket.
 const TOLERATED_US: u32 = 100;
-/// More than a time slice that the scheduler gives to another thread.
+/// The level above which stalls count as frequent. It exceeds a scheduler time slice given to
+/// another thread.
 const LIMIT_US: u32 = 20_000;
 
-/// How often a lookup lets other tasks run before it goes to another thread.
+/// Number of times a lookup yields to other tasks before it moves to the blocking pool.
 const YIELDS: usize = 8;
 
-/// See the module.
+/// Decides whether a lookup may run on the caller's thread.
 #[derive(Debug)]
 pub(crate) struct Stalls {
     /// A leaky bucket of stalled time.
@@ -29,7 +31,7 @@ pub(crate) struct Stalls {
 }
 
 impl Stalls {
-    /// For a runtime with so many worker threads.
+    /// Creates a tracker for a runtime with `workers` worker threads.
     pub(crate) fn new(workers: usize) -> Self {
         Self {
             level_us: AtomicU32::new(0),
@@ -37,8 +39,8 @@ impl Stalls {
         }
     }
 
-    /// Permission to run one lookup on the caller's thread. Those that have it are about to end, unless they hang: so
-    /// other tasks run first a few times.
+    /// Tries to get a permit to run one lookup on the caller's thread. Current holders finish soon
+    /// unless they hang, so this first yields a few times.
     pub(super) async fn admit_soon(&self) -> Option<SemaphorePermit<'_>> {
         for _ in 0..YIELDS {
             if self.threads.available_permits() == 0 {

@@ -1,4 +1,4 @@
-//! A command's side of a set: it hands over copies of its statements, and waits for their results.
+//! A command's side of a set. It submits copies of its statements and waits for their results.
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -6,7 +6,7 @@ use super::text;
 use crate::error::{MetadataError, Result};
 use crate::sql::{Row, Statement, Value};
 
-/// Takes the place of a connection. It has one request at a time, which bounds the channel.
+/// Stands in for a connection. A member has at most one request pending, which bounds the channel.
 #[derive(Clone, Copy)]
 pub(crate) struct Member<'s> {
     index: usize,
@@ -18,7 +18,7 @@ pub(super) enum Request {
     Write(Waiting<u64>),
 }
 
-/// Statements that wait for a result of type `R` each.
+/// Statements that each wait for a result of type `R`.
 pub(super) struct Waiting<R> {
     pub(super) statements: Vec<Collected>,
     response: oneshot::Sender<Vec<R>>,
@@ -26,7 +26,7 @@ pub(super) struct Waiting<R> {
 
 /// A statement that owns its values.
 pub(super) struct Collected {
-    /// Without values.
+    /// The statement without its values.
     pub(super) statement: Statement<'static>,
     pub(super) set_sql: Option<&'static str>,
     pub(super) values: Vec<OwnedValue>,
@@ -47,7 +47,7 @@ impl<'s> Member<'s> {
         Self { index, requests }
     }
 
-    /// The rows of each statement. Locks are taken before all reads.
+    /// Returns the rows of each statement. Locks are taken before all reads.
     pub(in crate::sql) async fn read(self, reads: &[Statement<'_>]) -> Result<Vec<Vec<Row>>> {
         self.request(reads, text::of_read, Request::Read).await
     }
@@ -57,7 +57,7 @@ impl<'s> Member<'s> {
         Ok(rows.remove(0))
     }
 
-    /// The rows that each counted statement changed.
+    /// Returns the number of rows that each counted statement changed.
     pub(in crate::sql) async fn write(self, writes: &[Statement<'_>]) -> Result<Vec<u64>> {
         self.request(writes, text::of_write, Request::Write).await
     }

@@ -9,7 +9,7 @@ use crate::sql::{Row, Statement, Tx, Value};
 /// The order of statements within a round trip.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
-    /// Sorted by their values, a bucket's comes before a master key's.
+    /// These are sorted by their values, so a bucket's lock comes before a master key's.
     SharedLocks,
     KeyLocks,
     Plain,
@@ -23,7 +23,7 @@ struct Use<'w> {
     collected: &'w Collected,
 }
 
-/// The statements that have the same text for sets, sorted by their values.
+/// The statements with the same set form, sorted by their values.
 struct Group<'w> {
     set_sql: &'static str,
     uses: Vec<Use<'w>>,
@@ -121,7 +121,8 @@ impl<'w> Group<'w> {
         self.first().with(self.set_sql, values)
     }
 
-    /// The statement that changed a row with this id. If several may have, the members must run alone.
+    /// Returns the statement that changed a row with this id. Fails if that is ambiguous, and the
+    /// members must then run separately.
     fn owner_of(&self, id: &[u8]) -> Result<&Use<'w>> {
         let has_id = |it: &&Use<'_>| matches!(&it.collected.values[0], OwnedValue::Bytes(Some(own)) if own == id);
         let mut owners = self.uses.iter().filter(has_id);
@@ -152,7 +153,7 @@ fn group<R>(members: &[Waiting<R>], phase: fn(&Statement<'_>) -> Phase) -> Vec<G
     groups.collect()
 }
 
-/// The values of each placeholder.
+/// Transposes the statements' values into one array per placeholder.
 fn columns<'u, 'w: 'u>(uses: impl Iterator<Item = &'u Use<'w>>) -> Vec<Vec<Value<'w>>> {
     let mut columns = Vec::new();
     for it in uses {

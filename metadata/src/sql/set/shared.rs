@@ -13,7 +13,8 @@ use crate::error::Result;
 use crate::sql::checked::Checkable;
 use crate::sql::{Statement, Tx, Value};
 
-/// Sends a read, perhaps together with others, but never in a statement that was sent before the call.
+/// Sends a read, possibly merged with others. A read never joins a statement that was sent before
+/// the call.
 pub(crate) trait ReadSharing: Sync {
     fn fetch(&self, read: SharedRead) -> BoxFuture<'_, Result<Checkable>>;
 }

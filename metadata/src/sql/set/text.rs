@@ -1,7 +1,9 @@
-//! The text of a statement for a whole set, in which each placeholder is an array with one element for each member.
+//! Rewrites a statement into its set form, in which each placeholder is an array with one element
+//! per member.
 //!
-//! A `SELECT`, and the source of an `INSERT`, become a lateral subquery. `OFFSET 0` gives it the plan that it has alone,
-//! whatever the planner believes about a table's size. Other statements need [`Statement::in_sets`].
+//! A `SELECT`, or the source of an `INSERT`, becomes a lateral subquery. `OFFSET 0` preserves its
+//! standalone plan, regardless of the planner's estimate of a table's size. Other statements need
+//! [`Statement::in_sets`].
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -12,7 +14,7 @@ use parking_lot::RwLock;
 use crate::sql::Statement;
 use crate::sql::statement::replace_placeholders;
 
-/// Each of its rows begins with the index of the elements that it belongs to.
+/// Returns the set form of a read. Each result row begins with the array index that it belongs to.
 pub(in crate::sql) fn of_read(read: &Statement<'_>) -> Option<&'static str> {
     let is_plain = read.sql.starts_with("SELECT ") && !read.sql.contains(" FOR ");
     read.set_sql.or_else(|| {
@@ -49,7 +51,8 @@ fn for_each(query: &str) -> String {
     )
 }
 
-/// The texts stay for ever: there is at most one for each statement of the program.
+/// Caches the set form of `sql`. The texts are leaked, and there is at most one per statement in
+/// the program.
 fn cached(sql: &'static str, text: impl FnOnce() -> String) -> &'static str {
     static TEXTS: LazyLock<RwLock<HashMap<&str, &str>>> = LazyLock::new(RwLock::default);
     let known = TEXTS.read().get(sql).copied();
