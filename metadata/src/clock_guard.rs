@@ -1,15 +1,15 @@
-//! Nothing is deleted because a clock is wrong.
+//! Prevents a wrong clock from causing deletions.
 //!
-//! Rules, expiry, grace periods, pins and retention all compare dates with the time of day, and a
-//! machine's clock may be set to any. So each transaction has two times: what the clock shows, by
-//! which things are dated, and the *trusted* time, by which it is judged whether something may go.
-//! They are the same until the clock disagrees with a steady one that nobody sets; from then on the
-//! trusted time stands still, and with it whatever is deleted by time.
+//! Lifecycle rules, expiry, grace periods, pins and retention all compare dates with the wall
+//! clock, which can be set to any time. Each transaction therefore has two times. The wall-clock
+//! time dates new records, and the *trusted* time decides what may be deleted. They are equal until
+//! the wall clock disagrees with a monotonic (steady) clock. The trusted time then stops, and so do
+//! all time-based deletions.
 //!
-//! The steady clock begins anew with the machine. The last trusted time is therefore recorded, and a
-//! start believes a clock that shows at most a day more. One that shows something else is believed
-//! as soon as the system says that it is synchronised: a machine that was off for a week is no jump.
-//! A clock that was synchronised and jumps all the same waits for a person, restarts included.
+//! The monotonic clock restarts with the machine. The last trusted time is therefore recorded, and
+//! at startup a clock that is at most a day ahead of it is trusted. Any other clock is trusted once
+//! the system reports it as synchronised, so a week of downtime does not count as a jump. If a
+//! synchronised clock jumps, an operator must confirm it, even after a restart.
 
 use std::sync::Arc;
 
@@ -19,54 +19,54 @@ use holdfast_types::mutant::{self, Mutant};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
-/// How far a clock may be from where the steady one expects it: what a time server corrects in its
-/// first step, and far less than the shortest time after which anything is deleted (an hour).
+/// Allowed difference between the wall clock and the time that the monotonic clock predicts. It
+/// covers a time server's first correction, and is far below the shortest deletion delay (an hour).
 const TOLERANCE_MS: u64 = 5 * 60 * 1000;
 
-/// How much more than the recorded time a clock may show at a start without being questioned; and how
-/// often a running clock's small corrections are forgiven.
+/// How far ahead of the recorded time the clock may be at startup and still be trusted. It is also
+/// the interval at which a running clock's small corrections are accepted.
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// How much older than the trusted time the recorded one may be.
+/// Maximum lag of the recorded time behind the trusted time.
 const RECORD_EVERY_MS: u64 = 3600 * 1000;
 
-/// What a transaction goes by.
+/// The two times of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Moment {
-    /// Dates what is written. Never before the trusted time: what is dated too early is deleted too
-    /// early once the clock is right.
+    /// The time for dating new records. It is never before the trusted time, because a record dated
+    /// too early would be deleted too early once the clock is corrected.
     pub(crate) now_ms: u64,
-    /// What was due by then may be deleted; not later than `now_ms`.
+    /// Data that was due by this time may be deleted. Never later than `now_ms`.
     pub(crate) trusted_ms: u64,
 }
 
-/// How the clock is.
+/// The state of the clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockStatus {
-    /// `None`: it is trusted.
+    /// Why the clock is not trusted, or `None` if it is.
     pub doubt: Option<ClockDoubt>,
-    /// What it shows.
+    /// The wall-clock time.
     pub shown_ms: u64,
-    /// What it was expected to show, at least.
+    /// The earliest time that the clock was expected to show.
     pub expected_ms: u64,
-    /// What is due later than this is not deleted.
+    /// The trusted time. Data that is due later is not deleted.
     pub trusted_ms: u64,
 }
 
-/// What is kept in the metadata's settings.
+/// The clock state that is stored in the metadata's settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Recorded {
     trusted_ms: u64,
-    /// Whether a jump after that is yet to be confirmed.
+    /// Whether a jump after `trusted_ms` awaits confirmation.
     #[serde(default)]
     jumped: bool,
-    /// What the clock showed when this was recorded.
+    /// The wall-clock time when this was recorded.
     #[serde(default)]
     shown_ms: u64,
 }
 
 impl Recorded {
-    /// What a confirmation records: that the clock is right now.
+    /// Returns the record for an operator's confirmation that the clock is now right.
     pub(crate) const fn confirmed(status: ClockStatus) -> Self {
         Self {
             trusted_ms: status.shown_ms,
@@ -75,7 +75,8 @@ impl Recorded {
         }
     }
 
-    /// What can't be read was before all times: the clock is not believed at once.
+    /// Parses a record. An unreadable one counts as time 0, so the clock is not trusted
+    /// immediately.
     pub(crate) fn parse(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or(Self {
             trusted_ms: 0,
@@ -85,7 +86,7 @@ impl Recorded {
     }
 }
 
-/// A time of day, and the steady clock at that moment.
+/// A wall-clock time and the monotonic time at the same moment.
 #[derive(Debug, Clone, Copy)]
 struct Pair {
     shown_ms: u64,
@@ -94,28 +95,28 @@ struct Pair {
 
 #[derive(Debug)]
 struct State {
-    /// When the clock was trusted last.
+    /// The last reading at which the clock was trusted.
     anchor: Pair,
-    /// How much more time may have passed since, unseen by the steady clock.
+    /// Additional time that may have passed since `anchor` without the monotonic clock counting it.
     unseen_ms: u64,
-    /// To what an earlier process saw the clock jump ahead, which nobody has confirmed.
+    /// The unconfirmed time to which an earlier process saw the clock jump forward.
     jumped_to: Option<Pair>,
     /// Why the clock is not trusted, and when deletions stopped.
     doubt: Option<(ClockDoubt, u64)>,
-    /// Whether the system has said in this process's life that the clock is synchronised.
+    /// Whether the system has reported the clock as synchronised since this process started.
     was_synchronised: bool,
     recorded: Option<Recorded>,
 }
 
-/// See the module.
+/// Tracks whether the wall clock can be trusted.
 pub(crate) struct ClockGuard {
     clock: Arc<dyn Clock>,
-    /// `None`: the clock has no steady one beside it, and is believed.
+    /// `None` if there is no monotonic clock. The wall clock is then always trusted.
     state: Option<Mutex<State>>,
 }
 
 impl ClockGuard {
-    /// Trusts what the clock shows now.
+    /// Creates a guard that trusts the current wall-clock time.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let state = read(&*clock).map(|now| {
             Mutex::new(State {
@@ -130,19 +131,20 @@ impl ClockGuard {
         Self { clock, state }
     }
 
-    /// Trusts what the clock shows now, which was another one until now.
+    /// Trusts the current wall-clock time, after the clock's source has been replaced.
     pub(crate) fn begin_anew(&self) {
         if let Some((mut state, now)) = self.look() {
             state.trust(now);
         }
     }
 
-    /// Whether any time of day is believed.
+    /// Whether the guard is disabled, so that any wall-clock time is trusted.
     pub(crate) const fn is_off(&self) -> bool {
         self.state.is_none()
     }
 
-    /// Takes up what an earlier process recorded. To be called before anything is deleted.
+    /// Resumes from the state that an earlier process recorded. Must be called before anything is
+    /// deleted.
     pub(crate) fn resume(&self, recorded: Recorded) {
         let Some((mut state, now)) = self.look() else {
             return;
@@ -166,7 +168,7 @@ impl ClockGuard {
         }
     }
 
-    /// The times of a transaction that begins now.
+    /// Returns the times for a transaction that begins now.
     pub(crate) fn moment(&self) -> Moment {
         match self.look() {
             Some((mut state, now)) => state.judge(now),
@@ -180,7 +182,7 @@ impl ClockGuard {
         }
     }
 
-    /// How the clock is now.
+    /// Returns the current state of the clock.
     pub(crate) fn status(&self) -> ClockStatus {
         match self.look() {
             Some((mut state, now)) => {
@@ -204,13 +206,14 @@ impl ClockGuard {
         }
     }
 
-    /// The clock, if it matters now what the system says of it. To ask may block.
+    /// Returns the clock if its synchronisation state still needs to be queried. That query may
+    /// block.
     pub(crate) fn to_ask(&self) -> Option<Arc<dyn Clock>> {
         let (state, _) = self.look()?;
         (!state.was_synchronised).then(|| Arc::clone(&self.clock))
     }
 
-    /// Takes note that the system calls its clock synchronised.
+    /// Notes that the system reports its clock as synchronised.
     pub(crate) fn note_synchronised(&self) {
         if let Some((mut state, now)) = self.look() {
             state.judge(now);
@@ -221,7 +224,7 @@ impl ClockGuard {
         }
     }
 
-    /// Trusts the clock because a person said so, which is recorded.
+    /// Trusts the clock after an operator's confirmation, which has been stored as `recorded`.
     pub(crate) fn confirm(&self, recorded: Recorded) {
         if let Some((mut state, now)) = self.look() {
             state.trust(now);
@@ -229,7 +232,7 @@ impl ClockGuard {
         }
     }
 
-    /// What is to be recorded now, if anything is.
+    /// Returns the state to record, if a new record is due.
     pub(crate) fn to_record(&self) -> Option<Recorded> {
         let (mut state, now) = self.look()?;
         state.judge(now);
@@ -251,7 +254,7 @@ impl ClockGuard {
         is_due.then_some(next)
     }
 
-    /// Takes note that this is recorded.
+    /// Notes that this state has been recorded.
     pub(crate) fn note_recorded(&self, what: Recorded) {
         if let Some((mut state, _)) = self.look() {
             state.recorded = Some(what);
@@ -260,7 +263,7 @@ impl ClockGuard {
 
     fn look(&self) -> Option<(MutexGuard<'_, State>, Pair)> {
         let state = self.state.as_ref()?;
-        // Locked first: no reading is older than the one before it.
+        // Lock before reading the clock, so that readings are processed in order.
         let state = state.lock();
         Some((state, read(&*self.clock)?))
     }
@@ -272,8 +275,8 @@ impl State {
         self.anchor.shown_ms.saturating_add(passed)
     }
 
-    /// Whether the clock still shows what it jumped to, or what comes after that: a start forgives less
-    /// than a day, but not this.
+    /// Whether the clock is still at or after the time that it jumped to. The one-day allowance at
+    /// startup does not apply to such a jump.
     fn shows_the_jump(&self, now: Pair) -> bool {
         self.jumped_to.is_some_and(|then| {
             let passed = now.steady_ms.saturating_sub(then.steady_ms);
@@ -281,7 +284,8 @@ impl State {
         })
     }
 
-    /// Whether the clock is where it can be, and what follows from that.
+    /// Checks whether a reading is plausible, updates the state, and returns the transaction's
+    /// times.
     fn judge(&mut self, now: Pair) -> Moment {
         let expected_ms = self.expected_ms(now);
         let latest_ms = expected_ms.saturating_add(self.unseen_ms + TOLERANCE_MS);
@@ -300,13 +304,13 @@ impl State {
         }
         let doubt = match self.was_synchronised {
             true => ClockDoubt::Jumped,
-            // The first step of a time server.
+            // This may be a time server's first correction.
             false => ClockDoubt::Unsynchronised,
         };
         let (_, stopped_ms) = *self.doubt.get_or_insert((doubt, expected_ms));
         Moment {
             now_ms: now.shown_ms.max(expected_ms),
-            // Which of the two is wrong is not known: neither deletes.
+            // Either time may be the wrong one, so use the earlier for deletions.
             trusted_ms: stopped_ms.min(now.shown_ms),
         }
     }
@@ -319,7 +323,7 @@ impl State {
     }
 }
 
-/// Both clocks at one moment. A process that stood still between two readings reads again.
+/// Reads both clocks at the same moment. Retries if the process was paused between the readings.
 fn read(clock: &dyn Clock) -> Option<Pair> {
     loop {
         let before_ms = clock.steady_ms()?;

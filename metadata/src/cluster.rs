@@ -1,4 +1,4 @@
-//! What a cluster consists of beside its drives: storage nodes, and the processes that share the
+//! The members of a cluster other than its drives: storage nodes, and the processes that share the
 //! metadata.
 
 use std::collections::BTreeMap;
@@ -7,83 +7,85 @@ use holdfast_types::{DriveId, Region};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A storage node that drives of the store are on.
+/// A storage node, which hosts some of the store's drives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageNode {
-    /// Its name, which is also in its drives' rows.
+    /// The node's name, which is also stored in its drives' rows.
     pub name: String,
-    /// Where it is reached, such as `n1:9100`.
+    /// The node's address, such as `n1:9100`.
     pub address: String,
-    /// The zone that it is in.
+    /// The node's zone.
     pub zone: String,
-    /// When it was added.
+    /// When the node was added.
     pub added_ms: u64,
 }
 
-/// What a process of a cluster does.
+/// The role of a process in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProcessRole {
-    /// It answers S3.
+    /// Serves S3 requests.
     Gateway,
-    /// It does background work, and has the admin API.
+    /// Runs background tasks and serves the admin API.
     Worker,
 }
 
-/// A gateway or worker that runs.
+/// A running gateway or worker, as it describes itself in its heartbeats.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterProcess {
-    /// Its own id, new with each start.
+    /// The process's id, which changes with each start.
     pub id: Uuid,
-    /// What it does.
+    /// The process's role.
     pub role: ProcessRole,
-    /// Who it is, in words for an operator.
+    /// A display name for operators.
     pub name: String,
     /// The program's version.
     pub version: String,
-    /// Where other processes reach its admin listener.
+    /// The address at which other processes reach its admin listener.
     pub admin_address: String,
     /// Whether that listener accepts TLS with peer certificates, even if the address says `http`.
     #[serde(default)]
     pub accepts_peer_tls: bool,
-    /// The region that it is in. `None`: the first, or it is of a release that knows no other.
+    /// The process's region. `None` means the first region, or a release that supports only one.
     #[serde(default)]
     pub region: Option<Region>,
-    /// The storage nodes that answer it: nothing that they have is lost, whatever others see.
+    /// The storage nodes that the process can reach. Their data is not lost, whatever other
+    /// processes observe.
     #[serde(default)]
     pub reaches: Vec<String>,
-    /// The master keys that it has now and after a restart, newest first. `None`: it is of a release that
-    /// does not say.
+    /// The master keys that the process has now and will have after a restart, newest first. `None`
+    /// if its release does not report them.
     #[serde(default)]
     pub master_keys: Option<Vec<String>>,
-    /// Set while it can't write its audit log.
+    /// Set while the process can't write its audit log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit_failure: Option<AuditFailure>,
-    /// Why it recently could not get a key of SSE-KMS.
+    /// The cause of a recent failure to get an SSE-KMS key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kms_failure: Option<String>,
-    /// The OpenID Connect providers that it can't use.
+    /// The OpenID Connect providers that the process can't use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub provider_failures: Vec<ProviderFailure>,
-    /// Empty before 0.12.0.
+    /// Problems with drives and nodes. Empty before 0.12.0.
     #[serde(default)]
     pub storage: StorageReport,
-    /// Set while its commits are slow.
+    /// Set while the process's commits are slow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_database: Option<SlowDatabase>,
-    /// `None` with plain HTTP, and before 0.14.0.
+    /// The HTTPS certificate. `None` with plain HTTP, and before 0.14.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub https: Option<HttpsReport>,
-    /// Empty from a release that does not report it.
+    /// The health of its request handling. Empty from a release that does not report it.
     #[serde(default)]
     pub service: ServiceReport,
 }
 
-/// How a process serves its requests.
+/// The health of a process's request handling.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceReport {
-    /// Its machine's clock at the time of the report. It validates signatures by that clock.
+    /// The machine's clock at the time of the report. The process validates signatures by that
+    /// clock.
     pub clock_ms: Option<u64>,
     /// Set while reads keep failing.
     pub reads: Option<RequestFailure>,
@@ -93,11 +95,13 @@ pub struct ServiceReport {
     pub address: Option<RequestFailure>,
     /// Whether those probes succeed.
     pub reaches_address: bool,
-    /// Whether it fails its load balancer's check, so that clients use other gateways.
+    /// Whether the process fails its load balancer's health check, so that clients use other
+    /// gateways.
     pub has_left_balancer: bool,
-    /// Its starts after a crash in the hour up to this start. 0 once it has run for a while.
+    /// Number of restarts after a crash in the hour up to this start. Reset to 0 once the process
+    /// has run for a while.
     pub unclean_restarts: u64,
-    /// Whether it lacks a master key that is in use. Only heartbeats report this.
+    /// Whether the process lacks a master key that is in use. Only heartbeats report this.
     pub lacks_master_key: bool,
     /// Whether its configuration has trusted proxies.
     pub trusts_proxies: bool,
@@ -109,13 +113,13 @@ pub struct ServiceReport {
 pub struct RequestFailure {
     /// Whether they are the gateway's own probes, rather than requests of clients.
     pub is_probe: bool,
-    /// From the first failure to the latest.
+    /// Time from the first failure to the latest.
     pub seconds: u64,
-    /// The share that failed.
+    /// The percentage of requests that failed.
     pub percent: u64,
-    /// The commonest error, as any client may see it.
+    /// The most frequent error, in the form that any client may see.
     pub error: String,
-    /// Its cause, for operators only. May be empty.
+    /// The error's cause, for operators only. May be empty.
     pub cause: String,
 }
 
@@ -123,37 +127,38 @@ pub struct RequestFailure {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HttpsReport {
-    /// Its SHA-256.
+    /// The certificate's SHA-256 fingerprint.
     pub fingerprint: String,
-    /// Its DNS names.
+    /// The certificate's DNS names.
     pub names: Vec<String>,
     /// When it becomes valid.
     pub begins_ms: u64,
     /// When it expires.
     pub ends_ms: u64,
-    /// The time and fingerprint of the latest `admin https set` that has reached the process. The greatest wins.
+    /// The time and fingerprint of the latest `admin https set` that has reached the process. The
+    /// greatest value wins.
     pub replacement: Option<(u64, String)>,
-    /// Why the process can't get a later replacement.
+    /// Why the process can't fetch a newer replacement certificate.
     pub failure: Option<String>,
 }
 
 /// An OpenID Connect provider that a process can't use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderFailure {
-    /// The account that registered it.
+    /// The account that registered the provider.
     pub account: holdfast_identity::AccountId,
-    /// Its name.
+    /// The provider's name.
     pub name: String,
     /// The error of the latest attempt, which begins with the name.
     pub cause: String,
 }
 
-/// A PostgreSQL leader whose commits keep taking long, as one process sees it.
+/// A PostgreSQL leader whose commits are persistently slow, as one process sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlowDatabase {
-    /// Its host and port.
+    /// The server's host and port.
     pub server: String,
-    /// The median of recent commits.
+    /// The median duration of recent commits.
     pub commit_ms: u64,
 }
 
@@ -161,14 +166,14 @@ pub struct SlowDatabase {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StorageReport {
-    /// The drives that keep committing its writes late, and by how much.
+    /// The drives that are persistently slow to commit the process's writes, with their delay.
     pub slow_drives_ms: BTreeMap<DriveId, u64>,
-    /// The nodes that it has not reached for some time, while other processes did.
+    /// The nodes that the process has not reached for some time, although other processes did.
     pub cut_off_from: Vec<String>,
-    /// The certificate that it shows to nodes.
+    /// The certificate that the process presents to nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateReport>,
-    /// Its data folder. Earlier releases do not report it.
+    /// The process's data folder. Earlier releases do not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_folder: Option<FolderReport>,
     /// The storage node in the same process. Earlier releases do not report it.
@@ -176,15 +181,16 @@ pub struct StorageReport {
     pub own_node: Option<String>,
 }
 
-/// Tells a restarted process from a new one, whatever its address. The durations end at the heartbeat.
+/// Identifies a process's data folder, to distinguish a restarted process from a new one regardless
+/// of its address. The durations are measured up to the heartbeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FolderReport {
-    /// The same after a restart.
+    /// The folder's id, which stays the same across restarts.
     pub id: String,
-    /// Since this process took the folder.
+    /// Time since this process began using the folder.
     pub held_ms: u64,
-    /// Since the first process took it.
+    /// Time since the first process began using the folder.
     pub age_ms: u64,
 }
 
@@ -192,29 +198,29 @@ pub struct FolderReport {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CertificateReport {
-    /// Its holder, such as `gateway/g1`.
+    /// The certificate's holder, such as `gateway/g1`.
     pub peer: String,
-    /// At the time of the report.
+    /// The remaining validity at the time of the report.
     pub seconds_left: u64,
-    /// Its whole lifetime.
+    /// The total validity period.
     pub lifetime_seconds: u64,
     /// Whether the process renews certificates.
     pub has_renewer: bool,
-    /// Its chain as PEM, while it waits for a worker to renew it.
+    /// The certificate chain as PEM, while it waits for a worker to renew it.
     pub renewal_request: Option<String>,
 }
 
 /// Why a process can't write its audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditFailure {
-    /// For an operator.
+    /// The cause, for an operator.
     pub cause: String,
-    /// Whether it refuses requests meanwhile.
+    /// Whether the process rejects requests meanwhile.
     pub is_strict: bool,
 }
 
 impl ClusterProcess {
-    /// The URL for requests from other gateways and workers.
+    /// Returns the URL for requests from other gateways and workers.
     #[must_use]
     pub fn peer_url(&self) -> String {
         match self.admin_address.strip_prefix("http:") {
@@ -223,7 +229,7 @@ impl ClusterProcess {
         }
     }
 
-    /// Whether it has said that it has a master key.
+    /// Whether the process has reported that it has this master key.
     #[must_use]
     pub fn has_master_key(&self, key: &str) -> bool {
         let mut keys = self.master_keys.iter().flatten();
@@ -231,35 +237,35 @@ impl ClusterProcess {
     }
 }
 
-/// A process, and how long ago it said that it runs.
+/// A process and the age of its last heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SeenProcess {
     /// The process.
     pub process: ClusterProcess,
-    /// By the database's clock.
+    /// The age of the last heartbeat, by the database's clock.
     pub seen_ms_ago: u64,
 }
 
 impl SeenProcess {
-    /// Whether it may still serve: after a crash its row stays for a day, and one that stands still may go
-    /// on.
+    /// Whether the process may still be serving requests. A crashed process's row stays for a day,
+    /// but a paused process may resume.
     #[must_use]
     pub const fn may_serve(&self) -> bool {
         self.seen_ms_ago < SERVES_MS
     }
 }
 
-/// The deleted bytes that the reads of a gateway may still need.
+/// A gateway's report of which deleted data its reads may still need.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadsReport {
-    /// The uids of the versions that its long reads are reading.
+    /// The uids of the versions that long-running reads are using.
     pub versions: Vec<Uuid>,
-    /// Its other reads, and those that begin later, need no version that was removed before this time. By the
+    /// All other current and future reads need no version that was removed before this time, by the
     /// database's clock.
     pub others_since_ms: u64,
-    /// The grace period that it gives the garbage of its own requests.
+    /// The grace period that the gateway applies to data deleted by its own requests.
     pub grace_ms: u64,
-    /// Whether its clients read and write next to nothing. Releases before 0.23.0 omit it.
+    /// Whether the gateway has almost no client traffic. Releases before 0.23.0 omit this.
     #[serde(default)]
     pub is_idle: bool,
 }
@@ -267,21 +273,22 @@ pub struct ReadsReport {
 /// A gateway's last report of its reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GatewayReads {
-    /// `None`: it has made none, as gateways before 0.5.0 never do.
+    /// The report, or `None` if there is none. Gateways before 0.5.0 never send one.
     pub report: Option<ReadsReport>,
-    /// How long ago the gateway said that it runs.
+    /// The age of the gateway's last heartbeat.
     pub seen_ms_ago: u64,
 }
 
-/// What a process is told of the master keys of its cluster.
+/// The cluster's master keys, as reported to one process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MasterKeysInUse {
-    /// The one that wraps new data keys, whether this process has it or not. `None`: there is none that all
-    /// processes have.
+    /// The key that wraps new data keys, whether or not this process has it. `None` if no key is
+    /// shared by all processes.
     pub wraps: Option<String>,
-    /// Those in use that this process does not have.
+    /// The keys in use that this process does not have.
     pub missing: Vec<String>,
 }
 
-/// Longer than the database takes to end what a frozen process does, and than a failover takes.
+/// How long a process counts as serving after its last heartbeat. It is longer than a failover, and
+/// than the database takes to abort a frozen process's work.
 const SERVES_MS: u64 = 60_000;

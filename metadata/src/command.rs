@@ -1,8 +1,8 @@
-//! What the metadata can be told to do: each command is one transaction, or a savepoint in a
-//! shared one, and is all or nothing.
+//! The commands that change the metadata, and their results. Each command is atomic: it runs in its
+//! own transaction, or in a savepoint of a shared one.
 //!
-//! A command that publishes carries the id of its attempt ([`OpId`]), whose row decides what
-//! happened when a COMMIT's reply is lost.
+//! A command that publishes data carries an operation id ([`OpId`]). If the reply to a COMMIT is
+//! lost, that id's row determines whether the command took effect.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,60 +18,61 @@ use crate::model::{
     UploadChecksum, VersionId, VersionSelector,
 };
 
-/// How long removed bytes stay on their drives at least, so that no reader loses them: longer than
-/// the longest request.
+/// Minimum time for which deleted data stays on the drives, so that running reads can finish. It is
+/// longer than the longest request.
 pub const GARBAGE_GRACE: Duration = Duration::from_secs(3600);
 
-/// How long a completed upload remembers its outcome.
+/// How long the result of a completed upload is kept.
 pub const COMPLETED_UPLOAD_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// How long an open upload is kept after its last part, unless a lifecycle rule decides.
+/// How long an open upload is kept after its last part, unless a lifecycle rule applies.
 pub const UPLOAD_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// How long outcome rows and dead or condemned blob rows are kept: far longer than any COMMIT can
-/// be under way.
+/// How long outcome rows and the rows of dead or condemned blobs are kept. This is far longer than
+/// any COMMIT can be in flight.
 pub const OUTCOME_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Makes a bucket.
+/// Creates a bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateBucket {
-    /// Its name.
+    /// The bucket's name.
     pub name: String,
-    /// The policy that its objects follow.
+    /// The storage policy for its objects.
     pub policy: String,
-    /// The location that was asked for.
+    /// The requested location constraint.
     pub location: Option<String>,
-    /// Whether its versions can be locked, for ever: it then has versions from the start.
+    /// Whether the bucket has Object Lock. This is permanent, and enables versioning from the
+    /// start.
     pub object_lock: bool,
-    /// Settings that it has from the start.
+    /// The initial bucket settings.
     pub settings: BTreeMap<String, String>,
-    /// Its owner and access settings.
+    /// The owner and access settings.
     pub access: NewBucketAccess,
 }
 
 /// A blob whose fragments are durable on its write quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewBlob {
-    /// Its id; also the operation's [`OpId`].
+    /// The blob's id, which is also the operation's [`OpId`].
     pub id: BlobId,
-    /// Its bytes as they are on the drives: at least 1.
+    /// The stored length in bytes, at least 1.
     pub len: u64,
-    /// How they are sealed, if they are.
+    /// The wrapped key and content length, if the blob is encrypted.
     pub seal: Option<Seal>,
-    /// Where they are.
+    /// The drives that hold the fragments.
     pub placement: Placement,
-    /// Fragments that are owed, each with the drive it was meant for.
+    /// Missing fragments that need repair, each with the drive that it was meant for.
     pub debts: Vec<(FragmentIndex, Option<DriveId>)>,
-    /// Fragments that may also lie on a drive that is not in the placement.
+    /// Fragments that may also exist on a drive outside the placement.
     pub strays: Vec<(FragmentIndex, DriveId)>,
-    /// The same in other regions that have it already.
+    /// The blob's copies in other regions that already have it.
     pub copies: Vec<NewCopy>,
 }
 
-/// Where a new blob is in another region.
+/// A new blob's copy in another region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewCopy {
-    /// Where it is.
+    /// The drives that hold the fragments.
     pub placement: Placement,
     /// See [`NewBlob::debts`].
     pub debts: Vec<(FragmentIndex, Option<DriveId>)>,
@@ -80,7 +81,7 @@ pub struct NewCopy {
 }
 
 impl NewBlob {
-    /// All drives that its rows name.
+    /// Returns all drives that the blob's rows refer to.
     pub(crate) fn drives(&self) -> impl Iterator<Item = Option<DriveId>> + '_ {
         let copies = self.copies.iter();
         let copies = copies.map(|copy| (&copy.placement, &copy.debts, &copy.strays));
@@ -92,28 +93,30 @@ impl NewBlob {
         })
     }
 
-    /// Its bytes as slices count them.
+    /// Returns the length before encryption, which is what slices refer to.
     #[must_use]
     pub fn content_len(&self) -> u64 {
         self.seal.as_ref().map_or(self.len, |seal| seal.content_len)
     }
 }
 
-/// When a write may happen, decided under the key's lock against its current version.
+/// The precondition of a write, evaluated against the key's current version under the key's lock.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WriteCondition {
-    /// `If-Match`: the current version exists, is no marker and has one of these ETags; `*` any.
+    /// `If-Match`: the current version must be an object with one of these ETags. `*` matches any.
     pub if_match: Option<EtagSet>,
-    /// `If-None-Match`: no current version that is not a marker, with one of these ETags; `*` any.
+    /// `If-None-Match`: the current version must not be an object with one of these ETags. `*`
+    /// matches any.
     pub if_none_match: Option<EtagSet>,
-    /// `If-Unmodified-Since`, in whole seconds. Ignored beside `if_match` and for an absent key.
+    /// `If-Unmodified-Since`, in whole seconds. Ignored if `if_match` is set or the key is absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_unmodified_since_s: Option<u64>,
-    /// Delete only: the version's Last-Modified in whole seconds is this.
+    /// For deletes only: the version's required Last-Modified, in whole seconds.
     pub if_last_modified_s: Option<u64>,
-    /// Delete only: the version's size is this.
+    /// For deletes only: the version's required size.
     pub if_size: Option<u64>,
-    /// Delete only: the version's Last-Modified is at most this, to the millisecond. Ignored for an absent key.
+    /// For deletes only: the latest allowed Last-Modified, in milliseconds. Ignored for an absent
+    /// key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_written_by_ms: Option<u64>,
 }
@@ -129,7 +132,7 @@ pub enum EtagSet {
 }
 
 impl EtagSet {
-    /// Whether `etag` is one of them.
+    /// Whether the set contains `etag`.
     #[must_use]
     pub fn contains(&self, etag: &str) -> bool {
         match self {
@@ -139,37 +142,38 @@ impl EtagSet {
     }
 }
 
-/// Makes an object of a blob (or of nothing, when it is empty).
+/// Creates an object from a blob, or an empty object without one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutObject {
-    /// The attempt: `blob.id` when there is a blob.
+    /// The operation id, which is `blob.id` if there is a blob.
     pub op: OpId,
     /// The bucket's name.
     pub bucket: String,
     /// The key.
     pub key: Vec<u8>,
-    /// The bytes; `None` for an empty object.
+    /// The data, or `None` for an empty object.
     pub blob: Option<NewBlob>,
-    /// How many of the blob's bytes, from its first on, are the object's; `None`: all. At least 1
-    /// and at most the blob's. (A form says only at its end how long its file was.)
+    /// The object's length if it uses only a prefix of the blob, from 1 to the blob's length.
+    /// `None` means the whole blob. Form uploads need this, because their file's length is known
+    /// only at its end.
     pub taken_len: Option<u64>,
-    /// Without quotes.
+    /// The ETag, without quotes.
     pub etag: String,
-    /// What the edge keeps with it.
+    /// The object's attributes, such as its headers and tags.
     pub attributes: Attributes,
-    /// When it may happen.
+    /// The write's precondition.
     pub condition: WriteCondition,
-    /// What it is to be locked with; without a retention the bucket's default holds.
+    /// The requested lock. Without a retention, the bucket's default applies.
     pub lock: LockState,
-    /// Who asked for it.
+    /// The requester, for the change log.
     pub origin: Origin,
 }
 
-/// Makes an object that shares another's bytes. The caller has read the source and decided its
-/// conditions; the command fails with `SourceChanged` if that very version is gone.
+/// Creates an object that shares another's data. The caller has read the source and evaluated its
+/// conditions. The command fails with `SourceChanged` if that exact version no longer exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyObject {
-    /// The attempt.
+    /// The operation id.
     pub op: OpId,
     /// The source version's `uid`.
     pub source: Uuid,
@@ -177,44 +181,45 @@ pub struct CopyObject {
     pub bucket: String,
     /// The target key.
     pub key: Vec<u8>,
-    /// What the edge keeps with the target (for directive COPY: the source's).
+    /// The target's attributes. With the directive COPY, they are the source's.
     pub attributes: Attributes,
-    /// When it may happen, against the target's current version.
+    /// The precondition on the target's current version.
     pub condition: WriteCondition,
-    /// What it is to be locked with; without a retention the bucket's default holds.
+    /// The requested lock. Without a retention, the bucket's default applies.
     pub lock: LockState,
-    /// Who asked for it.
+    /// The requester, for the change log.
     pub origin: Origin,
 }
 
-/// Moves the current version of a key to another key of its bucket, as one copy and delete. The caller has read both
-/// keys and decided their conditions; the command fails with `SourceChanged` if either is no longer as it was read.
+/// Moves a key's current version to another key in the same bucket, as an atomic copy and delete.
+/// The caller has read both keys and evaluated their conditions. The command fails with
+/// `SourceChanged` if either has changed since.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RenameObject {
-    /// The attempt.
+    /// The operation id.
     pub op: OpId,
     /// The bucket's name.
     pub bucket: String,
     /// The source key.
     pub source_key: Vec<u8>,
-    /// The `uid` of its current version.
+    /// The `uid` of the source's current version.
     pub source: Uuid,
-    /// The destination key; not the source key.
+    /// The destination key, which must differ from the source key.
     pub key: Vec<u8>,
     /// The destination's expected state.
     pub destination: ExpectedObject,
     /// Makes a repeated request succeed without effect.
     pub token: Option<ClientToken>,
-    /// Who asked for it.
+    /// The requester, for the change log.
     pub origin: Origin,
 }
 
 /// The expected current version of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpectedObject {
-    /// Anything.
+    /// Any state.
     Any,
-    /// Nothing, or a delete marker.
+    /// No version, or a delete marker.
     Absent,
     /// The object with this `uid`.
     Version(Uuid),
@@ -223,52 +228,54 @@ pub enum ExpectedObject {
 /// A client's idempotency token, as two digests that are recorded like outcomes, for [`OUTCOME_KEPT`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientToken {
-    /// Of the token.
+    /// The digest of the token.
     pub token: OpId,
-    /// Of the token and the request's parameters.
+    /// The digest of the token and the request's parameters.
     pub request: OpId,
 }
 
-/// What a publishing command made.
+/// The version that a publishing command created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Published {
-    /// `None` in a bucket whose versioning was never enabled (S3 then sends no header); `null`
-    /// where it is suspended.
+    /// The version id. It is `None` if versioning was never enabled (S3 then sends no header), and
+    /// `null` if versioning is suspended.
     pub version_id: Option<VersionId>,
-    /// Its Last-Modified.
+    /// The version's Last-Modified.
     pub last_modified_ms: u64,
-    /// Its ETag.
+    /// The version's ETag.
     pub etag: String,
-    /// Its place among the key's changes; 0 for a write that is only staged in a group.
+    /// The sequence number among the key's changes, or 0 for a write that is only staged in a
+    /// group.
     pub sequence: u64,
 }
 
-/// Removes a key's current version (or puts a marker on it), or one version for good.
+/// Deletes a key's current version or creates a delete marker, or permanently deletes one version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteObject {
-    /// The attempt.
+    /// The operation id.
     pub op: OpId,
     /// The bucket's name.
     pub bucket: String,
     /// The key.
     pub key: Vec<u8>,
-    /// `Current`: as the bucket's versioning says. `Exact`: that version is removed.
+    /// With `Current`, the bucket's versioning state decides the effect. With `Exact`, that version
+    /// is removed.
     pub version: VersionSelector,
-    /// When it may happen. A condition on an absent key fails with `NoSuchKey`.
+    /// The precondition. One that requires an object fails with `NoSuchKey` if the key is absent.
     pub condition: WriteCondition,
-    /// What may be bypassed of a version's lock.
+    /// Which lock on the version may be bypassed.
     pub bypass: Bypass,
-    /// Who asked for it.
+    /// The requester, for the change log.
     pub origin: Origin,
 }
 
-/// What a delete did. Deleting what is not there succeeds and changes nothing (in a versioned
-/// bucket a delete of the current version always adds a marker, as on AWS).
+/// The result of a delete. Deleting something that does not exist succeeds and changes nothing. As
+/// on AWS, though, deleting the current version in a versioned bucket always adds a marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteOutcome {
-    /// `Current`: the marker's id if one was made. `Exact`: the id asked for.
+    /// With `Current`, the id of the new delete marker, if any. With `Exact`, the requested id.
     pub version_id: Option<VersionId>,
-    /// A marker was made, or the version removed was a marker.
+    /// Whether a delete marker was created or removed.
     pub delete_marker: bool,
 }
 
@@ -279,166 +286,168 @@ pub struct CreateUpload {
     pub bucket: String,
     /// The key.
     pub key: Vec<u8>,
-    /// What its object will have.
+    /// The attributes of the resulting object.
     pub attributes: Attributes,
-    /// The checksum that its parts follow.
+    /// The checksum algorithm and type for the parts.
     pub checksum: Option<UploadChecksum>,
-    /// What its object is to be locked with; without a retention the default that the bucket has
-    /// when it is completed holds.
+    /// The requested lock. Without a retention, the bucket's default at the time of completion
+    /// applies.
     pub lock: LockState,
 }
 
-/// Commits a part; one of the same number is replaced. Requires the upload to be open.
+/// Commits a part, replacing any part with the same number. The upload must be open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutPart {
-    /// The attempt: `blob.id` when there is a blob.
+    /// The operation id, which is `blob.id` if there is a blob.
     pub op: OpId,
-    /// The upload, which must be of this bucket and key.
+    /// The upload, which must belong to this bucket and key.
     pub upload: Uuid,
     /// The bucket's name.
     pub bucket: String,
     /// The key.
     pub key: Vec<u8>,
-    /// 1 to 10,000.
+    /// The part number, from 1 to 10,000.
     pub part_number: u32,
-    /// The bytes; `None` for an empty part.
+    /// The data, or `None` for an empty part.
     pub blob: Option<NewBlob>,
-    /// Without quotes.
+    /// The ETag, without quotes.
     pub etag: String,
-    /// Its checksum.
+    /// The part's checksum.
     pub checksum: Option<StoredChecksum>,
-    /// Its CRC-64/NVME, if `checksum` is another one. A copy of the part then need not read it.
+    /// The part's CRC-64/NVME, if `checksum` uses another algorithm. A copy of the part then need
+    /// not read it.
     pub default_checksum: Option<StoredChecksum>,
 }
 
-/// Commits a part that shares a range of another object's bytes. The caller has read the source and
-/// decided its conditions; the command fails with `SourceChanged` if that very version is gone.
+/// Commits a part that shares a range of another object's data. The caller has read the source and
+/// evaluated its conditions. The command fails with `SourceChanged` if that exact version no longer
+/// exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyPart {
-    /// The attempt.
+    /// The operation id.
     pub op: OpId,
     /// The source version's `uid`.
     pub source: Uuid,
-    /// Which of its bytes.
+    /// The byte range of the source.
     pub range: Range<u64>,
-    /// The upload, which must be of this bucket and key.
+    /// The upload, which must belong to this bucket and key.
     pub upload: Uuid,
     /// The bucket's name.
     pub bucket: String,
     /// The key.
     pub key: Vec<u8>,
-    /// 1 to 10,000.
+    /// The part number, from 1 to 10,000.
     pub part_number: u32,
-    /// Of the range, without quotes.
+    /// The ETag of the range, without quotes.
     pub etag: String,
-    /// Of the range.
+    /// The checksum of the range.
     pub checksum: Option<StoredChecksum>,
 }
 
-/// Gives a version other tags. Neither its id nor its Last-Modified change.
+/// Replaces a version's tags. Its id and Last-Modified stay the same.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutTags {
     /// The bucket's name.
     pub bucket: String,
     /// The key.
     pub key: Vec<u8>,
-    /// Which version.
+    /// The version to change.
     pub version: VersionSelector,
-    /// All its tags from now on.
+    /// The complete new set of tags.
     pub tags: BTreeMap<String, String>,
-    /// Who asked for it.
+    /// The requester, for the change log.
     pub origin: Origin,
 }
 
-/// Gives a version another retention, or none.
+/// Replaces or removes a version's retention.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutRetention {
     /// The bucket's name.
     pub bucket: String,
     /// The key.
     pub key: Vec<u8>,
-    /// Which version.
+    /// The version to change.
     pub version: VersionSelector,
-    /// Its retention from now on.
+    /// The new retention.
     pub retention: Option<Retention>,
-    /// What may be bypassed of the one that it has.
+    /// Which existing retention may be bypassed.
     pub bypass: Bypass,
-    /// Who asked for it.
+    /// The requester, for the change log.
     pub origin: Origin,
 }
 
-/// Puts a version's legal hold on, or takes it off.
+/// Sets or removes a version's legal hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutLegalHold {
     /// The bucket's name.
     pub bucket: String,
     /// The key.
     pub key: Vec<u8>,
-    /// Which version.
+    /// The version to change.
     pub version: VersionSelector,
-    /// Whether it is on.
+    /// Whether the legal hold is set.
     pub on: bool,
-    /// Who asked for it.
+    /// The requester, for the change log.
     pub origin: Origin,
 }
 
-/// Makes an object of parts. The caller has read the parts, checked the client's list against them
-/// and computed ETag and checksum; the command fails with `SourceChanged` if one of the parts has
-/// been replaced since.
+/// Creates an object from an upload's parts. The caller has read the parts, checked the client's
+/// list against them, and computed the ETag and checksum. The command fails with `SourceChanged` if
+/// a part has been replaced since.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompleteUpload {
-    /// The attempt.
+    /// The operation id.
     pub op: OpId,
-    /// The upload, which must be of this bucket and key, and open.
+    /// The upload, which must be open and belong to this bucket and key.
     pub upload: Uuid,
     /// The bucket's name.
     pub bucket: String,
     /// The key.
     pub key: Vec<u8>,
-    /// The parts in order: number and `uid`.
+    /// The number and `uid` of each part, in order.
     pub parts: Vec<(u32, Uuid)>,
-    /// Of the whole object, without quotes.
+    /// The object's ETag, without quotes.
     pub etag: String,
-    /// Of the whole object; replaces the checksum in the upload's attributes.
+    /// The object's checksum, which replaces the one in the upload's attributes.
     pub checksum: Option<StoredChecksum>,
-    /// When it may happen. A failed condition leaves the upload open.
+    /// The precondition. If it fails, the upload stays open.
     pub condition: WriteCondition,
-    /// Who asked for it.
+    /// The requester, for the change log.
     pub origin: Origin,
 }
 
-/// What the sweeper learns when it asks for a blob's bytes.
+/// The result of the sweep's attempt to claim a blob for deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SweepOutcome {
-    /// No reference is left; the blob is dead for ever and its fragments may be deleted.
+    /// No reference is left. The blob is permanently dead, and its fragments may be deleted.
     Dead(Vec<Placement>),
-    /// It is still referenced: this garbage row has been dropped.
+    /// The blob is still referenced, and its garbage row has been dropped.
     Referenced,
-    /// Metadata does not know it (any more).
+    /// The metadata has no record of the blob.
     Unknown,
 }
 
-/// Who won when an unknown fragment's blob was condemned.
+/// The result of condemning the blob of an unknown fragment, which races with publishing it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CondemnOutcome {
-    /// The id can never be published any more.
+    /// The id can no longer be published.
     Condemned,
-    /// The blob is known: it was published first.
+    /// The blob was published first.
     Known,
 }
 
-/// What became of an attempt whose COMMIT reply was lost.
+/// The outcome of an operation whose COMMIT reply was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resolved {
-    /// It is committed.
+    /// The operation committed.
     Happened,
-    /// It is not, and can never be.
+    /// The operation did not commit, and never will.
     Never,
 }
 
-/// Fragments that readers or writers found wanting.
+/// Records fragments that readers or writers found missing or damaged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReportDebts {
-    /// What was found; recorded only where the placement still says the same.
+    /// The reports. Each is recorded only if the placement still matches it.
     pub debts: Vec<Debt>,
 }

@@ -1,4 +1,4 @@
-//! Clocks that jump, that are not synchronised, and that come back.
+//! Tests clocks that jump, are not synchronised, or return to the right time.
 
 use holdfast_types::{JumpingClock, ManualClock};
 
@@ -14,14 +14,14 @@ fn guarded(now_ms: u64) -> (Arc<JumpingClock>, ClockGuard) {
     (clock, guard)
 }
 
-/// The next process on the same store, with a clock that shows `now_ms`.
+/// Simulates a restart on the same store, with a clock that shows `now_ms`.
 fn restarted(recorded: Recorded, now_ms: u64) -> (Arc<JumpingClock>, ClockGuard) {
     let (clock, guard) = guarded(now_ms);
     guard.resume(recorded);
     (clock, guard)
 }
 
-/// Dates by `now_ms`, deletes by `trusted_ms`.
+/// Builds the expected times: `now_ms` for dating and `trusted_ms` for deleting.
 fn at(now_ms: u64, trusted_ms: u64) -> Moment {
     Moment { now_ms, trusted_ms }
 }
@@ -40,7 +40,7 @@ fn record(guard: &ClockGuard) -> Recorded {
 fn time_that_passes_is_trusted_with_small_corrections() {
     let (clock, guard) = guarded(START_MS);
     let mut now_ms = START_MS;
-    // Over a year a time server corrects more than it may at once.
+    // Over a year, a time server's corrections add up to more than the tolerance.
     for _ in 0..365 {
         clock.pass_ms(DAY_MS);
         now_ms += DAY_MS + 2 * MINUTE_MS;
@@ -64,7 +64,7 @@ fn a_jump_ahead_stops_deletions_until_it_is_confirmed() {
         at(jumped_ms + DAY_MS, stopped_ms),
         "the trusted time stands still"
     );
-    // Whoever misled the clock misleads the system too.
+    // A faulty time source also makes the system report the clock as synchronised.
     guard.note_synchronised();
     assert_eq!(doubt(&guard), Some(ClockDoubt::Jumped));
     let confirmed = Recorded::confirmed(guard.status());
@@ -102,7 +102,7 @@ fn what_is_written_by_a_clock_that_went_back_is_not_dated_back() {
 
 #[test]
 fn the_first_step_of_a_time_server_is_no_jump() {
-    // No battery: it begins with the time of the last shutdown.
+    // Without a battery, the clock starts at the time of the last shutdown.
     let (clock, guard) = guarded(START_MS);
     clock.set_ms(START_MS + 7 * DAY_MS);
     assert_eq!(doubt(&guard), Some(ClockDoubt::Unsynchronised));

@@ -12,9 +12,9 @@ use crate::identity::writes;
 use crate::model::AccessKey;
 use crate::sql::Tx;
 
-/// Makes `key` the only key with its description, and retires the keys that had it. `false`: nothing was changed,
-/// because `key` is retired itself.
-/// `may_revive`: whether a retired key may become the root key again without being imported first.
+/// Makes `root` the only root key with its description, and retires the keys that had that
+/// description. Returns false, and changes nothing, if `root` is itself retired. `may_revive`
+/// allows a retired key to become the root key again without being imported first.
 pub(crate) async fn set_root_key(
     tx: &mut Tx<'_>,
     root: AccessKey,

@@ -1,7 +1,8 @@
-//! An account's quota, over all its buckets.
+//! An account's quota, which covers all its buckets.
 //!
-//! An account has no totals of its own, so writers share no row: the totals of its buckets are added up. The statement
-//! that reads a bucket for a write also returns the room that is left, so a write that fits costs no further query.
+//! An account has no totals of its own, so writers don't contend on a shared row. Instead the
+//! totals of its buckets are summed. The statement that reads a bucket for a write also returns the
+//! remaining quota, so a write that fits needs no further query.
 
 use async_trait::async_trait;
 use holdfast_identity::AccountId;
@@ -27,7 +28,8 @@ macro_rules! account_sum {
 }
 pub(crate) use account_sum;
 
-/// An SQL expression: the folded and the recent `$amount` of the row `accounts`.
+/// An SQL expression: the total `$amount` of the row `accounts`, including deltas that are not yet
+/// folded in.
 macro_rules! account_total {
     ($amount:literal) => {
         concat!(
@@ -41,8 +43,9 @@ macro_rules! account_total {
 }
 pub(crate) use account_total;
 
-/// An SQL expression: what the owner of the row `buckets` has left of `$limit`. Without that limit it is NULL, and
-/// nothing is added up. `ABS` keeps a total that has drifted below zero from overflowing the difference.
+/// An SQL expression: how much of `$limit` the owner of the row `buckets` has left. If that limit
+/// is not set, it is NULL and nothing is summed. `ABS` keeps a total that has drifted below zero
+/// from overflowing the difference.
 macro_rules! account_room {
     ($limit:literal, $amount:literal) => {
         concat!(
@@ -78,8 +81,8 @@ pub(crate) fn read_room(row: &Row, first: usize) -> Result<AccountRoom> {
     })
 }
 
-/// Refuses what the account's quota has no room for. It reads the totals again, because this transaction may have freed
-/// something since it read the bucket, such as the parts of an upload.
+/// Fails if `more` would exceed the account's quota. Reads the totals again, because this
+/// transaction may have freed something since it read the bucket, such as the parts of an upload.
 pub(crate) async fn check(tx: &mut Tx<'_>, account: AccountId, more: Usage) -> Result<()> {
     let AccountUsage { quota, used } = usage(tx, account).await?;
     match quota.exceeded_by("account", used, more) {
@@ -112,7 +115,7 @@ pub(crate) async fn usage(tx: &mut Tx<'_>, account: AccountId) -> Result<Account
     })
 }
 
-/// Replaces an account's quota. What is stored already stays.
+/// Replaces an account's quota. Existing data is not affected.
 pub(crate) struct SetAccountQuota {
     pub(crate) account: AccountId,
     pub(crate) quota: Quota,

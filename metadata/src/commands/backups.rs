@@ -1,4 +1,4 @@
-//! Records and forgets backups.
+//! Creates and deletes the records of backups.
 
 use uuid::Uuid;
 
@@ -9,11 +9,12 @@ use crate::queries::horizon;
 use crate::restore_points::rows::PIN;
 use crate::sql::{Tx, values};
 
-/// Backups that are remembered at most: each is pinned to its end, so nobody needs more.
+/// Maximum number of backup records. Each protects its data until it expires, so more are never
+/// needed.
 const MAX_BACKUPS: usize = 1000;
 
-/// Records that a backup is begun: from now on nothing that it may have is destroyed. Those that
-/// expired more than their own time ago are forgotten.
+/// Records the start of a backup. From then on, no data that it may refer to is deleted. At
+/// `MAX_BACKUPS` records, deletes the one that expired first, or fails if none has expired.
 pub(crate) async fn begin_backup(
     tx: &mut Tx<'_>,
     id: Uuid,
@@ -49,7 +50,7 @@ pub(crate) async fn begin_backup(
     Ok(backup)
 }
 
-/// Records that a backup is whole.
+/// Records that a backup is complete.
 pub(crate) async fn finish_backup(tx: &mut Tx<'_>, id: Uuid, bytes: u64) -> Result<()> {
     let found = tx
         .execute(
@@ -63,7 +64,7 @@ pub(crate) async fn finish_backup(tx: &mut Tx<'_>, id: Uuid, bytes: u64) -> Resu
     }
 }
 
-/// Forgets a backup: what it pinned may go.
+/// Deletes a backup's record, so that the data it protected may be deleted.
 pub(crate) async fn forget_backup(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
     if id == PIN {
         return Err(MetadataError::NotFound("backup"));

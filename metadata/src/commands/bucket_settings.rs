@@ -1,7 +1,7 @@
-//! What a bucket is configured with: documents by name, which only the edge reads.
+//! Bucket settings: named documents that only the gateway interprets.
 //!
-//! The bucket's lock is shared, so that no setting outlives its bucket. Of two that change
-//! one setting at once, the later commit stays.
+//! A change holds the bucket's lock in shared mode, so that no setting outlives its bucket. If two
+//! requests change a setting concurrently, the later commit wins.
 
 use async_trait::async_trait;
 
@@ -10,7 +10,7 @@ use crate::commands::buckets;
 use crate::error::Result;
 use crate::sql::{Tx, values};
 
-/// Gives a bucket's setting a value, or takes it away.
+/// Sets or removes a bucket setting.
 pub(crate) struct SetBucketSetting {
     pub(crate) bucket: String,
     pub(crate) name: String,

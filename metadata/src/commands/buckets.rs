@@ -1,4 +1,4 @@
-//! Buckets: made, deleted, switched, and locked by those who publish into them.
+//! Creates, deletes and configures buckets, and locks them for writes.
 
 use async_trait::async_trait;
 use holdfast_identity::AccountId;
@@ -88,7 +88,8 @@ impl Apply for CreateBucket {
     }
 }
 
-/// Deletes a bucket that has neither versions nor markers; its open uploads are aborted, as on AWS.
+/// Deletes a bucket that has no versions or delete markers. As on AWS, its open uploads are
+/// aborted.
 pub(crate) async fn delete_bucket(tx: &mut Tx<'_>, name: String) -> Result<()> {
     let (BucketId(bucket), notification) = lock_with_notification(tx, &name).await?;
     let left = tx
@@ -134,7 +135,7 @@ pub(crate) async fn delete_bucket(tx: &mut Tx<'_>, name: String) -> Result<()> {
     Ok(())
 }
 
-/// Switches versioning on, or suspends it. It can't be made as if it had never been on.
+/// Enables or suspends versioning. A bucket can't return to the unversioned state.
 pub(crate) async fn set_versioning(
     tx: &mut Tx<'_>,
     name: String,
@@ -162,8 +163,8 @@ pub(crate) async fn set_versioning(
     Ok(())
 }
 
-/// Sets which regions a bucket's bytes never leave; none: they may be anywhere.
-/// `BucketNotEmpty`: it may have bytes in a region that they are to leave.
+/// Confines a bucket's data to `regions`. An empty list removes the restriction. Fails with
+/// `BucketNotEmpty` if the bucket may have data in a region that would be excluded.
 pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region>) -> Result<()> {
     let bucket = lock_alone(tx, &bucket).await?;
     let goes_on = |region: &Region| regions.contains(region);
@@ -195,8 +196,7 @@ pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region
     searches::begin_anew_in(tx, &bucket.name).await
 }
 
-/// Sets how objects are encrypted whose writer does not say. A write that has begun may still
-/// follow what was set before.
+/// Sets a bucket's default encryption. A write in progress may still use the previous setting.
 pub(crate) struct SetDefaultEncryption {
     pub(crate) bucket: String,
     pub(crate) value: Option<String>,
@@ -233,7 +233,7 @@ macro_rules! bucket_columns {
 }
 pub(crate) use bucket_columns;
 
-/// Reads the bucket of this name.
+/// Returns the statement that reads a bucket by name.
 pub(crate) fn by_name(name: &str) -> Statement<'_> {
     Statement::new(
         concat!(
@@ -247,7 +247,7 @@ pub(crate) fn by_name(name: &str) -> Statement<'_> {
     )
 }
 
-/// Reads the bucket of this number.
+/// Returns the statement that reads a bucket by id.
 pub(crate) fn by_id(bucket: BucketId) -> Statement<'static> {
     Statement::new(
         concat!(
@@ -261,8 +261,8 @@ pub(crate) fn by_id(bucket: BucketId) -> Statement<'static> {
     )
 }
 
-/// Takes the bucket for a publishing transaction: until it ends, nobody deletes the bucket or
-/// switches its versioning.
+/// Takes the bucket's shared lock for a publishing transaction. Until that ends, the bucket can't
+/// be deleted or its versioning changed.
 pub(crate) async fn lock_for_publish(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     let row = locks::fetch_under(tx, Lock::bucket(name).share(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
@@ -270,13 +270,14 @@ pub(crate) async fn lock_for_publish(tx: &mut Tx<'_>, name: &str) -> Result<Buck
     Ok(bucket)
 }
 
-/// Like [`lock_for_publish`], by the bucket's number; `None` if it is gone.
+/// Like [`lock_for_publish`], by id. Returns `None` if the bucket no longer exists.
 pub(crate) async fn lock_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Bucket>> {
     let row = locks::fetch_under(tx, locks::share_bucket_of(bucket), by_id(bucket)).await?;
     row.as_ref().map(read_for_write).transpose()
 }
 
-/// Takes the bucket for a change of what publishing looks at: nobody publishes meanwhile.
+/// Takes the bucket's exclusive lock, to change a setting that writes depend on. No write can
+/// publish meanwhile.
 pub(crate) async fn lock_alone(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     let row = locks::fetch_under(tx, Lock::bucket(name).alone(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
@@ -284,13 +285,14 @@ pub(crate) async fn lock_alone(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     Ok(bucket)
 }
 
-/// Like [`lock_alone`], by the bucket's number; `None` if it is gone.
+/// Like [`lock_alone`], by id. Returns `None` if the bucket no longer exists.
 pub(crate) async fn lock_alone_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Bucket>> {
     let row = locks::fetch_under(tx, locks::bucket_of_alone(bucket), by_id(bucket)).await?;
     row.as_ref().map(read_for_write).transpose()
 }
 
-/// The same as [`lock_alone`]; its number, and that of the rules of who is told of its changes.
+/// Like [`lock_alone`], but returns the bucket's id and the number of its notification
+/// configuration.
 pub(crate) async fn lock_with_notification(tx: &mut Tx<'_>, name: &str) -> Result<(BucketId, i64)> {
     let numbers = Statement::new(
         "SELECT bucket_id, notification FROM buckets WHERE name = $1",
@@ -303,7 +305,7 @@ pub(crate) async fn lock_with_notification(tx: &mut Tx<'_>, name: &str) -> Resul
     Ok((bucket, row.signed(1)?))
 }
 
-/// A bucket from its row.
+/// Parses a bucket's row.
 pub(crate) fn read(row: &Row) -> Result<Bucket> {
     Ok(Bucket {
         id: BucketId(row.signed(0)?),
@@ -327,7 +329,7 @@ pub(crate) fn read(row: &Row) -> Result<Bucket> {
     })
 }
 
-/// A bucket from the row of [`by_name`] or [`by_id`], with the room in its account.
+/// Parses a row from [`by_name`] or [`by_id`], including the account's remaining quota.
 pub(crate) fn read_for_write(row: &Row) -> Result<Bucket> {
     Ok(Bucket {
         account_room: account_quota::read_room(row, 15)?,

@@ -1,8 +1,9 @@
-//! Readers of the change log: how far they have come, and what may go.
+//! Tracks the positions of change log consumers, and trims the log.
 //!
-//! A row goes when every consumer has passed it, and on PostgreSQL only from below the oldest
-//! transaction that has not ended: a consumer that is being registered begins there. Where one does
-//! not come for too long the log is cut before it, and how much it lost is counted.
+//! A row is deleted when every consumer has passed it. On PostgreSQL it must also be older than the
+//! oldest running transaction, because a consumer that is being registered starts there. If a
+//! consumer falls too far behind, the log is trimmed anyway, and the changes that it missed are
+//! counted.
 
 use async_trait::async_trait;
 
@@ -13,7 +14,7 @@ use crate::model::ChangeCursor;
 use crate::notification::{ChangeConsumer, LogBounds, Trimmed};
 use crate::sql::{Row, Tx, oldest_running, values};
 
-/// Remembers how far a consumer has come. It never goes back.
+/// Advances a consumer's position. The position never moves backwards.
 pub(crate) struct PassChanges {
     pub(crate) consumer: String,
     pub(crate) cursor: ChangeCursor,
@@ -34,15 +35,16 @@ impl Apply for PassChanges {
     }
 }
 
-/// Removes up to `limit` rows of the change log that nobody needs any more, or that are too many.
+/// Deletes up to `limit` rows of the change log that all consumers have passed or that exceed its
+/// bounds.
 pub(crate) struct TrimChanges {
     pub(crate) bounds: LogBounds,
     pub(crate) limit: usize,
-    /// No row has a lower transaction id.
+    /// A lower bound on the transaction ids of all rows.
     pub(crate) floor: u64,
 }
 
-/// A row of the log, as far as trimming looks at it.
+/// The columns of a log row that trimming needs.
 struct Aged {
     cursor: ChangeCursor,
     at_ms: u64,
@@ -74,7 +76,8 @@ impl Apply for TrimChanges {
 
 impl TrimChanges {
     async fn trim_passed(&self, tx: &mut Tx<'_>) -> Result<u64> {
-        // One statement, so that who registers later begins no earlier than the place it gives.
+        // Use one statement, so that a consumer that registers later starts at or after the
+        // returned position.
         let sql = tx.dialect().pick(
             "SELECT transaction_id, change_number FROM \
              (SELECT transaction_id, change_number FROM change_consumers \
@@ -104,7 +107,7 @@ impl TrimChanges {
         .await
     }
 
-    /// Cuts the log where it is longer than it may be.
+    /// Trims rows that exceed the log's size or age limit, even if consumers have not read them.
     async fn cut(&self, tx: &mut Tx<'_>) -> Result<(u64, Vec<ChangeConsumer>)> {
         let newest = tx
             .fetch_one(
@@ -155,7 +158,7 @@ fn read_aged(row: &Row) -> Result<Aged> {
     })
 }
 
-/// Takes along who has not come as far as `to`, and counts what each of them never saw.
+/// Advances all consumers that are behind `to`, and counts the changes that each one missed.
 async fn pass_by_force(tx: &mut Tx<'_>, to: ChangeCursor) -> Result<Vec<ChangeConsumer>> {
     let now_ms = tx.now_ms();
     let rows = tx
@@ -175,14 +178,14 @@ async fn pass_by_force(tx: &mut Tx<'_>, to: ChangeCursor) -> Result<Vec<ChangeCo
         .iter()
         .map(read_consumer)
         .collect::<Result<Vec<_>, _>>()?;
-    // A change feed tells its own readers.
+    // A change feed reports the gap to its own readers.
     late.retain(|it| !it.name.starts_with(crate::snapshots::feed::CONSUMER_PREFIX));
-    // Links compare instead.
+    // Links recover from a gap by comparing both sides.
     late.retain(|it| it.name != queue::CONSUMER);
     Ok(late)
 }
 
-/// A consumer from its row.
+/// Parses a consumer's row.
 pub(crate) fn read_consumer(row: &Row) -> Result<ChangeConsumer> {
     Ok(ChangeConsumer {
         name: row.text(0)?,
@@ -195,7 +198,7 @@ pub(crate) fn read_consumer(row: &Row) -> Result<ChangeConsumer> {
     })
 }
 
-/// Rules that no row is under any more, and none will be.
+/// Deletes replaced notification rules that no current or future log row refers to.
 async fn forget_rules(tx: &mut Tx<'_>) -> Result<()> {
     tx.execute(
         "DELETE FROM notifications WHERE until_transaction IS NOT NULL AND NOT EXISTS \

@@ -1,4 +1,4 @@
-//! Storage nodes come and go, and processes say that they run.
+//! Adds and removes storage nodes, and records the heartbeats of processes.
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -9,7 +9,7 @@ use crate::commands::{Apply, wrapping_key};
 use crate::error::Result;
 use crate::sql::{Reads, Statement, Tx, values};
 
-/// Adds a node, or changes what is known of it.
+/// Adds a node, or updates its record.
 pub(crate) async fn put_node(tx: &mut Tx<'_>, node: StorageNode) -> Result<()> {
     let detail = super::json(&node)?;
     tx.execute(
@@ -21,7 +21,7 @@ pub(crate) async fn put_node(tx: &mut Tx<'_>, node: StorageNode) -> Result<()> {
     Ok(())
 }
 
-/// Forgets a node; whether there was one. Its drives are the caller's care.
+/// Removes a node, and returns whether it existed. The caller must deal with its drives.
 pub(crate) async fn remove_node(tx: &mut Tx<'_>, name: String) -> Result<bool> {
     let removed = tx
         .execute("DELETE FROM nodes WHERE name = $1", values![&name])
@@ -29,8 +29,9 @@ pub(crate) async fn remove_node(tx: &mut Tx<'_>, name: String) -> Result<bool> {
     Ok(removed > 0)
 }
 
-/// Says that a process runs and which master keys it has; forgets those that have not said so for a day. Gives
-/// the keys in use, and whether another one should wrap by now ([`wrapping_key::decide_wrapping_key`]).
+/// Records a process's heartbeat and master keys, and removes processes that have sent none for a
+/// day. Returns the keys in use, and whether the wrapping key should change
+/// ([`wrapping_key::decide_wrapping_key`]).
 pub(crate) async fn announce(
     tx: &mut Tx<'_>,
     process: ClusterProcess,
@@ -54,7 +55,7 @@ pub(crate) async fn announce(
     Ok((facts.for_process(&process), facts.better().is_some()))
 }
 
-/// Replaces the report of a gateway that has announced itself.
+/// Replaces the report on running reads of a gateway that has sent a heartbeat.
 pub(crate) struct ReportReads(pub(crate) Uuid, pub(crate) ReadsReport);
 
 #[async_trait]
@@ -72,7 +73,8 @@ impl Apply for ReportReads {
     }
 }
 
-/// Takes the table lock that every write of an object needs, and commits a row that is not journalled.
+/// Probes whether writes work. Takes the table lock that every object write needs, and commits a
+/// row that is not journalled.
 pub(crate) async fn probe_write(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
     tx.execute("LOCK TABLE versions IN ROW EXCLUSIVE MODE", values![])
         .await?;
@@ -84,12 +86,12 @@ pub(crate) async fn probe_write(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
     Ok(())
 }
 
-/// Forgets a process that ends.
+/// Removes the record of a process that is shutting down.
 pub(crate) async fn leave(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
     tx.execute("DELETE FROM processes WHERE id = $1", values![&process])
         .await?;
     Ok(())
 }
 
-/// A day: an operator sees by it which process died in the night.
+/// How long a silent process stays listed. A day lets an operator see which process died overnight.
 const FORGOTTEN_AFTER_MS: u64 = 24 * 3600 * 1000;

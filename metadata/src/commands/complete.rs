@@ -1,8 +1,8 @@
-//! CompleteUpload: parts become an object.
+//! CompleteUpload: turns an upload's parts into an object.
 //!
-//! The parts' slices change their owner in one statement, whatever their number. No blob needs a
-//! lock for that: a reference that only changes hands exists in every snapshot, so the sweeper sees
-//! either the old or the new one.
+//! One statement transfers the parts' slices to the new version, however many there are. The blobs
+//! need no lock for that. A transferred reference exists in every database snapshot, so the sweep
+//! sees either the old or the new owner.
 
 use std::collections::{HashMap, HashSet};
 
@@ -31,10 +31,10 @@ use crate::versions::drop_bytes::ROWS_AT_ONCE;
 use crate::versions::slices;
 use crate::versions::write::{self, NewVersion};
 
-/// A part that is there: its number, its `uid` and its size.
+/// A stored part's number, `uid` and size.
 type StoredPart = (u32, Uuid, u64);
 
-/// What the upload's object will have, and since when the upload has been open.
+/// An open upload's start time, and the attributes and lock of its future object.
 struct OpenUpload {
     created_ms: u64,
     attributes: Attributes,
@@ -191,7 +191,7 @@ impl Apply for Staged<CompleteUpload> {
 }
 
 impl CompleteUpload {
-    /// Checks the upload, whose lock the caller holds, and drops its unlisted parts.
+    /// Checks the upload and drops its unlisted parts. The caller must hold the upload's lock.
     pub(super) async fn content(&self, tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Content> {
         let mut reads = Reads::new();
         let [upload, parts, lost] =
@@ -225,7 +225,7 @@ impl CompleteUpload {
         )
     }
 
-    /// Lost parts that are not listed are dropped like any others.
+    /// Fails if a listed part is lost. Unlisted lost parts are dropped like any others.
     fn check_none_listed(&self, lost: &[Row]) -> Result<()> {
         let lost = lost.iter().map(|row| row.uuid(0));
         let lost = lost.collect::<Result<HashSet<Uuid>>>()?;
@@ -235,7 +235,7 @@ impl CompleteUpload {
         }
     }
 
-    /// The parts with bytes that were lost with a region.
+    /// Returns the statement that finds parts whose data was lost with a region.
     fn lost_parts(&self) -> Statement<'_> {
         Statement::new(
             "SELECT DISTINCT parts.uid FROM parts JOIN slices ON slices.owner = parts.uid \
@@ -245,7 +245,7 @@ impl CompleteUpload {
         )
     }
 
-    /// The upload, which must be open.
+    /// Parses the upload's row. Fails unless the upload is open.
     fn read_upload(&self, row: Option<Row>) -> Result<OpenUpload> {
         if !mutant::active(Mutant::CompleteTwice) {
             multipart::check_open(row.as_ref())?;
@@ -263,7 +263,7 @@ impl CompleteUpload {
         })
     }
 
-    /// `PlainParts` if a listed part has bytes that no master key encrypts.
+    /// Fails with `PlainParts` if a listed part has data that is not encrypted under a master key.
     async fn check_encrypted(&self, tx: &mut Tx<'_>) -> Result<()> {
         let sql = "SELECT part_number FROM parts WHERE upload_id = $1 AND EXISTS (SELECT 1 FROM slices \
                    WHERE slices.owner = parts.uid \
@@ -279,7 +279,7 @@ impl CompleteUpload {
         }
     }
 
-    /// Drops the parts that are not listed; the bytes of those that are.
+    /// Drops the unlisted parts, and returns the total size of the listed ones.
     async fn keep_listed_parts(
         &self,
         tx: &mut Tx<'_>,
@@ -307,7 +307,7 @@ impl CompleteUpload {
         Ok(size)
     }
 
-    /// Moves runs of parts into the release queue.
+    /// Moves ranges of part numbers into the release queue.
     async fn release_parts(&self, tx: &mut Tx<'_>, runs: &[(u32, u32)]) -> Result<()> {
         let queued = release::queue_empty(tx, Place::OfUpload(&self.upload)).await?;
         for (first, last) in runs {
@@ -322,8 +322,8 @@ impl CompleteUpload {
         Ok(())
     }
 
-    /// Makes the version `uid` the owner of all that the upload's parts have, in their order; the
-    /// upload remembers its `outcome`.
+    /// Returns the statements that transfer the parts' data, in order, to the version `uid`, and
+    /// store `outcome` with the upload.
     pub(super) fn hand_over<'w>(
         &'w self,
         uid: &'w Uuid,
@@ -345,7 +345,8 @@ impl CompleteUpload {
     }
 }
 
-/// The bytes of the listed parts, and the runs of numbers that are stored and not listed.
+/// Returns the total size of the listed parts, and the ranges of part numbers that are stored but
+/// not listed.
 fn compare(stored: &[StoredPart], listed: &[(u32, Uuid)]) -> Result<(u64, Vec<(u32, u32)>)> {
     let mut missing: HashMap<u32, Uuid> = listed.iter().copied().collect();
     let mut size = 0;

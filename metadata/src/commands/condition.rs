@@ -1,4 +1,4 @@
-//! Decides conditional writes, under the key's lock.
+//! Evaluates the conditions of writes, under the key's lock.
 
 use crate::command::{EtagSet, WriteCondition};
 use crate::error::{MetadataError, Result};
@@ -39,25 +39,26 @@ impl WriteCondition {
     }
 }
 
-/// Whether `existing` (`None`: nothing) may be overwritten.
+/// Checks whether `existing` may be overwritten. `None` means that the key is absent.
 pub(crate) fn check(condition: &WriteCondition, existing: Option<&Existing>) -> Result<()> {
     check_write(condition, existing.and_then(Validators::of))
 }
 
-/// Whether `existing` (`None`: nothing) may be deleted.
+/// Checks whether `existing` may be deleted. `None` means that the key is absent.
 pub(crate) fn check_delete(condition: &WriteCondition, existing: Option<&Existing>) -> Result<()> {
     evaluate(condition, existing.and_then(Validators::of))
 }
 
 fn check_write(condition: &WriteCondition, object: Option<Validators<'_>>) -> Result<()> {
-    // AWS has no `If-Match: *` on writes, so RFC 9110 (13.1.1) decides.
+    // AWS has no `If-Match: *` on writes, so this follows RFC 9110 (13.1.1).
     if object.is_none() && condition.if_match == Some(EtagSet::Any) {
         return failed("If-Match");
     }
     evaluate(condition, object)
 }
 
-/// In the order of RFC 9110 (13.2.2). A condition that needs an object is `NoSuchKey` without one, as at AWS.
+/// Evaluates the conditions in the order of RFC 9110 (13.2.2). As on AWS, a condition that requires
+/// an object fails with `NoSuchKey` if there is none.
 fn evaluate(condition: &WriteCondition, object: Option<Validators<'_>>) -> Result<()> {
     let Some(object) = object else {
         let needs_object = condition.if_match.is_some()
@@ -98,13 +99,14 @@ fn evaluate(condition: &WriteCondition, object: Option<Validators<'_>>) -> Resul
     Ok(())
 }
 
-/// Refuses to complete an upload under a condition that holds only because the key was deleted, or
-/// written again with the same bytes, after the upload began at `began_ms`. That is judged by the date of
-/// what is there now: a version that came and went meanwhile leaves no trace.
+/// Fails a conditional upload if its key changed after the upload began at `began_ms`. The
+/// condition might otherwise pass only because the key was deleted, or rewritten with the same
+/// data. Only the date of the key's current state is checked, so a version that was created and
+/// removed meanwhile is not detected.
 ///
-/// A change dated ahead of `now_ms` was made under a clock that was wrong: it would refuse every
-/// upload until that time comes, so it does not count. Neither does one that another process may have made
-/// before, if dates of two processes can be `apart_ms` apart.
+/// Two kinds of change are ignored. One dated after `now_ms` was made under a wrong clock, and
+/// would fail every upload until that time. One within `apart_ms` of the start may have come
+/// earlier, because the clocks of two processes can differ by that much.
 pub(crate) const fn check_unchanged(
     began_ms: u64,
     changed_ms: Option<u64>,

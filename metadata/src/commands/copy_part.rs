@@ -1,7 +1,8 @@
-//! A part of bytes that another object has: its slices are sub-slices of the source's.
+//! CopyPart: creates a part whose slices are ranges of another object's slices.
 //!
-//! The upload is shared like by any other part. The source's row is not locked (see `publish.rs`): its
-//! blobs are, and as many slices must be copied as had every byte of the range.
+//! The upload is locked in shared mode, as for any other part. The source's row is not locked (see
+//! `publish.rs`), but its blobs are. The number of copied slices must equal the number that was
+//! found to cover the whole range.
 
 use std::ops::Range;
 
@@ -81,8 +82,9 @@ impl Apply for CopyPart {
     }
 }
 
-/// How many slices of the range refer to live blobs, and their bytes in it; nothing if the source is
-/// gone. The caller shares the blobs' locks.
+/// Returns the statement that counts the range's slices with live blobs, and their bytes within the
+/// range. It yields no row if the source no longer exists. The caller holds the blobs' locks in
+/// shared mode.
 fn live_slices<'s>(source: &'s Uuid, range: &Range<u64>) -> Statement<'s> {
     Statement::new(
         concat!(
@@ -100,7 +102,8 @@ fn live_slices<'s>(source: &'s Uuid, range: &Range<u64>) -> Statement<'s> {
     )
 }
 
-/// Queues the blobs of the range if the source has a storage class or another policy: the part may need another layout.
+/// Returns the statement that queues the range's blobs for a layout check if the source has a
+/// storage class or another policy. The part may then need another layout.
 fn check_layouts<'s>(source: &'s Uuid, range: &Range<u64>, policy: &'s str) -> Statement<'s> {
     Statement::new(
         check_slices!(

@@ -1,9 +1,10 @@
-//! Events that their targets refused: put aside, asked for again by an operator, settled.
+//! Dead letters: events that their webhook rejected. They are stored until an operator retries or
+//! discards them.
 //!
-//! A letter that an operator asked to be posted again is the same row with the time of the asking in
-//! it: durable before the operator hears of it, and taken out only when the target acknowledged the
-//! event. The time is also the asking's number. Whoever posts settles the asking that it saw, so that
-//! one that came while it was posting is not lost with it.
+//! A retry request sets `asked_ms` in the letter's row, and is durable before the operator gets a
+//! response. The row is deleted only when the webhook acknowledges the event. `asked_ms` also
+//! identifies the retry request. The sender clears only the request that it saw, so a new request
+//! made during the delivery is not lost.
 
 use async_trait::async_trait;
 
@@ -13,7 +14,7 @@ use crate::model::ChangeCursor;
 use crate::notification::{AskedLetter, DeadLetter, LetterEnd, Letters, MAX_DEAD_LETTERS};
 use crate::sql::{Tx, values};
 
-/// Puts an event aside. Doing it twice is doing it once.
+/// Stores an event as a dead letter. This is idempotent.
 pub(crate) async fn put_letter(tx: &mut Tx<'_>, letter: DeadLetter) -> Result<()> {
     tx.execute(
         "INSERT INTO dead_letters (webhook, transaction_id, change_number, bucket_id, \
@@ -44,23 +45,23 @@ pub(crate) async fn put_letter(tx: &mut Tx<'_>, letter: DeadLetter) -> Result<()
     Ok(())
 }
 
-/// What is done to letters at an operator's word.
+/// An operator's action on dead letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LetterOrder {
-    /// They are to be posted again.
+    /// Queue them for another delivery attempt.
     Retry,
-    /// They are forgotten.
+    /// Delete them.
     Discard,
 }
 
-/// Does it to one letter, or to one page of them all.
+/// Applies an action to specific letters, or to one page of all a webhook's letters.
 pub(crate) struct OrderLetters {
     pub(crate) webhook: String,
     pub(crate) letters: Letters,
     pub(crate) order: LetterOrder,
 }
 
-/// What was done.
+/// The result of an action on dead letters.
 pub(crate) struct Ordered {
     pub(crate) count: u64,
     /// Where the next page begins, if there may be one.
@@ -119,13 +120,13 @@ impl OrderLetters {
         })
     }
 
-    /// Those behind `after`, up to and with `last`.
+    /// Applies the action to the letters after `after`, up to and including `last`.
     async fn range(&self, tx: &mut Tx<'_>, after: ChangeCursor, last: ChangeCursor) -> Result<u64> {
         let now_ms = tx.now_ms();
         let webhook = &self.webhook;
         let (from, to) = (after, last);
         match self.order {
-            // Later than any asking before, whatever the clock says: it is the asking's number.
+            // `asked_ms` identifies the retry request, so it must increase whatever the clock says.
             LetterOrder::Retry => {
                 tx.execute(
                     "UPDATE dead_letters SET asked_ms = \
@@ -162,7 +163,7 @@ impl OrderLetters {
     }
 }
 
-/// Says what became of a letter that was asked for.
+/// Records the result of retrying a dead letter.
 pub(crate) async fn settle_letter(
     tx: &mut Tx<'_>,
     webhook: String,
@@ -200,5 +201,6 @@ pub(crate) async fn settle_letter(
     Ok(())
 }
 
-/// Letters that one command changes: with the largest keys a few megabytes of the journal.
+/// Number of letters that one command changes. With the longest keys, that takes a few megabytes of
+/// the journal.
 const PAGE: usize = 500;

@@ -1,4 +1,4 @@
-//! Debts that readers and workers report.
+//! Records the debts (pending repairs) that readers and workers report.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use crate::error::Result;
 use crate::sql::Tx;
 use crate::tables::{debts, placements};
 
-/// Records each debt whose blob is live and whose placement still says what the reporter saw: a
-/// fragment that has moved since is no debt. Both stay locked until the debt is there, or the sweeper
-/// could not remove it.
+/// Records each debt whose blob is live and whose placement still matches the report. A fragment
+/// that has moved since needs no repair. The blob and its placement stay locked until the debt is
+/// inserted, because otherwise the sweep could miss it and leave it behind.
 #[async_trait]
 impl Apply for ReportDebts {
     type Outcome = ();

@@ -1,4 +1,4 @@
-//! DeleteObject: a marker appears, or a version goes.
+//! DeleteObject: creates a delete marker or removes a version.
 
 use async_trait::async_trait;
 
@@ -43,7 +43,8 @@ impl Apply for DeleteObject {
         }
         let keys = match version {
             Some(_) => Keys::Known,
-            // An unknown key gets a head too, so that a stalled write can't create it afterwards.
+            // Create a `heads` row even for an unknown key, so that a stalled write can't create
+            // the key afterwards.
             None if tx.pin.place.is_some() => Keys::All,
             None => Keys::KnownOrVersioned,
         };
@@ -119,7 +120,7 @@ impl Apply for Staged<DeleteObject> {
 }
 
 impl DeleteObject {
-    /// Removes the version that was found, if one was.
+    /// Removes the version that was found, if any.
     async fn remove<'w>(
         &'w self,
         tx: &mut Tx<'_>,
@@ -156,7 +157,7 @@ impl DeleteObject {
         }
     }
 
-    /// Puts a marker on the key; where versioning is suspended it takes the null version's place.
+    /// Creates a delete marker. If versioning is suspended, the marker replaces the null version.
     async fn put_marker(
         &self,
         tx: &mut Tx<'_>,

@@ -1,11 +1,12 @@
-//! Drives get their numbers, their last known state and their class.
+//! Records the number, last known state and class of each drive.
 
 use holdfast_types::{Drive, DriveClass, DriveId};
 
 use crate::error::{MetadataError, Result};
 use crate::sql::{Tx, values};
 
-/// Records how drives are. Only a new drive gets its class here: the caller's view of the others may be out of date.
+/// Records the state of drives. The class is set only for new drives, because the caller's view of
+/// the others may be out of date.
 pub(crate) async fn upsert_drives(tx: &mut Tx<'_>, drives: Vec<Drive>) -> Result<()> {
     let mut drives: Vec<&Drive> = drives.iter().collect();
     drives.sort_by_key(|drive| drive.id);
@@ -47,7 +48,7 @@ pub(crate) async fn set_drive_class(
     }
 }
 
-/// Gives numbers to drives that a placement names before anybody has described them.
+/// Assigns numbers to drives that a placement refers to before they have been registered.
 pub(crate) async fn number_drives(tx: &mut Tx<'_>, mut ids: Vec<DriveId>) -> Result<()> {
     ids.sort_unstable();
     for id in ids {

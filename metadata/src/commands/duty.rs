@@ -1,10 +1,11 @@
-//! What is wanted of a drive is changed, and what is wanted of the workers.
+//! Changes a drive's duty (in use, draining or removed), and the operator's settings for background
+//! workers.
 //!
-//! A drive may be removed while a write, a repair or a re-encode that had chosen it is under way.
-//! Whoever makes a placement name a drive asks [`removed_of`] in the same transaction, after its
-//! first write there, and refuses or owes the fragment. One that asked a moment before the removal
-//! is committed may still end after it: whoever searches the placements for what was on the drive
-//! must do so (again) when all transactions of that time have ended (`Metadata::running`).
+//! A drive may be removed while a write, repair or re-encode that chose it is in progress. Any
+//! transaction that puts a drive into a placement must therefore call [`removed_of`] after its
+//! first write, and then fail or record the fragment as a debt. A transaction that checked just
+//! before the removal committed may still commit after it. A scan for the drive's placements must
+//! therefore run (again) once all transactions from that time have ended (`Metadata::running`).
 
 use holdfast_types::DriveId;
 
@@ -13,7 +14,7 @@ use crate::error::{MetadataError, Result};
 use crate::sql::{Dialect, Tx, values};
 use crate::tables::strays;
 
-/// Gives a drive another duty if it has one of those in `from`; whether it had.
+/// Sets a drive's duty to `to` if its current duty is in `from`. Returns whether it was.
 pub(crate) async fn set_duty(
     tx: &mut Tx<'_>,
     drive: DriveId,
@@ -43,15 +44,16 @@ pub(crate) async fn set_duty(
     Ok(true)
 }
 
-/// Forgets the next strays and reservations on a removed drive, where nobody can delete any more;
-/// whether there may be others. That no repair settles there does not depend on it: who does asks
-/// [`removed_of`].
+/// Deletes a batch of the stray and reservation records of a removed drive, whose files can no
+/// longer be deleted. Returns whether more may remain. Repair does not rely on this to avoid the
+/// drive, because it checks [`removed_of`].
 pub(crate) async fn forget_strays_of(tx: &mut Tx<'_>, drive: DriveId) -> Result<bool> {
     let number = tx.drives().stored_number(Some(drive))?;
     strays::forget_some_of(tx, number).await
 }
 
-/// Those of some drives (their numbers, in any order) that were removed for good.
+/// Returns those of the given drive numbers, which may be in any order, whose drives were
+/// permanently removed.
 pub(crate) async fn removed_of(
     tx: &mut Tx<'_>,
     drives: impl IntoIterator<Item = u32>,
@@ -71,7 +73,7 @@ pub(crate) async fn removed_of(
     rows.iter().map(|row| row.small(0)).collect()
 }
 
-/// Numbers as the text of a list: JSON for SQLite, an array for PostgreSQL.
+/// Formats numbers as a list parameter: JSON for SQLite, or an array for PostgreSQL.
 pub(crate) fn number_list(dialect: Dialect, numbers: impl Iterator<Item = u32>) -> String {
     let numbers: Vec<String> = numbers.map(|number| number.to_string()).collect();
     let numbers = numbers.join(",");
@@ -81,7 +83,7 @@ pub(crate) fn number_list(dialect: Dialect, numbers: impl Iterator<Item = u32>) 
     }
 }
 
-/// Remembers what an operator told the workers of one name.
+/// Stores an operator's throttle and pause settings for the workers of one name.
 pub(crate) async fn put_orders(tx: &mut Tx<'_>, orders: OrdersChange) -> Result<()> {
     let OrdersChange {
         name,

@@ -1,5 +1,5 @@
-//! What time takes away: abandoned uploads, old outcomes, ids that nobody can publish any more.
-//! Each call does a bounded piece of work and says how much it did.
+//! Time-based clean-up of abandoned uploads, old outcome rows, and blob ids that can no longer be
+//! published. Each call does a bounded amount of work and returns how much it did.
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -14,11 +14,12 @@ use crate::tables::{blobs, group_writes};
 use crate::versions::dating::Dating;
 use crate::versions::drop_bytes::ROWS_AT_ONCE;
 
-/// Uploads that are aborted at a time: the sizes of all their parts are added up.
+/// Maximum number of uploads aborted in one call, because the sizes of all their parts must be
+/// summed.
 const ABORTED_AT_ONCE: usize = 16;
 
-/// Aborts uploads that were left open, removes what ended ones and removed objects have left behind,
-/// and forgets uploads that ended long ago.
+/// Aborts abandoned uploads, releases the rows left by ended uploads and removed objects, and
+/// deletes the records of uploads that ended long ago.
 pub(crate) struct ExpireUploads {
     pub(crate) limit: usize,
 }
@@ -35,7 +36,8 @@ impl Apply for ExpireUploads {
         for upload in &old {
             let active_ms = last_active_ms(tx, upload).await?;
             if active_ms > before_ms {
-                // Requests leave the row alone, because the parts of one upload arrive concurrently.
+                // Requests don't update this row, because the parts of one upload arrive
+                // concurrently.
                 let sql = "UPDATE uploads SET since_ms = $2 WHERE upload_id = $1";
                 tx.execute(sql, values![upload, active_ms]).await?;
             } else {
@@ -63,7 +65,7 @@ impl Apply for ExpireUploads {
     }
 }
 
-/// Open uploads that are not known to have been active since `$1`.
+/// The query for open uploads that are not known to have been active since `$1`.
 macro_rules! old {
     () => {
         "SELECT upload_id FROM uploads WHERE state = 'open' AND since_ms <= $1 \
@@ -79,7 +81,7 @@ impl ExpireUploads {
         if found.is_empty() || tx.dialect() == Dialect::Sqlite {
             return Ok(found);
         }
-        // Others may have ended some of them, or may be putting a part there.
+        // Other transactions may have ended some of these uploads, or may be adding a part.
         let mut reads = Reads::new();
         reads.extend(found.iter().map(locks::upload_alone));
         let still = reads.add(Statement::new(concat!(old!(), " FOR UPDATE"), values));
@@ -89,7 +91,8 @@ impl ExpireUploads {
     }
 }
 
-/// When a locked upload got its last part, or 0. One that a lifecycle rule will abort counts as active now.
+/// Returns when a locked upload got its last part, or 0. An upload that a lifecycle rule will abort
+/// counts as active now.
 async fn last_active_ms(tx: &mut Tx<'_>, upload: &Uuid) -> Result<u64> {
     let sql = "SELECT bucket_id, key, created_ms, (SELECT MAX(last_modified_ms) FROM parts \
                WHERE parts.upload_id = $1) FROM uploads WHERE upload_id = $1";
@@ -111,7 +114,8 @@ fn ids(rows: &[Row]) -> Result<Vec<Uuid>> {
     rows.iter().map(|row| row.uuid(0)).collect()
 }
 
-/// Forgets attempts and ids that were decided so long ago that no COMMIT can be under way.
+/// Deletes the rows of operations and blob ids that were decided so long ago that no COMMIT can
+/// still be in flight.
 pub(crate) async fn expire_outcomes(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
     let before = tx
         .trusted_ms()
@@ -124,8 +128,8 @@ pub(crate) async fn expire_outcomes(tx: &mut Tx<'_>, limit: usize) -> Result<u64
         )
         .await?;
     let blobs = blobs::expire(tx, before, limit).await?;
-    // Totals of deleted buckets: their numbers are never used again, and what the parts of their
-    // uploads had was not taken out.
+    // Delete the totals of deleted buckets. Their ids are never reused, and the bytes of their
+    // uploads' parts were not subtracted.
     let totals = tx
         .execute(
             "DELETE FROM usage WHERE bucket_id IN (SELECT usage.bucket_id FROM usage \

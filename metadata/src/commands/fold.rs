@@ -1,13 +1,13 @@
-//! Folds what requests have appended to the totals into one row a bucket.
+//! Folds the usage deltas that requests append into one row of totals per bucket.
 
 use std::collections::BTreeMap;
 
 use crate::error::Result;
 use crate::sql::{Tx, values};
 
-/// Folds up to `limit` deltas; how many there were.
+/// Folds up to `limit` deltas, and returns how many there were.
 pub(crate) async fn fold_usage(tx: &mut Tx<'_>, floor: u64, limit: usize) -> Result<u64> {
-    // What is folded is what was deleted: a row that commits late is simply folded later.
+    // Exactly the deleted rows are folded. A row that commits late is folded in a later call.
     let deltas = tx
         .fetch(
             "DELETE FROM usage_deltas WHERE delta_number >= $2 AND delta_number IN \

@@ -1,8 +1,9 @@
-//! The commit of an atomic group: one transaction locks all its keys, decides all conditions and publishes all writes.
+//! Commits an atomic group: one transaction locks all its keys, evaluates all conditions and
+//! publishes all writes.
 //!
-//! Keys are locked in their order, so that two groups never wait for each other. The statements of a hundred keys
-//! travel in one message, because a round trip may take 80 ms. Replaced versions go to the release queue, so that the
-//! transaction does not grow with their parts.
+//! Keys are locked in sorted order, so that two groups never deadlock. The statements for a hundred
+//! keys are sent in one message, because a round trip may take 80 ms. Replaced versions go to the
+//! release queue, so that the transaction does not grow with their parts.
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -29,7 +30,7 @@ use crate::versions::drop_bytes::Disposal;
 use crate::versions::write::{self, Existing, NewVersion, Writing};
 use crate::versions::{Before, KeyChange, Kind};
 
-/// Keys whose statements are sent in one message.
+/// Number of keys whose statements are sent in one message.
 const KEYS_AT_ONCE: usize = 100;
 
 #[async_trait]
@@ -98,13 +99,13 @@ impl Apply for CommitGroup {
     }
 }
 
-/// What is the same for all writes of a group.
+/// The state that all writes of a group share.
 struct Commit<'c> {
     bucket: &'c Bucket,
     origin: &'c Origin,
     policies: Policies,
     dating: Dating,
-    /// The upload in the release queue that takes replaced versions.
+    /// The id of the release queue entry that receives replaced versions.
     released: Uuid,
 }
 
@@ -119,7 +120,7 @@ struct Locked<'c> {
 }
 
 impl<'c> Commit<'c> {
-    /// Returns what the writes add to the bucket's totals.
+    /// Publishes the writes, and returns the change in the bucket's totals.
     async fn publish(&self, tx: &mut Tx<'_>, writes: &'c [GroupWrite]) -> Result<Growth> {
         let (mut growth, mut part_numbers) = (Growth::default(), 1..);
         let mut locked = Vec::with_capacity(writes.len());
@@ -133,7 +134,7 @@ impl<'c> Commit<'c> {
                 let change = self.change(tx, key, part_number);
                 match change.map_err(|cause| refused(key.writing.key, cause))? {
                     Some(change) => changes.push(change.after(cut)),
-                    // Locking the unknown key gave it a head.
+                    // Locking the unknown key created a `heads` row for it.
                     None => {
                         statements.push(heads::queue(self.bucket.id, key.writing.key, tx.now_ms()))
                     }
@@ -155,7 +156,8 @@ impl<'c> Commit<'c> {
         let null = VersionId::null();
         let (mut reads, mut keys) = (Reads::new(), Vec::with_capacity(writes.len()));
         for write in writes {
-            // A key that is only deleted is locked too, even if it is unknown: another group may be making it.
+            // Lock a key that is only deleted too, even if it is unknown, because another group may
+            // be creating it.
             let open = Open::new(&self.bucket.name, &write.key, Keys::All);
             let key = open.add_to(tx, &mut reads);
             let null = (self.bucket.versioning == Versioning::Suspended)
@@ -171,7 +173,8 @@ impl<'c> Commit<'c> {
             .collect()
     }
 
-    /// The `null` version is only read where versioning is suspended.
+    /// Checks one write against its locked key. The `null` version is read only if versioning is
+    /// suspended.
     fn check(
         &self,
         write: &'c GroupWrite,
@@ -188,7 +191,8 @@ impl<'c> Commit<'c> {
             true => condition::check_delete(&write.condition, current.as_ref())?,
             false => condition::check(&write.condition, current.as_ref())?,
         }
-        // Versioning was switched since the client was told the id, which another write of the group may hold.
+        // Versioning has changed since the client received the version id, which another write of
+        // the group may refer to.
         if shown_version_id(bucket, &write.uid) != write.version_id {
             return Err(MetadataError::ChangedMeanwhile);
         }
@@ -221,7 +225,7 @@ impl<'c> Commit<'c> {
         })
     }
 
-    /// `None` for the delete of what is not there.
+    /// Builds the change to one key. Returns `None` for a delete of a key that does not exist.
     fn change<'k>(
         &'k self,
         tx: &Tx<'_>,
