@@ -1,4 +1,4 @@
-//! Why a command or a query did not do it, by what the caller does now.
+//! The errors of commands and queries, distinguished by how the caller should react.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,144 +12,151 @@ use crate::snapshots::HistoryError;
 /// The result of a command or a query.
 pub(crate) type Result<T, E = MetadataError> = std::result::Result<T, E>;
 
-/// See the module.
+/// Why a command or query failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum MetadataError {
-    /// Tell the client: there is no such bucket.
+    /// Client error: there is no such bucket.
     #[error("no such bucket")]
     NoSuchBucket,
-    /// Tell the client: the key has no current object.
+    /// Client error: the key has no current object.
     #[error("no such key")]
     NoSuchKey,
-    /// Tell the client: the key has no such version.
+    /// Client error: the key has no such version.
     #[error("no such version")]
     NoSuchVersion,
-    /// Tell the client: bytes of the version were in a region that was given up.
+    /// Client error: some bytes of the version existed only in a region that was given up.
     #[error("part of the object's data was lost with its region")]
     Lost,
-    /// Tell the client: the bucket's bytes may not be in the region where these are.
+    /// Client error: the bucket's bytes are not allowed in the region that holds these bytes.
     #[error("the bucket's data is confined to other regions")]
     Confined,
-    /// Tell the client: no such upload, or it is aborted or completed, or of another key.
+    /// Client error: the upload does not exist, was aborted or completed, or belongs to another
+    /// key.
     #[error("no such upload")]
     NoSuchUpload,
-    /// Tell the client: no such atomic group in this bucket, or it is no longer open.
+    /// Client error: the atomic group does not exist in this bucket, or is no longer open.
     #[error("no such group")]
     NoSuchGroup,
-    /// Tell the client: the atomic group takes no more keys.
+    /// Client error: the atomic group accepts no more keys.
     #[error("the group is full")]
     GroupFull,
-    /// Tell the client: one write of an atomic group can't be made, so none was.
+    /// Client error: one write of an atomic group was refused, so none was applied.
     #[error("a write in the group was refused: {cause}")]
     GroupWrite {
         /// The write's key.
         key: Vec<u8>,
-        /// Why it is refused.
+        /// Why the write was refused.
         cause: Box<Self>,
     },
-    /// Tell the client: the name is taken.
+    /// Client error: the name is taken.
     #[error("the bucket already exists")]
     BucketExists,
-    /// Tell the client: the bucket still has versions, markers or open uploads.
+    /// Client error: the bucket still has versions, markers or open uploads.
     #[error("the bucket is not empty")]
     BucketNotEmpty,
-    /// Tell the client: a condition does not hold; nothing was changed.
+    /// Client error: a condition does not hold. Nothing was changed.
     #[error("the condition {condition} does not hold")]
     PreconditionFailed {
         /// The header's name, such as `If-Match`.
         condition: &'static str,
     },
-    /// Tell the client: the condition holds, but the key was written or deleted since the upload
+    /// Client error: the condition holds, but the key was written or deleted since the upload
     /// began.
     #[error("the key was changed while the upload was open")]
     ChangedMeanwhile,
-    /// Tell the client: object lock holds the version, or the retention can't be made weaker.
+    /// Client error: object lock protects the version, or the retention cannot be weakened.
     #[error("the version is protected by object lock")]
     Locked,
-    /// Tell the client: versions of this bucket can't be locked.
+    /// Client error: the bucket does not have object lock enabled.
     #[error("the bucket has no object lock")]
     NoObjectLock,
-    /// Tell the client: only a bucket with versioning can have object lock.
+    /// Client error: only a bucket with versioning can have object lock.
     #[error("versioning is not enabled")]
     VersioningNotEnabled,
-    /// Tell the client: a bucket with object lock keeps its versioning.
+    /// Client error: versioning cannot be suspended on a bucket with object lock.
     #[error("the bucket has object lock")]
     HasObjectLock,
-    /// Tell the client: the quota of the bucket or of its account does not allow the write.
+    /// Client error: the write would exceed the quota of the bucket or of its account.
     #[error("the {} is limited to {} {}", .0.of, .0.limit, .0.what)]
     OverQuota(OverQuota),
-    /// Tell the client: the access settings, or the account's state, do not allow the change.
+    /// Client error: the access settings, or the account's state, do not allow the change.
     #[error(transparent)]
     Refused(#[from] AccessRefusal),
-    /// Tell the client: a request about snapshots, forks or a change feed is refused.
+    /// Client error: a request about snapshots, forks or a change feed is refused.
     #[error(transparent)]
     History(#[from] HistoryError),
-    /// Tell the client: the state of a bucket, an import or a link does not allow the change. The message names no host.
+    /// Client error: the state of a bucket, an import or a link does not allow the change. The
+    /// message names no host.
     #[error("{0}")]
     Conflict(String),
     /// Read and validate again, then retry: an account, IAM record or key has changed since it was read.
     #[error("another IAM change was made at the same time: try again")]
     IamConflict,
-    /// Tell the operator: no such policy, key or drive.
+    /// Operator error: there is no such policy, key or drive.
     #[error("no such {0}")]
     NotFound(&'static str),
-    /// Tell the operator: a policy, key or setting of that name is there already.
+    /// Operator error: a policy, key or setting with that name already exists.
     #[error("the {0} already exists")]
     Exists(&'static str),
     /// Refuse: an earlier request had the same client token and other parameters.
     #[error("the client token was used for another request")]
     TokenReused,
-    /// Read again and retry a few times: the source version, a part or a blob went away between
+    /// Read again and retry a few times: the source version, a part or a blob was removed between
     /// the read and the command.
     #[error("the data changed after it was read")]
     SourceChanged,
     /// Encrypt the parts with these numbers, and retry: the upload got SSE-S3 after they were written.
     #[error("an encrypted upload has parts that are not encrypted")]
     PlainParts(Vec<u32>),
-    /// Answer 503: this attempt's id was condemned or aborted and can never be published. The
-    /// client may retry, with new bytes.
+    /// Respond with 503: this attempt's id was condemned or aborted and can never be published. The
+    /// client may retry by sending the bytes again.
     #[error("the attempt was fenced off before it was published")]
     Fenced,
-    /// Answer 503: drives were removed during the write, and the others hold less than its write quorum.
-    /// Nothing was changed.
+    /// Respond with 503: drives were removed during the write, and the remaining ones hold fewer
+    /// fragments than its write quorum. Nothing was changed.
     #[error("too many of the write's drives were removed")]
     DrivesRemoved,
-    /// Stop working: the lease that the change was made under is another's by now, or nobody's.
+    /// Stop working: this process no longer holds the lease under which the command was sent.
     /// Nothing was changed.
     #[error("the lease on {0} was lost")]
     LeaseLost(String),
-    /// Wrap the data key by the newest master key and try again: the one that wraps it was retired.
+    /// Wrap the data key with the newest master key and retry: the master key that wraps it was
+    /// retired.
     #[error("the master key was retired")]
     KeyRetired,
-    /// Answer 503 with this message: a master key is missing, or a secret is damaged.
+    /// Respond with 503 and this message: a master key is missing, or a secret is damaged.
     #[error(transparent)]
     Secret(#[from] crate::identity::SecretFault),
-    /// Free nothing, and tell the client that the change may have been committed. Any command can fail so. It has the
-    /// command's attempt, if there is one, by which the outcome can be resolved later.
+    /// Free nothing, and tell the client that the change may have been committed. Any command can
+    /// fail this way. Holds the command's attempt id, if it has one, with which the outcome can be
+    /// resolved later.
     #[error("the metadata database did not confirm a commit. {MAY_HAVE_TAKEN_EFFECT}")]
     OutcomeUnknown(Option<OpId>),
     /// Run the request again without the cache: its key, rights or bucket may have changed. Nothing was changed.
     #[error("the cached request context is outdated")]
     StaleContext,
-    /// Give up: the client left before the commit began. Nothing was changed.
+    /// Give up: the client disconnected before the commit began. Nothing was changed.
     #[error("the client disconnected before the write was committed")]
     Abandoned,
-    /// Respond with `SlowDown`: the key's queue is longer than its clients wait. Nothing was changed.
+    /// Respond with `SlowDown`: the wait in the key's queue exceeds the clients' timeout. Nothing
+    /// was changed.
     #[error("too many writes of this key are waiting")]
     KeyBusy,
     /// Respond with 503: see [`crate::write_order`]. Nothing was changed.
     #[error("the write was delayed, and a later one has changed its key")]
     Overtaken,
-    /// Answer 503, retry later: too many commands are waiting, or the database is away. Nothing was changed.
+    /// Respond with 503, retry later: too many commands are waiting, or the database is offline.
+    /// Nothing was changed.
     #[error("the metadata is not available: {0}")]
     Unavailable(String),
-    /// Answer 503, retry later: the database's disk is full. Nothing was changed, and reads go on.
+    /// Respond with 503, retry later: the database's disk is full. Nothing was changed, and reads
+    /// still work.
     #[error("out of space: {0}")]
     NoRoom(String),
-    /// Answer 500 and look: the database refused a statement.
+    /// Respond with 500 and investigate: the database rejected a statement.
     #[error("metadata operation failed: {0}")]
     Database(Arc<sqlx::Error>),
-    /// Answer 500 and look: a row does not hold what it must.
+    /// Respond with 500 and investigate: a row has invalid contents.
     #[error("invalid metadata row: {0}")]
     Corrupt(String),
 }
@@ -187,63 +194,64 @@ pub enum OpenError {
         /// This binary's version.
         ours: String,
     },
-    /// Its address can't be read.
+    /// The database's address cannot be parsed.
     #[error("`{0}` is not a metadata address: write sqlite:PATH or postgres://...")]
     Address(String),
-    /// The list of its servers does not fit its address.
+    /// The configured list of servers does not match the address.
     #[error("metadata.servers: {0}")]
     Servers(String),
-    /// The database does not keep the promise that Holdfast makes: a setting is wrong.
+    /// A setting of the database is unsafe, so Holdfast's guarantees would not hold.
     #[error("the metadata database is not safe to use: {0}")]
     Unsafe(String),
-    /// Another server has it.
+    /// Another standalone server is using the database.
     #[error(
         "another server is using this metadata database: {0}. Stop it first, or use another \
          database. If its machine has just crashed, PostgreSQL notices within half a minute: try \
          again then"
     )]
     InUse(String),
-    /// The processes of a cluster have it.
+    /// The processes of a cluster are using the database.
     #[error(
         "cluster processes are using this metadata database: {0}. Stop them all first, or use \
          another database. If a machine has just crashed, PostgreSQL notices within half a \
          minute: try again then"
     )]
     InUseByCluster(String),
-    /// Its schema has to be made newer, which those that use it now would not survive.
+    /// The schema needs a migration, which the processes that are using the database would not
+    /// survive.
     #[error(
         "the metadata schema needs a migration, but processes of an older release are using it: \
          {0}. Only a cluster of 0.23.0 or newer upgrades one process at a time. Stop them all, storage nodes too, \
          and then start this release"
     )]
     OlderProcesses(String),
-    /// Its servers have no leader that can be used.
+    /// The servers have no usable leader.
     #[error("can't open the metadata: {0}")]
     NoLeader(String),
-    /// No leader responds, or no standby confirms it. That may pass.
+    /// No leader responds, or no standby confirms it. This may be temporary.
     #[error("can't open the metadata: {0}")]
     LeaderOffline(String),
-    /// The database said no.
+    /// The database returned an error.
     #[error("can't open the metadata: {0}")]
     Database(#[from] sqlx::Error),
-    /// Its file system is full: this is no damage.
+    /// The database's file system is full. Nothing is damaged.
     #[error(
         "no space left for the metadata: {0}. Nothing is damaged: free some space and start again"
     )]
     NoRoom(String),
-    /// A folder or file can't be made.
+    /// A folder or file cannot be created.
     #[error("can't open the metadata at {path}: {source}")]
     Io {
-        /// Where.
+        /// The path of the folder or file.
         path: String,
-        /// What the operating system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
 }
 
 impl OpenError {
-    /// The same error, or that there is no room for the database at `path`: on a full disk that may
-    /// look like anything.
+    /// Returns `NoRoom` if the disk of the database at `path` is full, and otherwise `error`. A
+    /// full disk can cause any kind of error.
     pub(crate) async fn with_room_in_mind(error: Self, path: &Path) -> Self {
         if !matches!(error, Self::Database(_) | Self::Io { .. }) {
             return error;
@@ -252,12 +260,13 @@ impl OpenError {
     }
 }
 
-/// SQLite's primary result codes that mean "not now": busy, locked, I/O error, can't open.
+/// SQLite's primary result codes for temporary failures: busy, locked, I/O error, can't open.
 const SQLITE_AWAY: [i64; 4] = [5, 6, 10, 14];
 
-/// PostgreSQL's states that mean "not now": connection, a standby that takes no writes, a transaction that
-/// stood still, login, no such database, resources, a database that is closed, operator, system. What an
-/// operator has to mend is mended without a restart here.
+/// PostgreSQL's SQLSTATE prefixes for temporary failures: connection error, read-only standby, idle
+/// transaction timeout, failed login, missing database, insufficient resources, database not
+/// accepting connections, operator intervention, system error. Problems that an operator must fix
+/// are included, because this process recovers from them without a restart.
 const POSTGRES_AWAY: [&str; 9] = ["08", "25006", "25P03", "28", "3D", "53", "55", "57", "58"];
 
 /// Replaces PostgreSQL's message, which may be in any language.
@@ -328,7 +337,7 @@ impl MetadataError {
         )
     }
 
-    /// The state of a bucket does not allow a change.
+    /// Creates the error for a change that the state of a bucket does not allow.
     pub(crate) fn conflict(message: impl Into<String>) -> Self {
         Self::Conflict(message.into())
     }
@@ -339,7 +348,7 @@ impl MetadataError {
 }
 
 impl From<sqlx::Error> for MetadataError {
-    /// Sorts a database error by what the caller does: 503 where it may pass, 500 where it won't.
+    /// Classifies a database error: 503 if it may be temporary, and 500 if it is not.
     fn from(error: sqlx::Error) -> Self {
         match &error {
             sqlx::Error::Io(_)

@@ -7,7 +7,7 @@ use crate::command::{CompleteUpload, DeleteObject, PutObject};
 use crate::model::{Attributes, BucketId, LockState, Version, VersionId, VersionLock};
 use crate::snapshots::forks::is_inherited;
 
-/// The identity that a write gives its version instead of a new one.
+/// The original identity of a version, which a write uses instead of generating a new one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Foreign {
     /// Its id.
@@ -32,7 +32,8 @@ pub enum Arrival {
     },
 }
 
-/// The place of an imported version. The write fails with `SourceChanged` if the key is no longer as described.
+/// The position of an imported version among its key's versions. The write fails with
+/// `SourceChanged` if the key is no longer as described.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImportPlace {
     /// The next newer imported version.
@@ -41,7 +42,7 @@ pub struct ImportPlace {
     pub newest: Option<Uuid>,
     /// An outdated copy of the same version.
     pub replaces: Option<Uuid>,
-    /// Its lock at the source.
+    /// The version's object lock at the source.
     pub lock: LockState,
 }
 
@@ -54,7 +55,7 @@ pub enum ForeignWrite {
     Marker(DeleteObject),
 }
 
-/// The creator of a version or an upload, where links and imports have to know.
+/// The creator of a version or an upload, recorded where links and imports need it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Provenance {

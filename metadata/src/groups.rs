@@ -1,8 +1,9 @@
 //! Atomic groups: writes to several keys of a bucket that become visible together or not at all.
 //!
-//! A group is stored as a multipart upload whose key is empty, which no S3 key is, and the bytes of each *staged*
-//! write as one of its parts. So quotas, expiry, aborts, deleted buckets and audits treat it as they treat any upload.
-//! The commit turns each part into a version of the same `uid`, and moves no slice.
+//! A group is stored as a multipart upload with an empty key, which no S3 object can have. The
+//! bytes of each *staged* write are stored as one of its parts. Quotas, expiry, aborts, bucket
+//! deletion and audits therefore treat a group like any other upload. The commit turns each part
+//! into a version with the same `uid`, and moves no slice.
 
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
@@ -11,16 +12,16 @@ use uuid::Uuid;
 use crate::command::WriteCondition;
 use crate::model::{Attributes, ChangeEvent, LockState, OpId, Origin, VersionId};
 
-/// The most keys of a group.
+/// Maximum number of keys in a group.
 pub const MAX_GROUP_WRITES: u64 = 1000;
 
 /// The key of a group's upload.
 pub(crate) const GROUP_KEY: &[u8] = b"";
 
-/// How a group stands.
+/// The state of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupState {
-    /// It takes writes.
+    /// The group accepts writes.
     Open,
     /// Its writes are published.
     Committed,
@@ -35,28 +36,28 @@ pub struct GroupWrite {
     /// The owner of its slices.
     #[serde(skip)]
     pub uid: Uuid,
-    /// The operation that it is. `Delete` makes a marker where the bucket has versions.
+    /// The kind of operation. `Delete` creates a delete marker in a versioned bucket.
     pub event: ChangeEvent,
-    /// The id that its client was told; `None` in an unversioned bucket.
+    /// The version id that was returned to the client. `None` in an unversioned bucket.
     pub version_id: Option<VersionId>,
-    /// Bytes.
+    /// The object's size in bytes.
     pub size: u64,
-    /// Without quotes; empty for a delete.
+    /// The ETag without quotes. Empty for a delete.
     pub etag: String,
-    /// How many parts it was completed from.
+    /// Number of parts, if the write completed a multipart upload.
     pub parts: Option<u32>,
-    /// What the edge keeps with it.
+    /// The attributes that the S3 layer stores with the object.
     pub attributes: Attributes,
-    /// What must hold of its key at the commit.
+    /// The condition that the key must meet at the commit.
     pub condition: WriteCondition,
-    /// What it is to be locked with.
+    /// The requested object lock.
     pub lock: LockState,
 }
 
 /// A group that is open or committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
-    /// How it stands.
+    /// The group's state.
     pub state: GroupState,
     /// Its writes, by key.
     pub writes: Vec<GroupWrite>,
@@ -64,7 +65,7 @@ pub struct Group {
     pub durable_in: Vec<Region>,
 }
 
-/// Publishes all writes of a group. A repeated commit changes nothing, and answers the same.
+/// Publishes all writes of a group. A repeated commit changes nothing and returns the same result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitGroup {
     /// The attempt.
@@ -73,10 +74,11 @@ pub struct CommitGroup {
     pub bucket: String,
     /// The group.
     pub group: Uuid,
-    /// The `uid`s of its writes by key, if the caller has waited for regions to get them. With any other write the
-    /// commit would break that promise, and fails with `SourceChanged`.
+    /// The `uid`s of the writes in key order, if the caller has waited for other regions to receive
+    /// them. If the group has any other write, the commit would break that guarantee, and fails
+    /// with `SourceChanged`.
     pub awaited: Option<Vec<Uuid>>,
-    /// Who asked for it.
+    /// The request that caused the commit.
     pub origin: Origin,
 }
 

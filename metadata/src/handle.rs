@@ -1,7 +1,9 @@
-//! The handle that everyone holds: cheap to clone, all methods async, one method a command or query.
+//! The handle through which all code uses the metadata. It is cheap to clone, and has one async
+//! method for each command or query.
 //!
-//! A command runs to its end even if its caller goes away, unless it is a client's. Dropping the future never cancels a
-//! commit. `Ok` means committed and durable. A query sees what was committed before it began.
+//! A command runs to completion even if its caller is cancelled, unless it is a client's command.
+//! Dropping the future never cancels a commit. `Ok` means committed and durable. A query sees
+//! everything that was committed before it began.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,45 +47,46 @@ use crate::write_order::RequestTimer;
 pub use self::journal::ImageStream;
 pub use self::read_modes::LocalView;
 
-/// One thing on a page of uploads.
+/// One entry in a page of uploads.
 // Nearly all entries are of the larger kind.
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UploadEntry {
     /// An open upload.
     Upload(Upload),
-    /// All keys with open uploads that begin with this, which ends with the delimiter.
+    /// A prefix that ends with the delimiter, standing for all keys with open uploads that begin
+    /// with it.
     CommonPrefix(Vec<u8>),
 }
 
 /// A page of open uploads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UploadPage {
-    /// By key, then by upload id (which is by time).
+    /// The entries, ordered by key and then by upload id, which follows creation time.
     pub entries: Vec<UploadEntry>,
-    /// Whether there is more.
+    /// Whether more entries follow.
     pub truncated: bool,
-    /// How many rows the database handed over.
+    /// Number of rows that the database returned.
     pub rows_visited: u64,
 }
 
-/// Rows that one query hands over at most, whatever its caller asks for.
+/// Maximum number of rows that one query returns, whatever limit its caller requests.
 const MAX_ROWS: usize = 10_000;
 
-/// The metadata of one Holdfast, as one region sees it.
+/// The metadata of one store, as one region sees it.
 #[derive(Clone)]
 pub struct Metadata {
     inner: Arc<Inner>,
-    /// What every command of this handle is under.
+    /// The lease under which every command of this handle runs.
     fence: Option<Fence>,
-    /// What the names in its commands must resolve to.
+    /// The ids to which the bucket and version names in this handle's commands must resolve.
     pin: Pin,
-    /// What its request has taken from the context cache.
+    /// The cached contexts on which this handle's request relies.
     assumption: Option<Arc<Assumption>>,
-    /// Where its queries go instead of the leader.
+    /// The replica that serves this handle's queries instead of the leader.
     replica: Option<Arc<Replica>>,
     requester: Requester,
-    /// Of the client's request whose writes it commits.
+    /// The timer of the client request whose writes this handle commits.
     timer: Option<RequestTimer>,
 }
 
@@ -114,8 +117,8 @@ impl std::fmt::Debug for Metadata {
 
 /// Opening, closing, health.
 impl Metadata {
-    /// Opens the metadata, making it or its schema new where needed. Queries about placements
-    /// answer for `region`.
+    /// Opens the metadata, creating the database or migrating its schema if needed. Placement
+    /// queries return the placements of `region`.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -151,7 +154,7 @@ impl Metadata {
         let engine = Engine::open(config, &surroundings.region, surroundings.clone()).await?;
         let metadata = Self::over(engine, surroundings, config);
         metadata.resume_clock().await?;
-        // Saves the first requests a query. Where it fails they ask again.
+        // This saves the first requests a query. If it fails, they load the numbers themselves.
         if let Err(error) = metadata.learn_drives().await {
             tracing::warn!(%error, "can't read the drive numbers yet");
         }
@@ -175,7 +178,7 @@ impl Metadata {
     }
 
     fn over(engine: Engine, surroundings: Surroundings, config: &MetadataConfig) -> Self {
-        // From here on the clock shows what it will.
+        // Opening may have switched the clock to the database's time, so trust its current value.
         surroundings.guard.begin_anew();
         Self {
             inner: Arc::new(Inner {
@@ -202,16 +205,16 @@ impl Metadata {
         }
     }
 
-    /// Waits for the commands under way, brings the log into the database and closes it, for all
-    /// clones of this handle. Commands that come later are answered `Unavailable`.
+    /// Waits for running commands, checkpoints the log and closes the database, for all clones of
+    /// this handle. Later commands fail with `Unavailable`.
     pub fn close(self) -> BoxFuture<'static, ()> {
         Box::pin(async move { self.inner.engine.close().await })
     }
 
-    /// Whether the metadata can be read now.
+    /// Checks that the metadata can be read now.
     ///
     /// # Errors
-    /// Why it can't, in words for an operator.
+    /// The reason, as a message for an operator.
     pub fn healthy(&self) -> Result<(), String> {
         self.inner.engine.healthy()
     }
@@ -222,10 +225,11 @@ impl Metadata {
         self.inner.engine.has_leader()
     }
 
-    /// Whether the metadata takes writes now. On a full disk it does not, and can still be read.
+    /// Checks that the metadata accepts writes now. On a full disk it does not, but can still be
+    /// read.
     ///
     /// # Errors
-    /// Why it does not, in words for an operator.
+    /// The reason, as a message for an operator.
     pub fn writable(&self) -> Result<(), String> {
         self.inner.engine.writable()
     }
@@ -259,8 +263,8 @@ impl Metadata {
         }
     }
 
-    /// Asks every PostgreSQL server for its role and position; `None` with SQLite. Needs no leader, opens one
-    /// connection to each server, and ends within `limit`.
+    /// Queries every PostgreSQL server for its role and position. Returns `None` with SQLite. Needs
+    /// no leader, opens one connection to each server, and ends within `limit`.
     pub fn probe_database(&self, limit: Duration) -> BoxFuture<'_, Option<DatabaseProbe>> {
         Box::pin(async move {
             match &self.inner.engine {
@@ -292,7 +296,7 @@ impl Metadata {
         Box::pin(self.run(FnCommand(command)))
     }
 
-    /// The row called `name` out of the engine's cache, or else by `query`.
+    /// Returns the row called `name` from the engine's cache, or runs `query` on a miss.
     async fn cached<T: Cached>(
         &self,
         name: &str,
@@ -351,11 +355,12 @@ where
     }
 }
 
-/// Sends a query of one statement, or (`snapshot`) of several that see one state; again where another
-/// server has taken the leader's place meanwhile. `reader(Lookup)` names its [`engine::Extent`].
+/// Runs a query of one statement (`reader`), or of several that see one state (`snapshot`). The
+/// query is retried if another server has become the leader meanwhile. The argument in
+/// `reader(Lookup)` is the [`engine::Extent`].
 ///
-/// A query is a `BoxFuture`. With a plain `Box::pin` the compiler would prove it `Send` again for each caller's
-/// future, all the way up to the gateway.
+/// A query is a `BoxFuture`. With a plain `Box::pin` the compiler would prove it `Send` again for
+/// each caller's future, all the way up to the gateway.
 macro_rules! query {
     ($self:ident . $how:ident, $($query:tt)+) => {
         query!($self.$how(Any), $($query)+)
@@ -381,8 +386,9 @@ macro_rules! query {
     }};
 }
 
-/// Runs an `async fn(&mut Tx, ..)` as one transaction, with the defaults of [`Apply`]. A command that needs others
-/// implements the trait. The function gets owned copies of the arguments, because it may outlive its caller.
+/// Runs an `async fn(&mut Tx, ..)` as one transaction, with the defaults of [`Apply`]. A command
+/// that needs other values implements the trait itself. The function gets owned copies of the
+/// arguments, because it may outlive its caller.
 macro_rules! command {
     ($self:ident, $command:ident ( $($argument:ident),* )) => {{
         $(let $argument = $argument.to_owned();)*

@@ -19,11 +19,11 @@ use crate::sql::embedded::{self, Embedded, RunOn, Stalls};
 const READERS: u32 = 16;
 const CACHE_KIB: usize = 2000;
 
-/// See the module.
+/// A pool of read connections to one SQLite file.
 pub(super) struct Readers {
     path: PathBuf,
     permits: Arc<Semaphore>,
-    /// The last one was used last, so its cache is the warmest.
+    /// Idle connections. The last is the most recently used, so its cache is the warmest.
     idle: Mutex<Vec<Connection>>,
     is_closed: AtomicBool,
     stalls: Arc<Stalls>,

@@ -1,4 +1,5 @@
-//! For whom a command or query runs. That decides where it waits, and whether it is dropped when its client leaves.
+//! The party for which a command or query runs. This decides in which queue it waits, and whether
+//! it is dropped when its client disconnects.
 
 use std::sync::Arc;
 
@@ -8,13 +9,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::{MetadataError, Result};
 
-/// Commands of one request that are in the queue for a connection at once. One DeleteObjects must not fill that queue.
+/// Maximum number of one request's commands in the queue for a connection. One DeleteObjects must
+/// not fill that queue.
 const QUEUED_PER_REQUEST: usize = 8;
 
-/// See the module.
+/// The party for which a command or query runs.
 #[derive(Clone)]
 pub(crate) enum Requester {
-    /// Leases, heartbeats, workers and operators. They pass the clients' queues, and their commands are never dropped.
+    /// Leases, heartbeats, workers and operators. They bypass the clients' queues, and their
+    /// commands are never dropped.
     Process,
     /// Any client. A command is abandoned when its caller stops waiting for it.
     Clients,
@@ -50,7 +53,7 @@ impl Requester {
         }
     }
 
-    /// For work that outlives its request.
+    /// Returns the requester for work that outlives its request.
     pub(crate) const fn detached(&self) -> Self {
         match self {
             Self::Process => Self::Process,
@@ -65,7 +68,7 @@ impl Requester {
         }
     }
 
-    /// Awaits `wait` unless the client leaves first.
+    /// Awaits `wait` unless the client disconnects first.
     pub(super) async fn while_present<T>(
         &self,
         wait: impl Future<Output = Result<T>>,

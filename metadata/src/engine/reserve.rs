@@ -1,10 +1,12 @@
-//! Room that is kept for deletes.
+//! Disk space that is reserved so that deletes still work on a full disk.
 //!
-//! A file beside the database takes up room that nobody else can have. When the disk is nearly full it
-//! is given up: what stores something for a client is refused from then on, and what removes something
-//! goes on. It stays so until there is room on the disk again, or within the database: SQLite keeps the
-//! pages of what was deleted for what comes. The file stays, empty, until it can be made anew: so a
-//! start knows, too. Where there never was room for it, there is no reserve.
+//! A file next to the database occupies the reserve. When the disk is nearly full, the reserve is
+//! released. From then on, commands that store client data are refused, and commands that delete
+//! continue. This lasts until there is free space again, on the disk or within the database, where
+//! SQLite reuses the pages of deleted rows.
+//!
+//! A released reserve stays as an empty file until it can be allocated again, so the state survives
+//! a restart. If there was never enough space for the file, there is no reserve.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -16,16 +18,16 @@ use uuid::Uuid;
 
 use super::room;
 
-/// See the module.
+/// The reserve file of one database.
 #[derive(Debug, Clone)]
 pub(super) struct Reserve {
     path: PathBuf,
-    /// How much is kept; 0: nothing.
+    /// The size of the reserve, or 0 for none.
     bytes: u64,
 }
 
-/// Gives up the reserve of the database at `database` if its disk is full: before a start, which needs
-/// some room itself.
+/// Releases the reserve of the database at `database` if its disk is full. Called before startup,
+/// which needs some space itself.
 pub(crate) async fn make_room(database: &Path) {
     let reserve = Reserve::beside(database, 0);
     if reserve.len().is_some_and(|len| len > 0) && room::lack(database).await.is_some() {
@@ -42,7 +44,7 @@ impl Reserve {
         Self { path, bytes }
     }
 
-    /// Whether it was given up and not made anew since.
+    /// Returns whether the reserve was released and has not been allocated again.
     pub(super) fn is_given_up(&self) -> bool {
         self.bytes > 0 && self.len() == Some(0)
     }
@@ -52,7 +54,7 @@ impl Reserve {
         self.bytes / 4
     }
 
-    /// Gives it up. Whether there was something to give up.
+    /// Releases the reserve. Returns whether any space was freed.
     pub(super) async fn give_up(&self) -> bool {
         self.on_disk(|reserve| {
             if reserve.len().unwrap_or(0) == 0 {
@@ -64,9 +66,9 @@ impl Reserve {
         .unwrap_or(false)
     }
 
-    /// Makes it, keeps it or gives it up, as there is room on the disk. Whether deletes must be
-    /// preferred now: `is_short` says whether they are, and `unused` how much room there is within the
-    /// database.
+    /// Allocates, keeps or releases the reserve, depending on the free disk space. Returns whether
+    /// writes must now be restricted to deletes. `is_short` says whether they already are, and
+    /// `unused` is the free space within the database in bytes.
     pub(super) async fn look(&self, is_short: bool, unused: u64) -> bool {
         let was_kept = !self.is_given_up();
         let Some(free) = self.on_disk(Self::make_or_give_up).await else {
@@ -85,15 +87,16 @@ impl Reserve {
         found.ok().map(|found| found.len())
     }
 
-    /// `None` where it can't be done.
+    /// Runs `work` on the blocking pool. Returns `None` if it fails.
     async fn on_disk<T: Send + 'static>(&self, work: fn(&Self) -> io::Result<T>) -> Option<T> {
         let reserve = self.clone();
         let done = tokio::task::spawn_blocking(move || work(&reserve)).await;
         done.ok()?.ok()
     }
 
-    /// How much room there is then. It is given up before the log or the journal on the drives fails,
-    /// which may be on the same disk.
+    /// Allocates or releases the reserve, and returns the free space afterwards. The reserve is
+    /// released before writes start to fail for the log, or for the journal, whose drives may be on
+    /// the same disk.
     fn make_or_give_up(&self) -> io::Result<u64> {
         if self.bytes == 0 {
             return Ok(u64::MAX);
@@ -113,13 +116,15 @@ impl Reserve {
         Ok(space.f_bavail.saturating_mul(space.f_frsize))
     }
 
-    /// It gets its name when it is whole: one that is empty says something else.
+    /// Allocates the file under a temporary name and then renames it, because an empty file would
+    /// mean a released reserve.
     fn make(&self) -> io::Result<()> {
         let mut staged = self.path.as_os_str().to_owned();
         staged.push(".new");
         let made = File::create(&staged).and_then(|mut file| {
             let asked = fallocate(&file, FallocateFlags::empty(), 0, self.bytes);
-            // Some file systems can't be asked, and some say yes and keep nothing.
+            // Some file systems do not support `fallocate`, and some report success without
+            // allocating anything.
             if asked.is_err() || file.metadata()?.blocks() * 512 < self.bytes {
                 let noise = std::iter::repeat_with(|| Uuid::new_v4().into_bytes());
                 let noise: Vec<u8> = noise.take(1 << 16).flatten().collect();

@@ -1,16 +1,17 @@
-//! How SQLite's writer comes back when it had to stop: what stopped it decides who may go on
-//! meanwhile.
+//! Restarts SQLite's writer after it had to stop. The cause of the stop determines which work can
+//! continue meanwhile.
 //!
-//! **No room, or a broken transaction**: the file is sound and lacks the group. Readers notice
-//! nothing; the writer takes a new connection as soon as there is room, or at once if there is a
-//! reserve, for what removes something.
+//! **A full disk or a broken transaction**: the file is intact and lacks the group. Readers are not
+//! affected. The writer opens a new connection as soon as there is free space. If there is a
+//! reserve, it does so at once, for commands that delete.
 //!
-//! **A COMMIT whose outcome is unknown**: the file is closed by everybody and opened again, which
-//! recovers its log. Then the log must go into the database and be emptied, so that nothing rests on
-//! a log of which only the memory's copy may be whole. Readers don't wait for that if what they see
-//! can't be lost: a group that is in the journal on the drives, or that was committed before.
+//! **A COMMIT whose outcome is unknown**: all connections are closed and the file is reopened,
+//! which recovers its write-ahead log. The log must then be checkpointed and truncated, because it
+//! may be intact only in the page cache. Readers do not wait for the checkpoint if the data they
+//! see cannot be lost, that is, if the group is in the journal on the drives or was committed
+//! earlier.
 //!
-//! Nothing here needs a caller: the writer tries again every second by itself.
+//! No caller has to trigger this: the writer retries every second.
 
 use std::time::Duration;
 
@@ -25,28 +26,29 @@ use crate::journal::{Capture, Position, Record, redo};
 use crate::sql::embedded::Embedded;
 use crate::sql::{Connection, values};
 
-/// How long readers may take to leave before the file is reopened without them.
+/// How long to wait for readers to close their connections before the file is reopened.
 const READERS_LEAVE: Duration = Duration::from_secs(10);
 
-/// Why the writer does not write.
+/// Why the writer has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// Its connection can't be used any more, or there was no room; the file is sound.
+    /// The connection is unusable, or the disk was full. The file is intact.
     Connection,
-    /// A COMMIT failed in a way that says nothing: the file must be opened by nobody else first.
+    /// A COMMIT failed with an unknown outcome. The file must be reopened with no other connection
+    /// open.
     Doubt,
-    /// It was, and its log is not yet in the database.
+    /// The file was reopened, and its log has not been checkpointed yet.
     Log,
 }
 
 impl Writer {
-    /// Stops writing; says why to whoever asks for the health.
+    /// Stops writing, and records `why` for health checks.
     pub(super) fn stop(&mut self, stop: Stop, why: String) {
         self.stopped = Some(stop);
         self.files.set_trouble(Some(why));
     }
 
-    /// Goes on after a stop, if that can be.
+    /// Resumes after a stop, if that is possible.
     pub(super) async fn make_ready(&mut self) -> Result<()> {
         let Some(stop) = self.stopped else {
             return Ok(());
@@ -67,7 +69,7 @@ impl Writer {
     }
 
     async fn resume(&mut self, stop: Stop) -> Result<()> {
-        // First of all: to open the file takes room, too.
+        // Release the reserve first, because opening the file also needs free space.
         if let Some(full) = room::lack(self.files.path()).await
             && self.room.reserve.give_up().await
         {
@@ -80,8 +82,8 @@ impl Writer {
             return Err(MetadataError::NoRoom(full));
         }
         let mut fresh = self.files.connect_writer().map_err(unavailable)?;
-        // It was kept until now so that the file always had somebody: the last to leave removes what
-        // can't be made again on a full disk.
+        // The old connection was kept until now so that the file always had one. Closing the last
+        // connection removes files that cannot be recreated on a full disk.
         self.connection = None;
         if stop != Stop::Connection {
             self.bring_in_log(&mut fresh).await?;
@@ -94,18 +96,19 @@ impl Writer {
                 ))
             })?;
         }
-        // A group whose outcome nobody knew may be in it: the next one follows on that.
+        // The file may contain the group whose outcome was unknown. The next group continues from
+        // there.
         self.position = Position::of_writer(&fresh)?;
         self.connection = Some(fresh);
         self.files.let_readers_in();
         Ok(())
     }
 
-    /// Opens the file with nobody else in it, which recovers its log, and lets readers in if nothing
-    /// of what they see can be lost.
+    /// Reopens the file with no other connection open, which recovers its log. Admits readers if
+    /// the data they would see cannot be lost.
     async fn open_alone(&mut self) -> Result<()> {
         if let Some(journal) = &mut self.journal {
-            // It reads as long as the database is big.
+            // Abort the image, whose read takes time in proportion to the size of the database.
             journal.keeper.give_up_image();
         }
         self.connection = None;
@@ -122,7 +125,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Brings the log into the database and empties it.
+    /// Checkpoints the write-ahead log and truncates it.
     pub(super) async fn bring_in_log(&mut self, fresh: &mut Embedded) -> Result<()> {
         if let Some(journal) = &mut self.journal {
             journal.keeper.give_up_image();
@@ -139,7 +142,7 @@ impl Writer {
 }
 
 impl Journal {
-    /// Brings a database that was opened anew to where the journal is, and journals it from there.
+    /// Brings a reopened database up to the journal's position, and resumes capturing its changes.
     async fn settle(&mut self, files: &Files, connection: &Embedded) -> Result<(), String> {
         if let Some(record) = &self.unsettled {
             let found = Position::of_writer(connection);

@@ -1,27 +1,28 @@
-//! Room for the embedded database on its file system.
+//! Free space on the embedded database's file system.
 //!
-//! A full file system is no damage: what is there can be read, and writes go on when there is room.
-//! SQLite says `SQLITE_FULL` for it, but also other things (it can't make the file of its shared
-//! memory, say), so whoever has to tell the two apart tries to write.
+//! A full file system damages nothing: existing data can be read, and writes continue once there is
+//! free space. SQLite reports it as `SQLITE_FULL`, but also with other errors, for example when it
+//! cannot create its shared memory file. A trial write therefore determines whether the file system
+//! is really full.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// What is tried to be written: as much as a group of ordinary commands appends to the log.
+/// The size of the trial write: as much as a group of ordinary commands appends to the log.
 const ENOUGH_BYTES: usize = 1 << 20;
 
-/// SQLite's primary code of a full disk, or of a database at its greatest size.
+/// SQLite's primary result code for a full disk, or for a database at its maximum size.
 const SQLITE_FULL: i64 = 13;
 
-/// The file of SQLite's shared memory can't be made longer.
+/// SQLite's code for a shared memory file that cannot be extended.
 const SQLITE_IOERR_SHMSIZE: i64 = 4874;
 
-/// PostgreSQL's disk is full.
+/// PostgreSQL's code for a full disk.
 const DISK_FULL: &str = "53100";
 
-/// Whether an error says that the database has no room.
+/// Returns whether an error means that the database has no free space.
 pub(crate) fn is_lacking(error: &sqlx::Error) -> bool {
     let code = error.as_database_error().and_then(|error| error.code());
     code.is_some_and(|code| {
@@ -32,8 +33,8 @@ pub(crate) fn is_lacking(error: &sqlx::Error) -> bool {
     })
 }
 
-/// Which file system is full, in words for an operator; `None` if there is room for the database at
-/// `path`, or if it is something else that can't be written there.
+/// Returns a message for the operator if the file system of the database at `path` is full. Returns
+/// `None` if there is free space, or if the trial write fails for another reason.
 pub(crate) async fn lack(path: &Path) -> Option<String> {
     let path = path.to_owned();
     let tried = tokio::task::spawn_blocking(move || try_to_write(&path)).await;
@@ -47,7 +48,7 @@ fn try_to_write(database: &Path) -> Option<String> {
         file.write_all(&vec![0x5A; ENOUGH_BYTES])?;
         file.sync_all()
     });
-    // One that stays is truncated by the next trial.
+    // A leftover file is truncated by the next trial.
     let _gone = std::fs::remove_file(&trial);
     let is_full = written.is_err_and(|error| {
         matches!(
@@ -65,7 +66,7 @@ pub(super) fn log_bytes(database: &Path) -> u64 {
     std::fs::metadata(log).map_or(0, |found| found.len())
 }
 
-/// Says that the file system of the database is full, in words for an operator.
+/// Returns the operator's message that the database's file system is full.
 pub(super) fn full(database: &Path) -> String {
     format!(
         "the file system at {} is full; it holds {}",
@@ -74,7 +75,7 @@ pub(super) fn full(database: &Path) -> String {
     )
 }
 
-/// Where the file system is mounted that has a file.
+/// Returns the mount point of the file system that holds `file`.
 fn file_system_of(file: &Path) -> PathBuf {
     let folder = file
         .parent()

@@ -1,8 +1,9 @@
-//! Request contexts, buckets and policies as SQLite has them, so that a request need not read them again.
+//! A cache of the request contexts, buckets and policies in SQLite, so that a request need not read
+//! them again.
 //!
-//! One writer makes all changes. It suspends the cache before a command that might change any of these, and resumes it
-//! when that is committed or rolled back. So the cache never answers other than the database would. PostgreSQL has other
-//! writers, and no such cache.
+//! One writer makes all changes. It suspends the cache before a command that might change any of
+//! these rows, and resumes it after the commit or rollback. The cache therefore always agrees with
+//! the database. PostgreSQL has several writers, and no such cache.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,10 +13,11 @@ use parking_lot::RwLock;
 use crate::identity::{BucketContext, Caller, Generation};
 use crate::model::{Bucket, Policy};
 
-/// Rows of one kind. Sessions come and go without a change that would empty the cache.
+/// Maximum number of cached rows of one kind. The limit is needed because sessions come and go
+/// without a change that would clear the cache.
 const MAX_ROWS: usize = 20_000;
 
-/// See the module.
+/// The cache of one SQLite database.
 #[derive(Default)]
 pub(crate) struct SettingsCache(RwLock<State>);
 
@@ -26,7 +28,8 @@ struct State {
     rows: CachedRows,
 }
 
-/// By name. Only rows that exist, so that no client can make it grow.
+/// The cached rows by name. Only rows that exist are cached, so a client cannot grow the cache with
+/// unknown names.
 #[derive(Default)]
 pub(crate) struct CachedRows {
     callers: HashMap<String, (Generation, Arc<Caller>)>,
@@ -61,7 +64,8 @@ cached!(
     Policy: policies
 );
 
-/// That a row was not cached, and when. To be had before the database is asked.
+/// A cache miss and the generation at which it occurred. It must be obtained before the database is
+/// queried.
 pub(crate) struct Miss {
     /// `None` while the cache was suspended.
     generation: Option<u64>,
@@ -75,7 +79,7 @@ impl SettingsCache {
         })
     }
 
-    /// Keeps a row that was read after `miss`, unless it may have changed since.
+    /// Caches a row that was read after `miss`, unless it may have changed since.
     pub(crate) fn insert<T: Cached>(&self, miss: &Miss, name: &str, row: &T) {
         let mut state = self.0.write();
         if miss.generation == Some(state.generation) {
@@ -87,7 +91,7 @@ impl SettingsCache {
         }
     }
 
-    /// Forgets all rows, and takes none until [`SettingsCache::resume`].
+    /// Clears the cache, and accepts no rows until [`SettingsCache::resume`].
     pub(super) fn suspend(&self) {
         let mut state = self.0.write();
         state.generation += 1;

@@ -1,11 +1,13 @@
-//! The lock that says who uses a PostgreSQL database: one server alone, or the processes of a cluster
-//! together.
+//! The lock that restricts a PostgreSQL database to either one standalone server or the processes
+//! of one cluster.
 //!
-//! The drives of `serve` belong to its process, and the database says which drives there are: two such
-//! servers over one database, one of them started by mistake or on a copy of the machine, would each
-//! delete what the other wrote. The processes of a cluster agree with one another by leases and fences;
-//! a server that is alone asks for none. The lock is PostgreSQL's own, held by the connection that
-//! watches the leader, so that it is free as soon as its process is gone.
+//! The drives of `serve` belong to its process, and the database lists those drives. If two such
+//! servers used one database, for example after a mistaken start or on a clone of the machine, each
+//! would delete the other's data. The processes of a cluster coordinate through leases and fences,
+//! but a standalone server uses neither.
+//!
+//! The lock is a PostgreSQL advisory lock, held by the connection that watches the leader. It is
+//! therefore released as soon as its process is gone.
 
 use std::fmt;
 use std::time::Duration;
@@ -20,22 +22,23 @@ use crate::schema;
 /// The advisory lock's number: the same in every release.
 const LOCK: i64 = 0x686f_6c64_6661_7374;
 
-/// How long a start waits for a process that was killed, and whose last statement may still run.
+/// How long startup waits for a killed process, whose last statement may still be running.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How often a start asks whether that is gone.
+/// How often startup checks whether that process is gone.
 pub(super) const EVERY: Duration = Duration::from_millis(200);
 
-/// Whom a process shares a database with.
+/// Whether a process shares its database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sharing {
-    /// With nobody.
+    /// A standalone server, which takes the lock exclusively.
     Alone,
-    /// With others that say the same.
+    /// A cluster process, which shares the lock with the other cluster processes.
     Together,
 }
 
-/// Says that nobody uses a database whom this process can't share it with. Dropped, it lets go.
+/// A guard which ensures that no incompatible process uses the database. Dropping it releases the
+/// lock.
 #[derive(Debug)]
 pub struct SoleServer {
     lost: CancellationToken,
@@ -43,20 +46,20 @@ pub struct SoleServer {
 }
 
 impl SoleServer {
-    /// Cancelled when somebody has the database who can't share it with this process, which can only
-    /// have happened while this one could not reach it. This one must stop then.
+    /// Returns a token that is cancelled when an incompatible process has taken the database. That
+    /// can happen only while this process cannot reach the database. This process must then stop.
     #[must_use]
     pub const fn lost(&self) -> &CancellationToken {
         &self.lost
     }
 }
 
-/// The other side of a [`SoleServer`]: takes the lock, over one connection after the other.
+/// The watch's side of a [`SoleServer`]. It takes the lock, and retakes it on each new connection.
 pub(super) struct Claim {
     sharing: Sharing,
     lost: CancellationToken,
     released: CancellationToken,
-    /// What served the connection that has the lock, or had it last.
+    /// The backend process id of the connection that holds the lock, or held it last.
     pid: i32,
     is_held: bool,
 }
@@ -72,7 +75,7 @@ impl Claim {
         }
     }
 
-    /// What its owner is given. To be called once.
+    /// Creates the guard for the lock's owner. Call this only once.
     pub(super) fn server(&self) -> SoleServer {
         SoleServer {
             lost: self.lost.clone(),
@@ -80,7 +83,7 @@ impl Claim {
         }
     }
 
-    /// Tries to take the lock; an error says who has it.
+    /// Tries to take the lock. The error names the current holders.
     pub(super) async fn take(&mut self, connection: &mut PgConnection) -> Result<(), OpenError> {
         let (is_held, pid): (bool, i32) = sqlx::query_as(match self.sharing {
             Sharing::Alone => "SELECT pg_try_advisory_lock($1), pg_backend_pid()",
@@ -93,20 +96,21 @@ impl Claim {
             return Err(holders(connection, self.pid).await?.refusal());
         }
         (self.is_held, self.pid) = (true, pid);
-        // Before this moment somebody newer may have changed it.
+        // A newer release may have migrated the schema before the lock was taken.
         schema::check_postgres(connection).await
     }
 
-    /// Takes the lock again if the connection that had it is gone. Tells the owner when others have it.
+    /// Retakes the lock if the connection that held it is gone. Notifies the owner if other
+    /// processes hold it.
     pub(super) async fn keep(&mut self, connection: &mut PgConnection) {
         if self.is_held || self.lost.is_cancelled() {
             return;
         }
         match self.take(connection).await {
             Ok(()) => {}
-            // PostgreSQL has yet to notice that our own connection is gone.
+            // PostgreSQL has not yet noticed that our own previous connection is gone.
             Err(OpenError::InUse(holders)) if holders.is_empty() => {}
-            // It is asked again over another one.
+            // This is retried on another connection.
             Err(OpenError::Database(error)) => {
                 tracing::debug!(%error, "can't take the metadata lock")
             }
@@ -117,32 +121,32 @@ impl Claim {
         }
     }
 
-    /// Takes note that the connection that had the lock is gone.
+    /// Records that the connection that held the lock is gone.
     pub(super) const fn connection_broke(&mut self) {
         self.is_held = false;
     }
 
-    /// Takes note that no process of the server serves a connection of ours any more.
+    /// Records that the server has changed or restarted, so our previous backend no longer exists.
     pub(super) const fn server_changed(&mut self) {
         self.pid = 0;
     }
 
-    /// Waits until its owner lets go.
+    /// Waits until the owner drops its guard.
     pub(super) async fn released(&self) {
         self.released.cancelled().await;
     }
 
-    /// Whether its owner has let go.
+    /// Returns whether the owner has dropped its guard.
     pub(super) fn is_released(&self) -> bool {
         self.released.is_cancelled()
     }
 
-    /// Whether others have what this one claims.
+    /// Returns whether other processes have taken the lock.
     pub(super) fn is_lost(&self) -> bool {
         self.lost.is_cancelled()
     }
 
-    /// Gives the lock back.
+    /// Releases the lock.
     pub(super) async fn give_up(self, connection: &mut PgConnection) -> Result<(), sqlx::Error> {
         let unlock = match self.sharing {
             Sharing::Alone => "SELECT pg_advisory_unlock($1)",
@@ -155,12 +159,12 @@ impl Claim {
     }
 }
 
-/// The connections of others; none if they have just ended.
+/// The other connections that hold the lock. Empty if they have just ended.
 struct Holders(Vec<Holder>);
 
-/// A connection of somebody else.
+/// Another process's connection that holds the lock.
 struct Holder {
-    /// Its process in the server.
+    /// The process id of its backend.
     pid: i32,
     address: String,
     is_shared: bool,
@@ -189,7 +193,8 @@ impl fmt::Display for Holders {
     }
 }
 
-/// Those who have the lock, but for one. A number of 64 bits is shown as two of 32.
+/// Lists the holders of the lock, except for the backend `$2`. `pg_locks` shows the 64-bit number
+/// as two 32-bit halves.
 const HOLDERS: &str = "SELECT a.pid, COALESCE(host(a.client_addr), 'its own machine'), \
      l.mode = 'ShareLock' \
      FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid JOIN pg_database d ON d.oid = l.database \
@@ -210,8 +215,9 @@ async fn holders(connection: &mut PgConnection, but_for: i32) -> Result<Holders,
     Ok(Holders(holders.collect()))
 }
 
-/// Makes sure that nobody uses the database, until the transaction ends that `connection` is in: its
-/// schema is made newer, which those that run would not survive. Waits for what was just killed.
+/// Locks out all other processes until the transaction on `connection` ends. This protects a schema
+/// migration, which running processes would not survive. Waits briefly for a process that was just
+/// killed.
 pub(crate) async fn exclude_all(connection: &mut PgConnection) -> Result<(), OpenError> {
     match keep_all_out(connection).await? {
         None => Ok(()),
@@ -219,7 +225,7 @@ pub(crate) async fn exclude_all(connection: &mut PgConnection) -> Result<(), Ope
     }
 }
 
-/// The same for a database that nobody is to use at all.
+/// Like `exclude_all`, for a database that no process should be using at all.
 pub(crate) async fn refuse_users(connection: &mut PgConnection) -> Result<(), OpenError> {
     match keep_all_out(connection).await? {
         None => Ok(()),
@@ -227,7 +233,8 @@ pub(crate) async fn refuse_users(connection: &mut PgConnection) -> Result<(), Op
     }
 }
 
-/// Takes the lock until the transaction ends; who still has it after a while, if somebody does.
+/// Takes the lock exclusively until the transaction ends. Returns the holders if the lock is still
+/// taken after a short wait.
 async fn keep_all_out(connection: &mut PgConnection) -> Result<Option<Holders>, sqlx::Error> {
     let began = Instant::now();
     loop {

@@ -1,8 +1,8 @@
 //! The embedded database: one file, one writer, many readers, one process.
 //!
-//! WAL with synchronous=FULL: a commit is on the drive when COMMIT returns (NORMAL loses all
-//! commits since the last checkpoint in a power cut; this was measured). Readers see snapshots and
-//! never wait for the writer. A lock file keeps a second process out.
+//! It uses WAL mode with synchronous=FULL, so a commit is on the drive when COMMIT returns. With
+//! NORMAL, a power cut loses all commits since the last checkpoint (this was measured). Readers see
+//! snapshots and never wait for the writer. A lock file keeps a second process out.
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -29,13 +29,13 @@ use crate::journal::{JournalBoard, JournalConfig, JournalStatus, Position};
 use crate::schema;
 use crate::sql::embedded::{self, BUSY_TIMEOUT, Embedded, RunOn};
 
-/// Images that are taken at once: the journal's, and backups.
+/// Maximum number of images that are read at once, for the journal and for backups.
 const IMAGES: u32 = 8;
 
-/// The writer's cache holds the inner pages of the indexes.
+/// The size of the writer's page cache, which holds the inner pages of the indexes.
 const WRITER_CACHE_KIB: usize = 16 << 10;
 
-/// See the module.
+/// The engine that runs commands and queries on SQLite.
 pub(crate) struct SqliteEngine {
     surroundings: Surroundings,
     queue: Mutex<Option<mpsc::Sender<Box<dyn Job>>>>,
@@ -45,7 +45,7 @@ pub(crate) struct SqliteEngine {
     files: Arc<Files>,
 }
 
-/// What the engine and its writer share: where the file is, its readers, its health, its lock.
+/// The state that the engine and its writer share: the file's path, readers, health and lock.
 pub(super) struct Files {
     path: PathBuf,
     readers: RwLock<Option<Pools>>,
@@ -54,7 +54,7 @@ pub(super) struct Files {
     pub(super) settings: SettingsCache,
 }
 
-/// The connections that only read.
+/// The pools of read-only connections.
 #[derive(Clone)]
 struct Pools {
     queries: Arc<Readers>,
@@ -62,7 +62,7 @@ struct Pools {
 }
 
 impl SqliteEngine {
-    /// Opens the file at `path`, making it and its folder if absent.
+    /// Opens the file at `path`, creating it and its folder if absent.
     pub(super) async fn open(
         path: &Path,
         reserve: Reserve,
@@ -143,7 +143,7 @@ impl SqliteEngine {
         self.journal_board().map(|it| it.lock().status.clone())
     }
 
-    /// `None` until a journal is kept.
+    /// Returns `None` until the journal is started.
     pub(crate) fn journal_board(&self) -> Option<Arc<Mutex<JournalBoard>>> {
         self.journal.lock().clone()
     }
@@ -176,7 +176,7 @@ impl SqliteEngine {
     /// See [`super::Engine::snapshot`].
     pub(super) async fn snapshot(&self, extent: Extent) -> Result<Reader> {
         let connection = self.files.readers()?.queries.acquire(extent).await?;
-        // It touches no file before the first statement.
+        // BEGIN does no I/O before the first statement.
         connection.with(|it| it.execute_batch("BEGIN"))?;
         Ok(self.lend(connection))
     }
@@ -220,7 +220,8 @@ impl SqliteEngine {
     }
 }
 
-/// Runs a future that blocks. The task ends when the future has, and the future is dropped with the runtime.
+/// Runs a blocking future on its own thread. The returned task ends when the future ends, and the
+/// future is dropped when the runtime shuts down.
 fn on_own_thread(
     work: impl Future<Output = ()> + Send + 'static,
 ) -> std::io::Result<JoinHandle<()>> {
@@ -301,7 +302,7 @@ impl Files {
             .disable_statement_logging()
     }
 
-    /// The connection that commands run on. Blocks.
+    /// Opens the connection on which commands run. Blocks.
     pub(super) fn connect_writer(&self) -> Result<Embedded, sqlx::Error> {
         let cache_kib = scaled(WRITER_CACHE_KIB);
         let pragmas = format!("PRAGMA cache_size = -{cache_kib}; PRAGMA temp_store = MEMORY");
@@ -309,7 +310,8 @@ impl Files {
         Ok(Embedded::new(connection, RunOn::Caller))
     }
 
-    /// A connection for migration and recovery, whose settings are what they were asked to be.
+    /// Opens a connection for migration and recovery, and verifies that its durability settings
+    /// took effect.
     pub(super) async fn connect(&self) -> Result<SqliteConnection, OpenError> {
         let mut connection = self.options().connect().await?;
         let journal: String = sqlx::query_scalar("PRAGMA journal_mode")
@@ -331,12 +333,12 @@ impl Files {
         Ok(connection)
     }
 
-    /// Where it is.
+    /// Returns the path of the database file.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Lets readers in, if they are not.
+    /// Opens the reader pools, unless they are already open.
     pub(super) fn let_readers_in(&self) {
         let mut readers = self.readers.write();
         if readers.is_some() {
@@ -351,7 +353,7 @@ impl Files {
         *readers = Some(Pools { queries, images });
     }
 
-    /// Keeps readers out and waits for those that are in.
+    /// Refuses new readers and waits for the current ones to finish.
     pub(super) async fn close_readers(&self) {
         let pools = self.readers.write().take();
         if let Some(pools) = pools {
@@ -359,7 +361,7 @@ impl Files {
         }
     }
 
-    /// A state of the whole database, to make an image of.
+    /// Returns a snapshot of the whole database, from which an image can be written.
     pub(super) async fn image_snapshot(&self) -> Result<Snapshot> {
         Ok(Snapshot::Sqlite(self.readers()?.images.begin().await?))
     }
@@ -371,16 +373,16 @@ impl Files {
         })
     }
 
-    /// Lets another process have the file.
+    /// Releases the lock file, so that another process can open the database.
     fn unlock(&self) {
         let mut lock = self.lock.lock();
         if let Some(file) = lock.take() {
-            // Closing is not enough: a child process that is being started has the file open too.
+            // Closing is not enough: a child process that is being spawned also has the file open.
             let _left_to_the_close = file.unlock();
         }
     }
 
-    /// Records why nothing is written, or (`None`) that writes go on.
+    /// Records why writes are refused. `None` means that writes are accepted.
     pub(super) fn set_trouble(&self, trouble: Option<String>) {
         *self.trouble.lock() = trouble;
     }

@@ -1,21 +1,23 @@
-//! SQLite's one writer: many commands, one fsync. It has a thread of its own, which statements block.
+//! SQLite's single writer, which commits many commands with one fsync. It runs on its own thread,
+//! because statements block.
 //!
-//! It takes what waits (at most [`GROUP_LEN`] commands), runs each in a savepoint of its own, and
-//! commits them together. A command that fails is rolled back to its savepoint and spoils nobody's
-//! work. All are answered after COMMIT, failures too, because a failure may rest on what a
-//! neighbour did.
+//! The writer takes the waiting commands (at most [`GROUP_LEN`]), runs each in its own savepoint,
+//! and commits them as one group. A failed command is rolled back to its savepoint and does not
+//! affect the others. All callers get their result after COMMIT, including failures, because a
+//! failure may depend on another command of the group.
 //!
-//! **A COMMIT that fails** may have happened. The writer then opens the file anew (`resume.rs`) and
-//! looks for the group's mark: a row that each group writes last. There, it happened; not there, it
-//! never will. Until that works the answer is `OutcomeUnknown`.
+//! **A failed COMMIT** may still have taken effect. The writer then reopens the file (`resume.rs`)
+//! and checks for the group's mark, a row that each group writes last. If the mark is there, the
+//! group committed. Otherwise it never will. If the file cannot be reopened, the result is
+//! `OutcomeUnknown`.
 //!
-//! **A full disk** refuses writes until there is room, but for those that remove something while the
-//! reserve lasts.
+//! **On a full disk**, writes are refused until there is free space. Commands that delete continue
+//! while the reserve lasts.
 //!
-//! **With a journal** each group is on its drives before COMMIT, so that nobody sees what they do
-//! not have. From then on it has happened: a COMMIT that fails is done again from the record. A
-//! group that did not reach enough drives is rolled back, and its outcome is unknown, because some
-//! drive may have it.
+//! **With a journal**, each group is written to the journal's drives before COMMIT, so no reader
+//! sees data that the drives lack. From then on the group counts as committed, and a failed COMMIT
+//! is redone from the journal record. A group that did not reach enough drives is rolled back. Its
+//! outcome is unknown, because some drive may have it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,28 +41,29 @@ use crate::journal::{Capture, Keeper, Position, Record, Savepoint};
 use crate::sql::embedded::Embedded;
 use crate::sql::{Connection, Tx, values};
 
-/// Commands in a group at most: one fsync is then less than a tenth of its work.
+/// Maximum number of commands in a group. At this size, the fsync is less than a tenth of the
+/// group's work.
 const GROUP_LEN: usize = 128;
 
-/// How long a group is filled before it is committed, so that a heavy command does not keep a full
-/// group of light ones waiting behind it.
+/// How long a group accepts further commands before it is committed. This keeps a heavy command
+/// from delaying a full group of light ones.
 const GROUP_TIME: Duration = Duration::from_millis(100);
 
-/// How often an unknown group is looked into before its callers are told `OutcomeUnknown`.
+/// Number of attempts to resolve a group's unknown outcome before its callers get `OutcomeUnknown`.
 const RESOLVE_TRIES: u32 = 5;
 
-/// How often the journal is looked after.
+/// The interval of the journal's maintenance.
 const TEND: Duration = Duration::from_secs(1);
 
-/// How much longer the deliberately broken build keeps COMMIT waiting after its answers.
+/// How long the deliberately broken build delays COMMIT after it has acknowledged the commands.
 const MUTANT_DELAY: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// The state of the writer thread.
 pub(super) struct Writer {
     pub(super) connection: Option<Embedded>,
-    /// Set while nothing may be written over the connection.
+    /// Set while the connection must not be used for writes.
     pub(super) stopped: Option<Stop>,
-    /// Of the last group that is known to have happened.
+    /// The position of the last group that is known to have committed.
     pub(super) position: Position,
     pub(super) journal: Option<Journal>,
     pub(super) files: Arc<Files>,
@@ -68,14 +71,14 @@ pub(super) struct Writer {
     pub(super) room: Room,
 }
 
-/// How much room there is.
+/// The state of the free disk space.
 pub(super) struct Room {
     pub(super) reserve: Reserve,
-    /// Set while the reserve is used up: which disk is full, in words for an operator.
+    /// Set while only deletes are accepted: a message for the operator that names the full disk.
     pub(super) short: Option<String>,
 }
 
-/// A journal that is kept.
+/// The running journal.
 pub(super) struct Journal {
     pub(super) capture: Capture,
     pub(super) keeper: Keeper,
@@ -83,30 +86,31 @@ pub(super) struct Journal {
     pub(super) unsettled: Option<Record>,
 }
 
-/// How the end of a group went.
+/// The outcome of a group.
 enum End {
-    /// It is durable.
+    /// The group is durable.
     Committed,
-    /// It changed nothing, so there is nothing to be made durable.
+    /// The group changed nothing, so nothing has to be made durable.
     Unchanged,
-    /// It did not happen.
+    /// The group was rolled back.
     RolledBack(MetadataError),
-    /// It did not happen, and the connection can't be used any more.
+    /// The group did not commit, and the connection is unusable.
     Broken(MetadataError),
-    /// It is on too few drives: it is not committed here, and a restore may still find it.
+    /// The group reached too few drives. It is not committed in the database, but a restore may
+    /// still find it.
     Unjournaled {
         reason: String,
-        /// Why the connection can't be used any more, if so.
+        /// The error that made the connection unusable, if any.
         broken: Option<sqlx::Error>,
     },
-    /// It is in the journal, and the database has no room for it yet.
+    /// The group is in the journal, but the database has no free space for it yet.
     Behind,
-    /// COMMIT failed in a way that says nothing.
+    /// COMMIT failed with an unknown outcome.
     Unknown(sqlx::Error),
 }
 
 impl Writer {
-    /// Writes over `connection` until its queue is closed.
+    /// Creates a writer that uses `connection` until its queue is closed.
     pub(super) const fn new(
         connection: Embedded,
         position: Position,
@@ -125,8 +129,8 @@ impl Writer {
         }
     }
 
-    /// Commits groups until nobody can send commands any more, then closes the file, which brings
-    /// the log into the database.
+    /// Commits groups until all senders of commands are gone. Then checkpoints the log and closes
+    /// the file.
     pub(super) async fn run(
         mut self,
         mut jobs: FairQueue,
@@ -138,7 +142,7 @@ impl Writer {
         tend.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut commit_delay = CommitDelay::default();
         loop {
-            // After a stop a group may still be done again.
+            // After a stop, a group may still be replayed, so the cache stays suspended.
             match self.stopped {
                 None => self.files.settings.resume(),
                 Some(_) => self.files.settings.suspend(),
@@ -157,10 +161,10 @@ impl Writer {
                 }
                 Some(order) = orders.recv() => self.follow(order).await,
                 _ = tend.tick() => {
-                    // So that a row which was changed by hand is seen within a second.
+                    // Clear the cache, so that a manual change to a row is seen within a second.
                     self.files.settings.suspend();
                     if self.stopped.is_some() {
-                        // What is still in its way is in the health.
+                        // Any remaining error is reported by the health check.
                         let _stopped = self.make_ready().await;
                     }
                     self.look_for_room().await;
@@ -170,14 +174,15 @@ impl Writer {
         }
         self.files.settings.suspend();
         if let Some(mut connection) = self.connection.take() {
-            // SQLite leaves this to the last that closes the file, and a reader may be later than us.
+            // SQLite checkpoints when the last connection closes, but a reader may close after us.
             if let Err(error) = self.bring_in_log(&mut connection).await {
                 tracing::warn!(%error, "the metadata file did not close cleanly");
             }
         }
     }
 
-    /// Prefers deletes while there is little room, and takes all writes again once there is more.
+    /// Restricts writes to deletes while free space is low, and accepts all writes again once there
+    /// is enough.
     async fn look_for_room(&mut self) {
         let Some(connection) = self.connection.as_mut().filter(|_| self.stopped.is_none()) else {
             return;
@@ -227,7 +232,7 @@ impl Writer {
         while !self.try_to_commit(group, jobs).await {}
     }
 
-    /// Whether the group has been answered; else it is to be tried again.
+    /// Returns whether the group's callers have their results. If not, the group must be retried.
     async fn try_to_commit(&mut self, group: &mut Vec<Box<dyn Job>>, jobs: &mut FairQueue) -> bool {
         if let Err(error) = self.make_ready().await {
             fail(group, &error);
@@ -281,7 +286,8 @@ impl Writer {
                     && self.make_ready().await.is_ok()
                     && self.room.short.is_some()
                 {
-                    // With the reserve given up there may be room for those that remove.
+                    // Now that the reserve is released, there may be space for the commands that
+                    // delete.
                     return false;
                 }
                 fail(group, &error);
@@ -289,7 +295,7 @@ impl Writer {
             End::Behind => {
                 let full = MetadataError::NoRoom("the database is full".to_owned());
                 self.stop_after(full).await;
-                // With the reserve given up there may be room for it.
+                // Now that the reserve is released, there may be space to replay the group.
                 if self.make_ready().await.is_ok() && self.position == steps.next {
                     group.iter_mut().for_each(|job| job.committed());
                 } else {
@@ -315,7 +321,7 @@ impl Writer {
         true
     }
 
-    /// Stops writing over a connection whose transaction broke; what to tell the callers.
+    /// Stops writing on a connection whose transaction broke. Returns the error for the callers.
     async fn stop_after(&mut self, error: MetadataError) -> MetadataError {
         let error = match (error, room::lack(self.files.path()).await) {
             (MetadataError::NoRoom(_), Some(full)) => MetadataError::NoRoom(full),
@@ -326,7 +332,7 @@ impl Writer {
         error
     }
 
-    /// Finds out whether the group with this mark happened.
+    /// Determines whether the group with this mark committed, and notifies its callers.
     async fn resolve_group(&mut self, group: &mut [Box<dyn Job>], asked: &Position) {
         self.stop(
             Stop::Doubt,
@@ -355,7 +361,7 @@ impl Writer {
 }
 
 impl Journal {
-    /// Makes what the transaction has changed durable on the drives.
+    /// Makes the transaction's changes durable on the journal's drives.
     async fn write(&mut self, steps: &Steps) -> Result<(), Refused> {
         let captured = self.capture.take();
         let captured = captured.map_err(|error| Refused::Before(error.into()))?;
@@ -377,17 +383,17 @@ impl Journal {
 enum Refused {
     /// Nothing was written.
     Before(MetadataError),
-    /// Some drive may have it.
+    /// Some drive may have the group.
     Partly(String),
 }
 
-/// From where a group goes to where.
+/// The positions before and after a group.
 struct Steps {
     before: Position,
     next: Position,
 }
 
-/// What a group needs of its writer.
+/// The parts of the writer's state that a group needs.
 struct GroupContext<'w> {
     guard: &'w ClockGuard,
     settings: &'w SettingsCache,
@@ -395,7 +401,7 @@ struct GroupContext<'w> {
     short: Option<&'w str>,
 }
 
-/// Runs the commands of a group, and those that come meanwhile, and commits them.
+/// Runs the commands of a group, including those that arrive meanwhile, and commits them.
 async fn apply_group(
     tx: &mut Tx<'_>,
     group: &mut Vec<Box<dyn Job>>,
@@ -422,7 +428,7 @@ async fn apply_group(
     let began = Instant::now();
     let mut next = 0;
     while next < group.len() {
-        // One that came later must not be dated before it was asked for.
+        // A command that arrived later must not get a timestamp from before its submission.
         tx.set_moment(guard.moment());
         let job = group[next].as_mut();
         if job.may_change_settings() {
@@ -463,7 +469,7 @@ async fn apply_group(
     if let Err(error) = marked {
         return roll_back(tx, error).await;
     }
-    // A first start reads what it has committed, before it starts the journal.
+    // The first startup reads back its own commits before it starts the journal.
     if journal.is_some() && mutant::active(Mutant::AckBeforeCommit) {
         group.iter_mut().for_each(|job| job.committed());
         tokio::time::sleep(MUTANT_DELAY).await;
@@ -471,7 +477,7 @@ async fn apply_group(
     match journal {
         None => commit(tx, steps).await,
         Some(journal) => match journal.write(steps).await {
-            // From here on it has happened, whatever COMMIT says.
+            // From here on the group counts as committed, whatever COMMIT returns.
             Ok(()) => match tx.control("COMMIT").await {
                 Ok(()) => End::Committed,
                 Err(error) if room::is_lacking(&error) => End::Behind,
@@ -494,7 +500,8 @@ fn total_changes(tx: &mut Tx<'_>) -> Result<u64> {
     }
 }
 
-/// Runs one command in its savepoint. An error here is the group's, not the command's.
+/// Runs one command in its own savepoint. A returned error fails the whole group. The command's own
+/// error stays in its job.
 async fn apply_one(tx: &mut Tx<'_>, job: &mut dyn Job, capture: Option<&Capture>) -> Result<()> {
     tx.control("SAVEPOINT command").await?;
     let savepoint = capture.map(Capture::savepoint);
@@ -503,11 +510,12 @@ async fn apply_one(tx: &mut Tx<'_>, job: &mut dyn Job, capture: Option<&Capture>
             capture.roll_back_to(savepoint);
         }
         let rolled_back = tx.control("ROLLBACK TO command").await;
-        // A full disk is the whole group's concern.
+        // A full disk fails the whole group.
         if matches!(error, MetadataError::NoRoom(_)) {
             return Err(error);
         }
-        // Else the database may have rolled back everything by itself: I/O error.
+        // This fails if the database has rolled back the whole transaction itself, as after an I/O
+        // error.
         rolled_back?;
     }
     tx.control("RELEASE command").await?;
@@ -525,11 +533,12 @@ async fn roll_back(tx: &mut Tx<'_>, error: MetadataError) -> End {
 async fn commit(tx: &mut Tx<'_>, steps: &Steps) -> End {
     match tx.control("COMMIT").await {
         Ok(()) => End::Committed,
-        // BUSY alone leaves the transaction as it was.
+        // Only BUSY leaves the transaction intact.
         Err(error) if is_busy(&error) => {
             roll_back(tx, MetadataError::Unavailable(error.to_string())).await
         }
-        // Without room for its last page it did not happen; but the file has the last word.
+        // Without space for its last page, the group cannot have committed. Verify that against the
+        // file anyway.
         Err(error) if room::is_lacking(&error) => {
             let _over_already = tx.control("ROLLBACK").await;
             let found = match tx.sqlite() {

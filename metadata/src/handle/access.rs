@@ -1,4 +1,4 @@
-//! The context of a request, and changes of who may access buckets and objects.
+//! Loads the context of a request, and changes the access settings of buckets and objects.
 
 use std::sync::Arc;
 
@@ -45,7 +45,8 @@ impl Metadata {
         Ok(context.without_expired(self.now_ms()))
     }
 
-    /// The rights of the user with this id, as a key without limit would have them. The key id is empty.
+    /// Returns the rights of the user with this id, as an unrestricted key of that user would have
+    /// them. The key id is empty.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -58,8 +59,9 @@ impl Metadata {
         )
     }
 
-    /// The user or role that saved a rule of `bucket`, with its present policies or, if it has none, its former Denies.
-    /// `None` for the account, and for an author that an older release deleted.
+    /// Returns the user or role that saved a rule of `bucket`, with its current policies. If it has
+    /// none, its former Deny statements are used. Returns `None` for the account, and for an author
+    /// that an older release deleted.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

@@ -1,4 +1,4 @@
-//! What an audit asks: see [`crate::audit`].
+//! The queries that an audit runs. See [`crate::audit`].
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, DriveId, FragmentId};
@@ -13,10 +13,10 @@ use crate::model::{BucketId, MOST_COUNTED};
 use crate::notification::LogBounds;
 use crate::queries::{audit, audit_rows};
 
-/// Audit. All of these answer `Unavailable` and `Database` when the database can't be asked, and
-/// `Corrupt` where a column does not hold what its type can be.
+/// Audit queries. All of them fail with `Unavailable` or `Database` if the database cannot be
+/// queried, and with `Corrupt` if a column has a value that is invalid for its type.
 impl Metadata {
-    /// How much there is to audit.
+    /// Returns the amount of data to audit.
     ///
     /// # Errors
     /// See above.
@@ -25,7 +25,7 @@ impl Metadata {
         self.audit_size_up_to(MOST_COUNTED).await
     }
 
-    /// The same, counting no more than about `most` versions and blobs.
+    /// Like `audit_size`, but counts no more than about `most` versions and blobs.
     ///
     /// # Errors
     /// See above.
@@ -34,7 +34,7 @@ impl Metadata {
         query!(self.reader, audit::size(most))
     }
 
-    /// What the database finds wrong with its own file, if it can say.
+    /// Returns the problems that the database's own integrity check finds, if it has such a check.
     ///
     /// # Errors
     /// See above.
@@ -43,7 +43,7 @@ impl Metadata {
         query!(self.reader, audit::database(limit))
     }
 
-    /// Versions after one of them.
+    /// Returns a page of the versions that follow `after`.
     ///
     /// # Errors
     /// See above.
@@ -67,14 +67,15 @@ impl Metadata {
                 Some(next) => bucket = next,
             }
             let page = query!(self.reader, audit::versions(bucket, None, limit))?;
-            // Its last version may have gone since.
+            // The bucket's last version may have been deleted in the meantime.
             if !page.is_empty() {
                 return Ok(page);
             }
         }
     }
 
-    /// Blobs in any state, and rows of ids that have no blob, after one of them.
+    /// Returns a page of the blobs that follow `after`, in any state. Includes rows whose blob id
+    /// has no blob.
     ///
     /// # Errors
     /// See above.
@@ -84,7 +85,7 @@ impl Metadata {
             .await
     }
 
-    /// One blob as it is now; `None` if there are no rows of it.
+    /// Returns the current state of one blob, or `None` if no row refers to it.
     ///
     /// # Errors
     /// See above.
@@ -114,7 +115,7 @@ impl Metadata {
         Ok(BlobPage { blobs, end })
     }
 
-    /// What is known of a fragment that lies on a drive.
+    /// Returns the metadata about a fragment that was found on a drive.
     ///
     /// # Errors
     /// See above.
@@ -131,7 +132,7 @@ impl Metadata {
         query!(self.snapshot, audit::found(number, fragment))
     }
 
-    /// Who refers to a blob.
+    /// Returns the owners that refer to a blob.
     ///
     /// # Errors
     /// See above.
@@ -154,8 +155,8 @@ impl Metadata {
         query!(self.reader, audit::locked_owners(&blob, now_ms, limit))
     }
 
-    /// A page of references: those whose owner is not there (owner and blob), and where to go on,
-    /// if there may be more.
+    /// Checks a page of slices. Returns the owner and blob of each slice whose owner is missing,
+    /// and the cursor of the next page, if there may be one.
     ///
     /// # Errors
     /// See above.
@@ -169,7 +170,8 @@ impl Metadata {
         query!(self.reader, audit_rows::ownerless_slices(after, limit))
     }
 
-    /// A page of parts of objects: the owners that are not there, and where to go on.
+    /// Checks a page of object parts. Returns the owners that are missing, and the cursor of the
+    /// next page.
     ///
     /// # Errors
     /// See above.
@@ -183,8 +185,8 @@ impl Metadata {
         query!(self.reader, audit_rows::ownerless_parts(after, limit))
     }
 
-    /// A page of parts of uploads: those that do not agree with their upload or their bytes, and
-    /// where to go on.
+    /// Checks a page of upload parts. Returns those that are inconsistent with their upload or
+    /// their bytes, and the cursor of the next page.
     ///
     /// # Errors
     /// See above.
@@ -198,7 +200,7 @@ impl Metadata {
         query!(self.reader, audit_rows::bad_parts(after, limit))
     }
 
-    /// What buckets after one are said to hold, and what they do.
+    /// Returns the recorded and the actual usage of the buckets that follow `after`.
     ///
     /// # Errors
     /// See above.
@@ -207,7 +209,7 @@ impl Metadata {
         query!(self.reader, audit_rows::usage(after, limit.min(MAX_ROWS)))
     }
 
-    /// What about `limit` versions of a bucket add up to, from the key after `after`.
+    /// Sums about `limit` versions of a bucket, starting at the key that follows `after`.
     ///
     /// # Errors
     /// See above.
@@ -224,8 +226,8 @@ impl Metadata {
         )
     }
 
-    /// Rows of the change log after a number, and those of them that other rows contradict, or that
-    /// tell of a removal that a lock forbade.
+    /// Checks the rows of the change log that follow the number `after`. Reports those that other
+    /// rows contradict, or that record a removal which an object lock forbade.
     ///
     /// # Errors
     /// See above.
@@ -235,8 +237,8 @@ impl Metadata {
         query!(self.reader, audit_rows::contradicted(after, limit))
     }
 
-    /// Queues in the metadata that are longer than they may be: dead letters, and the change log by
-    /// these bounds.
+    /// Returns the queues in the metadata that exceed their limits: the dead letters, and the
+    /// change log with the bounds in `log`.
     ///
     /// # Errors
     /// See above.

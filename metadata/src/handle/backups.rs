@@ -1,4 +1,4 @@
-//! Backups, and what waits after a restore.
+//! Metadata backups, and the reconcile state after a restore.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use crate::queries::horizon;
 
 /// Backups.
 impl Metadata {
-    /// Records that a backup to `place` is begun: until it expires, nothing is destroyed that an
-    /// image taken from now on knows.
+    /// Records the start of a backup to `place`. Until the backup expires, no data is deleted that
+    /// an image taken from now on refers to.
     ///
     /// # Errors
-    /// `Exists` (there are too many), `Unavailable`, `Database`.
+    /// `Exists` (there are too many backups), `Unavailable`, `Database`.
     #[boxed]
     pub async fn begin_backup(&self, place: &str, keep: Duration) -> Result<Backup> {
         let id = Uuid::now_v7();
@@ -24,7 +24,7 @@ impl Metadata {
         command!(self, begin_backup(id, place, keep_ms))
     }
 
-    /// Records that a backup is whole.
+    /// Records that a backup is complete.
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`, `Database`.
@@ -33,7 +33,7 @@ impl Metadata {
         command!(self, finish_backup(id, bytes))
     }
 
-    /// Forgets a backup: what it pinned may be destroyed.
+    /// Removes a backup's record, so that the data it pinned may be deleted.
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`, `Database`.
@@ -51,8 +51,9 @@ impl Metadata {
         query!(self.reader, horizon::backups())
     }
 
-    /// How many deleted bytes stay on the drives for each of some backups, which come newest first as
-    /// [`Metadata::backups`] gives them. What several hold counts for each. Reads all garbage.
+    /// Returns the number of deleted bytes that each backup keeps on the drives. `backups` must be
+    /// newest first, as [`Metadata::backups`] returns them. Bytes that several backups keep count
+    /// for each of them. Reads all garbage rows.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -72,8 +73,8 @@ impl Metadata {
         Ok(held)
     }
 
-    /// Since when this metadata, which was restored, waits to be compared with the drives: until
-    /// then nothing is destroyed. `None`: it does not.
+    /// Returns the time since which restored metadata has been waiting to be reconciled with the
+    /// drives, or `None` if it is not waiting. No data is deleted while it waits.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -82,7 +83,8 @@ impl Metadata {
         query!(self.reader, horizon::reconcile_pending())
     }
 
-    /// Lets things be destroyed again after a restore. Whether that was not so.
+    /// Ends the reconcile state, so that data can be deleted again. Returns whether the metadata
+    /// was in that state.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.

@@ -19,7 +19,7 @@ use crate::snapshots::copies::is_any_pending_in;
 /// The bucket setting that keeps the rules as their client wrote them.
 const DOCUMENT: &str = "replication";
 
-/// All of these answer `Unavailable` and `Database` when the database can't be asked.
+/// All of these methods fail with `Unavailable` or `Database` if the database cannot be queried.
 impl Metadata {
     /// Replaces a bucket's replication rules, and the document that they were read from.
     ///
@@ -55,7 +55,8 @@ impl Metadata {
         self.bucket_setting(bucket, DOCUMENT).await
     }
 
-    /// The buckets that have replication rules or go on without a region, by name.
+    /// Returns the buckets that have replication rules or accept writes without some region, in
+    /// name order.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -92,7 +93,7 @@ impl Metadata {
         query!(self.reader, regions::down())
     }
 
-    /// Declares a region down, so that buckets can be told to go on without it.
+    /// Declares a region down, so that buckets can be set to accept writes without it.
     ///
     /// # Errors
     /// See above.
@@ -102,10 +103,10 @@ impl Metadata {
             .await
     }
 
-    /// Says what a bucket's writes do while a region is down.
+    /// Sets how a bucket's writes behave while a region is down.
     ///
     /// # Errors
-    /// See above; `NoSuchBucket`; `SourceChanged`: the region is up.
+    /// See above; `NoSuchBucket`; `SourceChanged` if the region is up.
     #[boxed]
     pub async fn set_outage(&self, bucket: &str, region: &Region, outage: Outage) -> Result<()> {
         let (bucket, region) = (bucket.to_owned(), region.clone());
@@ -118,10 +119,10 @@ impl Metadata {
         Ok(())
     }
 
-    /// Declares a region up: the writes of all buckets wait for it again.
+    /// Declares a region up, so that the writes of all buckets wait for it again.
     ///
     /// # Errors
-    /// See above, and `SourceChanged`: it is still down, and this may be repeated.
+    /// See above. After `SourceChanged` the region is still down, and the call may be repeated.
     #[boxed]
     pub async fn region_up(&self, region: &Region) -> Result<()> {
         for bucket in self.buckets_with_replication().await? {

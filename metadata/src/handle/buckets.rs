@@ -1,4 +1,4 @@
-//! Buckets and what they are configured with.
+//! Buckets and their configuration.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::queries::buckets;
 
 /// Buckets.
 impl Metadata {
-    /// Makes a bucket, unversioned, that follows `policy`.
+    /// Creates an unversioned bucket that uses `policy`.
     ///
     /// # Errors
     /// `BucketExists`; `NotFound` if there is no such policy; `Unavailable`, `Database`.
@@ -40,16 +40,17 @@ impl Metadata {
         .await
     }
 
-    /// Makes a bucket.
+    /// Creates a bucket.
     ///
     /// # Errors
-    /// As `create_bucket`; `Refused` if the access settings contradict each other; `NotFound` without the account.
+    /// As `create_bucket`; `Refused` if the access settings contradict each other; `NotFound` if
+    /// the account does not exist.
     #[boxed]
     pub async fn make_bucket(&self, create: CreateBucket) -> Result<Bucket> {
         self.run(create).await
     }
 
-    /// Makes a bucket with versions that can be locked, for ever.
+    /// Creates a bucket with object lock permanently enabled.
     ///
     /// # Errors
     /// As `create_bucket`.
@@ -71,7 +72,7 @@ impl Metadata {
         .await
     }
 
-    /// Lets a bucket's versions be locked, for ever, and says what new ones get.
+    /// Enables object lock on a bucket permanently, and sets the default retention of new versions.
     ///
     /// # Errors
     /// `NoSuchBucket`, `VersioningNotEnabled`; `Unavailable`, `Database`, `Corrupt`.
@@ -84,8 +85,8 @@ impl Metadata {
         command!(self, set_object_lock(bucket, default))
     }
 
-    /// Deletes a bucket without versions or markers; its open uploads are aborted, very many or very
-    /// large ones in steps (`expire_uploads`).
+    /// Deletes a bucket that has no versions or delete markers, and aborts its open uploads. Very
+    /// many or very large uploads are removed in later steps (`expire_uploads`).
     ///
     /// # Errors
     /// `NoSuchBucket`, `BucketNotEmpty`; `Unavailable`, `Database`.
@@ -105,17 +106,18 @@ impl Metadata {
         found.ok_or(crate::MetadataError::NoSuchBucket)
     }
 
-    /// Switches versioning on, or suspends it.
+    /// Enables or suspends versioning.
     ///
     /// # Errors
-    /// `NoSuchBucket`; `PreconditionFailed` for `Unversioned` where it was ever on; `HasObjectLock`
-    /// for all but `Enabled`; `Unavailable`, `Database`.
+    /// `NoSuchBucket`; `PreconditionFailed` for `Unversioned` if versioning was ever enabled;
+    /// `HasObjectLock` for any state but `Enabled` if the bucket has object lock; `Unavailable`,
+    /// `Database`.
     #[boxed]
     pub async fn set_versioning(&self, name: &str, versioning: Versioning) -> Result<()> {
         command!(self, set_versioning(name, versioning))
     }
 
-    /// Gives a bucket a quota, or (the default) takes it away. What is there already stays.
+    /// Sets a bucket's quota. The default `Quota` removes it. Existing objects are kept.
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
@@ -137,7 +139,7 @@ impl Metadata {
         self.run(SetAccountQuota { account, quota }).await
     }
 
-    /// An account's quota, and what counts against it.
+    /// Returns an account's quota and usage.
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
@@ -146,8 +148,8 @@ impl Metadata {
         query!(self.reader, account_quota::usage(account))
     }
 
-    /// What counts against a bucket's quota: versions, and their bytes with those of the parts of
-    /// open uploads.
+    /// Returns the usage that counts against a bucket's quota: the number of versions, and the
+    /// bytes of the versions and of the parts of open uploads.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -156,7 +158,7 @@ impl Metadata {
         query!(self.reader, quota::stored(bucket))
     }
 
-    /// The value of a bucket's setting, as the edge wrote it.
+    /// Returns the value of a bucket's setting, as the S3 layer wrote it.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -188,7 +190,7 @@ impl Metadata {
             .await
     }
 
-    /// Gives a bucket's setting a value, or takes it away.
+    /// Sets or removes a bucket's setting.
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
@@ -207,7 +209,7 @@ impl Metadata {
         .await
     }
 
-    /// Buckets whose names begin with `prefix`, after the name `after`, in the order of bytes.
+    /// Returns the buckets whose names begin with `prefix` and follow `after`, in byte order.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -224,7 +226,7 @@ impl Metadata {
         )
     }
 
-    /// The same, of one account.
+    /// Like `buckets`, for the buckets of one account.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

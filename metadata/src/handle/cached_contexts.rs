@@ -68,7 +68,7 @@ impl Metadata {
         })
     }
 
-    /// What is known of the contexts that this handle has returned.
+    /// Returns the validity of the contexts that this handle has returned.
     #[must_use]
     pub fn context_status(&self) -> ContextStatus {
         let assumption = self.assumption.as_deref();
@@ -88,7 +88,8 @@ impl Metadata {
         }
     }
 
-    /// The same handle for clean-up and bookkeeping, which must happen whatever became of the request.
+    /// Returns a handle for cleanup and bookkeeping, which must run whatever the outcome of the
+    /// request.
     pub(super) fn without_assumption(&self) -> Self {
         Self {
             assumption: None,

@@ -43,14 +43,15 @@ impl Metadata {
         self.admits(Need::Reads)
     }
 
-    /// The same for a request that also sends commands.
+    /// Like `admits_read`, for a request that also sends commands.
     #[must_use]
     pub fn admits_write(&self) -> bool {
         self.admits(Need::Writes) && self.admits(Need::Reads)
     }
 
-    /// Whether the leader is in another region, a PUT would now have a transaction of its own, and no condition has failed
-    /// lately. A check before the write then costs a round trip, and is unlikely to spare other writes a delay.
+    /// Returns true if the leader is in another region, a PUT would now get its own transaction,
+    /// and no write condition has failed recently. Checking a condition before the write then costs
+    /// a round trip, and is unlikely to save other writes any delay.
     #[must_use]
     pub fn is_far_and_writes_alone(&self) -> bool {
         let engine = self.inner.engine.with_servers();
@@ -66,7 +67,7 @@ impl Metadata {
 
     fn admits(&self, need: Need) -> bool {
         match &self.inner.engine {
-            // Its queue is bounded, and its commit groups grow with the load.
+            // SQLite's queue is bounded, and its commit groups grow with the load.
             Engine::Sqlite(_) => true,
             Engine::Postgres(engine) => engine.admits(need),
         }

@@ -1,4 +1,4 @@
-//! Whether the clock is trusted, and who says so.
+//! Tracks whether the clock is trusted, and lets an operator confirm it.
 
 use std::time::Duration;
 
@@ -12,35 +12,36 @@ use crate::error::{MetadataError, OpenError};
 /// The setting's key.
 const SETTING: &str = "clock";
 
-/// How long the system may take to say whether its clock is synchronised; it is asked again.
+/// Timeout for the system's report on whether its clock is synchronised. The check is repeated
+/// later.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Whether the clock is trusted: see [`crate::clock_guard`].
 impl Metadata {
-    /// How the clock is now.
+    /// Returns the clock's current status.
     #[must_use]
     pub fn clock_status(&self) -> ClockStatus {
         self.inner.guard.status()
     }
 
-    /// What time it is, for dating things.
+    /// Returns the current time, for timestamps.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.inner.guard.moment().now_ms
     }
 
-    /// By which it is judged whether something is old enough to be deleted. It stands still while the
-    /// clock is not trusted.
+    /// Returns the time used to decide whether data is old enough to be deleted. It does not
+    /// advance while the clock is not trusted.
     #[must_use]
     pub fn trusted_ms(&self) -> u64 {
         self.inner.guard.moment().trusted_ms
     }
 
-    /// Asks the system about its clock where that matters, and records what a restart must know. To be
-    /// called every few seconds by a process that serves.
+    /// Checks whether the system clock is synchronised, if that matters now, and records the state
+    /// that a restart needs. A serving process calls this every few seconds.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`: it is recorded the next time.
+    /// `Unavailable`, `Database`. The next call then records the state.
     #[boxed]
     pub async fn tend_clock(&self) -> Result<ClockStatus> {
         let guard = &self.inner.guard;
@@ -57,10 +58,10 @@ impl Metadata {
         Ok(guard.status())
     }
 
-    /// Trusts what the clock shows now, for a person who has looked.
+    /// Trusts the clock's current time, after an operator has verified it.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`: it is not trusted.
+    /// `Unavailable`, `Database`. The confirmation then has no effect.
     #[boxed]
     pub async fn confirm_clock(&self) -> Result<ClockStatus> {
         let guard = &self.inner.guard;
@@ -70,7 +71,7 @@ impl Metadata {
         Ok(guard.status())
     }
 
-    /// Takes up what an earlier process recorded.
+    /// Loads the clock state that an earlier process recorded.
     pub(super) async fn resume_clock(&self) -> Result<(), OpenError> {
         if self.inner.guard.is_off() {
             return Ok(());

@@ -23,7 +23,7 @@ impl Metadata {
         query!(self.reader, cluster::nodes())
     }
 
-    /// Adds a node, or changes what is known of it.
+    /// Adds or updates a node.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -32,7 +32,7 @@ impl Metadata {
         command!(self, put_node(node))
     }
 
-    /// Forgets a node; whether there was one. None of its drives may be in use any more.
+    /// Removes a node, and returns whether it existed. None of its drives may still be in use.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -50,7 +50,8 @@ impl Metadata {
         query!(self.reader, upgrade::oldest_release())
     }
 
-    /// Whether older releases are locked out. Whatever they would mishandle waits for this.
+    /// Returns whether older releases are locked out. Features that they would mishandle wait for
+    /// this.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -68,8 +69,8 @@ impl Metadata {
         Ok(self.is_upgraded().await? || command!(self, finish_upgrade())?)
     }
 
-    /// Says that a process runs, and which master keys it has; which are in use. To be called every few
-    /// seconds.
+    /// Records that a process is running and which master keys it has. Returns the master keys in
+    /// use. Call this every few seconds.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -120,7 +121,7 @@ impl Metadata {
         command!(self, probe_write(process))
     }
 
-    /// Forgets a process that ends.
+    /// Removes the record of a process that is stopping.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.

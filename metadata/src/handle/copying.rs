@@ -1,4 +1,4 @@
-//! What a region's copy worker asks and tells, and the limits that it keeps to.
+//! The queries and commands of a region's copy worker, and its bandwidth limits.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, Generation, Region};
@@ -14,9 +14,10 @@ use crate::regions::copying::{OwedCopy, OwedList, OwedPage};
 use crate::regions::queries::copying;
 use crate::regions::{BeginCopy, SettleCopy};
 
-/// Copies between regions. All of these answer `Unavailable` and `Database` when the database can't be asked.
+/// Copies between regions. All of these methods fail with `Unavailable` or `Database` if the
+/// database cannot be queried.
 impl Metadata {
-    /// The lists in which this region is owed something.
+    /// Returns the lists that have pending copies to this region.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -32,7 +33,8 @@ impl Metadata {
         Ok(lists)
     }
 
-    /// Up to `limit` blobs of each page in one round trip, and the owners of shared ones in another.
+    /// Returns up to `limit` pending blobs for each page. Takes one round trip, and another for the
+    /// owners of shared blobs.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -79,7 +81,8 @@ impl Metadata {
         Ok(page.into_iter().map(|it| it.0).collect())
     }
 
-    /// Reserves drives for copies before anything is written there, in one transaction; an outcome for each.
+    /// Reserves drives for copies before anything is written to them, in one transaction. Returns
+    /// an outcome for each copy.
     ///
     /// # Errors
     /// See above.
@@ -106,10 +109,11 @@ impl Metadata {
         .await
     }
 
-    /// Makes each copy its blob's placement in its region, unless it has one or the blob is gone, in one transaction.
+    /// Records each copy as its blob's placement in its region, in one transaction. Skips blobs
+    /// that already have a placement there or were deleted.
     ///
     /// # Errors
-    /// See above: it may have happened.
+    /// See above. The change may have been committed despite an error.
     #[boxed]
     pub async fn settle_copies(&self, copies: Vec<SettleCopy>) -> Result<Vec<Switched>> {
         self.run(SettleCopies(copies)).await
@@ -133,7 +137,7 @@ impl Metadata {
         command!(self, set_limit(limit))
     }
 
-    /// Removes a limit; whether there was one.
+    /// Removes a limit, and returns whether it existed.
     ///
     /// # Errors
     /// See above.

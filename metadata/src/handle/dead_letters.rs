@@ -1,4 +1,4 @@
-//! Events that their targets refused.
+//! Dead letters: events that their webhook refused.
 
 use async_recursion::async_recursion as boxed;
 
@@ -10,7 +10,8 @@ use crate::queries::dead_letters;
 
 /// Dead letters.
 impl Metadata {
-    /// Puts an event aside that its target refuses. The oldest beyond `MAX_DEAD_LETTERS` go.
+    /// Stores an event that its webhook refuses. The oldest letters beyond `MAX_DEAD_LETTERS` are
+    /// deleted.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -31,7 +32,7 @@ impl Metadata {
         )
     }
 
-    /// A webhook's letters behind a place, oldest first.
+    /// Returns a webhook's letters that follow the cursor `after`, oldest first.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -57,21 +58,21 @@ impl Metadata {
         query!(self.reader, dead_letters::count(webhook))
     }
 
-    /// Has letters posted again; how many. Of `These` all or none; of all, as many as were there
-    /// when it failed, if it fails.
+    /// Schedules letters to be posted again, and returns their number. `These` applies atomically.
+    /// All letters are processed page by page, so a failure may leave only some of them scheduled.
     ///
     /// # Errors
-    /// `NotFound` if one of `These` is not there; `Unavailable`, `Database`.
+    /// `NotFound` if one of `These` does not exist; `Unavailable`, `Database`.
     #[boxed]
     pub async fn retry_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
         self.order_letters(webhook, letters, LetterOrder::Retry)
             .await
     }
 
-    /// Forgets letters; how many. See [`Self::retry_dead_letters`].
+    /// Deletes letters, and returns their number. See [`Self::retry_dead_letters`].
     ///
     /// # Errors
-    /// `NotFound` if one of `These` is not there; `Unavailable`, `Database`.
+    /// `NotFound` if one of `These` does not exist; `Unavailable`, `Database`.
     #[boxed]
     pub async fn discard_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
         self.order_letters(webhook, letters, LetterOrder::Discard)
@@ -99,8 +100,8 @@ impl Metadata {
         Ok(done)
     }
 
-    /// The first letter behind a place that is to be posted again: never one of a key of which an
-    /// earlier one is to be.
+    /// Returns the first letter after the cursor that is scheduled for a retry. Skips a letter if
+    /// an earlier letter of the same key is also scheduled.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -113,8 +114,8 @@ impl Metadata {
         query!(self.reader, dead_letters::asked(webhook, after))
     }
 
-    /// Says what became of a letter that was posted again. One that was discarded, or asked for anew,
-    /// meanwhile stays as it is.
+    /// Records the result of a letter's retry. Does nothing if the letter was discarded or
+    /// scheduled again in the meantime.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.

@@ -13,7 +13,8 @@ use crate::regions::commands::demand::{
 use crate::regions::demand::{ColdCopy, DemandUsage, ReadReport};
 use crate::regions::queries::demand;
 
-/// Copies on demand in this handle's region. All of these fail with `Unavailable` or `Database` without the database.
+/// Copies on demand in this handle's region. All of these methods fail with `Unavailable` or
+/// `Database` if the database cannot be queried.
 impl Metadata {
     /// Passes a gateway's reads to the region's copy worker.
     ///
@@ -28,14 +29,15 @@ impl Metadata {
     /// Removes and returns up to `limit` reports, the oldest first.
     ///
     /// # Errors
-    /// See above: the reports may be lost.
+    /// See above. The reports may be lost after an error.
     #[boxed]
     pub async fn take_read_reports(&self, limit: usize) -> Result<Vec<ReadReport>> {
         let region = self.region().clone();
         self.run(TakeReports { region, limit }).await
     }
 
-    /// Frees the budget of up to `limit` copies that were promoted, cancelled or deleted; how many.
+    /// Frees the budget of up to `limit` copies that were promoted, cancelled or deleted. Returns
+    /// their number.
     ///
     /// # Errors
     /// See above.
@@ -54,7 +56,8 @@ impl Metadata {
         query!(self.reader, demand::usage())
     }
 
-    /// For each blob its length, or `None` if it needs no copy: it is here, queued, deleted or lost.
+    /// Returns the length of each blob, or `None` for a blob that needs no copy because it is
+    /// already here, queued, deleted or lost.
     ///
     /// # Errors
     /// See above.
@@ -101,7 +104,7 @@ impl Metadata {
     /// Queues those of `blobs` that need a copy and fit into the policy's budget.
     ///
     /// # Errors
-    /// See above: it may be repeated.
+    /// See above. The call is safe to repeat.
     #[boxed]
     pub async fn queue_demand_copies(
         &self,
@@ -121,10 +124,11 @@ impl Metadata {
         .await
     }
 
-    /// Drops copies of a policy; how many. A copy stays unless its region in `holders` has an undamaged full copy.
+    /// Drops copies of a policy, and returns their number. A copy is dropped only if the region
+    /// that `holders` names for it has an undamaged full copy.
     ///
     /// # Errors
-    /// See above: it may be repeated.
+    /// See above. The call is safe to repeat.
     #[boxed]
     pub async fn drop_demand_copies(
         &self,

@@ -1,4 +1,4 @@
-//! What is wanted of drives and workers: see [`crate::drives`].
+//! Operator settings for drives and workers. See [`crate::drives`].
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::DriveId;
@@ -8,9 +8,9 @@ use crate::commands::duty::{forget_strays_of, put_orders, set_duty};
 use crate::drives::{DriveDuty, DriveRecord, OrdersChange, Running, WorkerOrders};
 use crate::queries::duty;
 
-/// What is wanted of drives and workers.
+/// Operator settings for drives and workers.
 impl Metadata {
-    /// All drives that ever were, removed ones too, in the order of their ids.
+    /// Returns all drives, including removed ones, in id order.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -19,8 +19,8 @@ impl Metadata {
         query!(self.reader, duty::records())
     }
 
-    /// Gives a drive another duty if it has one of those in `from`; whether it had. `Removed` is for
-    /// good, and whoever had reserved the drive can't settle on it any more.
+    /// Changes a drive's duty to `to` if its current duty is in `from`, and returns whether it was.
+    /// `Removed` is permanent, and reservations on a removed drive can no longer be settled.
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
@@ -32,7 +32,7 @@ impl Metadata {
         to: DriveDuty,
     ) -> Result<bool> {
         if self.inner.drives.number(drive).is_none() {
-            // Another process has recorded it, such as a worker of another region.
+            // The drive was recorded by another process, such as a worker of another region.
             self.learn_drives().await?;
         }
         let had = command!(self, set_duty(drive, from, to))?;
@@ -40,23 +40,25 @@ impl Metadata {
             && to == DriveDuty::Removed
             && let Err(error) = self.forget_strays_of(drive).await
         {
-            // The drive is removed all the same. Who looks for what it had forgets them later.
+            // The drive is removed regardless. The later scan for its fragments clears these
+            // records.
             tracing::warn!(%error, %drive, "can't clear the records of orphans on a removed drive yet");
         }
         Ok(had)
     }
 
-    /// Forgets strays and reservations on a removed drive, where nobody can delete any more.
+    /// Deletes the records of strays and reservations on a removed drive, whose files can no longer
+    /// be deleted.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`: some may be left, and it may be repeated.
+    /// `Unavailable`, `Database`. Some records may remain, and the call is safe to repeat.
     #[boxed]
     pub async fn forget_strays_of(&self, drive: DriveId) -> Result<()> {
         while command!(self, forget_strays_of(drive))? {}
         Ok(())
     }
 
-    /// Which transactions are under way now: see [`Running`].
+    /// Returns the range of transactions that are running now. See [`Running`].
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -65,7 +67,7 @@ impl Metadata {
         query!(self.reader, duty::running())
     }
 
-    /// Remembers what an operator told the workers of one name.
+    /// Stores an operator's settings for the workers with one name.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -74,7 +76,7 @@ impl Metadata {
         command!(self, put_orders(orders))
     }
 
-    /// What operators told workers, by name.
+    /// Returns the operators' settings for workers, in name order.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.

@@ -8,8 +8,9 @@ use crate::queries::found::many;
 
 /// Many objects at once.
 impl Metadata {
-    /// The current objects of up to 1000 keys, in no order, by one statement. An object comes with its slice if it has
-    /// only one, of at most `max_len` bytes and in this region.
+    /// Returns the current objects of up to 1000 keys, in no particular order, using one statement.
+    /// An object comes with its slice if it has only one, and that slice is in this region and at
+    /// most `max_len` bytes long.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

@@ -13,7 +13,8 @@ use crate::groups::{CommitGroup, GROUP_KEY, Group, GroupState, GroupWrite};
 use crate::model::BucketId;
 use crate::tables::group_writes;
 
-/// Atomic groups. All of these answer `Unavailable` and `Database` when the database can't be asked.
+/// Atomic groups. All of these methods fail with `Unavailable` or `Database` if the database cannot
+/// be queried.
 impl Metadata {
     /// Opens a group, and returns its id.
     ///
@@ -26,10 +27,10 @@ impl Metadata {
         Ok(group)
     }
 
-    /// Stages in a group what [`Metadata::put_object`] would do at once.
+    /// Stages a [`Metadata::put_object`] in a group.
     ///
     /// # Errors
-    /// As that, and `NoSuchGroup`, `GroupFull`.
+    /// As `put_object`, and `NoSuchGroup`, `GroupFull`.
     #[boxed]
     pub async fn stage_put(&self, group: Uuid, write: PutObject) -> Result<Published> {
         if let Some(blob) = &write.blob {
@@ -38,28 +39,29 @@ impl Metadata {
         self.run(Staged { group, write }).await
     }
 
-    /// Stages in a group what [`Metadata::copy_object`] would do at once.
+    /// Stages a [`Metadata::copy_object`] in a group.
     ///
     /// # Errors
-    /// As that, and `NoSuchGroup`, `GroupFull`.
+    /// As `copy_object`, and `NoSuchGroup`, `GroupFull`.
     #[boxed]
     pub async fn stage_copy(&self, group: Uuid, write: CopyObject) -> Result<Published> {
         self.run(Staged { group, write }).await
     }
 
-    /// Stages in a group what [`Metadata::complete_upload`] would do at once.
+    /// Stages a [`Metadata::complete_upload`] in a group.
     ///
     /// # Errors
-    /// As that, and `NoSuchGroup`, `GroupFull`.
+    /// As `complete_upload`, and `NoSuchGroup`, `GroupFull`.
     #[boxed]
     pub async fn stage_complete(&self, group: Uuid, write: CompleteUpload) -> Result<Published> {
         self.run(Staged { group, write }).await
     }
 
-    /// Stages in a group what [`Metadata::delete_object`] would do at once.
+    /// Stages a [`Metadata::delete_object`] in a group.
     ///
     /// # Errors
-    /// As that, and `NoSuchGroup`, `GroupFull`; `NoSuchVersion` if it names a version.
+    /// As `delete_object`, and `NoSuchGroup`, `GroupFull`; `NoSuchVersion` if the write names a
+    /// version.
     #[boxed]
     pub async fn stage_delete(&self, group: Uuid, write: DeleteObject) -> Result<DeleteOutcome> {
         self.run(Staged { group, write }).await
@@ -87,7 +89,7 @@ impl Metadata {
         }
     }
 
-    /// How a group stands.
+    /// Returns a group's state.
     ///
     /// # Errors
     /// `NoSuchGroup`.

@@ -1,4 +1,4 @@
-//! Keeping house: sweeping, folding, expiry, the change log.
+//! Maintenance: the garbage sweep, folding of usage deltas, expiry, and the change log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,9 +21,10 @@ use crate::model::{
 use crate::queries::{housekeeping, totals};
 use crate::tables::debts;
 
-/// Keeping house.
+/// Maintenance.
 impl Metadata {
-    /// Records what readers found wanting, where the placement still says what they saw.
+    /// Records the missing or damaged fragments that readers found, provided that the placement is
+    /// unchanged since the read.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -34,7 +35,7 @@ impl Metadata {
         self.run(report).await
     }
 
-    /// Debts in the order of blob, region, generation and index, after one of them.
+    /// Returns the debts that follow `after`, ordered by blob, region, generation and index.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -56,7 +57,8 @@ impl Metadata {
         .await
     }
 
-    /// Garbage that this region's sweeper may look at now, oldest first, after one of them.
+    /// Returns the garbage that is due for this region's sweeper, oldest first, starting after
+    /// `after`.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -67,8 +69,9 @@ impl Metadata {
         Ok(ours.map(|(garbage, _)| garbage).collect())
     }
 
-    /// The same with garbage whose grace ends within so many milliseconds; below zero: without that
-    /// whose grace ended since. Also of other regions, which sweep it themselves: whether it is this one's.
+    /// Like `due_garbage`, but also returns garbage whose grace period ends within `sooner_ms`. A
+    /// negative value extends the grace period instead. Includes the garbage of other regions,
+    /// which sweep it themselves. The flag says whether an entry belongs to this region.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -104,8 +107,9 @@ impl Metadata {
         Ok(rows.map(|(blob, _)| blob).collect())
     }
 
-    /// Asks for a blob's bytes. `Dead` is for ever, and may be asked again until the sweep is
-    /// finished. `Referenced`: somebody refers to it, or its garbage is not due yet.
+    /// Tries to declare a blob dead, so that its fragments can be deleted. `Dead` is permanent, and
+    /// is returned again until the sweep is finished. `Referenced` means that the blob is still
+    /// referenced, or that its garbage is not due yet.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -115,9 +119,10 @@ impl Metadata {
         Ok(begun.await?.remove(&blob).unwrap_or(SweepOutcome::Unknown))
     }
 
-    /// The same for many blobs in one transaction, and for those whose grace ends within `sooner_ms`. Below zero:
-    /// whose grace ended so long ago. A blob that belonged to one of the versions `being_read` is not due. The caller
-    /// knows that no other read in progress is older than the removal.
+    /// Like `begin_sweep`, for many blobs in one transaction. Blobs whose grace period ends within
+    /// `sooner_ms` count as due, and a negative value extends the grace period. A blob that
+    /// belonged to one of the versions in `being_read` is not due. The caller must know that no
+    /// other running read began before the removal.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -155,7 +160,7 @@ impl Metadata {
         Ok(outcomes)
     }
 
-    /// Says that a dead blob's fragments are gone (in this handle's region).
+    /// Records that a dead blob's fragments in this handle's region were deleted.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -164,7 +169,7 @@ impl Metadata {
         self.finish_sweeps([garbage.blob].into()).await
     }
 
-    /// The same for many blobs in one transaction.
+    /// Like `finish_sweep`, for many blobs in one transaction.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -183,9 +188,9 @@ impl Metadata {
         self.without_assumption().run(Condemn(blob)).await
     }
 
-    /// Aborts abandoned uploads, removes the next rows of what ended uploads and removed objects have
-    /// left behind, and forgets uploads that ended long ago; how many uploads that was about. While
-    /// it is not 0 there may be more.
+    /// Aborts abandoned uploads, removes the next rows left by ended uploads and removed objects,
+    /// and deletes the records of uploads that ended long ago. Returns the number of uploads
+    /// processed. More work may remain unless that is 0.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -194,7 +199,7 @@ impl Metadata {
         self.run(ExpireUploads { limit }).await
     }
 
-    /// Forgets old outcomes and old ids; how many.
+    /// Deletes old outcome rows and old blob ids. Returns their number.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -213,7 +218,7 @@ impl Metadata {
         self.run(ReclaimHeads { limit }).await
     }
 
-    /// Folds appended deltas into the totals; how many.
+    /// Folds appended usage deltas into the totals. Returns their number.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -232,7 +237,7 @@ impl Metadata {
         self.totals_up_to(MOST_COUNTED).await
     }
 
-    /// The same with another limit.
+    /// Like `totals`, with each queue counted up to `most`.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -241,7 +246,7 @@ impl Metadata {
         query!(self.reader, totals::totals(most))
     }
 
-    /// What a bucket has.
+    /// Returns a bucket's usage.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -250,7 +255,7 @@ impl Metadata {
         query!(self.reader, housekeeping::bucket_usage(bucket))
     }
 
-    /// What the first `limit` buckets have, by name and in the order of names.
+    /// Returns the name and usage of the first `limit` buckets, in name order.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -271,10 +276,11 @@ impl Metadata {
         )
     }
 
-    /// Finds out what became of an attempt, and makes sure that it stays so.
+    /// Determines the outcome of an attempt and makes that outcome final.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`: nothing is known then, and it may be asked again.
+    /// `Unavailable`, `Database`. The outcome is then still unknown, and the call is safe to
+    /// repeat.
     #[boxed]
     pub async fn resolve(&self, op: OpId) -> Result<Resolved> {
         self.run(Resolve { op }).await

@@ -193,8 +193,9 @@ impl Metadata {
         query!(self.reader(Lookup), keys::last_use(access_key))
     }
 
-    /// Notes that a key has authenticated a request. At most once in [`crate::identity::KEY_USE_INTERVAL`] for each
-    /// key, that is written in the background. A failed write is not retried.
+    /// Records that a key has authenticated a request. The record is written in the background, at
+    /// most once per [`crate::identity::KEY_USE_INTERVAL`] for each key. A failed write is not
+    /// retried.
     pub fn record_key_use(&self, access_key: &str, service: &'static str) {
         let used_ms = self.now_ms();
         if !self.inner.key_uses.claim(access_key, used_ms) {

@@ -83,13 +83,13 @@ impl Metadata {
         command!(self, begin_phase(import))
     }
 
-    /// One step of the phases `Locking` and `Stopping`. Returns whether more remain.
+    /// Runs one step of the phase `Locking` or `Stopping`. Returns whether more steps remain.
     #[boxed]
     pub async fn clean_up_import(&self, import: &Import) -> Result<bool> {
         self.run(CleanUp(import.clone())).await
     }
 
-    /// The state of those `keys` that have one.
+    /// Returns the import state of those `keys` that have one.
     #[boxed]
     pub async fn import_states(
         &self,
@@ -99,7 +99,7 @@ impl Metadata {
         query!(self.snapshot, overrides::states(bucket, keys))
     }
 
-    /// The state of the version of an id, or of the current one.
+    /// Returns the import state of the version with `id`, or of the current version.
     #[boxed]
     pub async fn import_version(
         &self,
@@ -139,7 +139,7 @@ impl Metadata {
         self.run(RecordAtFinish { bucket, digests }).await
     }
 
-    /// Those `digests` that [`Self::record_at_finish`] was given.
+    /// Returns those `digests` that were recorded by [`Self::record_at_finish`].
     #[boxed]
     pub async fn recorded_at_finish(
         &self,
@@ -198,7 +198,7 @@ impl Metadata {
         query!(self.reader, earlier_tags::read(own))
     }
 
-    /// The bucket's settings when both sides last agreed.
+    /// Returns the bucket's settings as of the last time that the source and this store agreed.
     #[boxed]
     pub async fn import_settings(&self, bucket: BucketId) -> Result<SeenSettings> {
         query!(self.reader, seen::settings(bucket))
@@ -223,7 +223,8 @@ impl Metadata {
         query!(self.reader, jobs::uncompared_key(&route))
     }
 
-    /// Orders the sync that carries out an operator's choices. A running sync starts again with its options.
+    /// Starts the sync that applies an operator's choices. A running sync restarts and keeps its
+    /// options.
     #[boxed]
     pub async fn apply_import_choices(&self, bucket: BucketId) -> Result<()> {
         while let Some(mut import) = self.imports(Some(bucket)).await?.pop() {
@@ -248,7 +249,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// Those `keys` that are decided here, and those `prefixes` under which a key is.
+    /// Returns those `keys` that have a local version or an override, and those `prefixes` that
+    /// contain such a key.
     #[boxed]
     pub async fn import_touched(
         &self,

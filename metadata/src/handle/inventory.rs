@@ -1,4 +1,4 @@
-//! What an inventory asks.
+//! The command with which the inventory checks a fragment that it found on a drive.
 
 use async_recursion::async_recursion as boxed;
 
@@ -6,8 +6,8 @@ use super::{Metadata, Result};
 use crate::inventory::{FoundVerdict, NoteFound};
 
 impl Metadata {
-    /// Asks what a fragment is that no placement is known to want where it was found. One that
-    /// nothing needs is noted as a stray.
+    /// Classifies a fragment that was found on a drive where no placement is known to expect it. A
+    /// fragment that is not needed is recorded as a stray.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

@@ -1,4 +1,4 @@
-//! The journal on the drives, and images.
+//! The metadata journal on the drives, and images (complete copies) of the metadata.
 
 use std::time::{Duration, Instant};
 
@@ -15,48 +15,49 @@ use crate::engine::journaling::JournalChange;
 use crate::image::{About, ImageError, dump};
 use crate::journal::{JournalConfig, JournalSize, JournalStatus};
 
-/// Chunks of an image that wait to be taken.
+/// Number of an image's chunks that are buffered for the receiver.
 const CHUNKS: usize = 4;
 const POLL: Duration = Duration::from_millis(50);
 /// Time for an image of some tens of GB on a hard disk.
 const IMAGE_LIMIT: Duration = Duration::from_secs(600);
 
-/// An image that is being taken: its bytes in chunks, and how it ended. It is whole only if it
-/// ended well.
+/// An image that is being written, as a stream of chunks and a final result. The image is complete
+/// only if that result is `Ok`.
 pub struct ImageStream {
     /// The bytes, in order.
     pub chunks: mpsc::Receiver<Bytes>,
-    /// How it ended.
+    /// The result of writing the image.
     pub done: JoinHandle<Result<(), ImageError>>,
 }
 
 /// The journal.
 impl Metadata {
-    /// Keeps a journal of the embedded database from now on: see [`crate::journal`]. What was
-    /// committed before is in the image that it begins with.
+    /// Starts the journal of the embedded database. See [`crate::journal`]. Earlier commits are in
+    /// the image with which the journal begins.
     ///
     /// # Errors
-    /// Why it can't, in words for an operator: then nothing must be served. Too few drives are no error: the journal is
-    /// stopped, and refuses commits until there are enough.
+    /// The reason, as a message for an operator. The process must not serve after an error. Too few
+    /// drives are not an error: the journal is then stopped, and refuses commits until there are
+    /// enough.
     #[boxed]
     pub async fn keep_journal(&self, config: JournalConfig) -> Result<(), String> {
         self.inner.engine.keep_journal(config).await
     }
 
-    /// How the journal is; `None` where none is kept.
+    /// Returns the journal's status, or `None` if there is no journal.
     #[must_use]
     pub fn journal_status(&self) -> Option<JournalStatus> {
         self.inner.engine.journal_status()
     }
 
-    /// Has the journal's damaged files on a drive replaced. The journal is degraded until then, if the drive holds
-    /// it. Does nothing where no journal is kept.
+    /// Requests that the journal's damaged files on a drive be replaced. If the drive holds the
+    /// journal, the journal is degraded until then. Does nothing if there is no journal.
     pub fn report_journal_damage(&self, drive: DriveId, damage: String) {
         self.inner.engine.report_journal_damage(drive, damage);
     }
 
-    /// Gives the journal another size, and waits up to `limit` until it has reached it. It grows in the background after that.
-    /// Does nothing where no journal is kept.
+    /// Resizes the journal, and waits up to `limit` for it to reach the new size. After that it
+    /// continues to grow in the background. Does nothing if there is no journal.
     #[boxed]
     pub async fn resize_journal(&self, size: JournalSize, limit: Duration) {
         // The status says why a journal is stopped.
@@ -65,12 +66,12 @@ impl Metadata {
             .await;
     }
 
-    /// Takes the operator's word that `drive` will not return, and lets a journal that is stopped continue without it.
-    /// Drives that are open but not recorded yet get the journal first. The word lasts until the drive works again,
-    /// or the process ends.
+    /// Records the operator's declaration that `drive` will not return, and lets a stopped journal
+    /// continue without it. Drives that are open but not recorded yet get the journal first. The
+    /// declaration lasts until the drive works again or the process ends.
     ///
     /// # Errors
-    /// Why the journal is still stopped.
+    /// The reason why the journal is still stopped.
     #[boxed]
     pub async fn continue_journal_without(&self, drive: DriveId) -> Result<(), String> {
         let change = JournalChange::DeclareLost(drive);
@@ -95,8 +96,9 @@ impl Metadata {
         Ok(true)
     }
 
-    /// Moves SQLite's journal off a drive that is about to be removed, if another drive can take it. Returns false if the
-    /// move continues after `limit`. One caller at a time.
+    /// Moves SQLite's journal off a drive that is about to be removed, if another drive can take
+    /// it. Returns false if the move is still running after `limit`. Must not be called
+    /// concurrently.
     #[boxed]
     pub async fn move_journal_off(&self, drive: DriveId, limit: Duration) -> bool {
         let board = match &self.inner.engine {
@@ -114,7 +116,8 @@ impl Metadata {
         !is_moving()
     }
 
-    /// Takes an image of everything that was committed before, as the backup `backup` if it is one.
+    /// Starts an image of everything that has been committed so far. `backup` is the backup's id,
+    /// if the image is for one.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.

@@ -13,9 +13,9 @@ use crate::queries::leases;
 
 /// Leases of workers.
 impl Metadata {
-    /// A handle whose every command happens only while the fence's lease is of the generation that
-    /// is held when the command is sent; else it is answered `LeaseLost`, and nothing is changed.
-    /// Queries are answered as ever.
+    /// Returns a handle whose commands are fenced by a lease. A command runs only if the lease
+    /// still has the generation that was held when the command was sent. Otherwise it fails with
+    /// `LeaseLost` and changes nothing. Queries are not affected.
     #[must_use]
     pub fn under(&self, fence: &Fence) -> Self {
         Self {
@@ -29,8 +29,8 @@ impl Metadata {
         }
     }
 
-    /// The generation of the lease that this handle is under, which goes with what is done beside the
-    /// metadata; `None` for a handle under none.
+    /// Returns the generation of this handle's lease, which accompanies operations outside the
+    /// metadata. Returns `None` for a handle without a lease.
     ///
     /// # Errors
     /// `LeaseLost`.
@@ -44,8 +44,8 @@ impl Metadata {
         }
     }
 
-    /// Makes sure that the next taking of a lease has a generation above `seen`: a restored database may
-    /// have forgotten some. Whoever holds a lower one loses it.
+    /// Ensures that the next holder of a lease gets a generation above `seen`, because a restored
+    /// database may have lost later generations. A holder with a lower generation loses the lease.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -54,26 +54,26 @@ impl Metadata {
         command!(self, raise_lease(name, seen))
     }
 
-    /// Whether what can't be fenced may be begun now: see [`Fence::is_good`]. Always, for a handle
-    /// that is under none.
+    /// Returns whether an action that cannot be fenced may begin now. See [`Fence::is_good`].
+    /// Always true for a handle without a lease.
     #[must_use]
     pub fn may_act(&self) -> bool {
         self.fence.as_ref().is_none_or(Fence::is_good)
     }
 
-    /// Whether no other process can work over the same database.
+    /// Returns whether the database is embedded, so that no other process can use it.
     #[must_use]
     pub fn is_embedded(&self) -> bool {
         self.inner.engine.is_embedded()
     }
 
-    /// Keeps everybody else from the metadata for as long as the answer is kept, and ends the leases
-    /// of those that were there before. `None` for the embedded database, which only one process can
-    /// open.
+    /// Locks all other processes out of the metadata for as long as the returned guard lives, and
+    /// ends the leases of earlier processes. Returns `None` for the embedded database, which only
+    /// one process can open.
     ///
     /// # Errors
-    /// `InUse` and `InUseByCluster` where others live, after a wait that is long enough for one that was
-    /// killed.
+    /// `InUse` or `InUseByCluster` if other processes are running. The error comes after a wait
+    /// that is long enough for a killed process to disappear.
     pub fn serve_alone(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
         Box::pin(async {
             let alone = self.inner.engine.serve(Sharing::Alone).await?;
@@ -87,20 +87,20 @@ impl Metadata {
         })
     }
 
-    /// The same for a process of a cluster, which has the metadata together with the others: only a
-    /// server that wants it alone is kept out.
+    /// Like `serve_alone`, for a process of a cluster, which shares the metadata with the others.
+    /// Only a standalone server is locked out.
     ///
     /// # Errors
-    /// `InUse` where such a server lives.
+    /// `InUse` if a standalone server is running.
     pub fn serve_together(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
         Box::pin(self.inner.engine.serve(Sharing::Together))
     }
 
-    /// Takes a lease that nobody holds, or keeps one. On PostgreSQL it waits for the changes that
-    /// the one before has under way.
+    /// Takes a free lease, or keeps one that this process holds. On PostgreSQL it waits for the
+    /// previous holder's running commands.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`. After `OutcomeUnknown` it can be requested again.
+    /// `Unavailable`, `Database`. After `OutcomeUnknown` the lease can be requested again.
     #[boxed]
     pub async fn take_lease(&self, take: TakeLease) -> Result<LeaseAnswer> {
         self.inner
@@ -109,8 +109,8 @@ impl Metadata {
             .await
     }
 
-    /// Renews all leases of a holder; which ones, with their generations. Those that are not among
-    /// them it has lost.
+    /// Renews all leases of a holder, and returns their names and generations. The holder has lost
+    /// any lease that is not in the result.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -128,16 +128,16 @@ impl Metadata {
             .await
     }
 
-    /// Gives up all leases of a holder, so that another need not wait for their end.
+    /// Releases all leases of a holder, so that other processes need not wait for them to expire.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`: then they end by themselves.
+    /// `Unavailable`, `Database`. The leases then expire normally.
     #[boxed]
     pub async fn end_leases(&self, holder: Uuid) -> Result<()> {
         self.end_leases_of(Some(holder)).await
     }
 
-    /// `None`: those of everybody.
+    /// Ends the leases of `holder`, or of all processes if it is `None`.
     async fn end_leases_of(&self, holder: Option<Uuid>) -> Result<()> {
         self.inner
             .engine
@@ -145,9 +145,9 @@ impl Metadata {
             .await
     }
 
-    /// Ends the leases that processes held which had the embedded database before this one: it is
-    /// this one's alone now, so they are gone. A shared database may have others, and there it does
-    /// nothing.
+    /// Ends the leases of the processes that used the embedded database before this one. This
+    /// process now has exclusive access, so they are gone. Does nothing on a shared database, where
+    /// other holders may be alive.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -159,7 +159,7 @@ impl Metadata {
         self.end_leases_of(None).await
     }
 
-    /// All leases that ever were, by name.
+    /// Returns all leases, including ended ones, in name order.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

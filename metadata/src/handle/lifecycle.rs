@@ -1,4 +1,5 @@
-//! Lifecycle: rules, what is due, and the walk over what was there before them.
+//! Lifecycle: the rules, the versions and uploads that are due, and the walk that sets the due
+//! times of rows older than the rules.
 
 use std::sync::Arc;
 
@@ -18,13 +19,13 @@ use crate::queries::{buckets, lifecycle};
 
 /// Lifecycle.
 impl Metadata {
-    /// How long a day is to lifecycle rules.
+    /// Returns the length of a day in lifecycle rules.
     #[must_use]
     pub fn lifecycle_day(&self) -> LifecycleDay {
         self.inner.rules.day()
     }
 
-    /// Gives a bucket other lifecycle rules, or takes them away.
+    /// Replaces or removes a bucket's lifecycle rules.
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
@@ -38,7 +39,7 @@ impl Metadata {
         .await
     }
 
-    /// A bucket's lifecycle rules as the edge wrote them.
+    /// Returns a bucket's lifecycle rules as the S3 layer wrote them.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -47,8 +48,8 @@ impl Metadata {
         query!(self.reader, buckets::setting(bucket, SETTING))
     }
 
-    /// The rules that are enabled, if there are some; those of a bucket that was read before are
-    /// remembered.
+    /// Returns a bucket's enabled rules, if it has any. Rules that were read before come from a
+    /// cache.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -65,7 +66,8 @@ impl Metadata {
         query!(self.reader, lifecycle::rules(bucket))
     }
 
-    /// Versions that lifecycle is to look at now, the longest due first, after one of them.
+    /// Returns the versions that are due for a lifecycle check, earliest due time first, starting
+    /// after `after`.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -81,7 +83,8 @@ impl Metadata {
         )
     }
 
-    /// Uploads that lifecycle is to look at now, the longest due first, after one of them.
+    /// Returns the uploads that are due for a lifecycle check, earliest due time first, starting
+    /// after `after`.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -97,10 +100,11 @@ impl Metadata {
         )
     }
 
-    /// Looks at what is due, and does what the rules that hold now say of it as it is now.
+    /// Applies the current rules to the current state of a version or upload that is due.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`: it is still due, and may be asked again.
+    /// `Unavailable`, `Database`, `Corrupt`. The entry then stays due, and the call is safe to
+    /// repeat.
     #[boxed]
     pub async fn examine_lifecycle(&self, due: DueLifecycle) -> Result<LifecycleTurn> {
         match due.subject {
@@ -123,7 +127,8 @@ impl Metadata {
         }
     }
 
-    /// Dates one page of what was there before a bucket's rules; `None` when there is no more.
+    /// Sets the due times of one page of versions or uploads that are older than their bucket's
+    /// rules. Returns `None` when no walk is pending.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -135,7 +140,8 @@ impl Metadata {
         .await
     }
 
-    /// Has everything dated anew whose dates are of days of another length; in how many buckets.
+    /// Restarts the walks of all buckets whose due times were computed with a different day length.
+    /// Returns the number of those buckets.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -144,7 +150,7 @@ impl Metadata {
         self.run(RestartWalks).await
     }
 
-    /// How much waits, up to a bound.
+    /// Counts the pending lifecycle work, up to a limit.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -154,7 +160,7 @@ impl Metadata {
     }
 }
 
-/// 62 random bits with a bit before them, so that it fits a BIGINT and is never 0.
+/// Returns 62 random bits with a leading 1 bit, so that the number fits a BIGINT and is never 0.
 fn new_generation() -> u64 {
     let random = Uuid::new_v4().as_u64_pair().1;
     (random & (u64::MAX >> 2)) | (1 << 62)

@@ -23,13 +23,13 @@ use crate::regions::tables::copies;
 
 /// Links.
 impl Metadata {
-    /// All links, or the one of a name.
+    /// Returns all links, or only the one with the given name.
     #[boxed]
     pub async fn links(&self, only: Option<&str>) -> Result<Vec<Link>> {
         query!(self.reader, registry::list(only))
     }
 
-    /// `None` if this process lacks the master key.
+    /// Decrypts a link's secret. Returns `None` if this process lacks the master key.
     #[must_use]
     pub fn link_secret(&self, link: &Link) -> Option<String> {
         registry::open_secret(&self.inner.secrets, link)
@@ -66,7 +66,7 @@ impl Metadata {
         query!(self.reader, routes::list(only))
     }
 
-    /// The same with their backlogs.
+    /// Like `routes`, with each route's backlog.
     #[boxed]
     pub async fn route_statuses(&self, only: Option<BucketId>) -> Result<Vec<RouteStatus>> {
         query!(self.snapshot, status::of_routes(only))
@@ -184,13 +184,13 @@ impl Metadata {
         self.run(RouteChange::Compare(route, kind)).await
     }
 
-    /// Makes up to 10,000 keys due that are set aside.
+    /// Schedules an immediate retry for up to 10,000 keys that were set aside.
     #[boxed]
     pub async fn retry_route(&self, route: Uuid) -> Result<()> {
         self.run(RouteChange::Retry(route)).await
     }
 
-    /// Records why a destination takes nothing, or that it does again.
+    /// Records the error with which a destination refuses all writes. `None` clears it.
     #[boxed]
     pub async fn set_route_error(&self, route: Uuid, error: Option<String>) -> Result<()> {
         self.run(RouteChange::SetError(route, error)).await
@@ -217,7 +217,8 @@ impl Metadata {
         self.run(QueueCompared(route)).await
     }
 
-    /// Where a comparison continues to list the destination, once all keys here are queued. Empty at first.
+    /// Returns the cursor at which a comparison continues to list the destination, once all local
+    /// keys are queued. The cursor is empty at first.
     #[boxed]
     pub async fn destination_cursor(&self, route: Uuid) -> Result<Option<Vec<u8>>> {
         query!(self.reader, extra_keys::cursor(&route))
@@ -241,7 +242,7 @@ impl Metadata {
         .await
     }
 
-    /// The keys that have waited longest. None once the route's rules have changed.
+    /// Returns the keys that have waited longest, or no keys if the route's rules have changed.
     #[boxed]
     pub async fn due_keys(&self, route: &Route, limit: usize) -> Result<Vec<QueuedKey>> {
         query!(self.reader, queue::due(route, limit))

@@ -22,7 +22,7 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn mark_records(&self) -> Result<Option<MarkRecords>> {
-        // Only a query that begins after the promotion was found can replace that knowledge.
+        // Only a query that begins after the promotion was detected may clear the flag.
         let found = self.found_promoted().filter(|it| it.load(Ordering::SeqCst));
         let records = query!(self.reader, marks::records())?;
         *self.inner.hold.write() = records.as_ref().and_then(|it| it.hold);
@@ -41,8 +41,9 @@ impl Metadata {
         command!(self, name_epoch())
     }
 
-    /// Issues the next counters of some drives, and notes those that are behind. Whether each request was
-    /// granted: only then may its counter be written to the drive.
+    /// Issues the next counters of some drives, and records which drives are behind. Returns
+    /// whether each request was granted. A counter may be written to its drive only if it was
+    /// granted.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -64,7 +65,8 @@ impl Metadata {
         command!(self, acknowledge_marks(epoch, counters))
     }
 
-    /// Enters the reconcile state if `mark` is of this epoch and was never issued. Whether it did.
+    /// Enters the reconcile state if `mark` belongs to this epoch and was never issued. Returns
+    /// whether the state was entered.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -73,7 +75,8 @@ impl Metadata {
         command!(self, note_rollback(drive, mark))
     }
 
-    /// Begins a new epoch with this number, unless the claim has changed since `seen`. Whether it did.
+    /// Begins a new epoch with this number. Returns false, without a change, if the claim has
+    /// changed since `seen`.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -82,8 +85,8 @@ impl Metadata {
         self.decide_claim(seen, Some(number)).await
     }
 
-    /// Records that the drives belong to another database, unless the claim has changed since `seen`. Whether
-    /// it did.
+    /// Records that the drives belong to another database. Returns false, without a change, if the
+    /// claim has changed since `seen`.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -107,7 +110,8 @@ impl Metadata {
         command!(self, force_claim())
     }
 
-    /// Records that a drive that was behind since then has been compared with the placements.
+    /// Records that a drive, which has been behind since `behind_since_ms`, was compared with the
+    /// placements.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -116,8 +120,8 @@ impl Metadata {
         command!(self, note_compared(drive, behind_since_ms))
     }
 
-    /// The first of the `count` blobs that this region has before `end`: where a walk from the newest to the
-    /// oldest continues. `None` if it has none.
+    /// Returns the first of the `count` blobs in this region that precede `end`, or `None` if there
+    /// are none. A walk from the newest blob to the oldest continues there.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.

@@ -38,8 +38,9 @@ impl Metadata {
         self.run(PostTasks(self.poster(worker)?, tasks)).await
     }
 
-    /// Collects the finished tasks of `worker`, and takes back the oldest unclaimed one and those whose claim has
-    /// expired. A posted task that the result does not name is the caller's to do.
+    /// Collects the finished tasks of `worker`. Also takes back the oldest unclaimed task, and the
+    /// tasks whose claim has expired. The caller must run any posted task that the result does not
+    /// name.
     ///
     /// # Errors
     /// As [`Metadata::post_tasks`].
@@ -48,7 +49,8 @@ impl Metadata {
         self.run(CollectTasks(self.poster(worker)?, None)).await
     }
 
-    /// The same for [`COPY_WORKER`], but takes back the unclaimed tasks up to the number `last`.
+    /// Like `collect_tasks`, for [`COPY_WORKER`]. Takes back the unclaimed tasks up to the number
+    /// `last`.
     ///
     /// # Errors
     /// As [`Metadata::post_tasks`].
@@ -67,7 +69,7 @@ impl Metadata {
         self.claim_from(self.inner.region.as_str()).await
     }
 
-    /// The same for copies to this region.
+    /// Like `claim_task`, for copies to this region.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.

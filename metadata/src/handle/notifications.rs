@@ -1,4 +1,4 @@
-//! Webhooks, what buckets want to be told of, and readers of the change log.
+//! Webhooks, the notification rules of buckets, and consumers of the change log.
 
 use async_recursion::async_recursion as boxed;
 
@@ -16,7 +16,8 @@ use crate::queries::notifications;
 
 /// Webhooks and notifications.
 impl Metadata {
-    /// Makes a webhook; its number. It is told of what is committed from now on.
+    /// Creates a webhook and returns its number. The webhook is notified of changes committed from
+    /// now on.
     ///
     /// # Errors
     /// `Exists`; `Unavailable`, `Database`.
@@ -34,8 +35,8 @@ impl Metadata {
         query!(self.reader, notifications::webhooks())
     }
 
-    /// Removes a webhook and what waits for it. `Some`: a bucket that still sends events to it, and
-    /// nothing was removed.
+    /// Deletes a webhook and its pending events. If a bucket still sends events to the webhook,
+    /// deletes nothing and returns that bucket's name.
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
@@ -44,10 +45,11 @@ impl Metadata {
         command!(self, delete_webhook(name))
     }
 
-    /// Gives a bucket other rules, or none. Every change that is committed after this has returned
-    /// follows them, and none that was committed before it began. With `test` each webhook is sent a
-    /// message in the name of that request. The answer names the webhooks that are not there: if
-    /// there are some, nothing was changed.
+    /// Replaces or removes a bucket's notification rules. The new rules apply to every change
+    /// committed after this call returns, and to no change committed before it began. If `test` is
+    /// set, each webhook gets a test message with that request id.
+    ///
+    /// Returns the webhooks that do not exist. If there are any, nothing was changed.
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
@@ -66,7 +68,7 @@ impl Metadata {
         .await
     }
 
-    /// What a bucket wants to be told of.
+    /// Returns a bucket's notification rules.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -84,7 +86,8 @@ impl Metadata {
         query!(self.reader, notifications::current())
     }
 
-    /// The rules of a number that a row of the change log carries. They never change.
+    /// Returns the rules with the number that a row of the change log carries. Numbered rules never
+    /// change.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -93,7 +96,7 @@ impl Metadata {
         query!(self.reader, notifications::numbered(number))
     }
 
-    /// Messages that a webhook is yet to be sent, oldest first.
+    /// Returns a webhook's pending test messages, oldest first.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -105,7 +108,7 @@ impl Metadata {
         )
     }
 
-    /// Says that a message was delivered.
+    /// Records that a message was delivered.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -117,7 +120,7 @@ impl Metadata {
 
 /// Readers of the change log.
 impl Metadata {
-    /// A consumer of the change log, and how far it has come.
+    /// Returns a consumer of the change log, with its position.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -126,7 +129,8 @@ impl Metadata {
         query!(self.reader, notifications::consumer(name))
     }
 
-    /// Says that a consumer needs nothing up to `cursor` any more. It never goes back.
+    /// Records that a consumer has processed all changes up to `cursor`. Its position never moves
+    /// back.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -139,7 +143,7 @@ impl Metadata {
         .await
     }
 
-    /// What comes after a cursor, looking at `limit` rows at most.
+    /// Measures the backlog of changes after a cursor, reading at most `limit` rows.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -151,8 +155,8 @@ impl Metadata {
         )
     }
 
-    /// Removes rows of the change log that every consumer has passed and, beyond `bounds`, those
-    /// that one has not: about `limit` rows.
+    /// Removes about `limit` rows of the change log. A row is removed once every consumer has
+    /// passed it, or when it is outside `bounds`, even if a consumer has not read it.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

@@ -1,4 +1,4 @@
-//! Objects: what is done to them and what is asked of them.
+//! Commands and queries on objects.
 
 use std::ops::Range;
 
@@ -22,7 +22,7 @@ use crate::queries::{found, listing, slices, versions};
 
 /// Objects: commands.
 impl Metadata {
-    /// Makes an object.
+    /// Creates an object.
     ///
     /// # Errors
     /// `NoSuchBucket`, `NoSuchKey`, `PreconditionFailed`, `NoObjectLock`, `Locked`, `Fenced`,
@@ -43,7 +43,7 @@ impl Metadata {
         self.run(put).await
     }
 
-    /// Makes an object of another's bytes, parts and ETag.
+    /// Creates an object with the bytes, parts and ETag of another object.
     ///
     /// # Errors
     /// As `put_object`, and `SourceChanged`.
@@ -70,30 +70,30 @@ impl Metadata {
         query!(self.reader, rename::was_done(token))
     }
 
-    /// Gives a version other tags.
+    /// Replaces a version's tags.
     ///
     /// # Errors
-    /// `NoSuchBucket`; `NoSuchKey` for `Current`, `NoSuchVersion` for `Exact`, of a delete marker
-    /// too; `Unavailable`, `Database`.
+    /// `NoSuchBucket`; `NoSuchKey` for `Current` and `NoSuchVersion` for `Exact`, also if the
+    /// version is a delete marker; `Unavailable`, `Database`.
     #[boxed]
     pub async fn put_tags(&self, put: PutTags) -> Result<()> {
         self.run(put).await
     }
 
-    /// Gives a version another retention, or none. The caller has made sure that its time is yet to
-    /// come.
+    /// Replaces or removes a version's retention. The caller has checked that the retention date is
+    /// in the future.
     ///
     /// # Errors
-    /// As `put_tags`; `NoObjectLock`; `Locked` where the version's retention can't be made weaker.
+    /// As `put_tags`; `NoObjectLock`; `Locked` if the version's retention cannot be weakened.
     #[boxed]
     pub async fn put_retention(&self, put: PutRetention) -> Result<()> {
         self.run(put).await
     }
 
-    /// Puts a version's legal hold on, or takes it off.
+    /// Sets or clears a version's legal hold.
     ///
     /// # Errors
-    /// As `put_tags`; `NoObjectLock`; `Locked` where the version's lock can't be read.
+    /// As `put_tags`; `NoObjectLock`; `Locked` if the version's lock is unreadable.
     #[boxed]
     pub async fn put_legal_hold(&self, put: PutLegalHold) -> Result<()> {
         self.run(put).await
@@ -112,7 +112,7 @@ impl Metadata {
 
 /// Objects: queries.
 impl Metadata {
-    /// One version of a key, object or marker.
+    /// Returns one version of a key, which may be a delete marker.
     ///
     /// # Errors
     /// `NoSuchKey` for `Current`, `NoSuchVersion` for `Exact`; `Unavailable`, `Database`,
@@ -127,8 +127,9 @@ impl Metadata {
         query!(self.reader(Key), versions::version(bucket, key, version))
     }
 
-    /// What a read begins with: a bucket, the version that is meant of a key, object or marker, and where its
-    /// byte `at` is, if one is asked for. A negative `at` counts from the end, and stops at the first byte.
+    /// Returns everything that a read starts with: the bucket, the selected version (which may be a
+    /// delete marker), and the location of byte `at`, if requested. A negative `at` counts from the
+    /// end, and is clamped to the first byte.
     ///
     /// # Errors
     /// `NoSuchBucket`, `NoSuchKey`, `NoSuchVersion`; `Unavailable`, `Database`, `Corrupt`.
@@ -147,7 +148,7 @@ impl Metadata {
     /// [`Metadata::find`] with more detail, still in one statement.
     ///
     /// # Errors
-    /// The same.
+    /// As `find`.
     #[boxed]
     pub async fn find_with(
         &self,
@@ -190,8 +191,9 @@ impl Metadata {
         query!(self.reader, slices::count(&version_uid, &range))
     }
 
-    /// The slices that overlap `range`, in order, with where their blobs are in this region. Empty
-    /// if the version is gone. Reads only the rows it gives (and one before an open end).
+    /// Returns the slices that overlap `range`, in order, with the locations of their blobs. The
+    /// result is empty if the version was deleted. Reads only the rows that it returns, and at most
+    /// one more.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

@@ -8,7 +8,8 @@ use crate::regions::pins::steps::{self, EndPin};
 use crate::regions::pins::{self, CreatePin, PinJob, PinKey, PinStatus, PinWindow, release_pin};
 
 impl Metadata {
-    /// Pins a prefix for so many seconds. A pin that exists is renewed, and gains the objects that were written since.
+    /// Pins a prefix for `seconds`. An existing pin is renewed, and gains the objects that were
+    /// written since.
     ///
     /// # Errors
     /// `NoSuchBucket`, `Conflict`.
@@ -17,7 +18,7 @@ impl Metadata {
         self.run(CreatePin { key, seconds }).await
     }
 
-    /// Releases a pin; whether there was one.
+    /// Releases a pin, and returns whether it existed.
     ///
     /// # Errors
     /// `NoSuchBucket`.
@@ -35,7 +36,7 @@ impl Metadata {
         query!(self.snapshot, pins::list(bucket))
     }
 
-    /// The pins in this handle's region that have work, those that have ended first.
+    /// Returns the pins in this handle's region that have pending work, with ended pins first.
     ///
     /// # Errors
     /// If the database fails.
@@ -44,7 +45,8 @@ impl Metadata {
         query!(self.reader, steps::jobs(self.region()))
     }
 
-    /// Lists and records a pin's next objects. Returns the pin as it is then, or `None` if it was renewed meanwhile.
+    /// Lists and records a pin's next objects. Returns the updated pin, or `None` if it was renewed
+    /// meanwhile.
     ///
     /// # Errors
     /// If the database fails.
@@ -65,7 +67,8 @@ impl Metadata {
         query!(self.snapshot, steps::window(job))
     }
 
-    /// Records what a window has found, after its absent blobs were queued as far as they fit.
+    /// Records the result of a window, after as many of its absent blobs were queued as the budget
+    /// allows.
     ///
     /// # Errors
     /// If the database fails.
@@ -82,7 +85,7 @@ impl Metadata {
         }
     }
 
-    /// Removes some rows of a pin that has ended; whether there are more.
+    /// Removes some rows of a pin that has ended. Returns whether more rows remain.
     ///
     /// # Errors
     /// If the database fails.

@@ -17,20 +17,22 @@ use crate::tables::placements::numbers;
 
 /// Rows that one query of a walk reads.
 const PAGE: usize = 2000;
-/// With a longer queue a walk scans the placements, rather than keep all queued ids in memory.
+/// If the queue is longer, a walk scans the placements instead of keeping all queued ids in memory.
 const LONGEST_QUEUE: i64 = 1_000_000;
-/// Blobs of one update. SQLite's writer is busy for about ten milliseconds with its share.
+/// Number of blobs in one update. A batch keeps SQLite's writer busy for about ten milliseconds.
 const UPDATE_SQLITE: usize = 500;
 const UPDATE_POSTGRES: usize = 4000;
-/// Sets that take turns in a walk over members.
+/// Number of sets that are interleaved in a walk over members.
 const SETS_AT_ONCE: usize = 16;
 
-/// Where a blob stands in a page of members: its set's rank in the page, and its place in that set.
+/// A blob's sort position in a page of members: its set's rank in the page, and its index in that
+/// set.
 type Turn = (usize, usize);
 
 /// The placement index.
 impl Metadata {
-    /// Indexes the next changed or older blobs; whether more are waiting. Any process may call it at any time.
+    /// Indexes the next batch of blobs that have changed or predate the index. Returns whether more
+    /// are waiting. Any process may call this at any time.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -48,8 +50,8 @@ impl Metadata {
         self.run(UpdateIndex { limit, floor }).await
     }
 
-    /// The last blob from before the index that was added to it; `None` once all were. Walks read all placements
-    /// until then.
+    /// Returns the last blob that the index's backfill has added, or `None` once the backfill is
+    /// complete. Until then, walks read all placements.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -58,7 +60,8 @@ impl Metadata {
         Ok(self.index_state().await?.backfill_after)
     }
 
-    /// The next sets of a walk, which may be none although it is not [at its end](SetWalk::is_at_end).
+    /// Returns the next sets of a walk. The result may be empty even though the walk is not [at its
+    /// end](SetWalk::is_at_end).
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`. The walk can continue afterwards.
@@ -107,7 +110,8 @@ impl Metadata {
         })
     }
 
-    /// The queue comes before the sets: a blob that is indexed in between is then seen twice rather than never.
+    /// Reads a page of the queue. The queue is read before the sets, so a blob that is indexed in
+    /// between is seen twice instead of being missed.
     async fn read_queue(&self, walk: &mut SetWalk, after: i64, last: i64) -> Result<Stage> {
         let queued = query!(self.reader, read::queued(after, last, PAGE))?;
         let mut blobs: Vec<BlobId> = queued.iter().filter_map(|it| it.1).collect();
@@ -228,7 +232,8 @@ impl Metadata {
         })
     }
 
-    /// Reads the drives again if a packed placement has a number that is not known: it may be a new drive's.
+    /// Reloads the drive numbers if a packed placement has an unknown number, which may belong to a
+    /// new drive.
     async fn learn_numbers(&self, packed: Vec<&Vec<u8>>) -> Result<()> {
         let is_unknown = |drives: &&Vec<u8>| {
             numbers(drives).any(|(_, number)| self.inner.drives.drive(number).is_err())
@@ -249,7 +254,7 @@ impl Metadata {
         Ok(self.read_placed(&self.inner.region, blobs).await?.0)
     }
 
-    /// The same in all regions.
+    /// Like `placed_blobs`, for all regions.
     ///
     /// # Errors
     /// `Unavailable`, `Database`; `Corrupt` if one of the placements can't be read.
@@ -264,7 +269,7 @@ impl Metadata {
         }
     }
 
-    /// The placements in any one region, and the number that can't be read.
+    /// Returns the placements of `blobs` in `region`, and the number of unreadable ones.
     async fn read_placed(&self, region: &Region, blobs: &[BlobId]) -> Result<(Vec<OwedBlob>, u64)> {
         let mut found = query!(self.reader, current::of_blobs(blobs))?;
         found.retain(|it| it.region == region.as_str());
@@ -288,11 +293,12 @@ impl Metadata {
         Ok((placed, unreadable as u64))
     }
 
-    /// About `limit` more members of the walk's sets, as they are now. There may be none although the walk is not
-    /// [empty](MemberWalk::is_empty), and a blob that changes meanwhile may come twice or not at all.
+    /// Returns about `limit` more members of the walk's sets, in their current state. The result
+    /// may be empty even though the walk is not [empty](MemberWalk::is_empty). A blob that changes
+    /// meanwhile may be returned twice or not at all.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`. Some members are skipped then.
+    /// `Unavailable`, `Database`, `Corrupt`. Some members are then skipped.
     #[boxed]
     pub async fn next_members(&self, walk: &mut MemberWalk, limit: usize) -> Result<Vec<OwedBlob>> {
         let Some(first) = walk.sets.front() else {
@@ -336,7 +342,7 @@ impl Metadata {
             let most = 2 * (limit + run);
             let members = query!(self.reader, read::members_of_several(&ids, most))?;
             if members.len() == most {
-                // One of them has grown, so each is paged by itself.
+                // One of the small sets has grown, so each is paged separately.
                 for (_, _, mut chosen) in small.into_iter().rev() {
                     chosen.set.blobs = u64::MAX;
                     walk.sets.push_front(chosen);
@@ -367,7 +373,7 @@ fn unpack_placed(
     placed: &Placed,
 ) -> Result<OwedBlob, UnknownNumber> {
     let debts = placed.debts.iter().map(|(debt, meant)| OwedFragment {
-        // Only a hint where the fragment may be.
+        // This is only a hint about where the fragment may be.
         meant: known.drive(*meant).ok().flatten(),
         ..*debt
     });

@@ -1,4 +1,4 @@
-//! Where blobs are: one, a few, or all of them in a walk.
+//! Queries for the placements of one blob, of a page of blobs, or of all blobs in a walk.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, BlobLocation, DriveId, Generation};
@@ -11,8 +11,8 @@ use crate::walk::{PlacementPage, PlacementWalk};
 
 /// Placements.
 impl Metadata {
-    /// The next placements of a walk over this region's, `limit` at most; `None` if it is over. When
-    /// one was passed that can't be read, the end of the walk logs how many.
+    /// Returns up to `limit` further placements in a walk over this region, or `None` at the end of
+    /// the walk. At the end, it logs the number of unreadable placements that were skipped, if any.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -55,11 +55,11 @@ impl Metadata {
         Ok(Some(page))
     }
 
-    /// Live blobs and where they are in this region, in the order of their ids: for a look at some of
-    /// them. Who walks all goes by [`Metadata::next_placements`].
+    /// Returns a page of live blobs with their placements in this region, in id order. To walk all
+    /// blobs, use [`Metadata::next_placements`].
     ///
     /// # Errors
-    /// `Unavailable`, `Database`; `Corrupt` if one can't be read.
+    /// `Unavailable`, `Database`; `Corrupt` if a placement can't be read.
     #[boxed]
     pub async fn placements_page(
         &self,
@@ -74,8 +74,8 @@ impl Metadata {
         }
     }
 
-    /// Where a live blob's fragments of one generation are in this region; `None`: it is not live,
-    /// or the generation is past.
+    /// Returns the placement of one generation of a blob in this region. Returns `None` if the blob
+    /// is not live or the generation was replaced.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

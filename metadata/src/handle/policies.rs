@@ -1,4 +1,4 @@
-//! Policies as operators make, change and delete them, and give them to buckets.
+//! Creates, changes and deletes storage policies, and assigns them to buckets.
 
 use async_recursion::async_recursion as boxed;
 
@@ -8,7 +8,7 @@ use crate::model::{Policy, PolicyUse};
 
 /// Policies.
 impl Metadata {
-    /// Makes a policy.
+    /// Creates a policy.
     ///
     /// # Errors
     /// `Exists`; `Unavailable`, `Database`.
@@ -26,7 +26,7 @@ impl Metadata {
         self.run(UpdatePolicy(policy)).await
     }
 
-    /// Deletes a policy, or says what keeps it.
+    /// Deletes a policy, or returns the use that prevents its deletion.
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
@@ -35,7 +35,7 @@ impl Metadata {
         command!(self, delete_policy(name))
     }
 
-    /// Gives a bucket another policy, which its new objects follow.
+    /// Assigns a policy to a bucket. The policy applies to new objects.
     ///
     /// # Errors
     /// `NoSuchBucket`; `NotFound` if there is no such policy; `Unavailable`, `Database`.

@@ -54,7 +54,7 @@ impl Metadata {
         query!(self.reader, protection::scan(&self.inner.region))
     }
 
-    /// Saves that progress.
+    /// Saves this region's progress in the scan for underprotected blobs.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `OutcomeUnknown`.

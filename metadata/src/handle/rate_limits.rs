@@ -9,18 +9,18 @@ use crate::queries::rate_limits;
 
 /// Rate limits.
 impl Metadata {
-    /// Gives an account, a bucket or a key a limit in place of the one it has; one without limits takes it
-    /// away. It goes with the bucket or key.
+    /// Replaces the rate limit of an account, a bucket or an access key. An empty limit removes it.
+    /// A limit is deleted together with its bucket or key.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `NotFound` (no such key or account);
-    /// `Unavailable`, `Database`.
+    /// `NoSuchBucket`, `NotFound` (no such key or account); `Unavailable`, `Database`.
     #[boxed]
     pub async fn set_rate_limit(&self, limit: NamedRateLimit) -> Result<()> {
         command!(self, set_rate_limit(limit))
     }
 
-    /// The limit of a bucket or a key; none where it has none, or is not there.
+    /// Returns the limit of a bucket or an access key. The limit is empty if none is set, or if the
+    /// bucket or key does not exist.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -29,8 +29,8 @@ impl Metadata {
         query!(self.reader, rate_limits::one(of, name))
     }
 
-    /// The limits that are set, after the one of `after`: accounts, buckets, keys, each by name in the
-    /// order of bytes.
+    /// Returns a page of the configured limits that follow `after`. The order is accounts, buckets,
+    /// keys, each by name in byte order.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -43,7 +43,8 @@ impl Metadata {
         query!(self.reader, rate_limits::page(after, limit.min(MAX_ROWS)))
     }
 
-    /// All limits that are set, in the same order. What is set meanwhile may be among them or not.
+    /// Returns all configured limits, in the order of `rate_limits`. A limit that is set during the
+    /// call may be missing.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

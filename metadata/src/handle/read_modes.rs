@@ -19,15 +19,16 @@ use crate::queries::buckets;
 /// The region's own server, found fresh enough for one request.
 #[derive(Debug)]
 pub struct LocalView {
-    /// Sends its queries to that server. They fail once the server has restarted.
+    /// A handle that sends its queries to that server. They fail once the server has restarted.
     pub metadata: Metadata,
-    /// It has all writes that were acknowledged at least this long ago. `None` if that is not known.
+    /// The server has all writes that were acknowledged at least this long ago. `None` if that is
+    /// not known.
     pub staleness: Option<Duration>,
 }
 
 /// Read modes.
 impl Metadata {
-    /// Sets the mode of a bucket's reads that don't ask for one.
+    /// Sets a bucket's default mode, for reads that do not request one.
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
@@ -37,7 +38,7 @@ impl Metadata {
         self.set_bucket_setting(bucket, SETTING, value).await
     }
 
-    /// A bucket's default mode. One that this release does not know counts as strong.
+    /// Returns a bucket's default mode. A mode that this release does not know counts as strong.
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
@@ -47,15 +48,16 @@ impl Metadata {
         Ok(value.and_then(|text| text.parse().ok()).unwrap_or_default())
     }
 
-    /// The same from memory, so that strong reads cost no query for it. It is only a hint, and always
-    /// strong where the region has no server.
+    /// Returns a bucket's default mode from memory, so that strong reads need no extra query. The
+    /// result is only a hint, and is always strong if the region has no server.
     #[must_use]
     pub fn cached_read_mode(&self, bucket: &str) -> ReadMode {
         self.local_reads()
             .map_or(ReadMode::Strong, |local| local.default_mode(bucket))
     }
 
-    /// The region's own server, if it meets `mode` and has all that `token` covers. Never asks the leader.
+    /// Returns the region's own server, if it meets `mode` and has everything that `token` covers.
+    /// Never queries the leader.
     pub fn local_view(
         &self,
         mode: ReadMode,
@@ -86,8 +88,9 @@ impl Metadata {
         self.local_reads()?.position_to_save()
     }
 
-    /// Waits until the leader shows all that `token` covers: call it before a session reads there. Returns the
-    /// same token without what had to be waited for.
+    /// Waits until everything that `token` covers is visible on the leader. Call this before a
+    /// session reads from the leader. Returns the token with its transaction horizon cleared, so
+    /// that later reads need not wait for it again.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -103,8 +106,8 @@ impl Metadata {
         })
     }
 
-    /// A token that covers `previous` and all that this handle has read or written so far. If the server
-    /// does not answer, the token sends the next read to the leader.
+    /// Returns a token that covers `previous` and everything that this handle has read or written
+    /// so far. If the server does not respond, the token sends the next read to the leader.
     pub fn session_token(&self, previous: SessionToken) -> BoxFuture<'_, SessionToken> {
         Box::pin(async move {
             match (&self.replica, self.inner.engine.with_servers()) {

@@ -1,4 +1,4 @@
-//! What a re-encode asks and tells: see [`crate::reencode`] for the order.
+//! The queries and commands of a re-encode. See [`crate::reencode`] for their order.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, Generation};
@@ -18,9 +18,9 @@ use crate::tables::layout_checks;
 
 /// Re-encode.
 impl Metadata {
-    /// The blobs of a bucket, each through an object or an open upload's part whose key begins with
-    /// `prefix`, after a cursor. A blob that several refer to comes several times. An empty page is
-    /// the end.
+    /// Returns a page of a bucket's blobs after a cursor. Each blob is found through an object, or
+    /// a part of an open upload, whose key begins with `prefix`. A blob with several references is
+    /// returned several times. An empty page marks the end.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -106,16 +106,16 @@ impl Metadata {
         query!(self.reader, layout_checks::count(region, MAX_ROWS))
     }
 
-    /// Ends or postpones layout checks.
+    /// Completes or postpones layout checks.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`: they are still due.
+    /// `Unavailable`, `Database`. The checks then stay due.
     #[boxed]
     pub async fn settle_layout_checks(&self, settle: SettleLayoutChecks) -> Result<()> {
         self.run(settle).await
     }
 
-    /// Asks for drives for a new generation of a blob, before anything is written there.
+    /// Reserves drives for a new generation of a blob, before anything is written to them.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -126,10 +126,11 @@ impl Metadata {
         self.run(begin).await
     }
 
-    /// Makes the new generation current, if the old one still is.
+    /// Makes the new generation current, provided that the old one is still current.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`, `OutcomeUnknown`: it may have happened; look at the placement.
+    /// `Unavailable`, `Database`, `OutcomeUnknown`. The switch may have been committed, so read the
+    /// placement to find out.
     #[boxed]
     pub async fn switch_placement(&self, switch: SwitchPlacement) -> Result<Switched> {
         match self.run(switch).await {
@@ -138,10 +139,11 @@ impl Metadata {
         }
     }
 
-    /// Says that a move in this region is over without a switch. Harmless if it has happened.
+    /// Records that a move in this region has ended without a switch. This is harmless if the
+    /// switch did commit.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`: then what was written waits for its time.
+    /// `Unavailable`, `Database`. The written fragments then stay until their reservation expires.
     #[boxed]
     pub async fn abandon_move(&self, blob: BlobId, generation: Generation) -> Result<()> {
         let region = &self.inner.region;
@@ -162,7 +164,7 @@ impl Metadata {
         command!(self, start_job(bucket, prefix, kind))
     }
 
-    /// Tells a bucket's open re-encode to run, pause or end.
+    /// Resumes, pauses or ends a bucket's open re-encode.
     ///
     /// # Errors
     /// `NoSuchBucket`; `NotFound` if none is open; `Unavailable`, `Database`.
@@ -189,7 +191,7 @@ impl Metadata {
         query!(self.reader, reencode::jobs(limit.min(MAX_ROWS)))
     }
 
-    /// Takes a running job that nobody else works at, for `lease_ms`.
+    /// Leases a running job that no other worker holds, for `lease_ms`.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -199,8 +201,8 @@ impl Metadata {
         command!(self, take_job(region, holder, lease_ms))
     }
 
-    /// Saves how far a job is and keeps the lease; how the job stands now, or `None` if another
-    /// works at it.
+    /// Saves a job's progress and renews its lease. Returns the job's current state, or `None` if
+    /// another worker holds the lease.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

@@ -1,4 +1,4 @@
-//! Regions and what they are owed: see [`crate::regions`].
+//! Regions and their pending copies. See [`crate::regions`].
 
 use async_recursion::async_recursion as boxed;
 use futures::{TryStreamExt as _, stream};
@@ -20,15 +20,17 @@ use crate::regions::{
     Forgotten, KnownRegion, Lags, OnlyThere, PendingPlace, PendingVersion, Promise,
 };
 
-/// Regions. All of these answer `Unavailable` and `Database` when the database can't be asked.
+/// Regions. All of these methods fail with `Unavailable` or `Database` if the database cannot be
+/// queried.
 impl Metadata {
-    /// The region that this handle answers for.
+    /// Returns this handle's region.
     #[must_use]
     pub fn region(&self) -> &Region {
         &self.inner.region
     }
 
-    /// Where the database's leader is now, if its servers are configured to be in several regions.
+    /// Returns the region of the database's current leader, if the servers are configured to be in
+    /// several regions.
     #[must_use]
     pub fn leader_region(&self) -> Option<Region> {
         self.inner.engine.with_servers()?.leader_region()
@@ -43,7 +45,8 @@ impl Metadata {
         query!(self.reader, regions::all())
     }
 
-    /// Adds a region. No process that knows nothing of regions may run, and none can start from now on.
+    /// Adds a region. No process without support for regions may be running, and none can start
+    /// afterwards.
     ///
     /// # Errors
     /// See above; `Exists`.
@@ -52,7 +55,7 @@ impl Metadata {
         command!(self, add_region(region))
     }
 
-    /// Forgets a region that has nothing; whether there was one.
+    /// Removes an empty region, and returns whether it existed.
     ///
     /// # Errors
     /// See above.
@@ -72,16 +75,17 @@ impl Metadata {
             .await
     }
 
-    /// Those of some promises that are not kept yet.
+    /// Returns those `promises` that are not fulfilled yet.
     ///
     /// # Errors
-    /// See above; `Lost` if one can never be kept, because its bytes were lost with a region.
+    /// See above; `Lost` if a promise can never be fulfilled, because its bytes were lost with a
+    /// region.
     #[boxed]
     pub async fn unkept(&self, promises: Vec<Promise>) -> Result<Vec<Promise>> {
         query!(self.reader, regions::unkept(&promises))
     }
 
-    /// Owes bytes to regions before they become a version's.
+    /// Queues copies to other regions for bytes that do not belong to a version yet.
     ///
     /// # Errors
     /// See above.
@@ -103,7 +107,8 @@ impl Metadata {
             .await
     }
 
-    /// This region is not to get a blob after all, has it, or nobody has it: what of that is true is looked up.
+    /// Removes a blob's pending copy to this region if the region no longer needs the blob, already
+    /// has it, or no region has it. The command checks these conditions itself.
     ///
     /// # Errors
     /// See above.
@@ -113,10 +118,10 @@ impl Metadata {
         command!(self, forget_owed(blob, region))
     }
 
-    /// Forgets what a policy owed a region that it names no more.
+    /// Removes the pending copies that a policy queued for a region which it no longer names.
     ///
     /// # Errors
-    /// See above: some may be left, and it may be repeated.
+    /// See above. Some copies may remain, and the call is safe to repeat.
     #[boxed]
     pub async fn forget_unwanted(&self, policy: &str, region: &Region) -> Result<()> {
         let mut after = None;
@@ -133,7 +138,8 @@ impl Metadata {
         }
     }
 
-    /// What all regions are owed. It reads about [`MOST_COUNTED`] rows at most: for operators and meters, not for requests.
+    /// Returns the replication backlog of all regions. It reads up to about [`MOST_COUNTED`] rows,
+    /// so it is meant for operators and metrics, not for requests.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -142,18 +148,20 @@ impl Metadata {
         self.lags_up_to(MOST_COUNTED).await
     }
 
-    /// The same with another limit.
+    /// Like `lags`, but reads up to about `most` rows.
     ///
     /// # Errors
     /// See above; `Corrupt`.
     #[boxed]
     pub async fn lags_up_to(&self, most: u64) -> Result<Lags> {
-        // The time is read before the snapshot begins: what was acknowledged by then is in it.
+        // Read the time before the snapshot begins, so that the snapshot includes every write
+        // acknowledged by then.
         let as_of_ms = query!(self.reader, lag::as_of_ms())?;
         query!(self.snapshot, lag::lags(as_of_ms, most))
     }
 
-    /// Versions of which a region does not have all bytes, each once, behind one of these.
+    /// Returns the versions after `after` of which a region lacks some bytes. Each version is
+    /// returned once.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -168,11 +176,12 @@ impl Metadata {
         query!(self.reader, regions::pending(region, after, limit))
     }
 
-    /// Forgets what was in a region that is gone for good, a stretch at a time, and at its end the region. Nobody
-    /// there may be left, and its drives must have been removed.
+    /// Removes one batch of the records of a permanently lost region's data. The last batch also
+    /// removes the region. No process may still run in the region, and its drives must have been
+    /// removed.
     ///
     /// # Errors
-    /// See above: it may be repeated.
+    /// See above. The call is safe to repeat.
     #[boxed]
     pub async fn forget_region(&self, region: Region, after: Option<BlobId>) -> Result<Forgotten> {
         if after.is_none() {
@@ -277,7 +286,8 @@ impl Metadata {
         query!(self.reader, lag::lost_versions())
     }
 
-    /// Versions that have lost bytes with a region, each once, behind one of these.
+    /// Returns the versions after `after` that have lost bytes with a region. Each version is
+    /// returned once.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -291,10 +301,10 @@ impl Metadata {
         query!(self.snapshot, regions::lost(after, limit))
     }
 
-    /// Keeps a bucket's bytes in some regions; with none: they may be anywhere.
+    /// Confines a bucket's bytes to `regions`. An empty list allows any region.
     ///
     /// # Errors
-    /// See above; `NoSuchBucket`; `BucketNotEmpty`: it may have bytes elsewhere.
+    /// See above; `NoSuchBucket`; `BucketNotEmpty` if the bucket may already have bytes elsewhere.
     #[boxed]
     pub async fn confine_bucket(&self, bucket: &str, mut regions: Vec<Region>) -> Result<()> {
         regions.sort();
@@ -303,8 +313,9 @@ impl Metadata {
         command!(self, confine(bucket, regions))
     }
 
-    /// Looks at versions that were kept because a region lacked what has replaced them, and lets those go that no
-    /// region needs any more; how many were looked at. While it is `limit` there may be more.
+    /// Reviews fallbacks (versions that were kept because a region lacked their replacement), and
+    /// releases those that no region needs any more. Returns the number reviewed. If that equals
+    /// `limit`, more may be due.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -371,7 +382,8 @@ impl Metadata {
         query!(self.reader, regions::owner_sizes(blobs, limit))
     }
 
-    /// Looks at some versions of a bucket behind a key and sequence, for those with bytes that no other region has.
+    /// Scans a batch of a bucket's versions after a key and sequence, for those with bytes that
+    /// only `region` has.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -389,8 +401,8 @@ impl Metadata {
         )
     }
 
-    /// Notes which buckets are to be searched for what this region is to get. To be repeated after some seconds:
-    /// a search begins by the second look.
+    /// Records which buckets need a backfill to this region. Call it again after some seconds,
+    /// because a backfill begins only at the second call.
     ///
     /// # Errors
     /// See above.
@@ -400,8 +412,8 @@ impl Metadata {
         command!(self, note_searches(region))
     }
 
-    /// Looks at `limit` more versions of a bucket, and owes this region what it has not of them. The bucket;
-    /// `None`: there is nothing to search now.
+    /// Continues a backfill: scans `limit` more versions of a bucket, and queues copies of the
+    /// bytes that this region lacks. Returns the bucket, or `None` if no backfill is pending now.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -423,5 +435,5 @@ fn forgetting_setting(region: &Region) -> String {
     format!("region_forgetting_ms:{region}")
 }
 
-/// Transactions at once: they share commits, and another region's database may be far.
+/// Number of concurrent reviews. They share commits, and the database may be in a distant region.
 const REVIEWS_AT_ONCE: usize = 16;

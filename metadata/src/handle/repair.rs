@@ -1,4 +1,4 @@
-//! What a repair asks and tells: see [`crate::repair`] for the order.
+//! The queries and commands of repair. See [`crate::repair`] for their order.
 
 use std::collections::HashMap;
 
@@ -17,14 +17,14 @@ use crate::repair::{
 };
 use crate::tables::{debts, strays};
 
-/// Debts that a page of [`Metadata::owed_page`] has at least room for: two placements of the widest
-/// layout, so that a page always holds one blob whole.
+/// Minimum number of debts in a page of [`Metadata::owed_page`]. This is two placements of the
+/// widest layout, so a page always holds at least one complete blob.
 const MIN_OWED_ROWS: usize = 96;
 
 /// Repair.
 impl Metadata {
-    /// Live blobs with debts of their newest placement in this region, in the order of their ids,
-    /// after one of them: at most about `limit` debts.
+    /// Returns the live blobs after `after` whose newest placement in this region has debts, in id
+    /// order. A page has at most about `limit` debts.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -52,7 +52,7 @@ impl Metadata {
         .await
     }
 
-    /// Asks for drives to write to, before anything is written there.
+    /// Reserves the target drives of a repair, before anything is written to them.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -62,7 +62,8 @@ impl Metadata {
         Ok(answer.unwrap_or(Reservation::Gone))
     }
 
-    /// The same for several blobs in one transaction; the answers are in their order.
+    /// Like `reserve_targets`, for several blobs in one transaction. The results are in the same
+    /// order.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -74,8 +75,9 @@ impl Metadata {
         self.run(ReserveAll(all)).await
     }
 
-    /// Puts fragments where they are now into the placement and ends their debts, in one
-    /// transaction; each only if the placement still says what the repair has read.
+    /// Records the new locations of repaired fragments in the placement and deletes their debts, in
+    /// one transaction. Each fragment is settled only if its entry in the placement is unchanged
+    /// since the repair read it.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -85,7 +87,8 @@ impl Metadata {
         Ok(answer.unwrap_or(Settlement::Gone))
     }
 
-    /// The same for several blobs in one transaction; the answers are in their order.
+    /// Like `settle_debts`, for several blobs in one transaction. The results are in the same
+    /// order.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -108,7 +111,7 @@ impl Metadata {
         .await
     }
 
-    /// Strays on one drive that may be looked at now, in order, after one of them.
+    /// Returns the strays on one drive that are due, in order, starting after `after`.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -127,7 +130,8 @@ impl Metadata {
             .collect())
     }
 
-    /// The same with the state of each, and with the old copies whose grace period ends within `sooner_ms`.
+    /// Like `due_strays`, with the state of each stray. Also returns the old copies whose grace
+    /// period ends within `sooner_ms`.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -195,7 +199,7 @@ impl Metadata {
         .await
     }
 
-    /// Asks whether a stray may be deleted. `Doomed` is for ever.
+    /// Decides whether a stray may be deleted. `Doomed` is permanent.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -205,9 +209,10 @@ impl Metadata {
         Ok(verdicts.await?.pop().unwrap_or(StrayVerdict::Kept))
     }
 
-    /// The same for several strays of a drive whose mark was just read; the verdicts are in their order. All are kept
-    /// if this database has not issued the mark, so no delete can come before a rollback is detected. Old copies may go
-    /// `sooner_ms` before their grace period ends.
+    /// Like `judge_stray`, for several strays of a drive whose mark was just read. The results are
+    /// in the same order. All strays are kept if this database has not issued the mark, so nothing
+    /// is deleted before a rollback is detected. Old copies may be deleted `sooner_ms` before their
+    /// grace period ends.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -229,7 +234,8 @@ impl Metadata {
         .await
     }
 
-    /// Those of these strays that were doomed earlier. None if this database has not issued the drive's mark.
+    /// Returns those `fragments` that were doomed earlier. Returns none if this database has not
+    /// issued the drive's mark.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -249,7 +255,7 @@ impl Metadata {
         )
     }
 
-    /// Says that doomed strays are gone from their drive.
+    /// Records that doomed strays were deleted from their drive.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.

@@ -17,7 +17,8 @@ use crate::restore_points::{Hold, NewEpoch, RestorePoint, Truncation};
 use crate::row_journal::Survey;
 
 impl Metadata {
-    /// As of the last [`Self::mark_records`], which each process reads every second, or of the last change of the leader.
+    /// Returns the hold on S3 requests as of the last leader change or the last
+    /// [`Self::mark_records`], which each process calls every second.
     #[must_use]
     pub fn hold(&self) -> Option<Hold> {
         match self.found_promoted() {
@@ -77,8 +78,9 @@ impl Metadata {
         command!(self, note_new_epoch(new))
     }
 
-    /// Learns of points and of a lost state from the drives. Returns the records that the drives should have, which include
-    /// points that ended recently.
+    /// Updates the restore points from a survey of the drives, which may reveal points or a lost
+    /// database state. Returns the records that the drives should have, including points that ended
+    /// recently.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -87,7 +89,8 @@ impl Metadata {
         let stored = query!(self.reader, rows::read())?;
         let (evidence, mut updated) = (stored.evidence(survey), stored.clone());
         updated.update(&evidence);
-        // The pin of kept points is written again, because an older release lets an operator forget it.
+        // The pin of kept points is rewritten every time, because an older release lets an operator
+        // remove it.
         if updated == stored && stored.kept().is_empty() {
             return Ok(stored.points);
         }

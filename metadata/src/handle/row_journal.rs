@@ -20,7 +20,7 @@ impl Metadata {
         query!(self.reader, state::all())
     }
 
-    /// What the drives of those regions can rebuild.
+    /// Returns the recovery point of each region that has a journal.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

@@ -18,7 +18,7 @@ use crate::snapshots::{
 const ALIGNED_AT_ONCE: usize = 50;
 
 impl Metadata {
-    /// Opts a bucket out of safe points, which drops them, or in again.
+    /// Enables or disables safe points for a bucket. Disabling drops its points.
     ///
     /// # Errors
     /// `NoSuchBucket`.
@@ -66,7 +66,8 @@ impl Metadata {
         query!(self.reader, advance::due())
     }
 
-    /// Adds and removes the points of some buckets as the policies say. Returns whether all buckets were right already.
+    /// Adds and removes the points of some buckets to match their policies. Returns whether all
+    /// buckets already matched.
     ///
     /// # Errors
     /// If the database fails.
@@ -90,7 +91,8 @@ impl Metadata {
         self.confirm_cuts(cuts).await
     }
 
-    /// Checks some more of a bucket's next point, and makes it the point if the region has all of it.
+    /// Checks another batch of a bucket's next point, and makes it the current point once the
+    /// region has all of it.
     ///
     /// # Errors
     /// If the database fails.
@@ -139,7 +141,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// The snapshots that losses have named: by bucket, the oldest first.
+    /// Returns the snapshots that were taken at the loss of a region, by bucket and oldest first.
     ///
     /// # Errors
     /// If the database fails.
@@ -170,7 +172,8 @@ impl Metadata {
         }
     }
 
-    /// One step of the same for the keys of a snapshot, on request also for those that were deleted since.
+    /// Runs one step of restoring the lost objects among the keys of a snapshot. On request, it
+    /// also restores keys that were deleted since.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`. It may be repeated.

@@ -1,4 +1,4 @@
-//! Writes that are read again: see [`crate::samples`].
+//! Writes that are read back as a check. See [`crate::samples`].
 
 use async_recursion::async_recursion as boxed;
 
@@ -9,7 +9,7 @@ use crate::samples::Sample;
 
 /// Samples.
 impl Metadata {
-    /// Blobs that are due to be read again, the longest due first.
+    /// Returns the samples that are due to be read back, earliest due time first.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -22,7 +22,7 @@ impl Metadata {
         )
     }
 
-    /// How many looks wait, due or not.
+    /// Returns the number of scheduled read-backs, due or not.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -31,7 +31,7 @@ impl Metadata {
         query!(self.reader, samples::pending())
     }
 
-    /// Says that a sample was looked at; the next look at the same blob is then due in its time.
+    /// Records that a sample was checked, and schedules the next check of the same blob.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.

@@ -1,4 +1,4 @@
-//! Master keys and what they wrap; a bucket's default encryption.
+//! Master keys, the data keys that they wrap, and a bucket's default encryption.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::BlobId;
@@ -10,10 +10,10 @@ use crate::model::{MasterKeyUse, Rewrapped, WrappedRow};
 use crate::queries::sealing;
 use crate::tables::blobs;
 
-/// Master keys and what they wrap.
+/// Master keys and data keys.
 impl Metadata {
-    /// Makes master keys known by name, before the first data key is wrapped by one of them. One
-    /// that was retired stays so.
+    /// Registers master keys by name. This must happen before a key wraps its first data key. A
+    /// retired key stays retired.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -22,8 +22,8 @@ impl Metadata {
         command!(self, admit_master_keys(keys))
     }
 
-    /// Makes sure that nothing will be wrapped by a master key any more, if nothing is; whether
-    /// that is so now.
+    /// Retires a master key that wraps nothing, so that it can never wrap anything again. Returns
+    /// false if the key is still in use.
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
@@ -32,8 +32,9 @@ impl Metadata {
         self.retire(key, Retiring::Unused).await
     }
 
-    /// Gives a master key up that no process of a cluster has, with all that it wraps; whether that is so
-    /// now. Whoever finds the key can still read it.
+    /// Retires a master key that no process of the cluster has, and gives up the data that it
+    /// protects. Returns false if a process has the key. The data can still be read if the key is
+    /// found later.
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
@@ -56,7 +57,8 @@ impl Metadata {
         query!(self.reader, sealing::master_keys())
     }
 
-    /// A page of the data keys that a master key wraps, by blob, after one.
+    /// Returns a page of the data keys that a master key wraps, in blob order, starting after
+    /// `after`.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -74,7 +76,8 @@ impl Metadata {
         )
     }
 
-    /// Puts data keys under master key `to`, where they are still as they were read; how many.
+    /// Stores data keys that were rewrapped with master key `to`, skipping those that changed since
+    /// they were read. Returns the number stored.
     ///
     /// # Errors
     /// `KeyRetired`; `Unavailable`, `Database`.
@@ -84,8 +87,8 @@ impl Metadata {
         command!(self, rewrap(to, keys))
     }
 
-    /// Sets how a bucket's objects are encrypted whose writer does not say: text that only the edge
-    /// reads; `None`: not at all.
+    /// Sets a bucket's default encryption, for writes that do not specify any. Only the S3 layer
+    /// interprets `value`. `None` means no encryption.
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.

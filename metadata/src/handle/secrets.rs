@@ -33,8 +33,8 @@ impl Metadata {
         *self.inner.secrets.replaced_roots.write() = Some(recorded);
     }
 
-    /// Takes stopped gateways and workers to have the master key. New secrets are encrypted from then on, and
-    /// [`Metadata::reseal_secrets`] encrypts the existing ones.
+    /// Assumes that stopped gateways and workers have the master key. New secrets are encrypted
+    /// from then on, and [`Metadata::reseal_secrets`] encrypts the existing ones.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -57,8 +57,9 @@ impl Metadata {
         Ok(secret.transpose()?)
     }
 
-    /// Puts a batch of secrets under the master key in use: plain ones, and those under another master key. Returns
-    /// how many. Also converts the fingerprints of older releases. Writes nothing if there is nothing to do.
+    /// Encrypts a batch of secrets with the current master key: unencrypted secrets, and those
+    /// encrypted with another master key. Returns their number. Also converts the fingerprints of
+    /// older releases. Writes nothing if there is nothing to do.
     ///
     /// # Errors
     /// `KeyRetired`; `Unavailable`, `Database`, `Corrupt`.
@@ -80,7 +81,8 @@ impl Metadata {
         command!(self, reseal(secrets, to))
     }
 
-    /// Takes a step in removing the fast hashes of secrets that older releases stored. Whether none is left.
+    /// Runs one step of removing the fast hashes of secrets that older releases stored. Returns
+    /// whether none is left.
     async fn slow_down_fingerprints(&self) -> Result<bool> {
         if !self.is_upgraded().await? {
             return Ok(false);
@@ -91,7 +93,8 @@ impl Metadata {
         if self.setting(fingerprints::IN_JOURNAL).await?.as_deref() != Some("1") {
             return Ok(true);
         }
-        // It takes an image of this process: an earlier one may have stopped before it removed the older files.
+        // Wait for an image that this process took. An earlier process may have stopped before it
+        // removed the older files.
         let secrets = &self.inner.secrets;
         let since_ms = *secrets.image_wanted_ms.get_or_init(|| self.now_ms());
         if (self.journal_status()).is_some_and(|it| it.image_ms <= Some(since_ms)) {

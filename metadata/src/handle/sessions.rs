@@ -9,13 +9,14 @@ use crate::identity::sessions::{self, CreateSession, revoke_sessions};
 use crate::identity::{SessionFilter, SessionRecord, context_query};
 
 impl Metadata {
-    /// Stores a session. Returns false, without a change, if its source has too many.
+    /// Stores a session. Returns false, without a change, if its source already has too many
+    /// sessions.
     ///
     /// # Errors
     /// `NotFound` if the key or session that it was obtained with has been revoked.
     #[boxed]
     pub async fn create_session(&self, session: SessionRecord, salt: SessionSalt) -> Result<bool> {
-        // Its key may have no row yet, and would count as revoked.
+        // The session's key may have no row yet, and would count as revoked.
         if self.inner.secrets.replaced_roots.read().is_some() {
             let reason = "the store is read-only".to_owned();
             return Err(crate::MetadataError::Unavailable(reason));

@@ -28,7 +28,7 @@ impl Metadata {
         query!(self.reader, access::setting(key))
     }
 
-    /// Sets a setting if it has no value yet; the value that holds.
+    /// Sets a setting if it has no value yet. Returns the value in effect.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -37,7 +37,7 @@ impl Metadata {
         command!(self, fix_setting(key, value))
     }
 
-    /// Sets a setting, whatever its value was.
+    /// Sets a setting unconditionally.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -55,7 +55,7 @@ impl Metadata {
         command!(self, swap_setting(key, expected, value))
     }
 
-    /// Makes or changes a policy.
+    /// Creates or replaces a policy.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -99,9 +99,11 @@ impl Metadata {
         command!(self, change_iam(expected, changes, secrets))
     }
 
-    /// Makes `key` the root key, which is the only key with its description, and remembers the fingerprint of the
-    /// one that it replaces. `false`: nothing was changed, because `key` is such a former root key. With
-    /// `may_revive`, or if it was imported again as a key without limits, it becomes the root key all the same.
+    /// Makes `key` the root key, which is the only key with its description, and records the
+    /// fingerprint of the key that it replaces.
+    ///
+    /// Returns false, without a change, if `key` is itself a former root key. Such a key is
+    /// accepted anyway if `may_revive` is set, or if it was imported again as an unrestricted key.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -144,7 +146,7 @@ impl Metadata {
             .await
     }
 
-    /// Records how drives are. Those that were recorded before keep their class.
+    /// Records the state of drives. Drives that were recorded before keep their class.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -172,7 +174,7 @@ impl Metadata {
         query!(self.reader, access::drives())
     }
 
-    /// Reads all committed numbers of drives.
+    /// Loads all committed drive numbers into the cache.
     pub(super) async fn learn_drives(&self) -> Result<()> {
         let numbers = query!(self.reader, access::drive_numbers())?;
         self.queried_drives().remember(numbers);
@@ -195,7 +197,7 @@ impl Metadata {
         self.learn_drives().await
     }
 
-    /// Turns drive numbers into drives; reads the numbers anew if one is not known here yet.
+    /// Converts drive numbers to drive ids. Reloads the numbers if one is not cached yet.
     pub(super) async fn named<T>(
         &self,
         unpack: impl Fn(&DriveNumbers) -> std::result::Result<T, UnknownNumber>,

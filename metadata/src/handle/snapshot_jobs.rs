@@ -16,7 +16,7 @@ use crate::snapshots::restore::{self, CancelRestore};
 use crate::snapshots::review::{self, Review, Work, update_flags};
 use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreRequest, copies};
 
-/// Buckets that are worked on at once, because the database may be far.
+/// Number of buckets that are processed concurrently, because the database may be distant.
 const BUCKETS_AT_ONCE: usize = 4;
 
 impl Metadata {
@@ -70,7 +70,7 @@ impl Metadata {
         .await
     }
 
-    /// Chooses whether the Denies of a fork's base hold in it.
+    /// Sets whether the Deny statements of a fork's base bucket also apply to the fork.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
@@ -80,7 +80,8 @@ impl Metadata {
         command!(self, set_base_denies(name, denies))
     }
 
-    /// Has the worker make a fork an ordinary bucket, which no longer needs its base.
+    /// Requests that the worker turn a fork into an ordinary bucket, which no longer needs its
+    /// base.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
@@ -90,7 +91,7 @@ impl Metadata {
         command!(self, end_fork(name, state))
     }
 
-    /// Has the worker delete a fork with all its objects.
+    /// Requests that the worker delete a fork with all its objects.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
@@ -141,11 +142,12 @@ impl Metadata {
         Ok(())
     }
 
-    /// The worker's step: a bounded part of each pending review, pruning, restore, change of a fork and copy to a region.
-    /// Returns how many of them made progress.
+    /// Runs one step of the history worker: a bounded part of each pending review, pruning,
+    /// restore, change of a fork and copy to a region. Returns how many of them made progress.
     ///
     /// # Errors
-    /// The first one, if none made progress. So one damaged bucket does not stop the others.
+    /// The first error, and only if nothing made progress, so that one damaged bucket does not stop
+    /// the others.
     #[boxed]
     pub async fn maintain_history(&self) -> Result<usize> {
         let mut by_bucket = BTreeMap::<_, Vec<_>>::new();
@@ -166,7 +168,8 @@ impl Metadata {
         failure.filter(|_| done == 0).map_or(Ok(done), Err)
     }
 
-    /// Pruning must not overlap its bucket's review, which may drop a cut whose writers it has not waited for.
+    /// Runs a bucket's work sequentially. Pruning must not overlap the bucket's review, which may
+    /// drop a cut whose writers the pruning has not waited for.
     async fn work_in_turn(&self, bucket: BucketId, works: Vec<Work>) -> Vec<Result<bool>> {
         let mut outcomes = Vec::new();
         for work in works {

@@ -5,7 +5,8 @@ use sqlx::postgres::PgConnectOptions;
 
 use crate::servers::DatabaseServer;
 
-/// In strict mode, Patroni 5 names this while it knows no standby. No server may have the name, so commits wait.
+/// The name that Patroni 5 sets in strict mode while it knows no standby. No server may have this
+/// name, so commits wait.
 const NO_STANDBY: &str = "__patroni_strict_sync_replica_placeholder__";
 
 /// The check for one leader.
@@ -29,16 +30,19 @@ impl StandbyRule {
         &self.leader.region
     }
 
-    /// Whether the leader may commit alone: a takeover has put its name into the setting `holdfast.single_site`.
-    /// Another server that inherits the setting gains nothing by it.
+    /// Returns whether the leader may commit without a standby, because a takeover has put its name
+    /// into the setting `holdfast.single_site`. The waiver does not apply to another server that
+    /// inherits the setting.
     pub(super) fn is_waived(&self, single_site: Option<&str>) -> bool {
         single_site == Some(self.leader.name.as_str())
     }
 
-    /// Why the loss of the leader's region could lose commits under this setting, if it could.
+    /// Returns the reason why the loss of the leader's region could lose commits under this
+    /// setting, if there is one.
     ///
-    /// `FIRST n` is no safer than `ANY n`: when a standby disconnects, the next in the list takes its place.
-    /// `*` stands for the configured servers. A name that is not configured may be anywhere.
+    /// `FIRST n` is no safer than `ANY n`: when a standby disconnects, the next in the list takes
+    /// its place. `*` stands for the configured servers. A name that is not configured may be in
+    /// any region.
     pub(super) fn violation(&self, setting: &str) -> Option<String> {
         let (needed, names) = parse(setting);
         let is_named = |server: &DatabaseServer, name: &str| {
@@ -68,8 +72,8 @@ impl StandbyRule {
     }
 }
 
-/// How many standbys a commit waits for, and which may count. The server has checked the syntax:
-/// `[FIRST | ANY] n (name, ...)` or `name, ...`.
+/// Returns the number of standbys that a commit waits for, and the names of the candidates. The
+/// server has checked the syntax: `[FIRST | ANY] n (name, ...)` or `name, ...`.
 pub(crate) fn parse(setting: &str) -> (usize, Vec<String>) {
     let (mut needed, mut words, mut word) = (None, Vec::<String>::new(), String::new());
     let mut is_quoted = false;

@@ -15,25 +15,27 @@ use crate::engine::requester::Requester;
 use crate::error::MetadataError;
 use crate::sql::{Connection, Tx};
 
-/// A COMMIT that took longer may have waited for a standby that was then struck from the settings: the
-/// server lets go of those who wait, and says nothing.
+/// A COMMIT that took longer may have waited for a standby that was then removed from the settings.
+/// The server releases such commits without a warning.
 const PROMPT_COMMIT: Duration = Duration::from_secs(1);
 
-/// Begins a command. The level is said each time: a server, database or role may have another one
-/// as its default. At REPEATABLE READ a sweep that waited for a blob's lock would not see the
-/// reference that was added meanwhile, and delete bytes that are in use.
+/// Begins a command. The isolation level is always explicit, because a server, database or role may
+/// have another default. At REPEATABLE READ, a sweep that waited for a blob's lock would not see a
+/// reference that was added meanwhile, and would delete bytes that are in use.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 
-/// Begins a client's command. A frozen gateway may hold as many keys as this one has connections, so a command that waits
-/// for a lock gives up its connection every second, and starts again.
+/// Begins a client's command. A frozen gateway may hold as many key locks as this gateway has
+/// connections. A command that waits for a lock therefore gives up its connection every second, and
+/// starts again.
 const BEGIN_FOR_CLIENT: &str =
     "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = 1000";
 
-/// How long such a command leaves its connection to the writes that wait for one.
+/// How long a blocked command pauses, so that other waiting writes can use its connection.
 const BLOCKED_PAUSE: Duration = Duration::from_secs(1);
 
-/// A deadline that passes during a COMMIT counts as a stalled standby. So a command that has long waited for locks sends
-/// its writes, which may wait again, on their own.
+/// The time that must remain before the deadline for writes to be buffered. A deadline that passes
+/// during a COMMIT counts as a stalled standby. A command that has already waited long for locks
+/// therefore sends its writes, which may wait again, separately from the COMMIT.
 const MIN_TIME_TO_BUFFER: Duration = Duration::from_secs(20);
 
 /// The content of a transaction.
@@ -52,7 +54,8 @@ impl Work<'_> {
 }
 
 impl Shared {
-    /// Whether writes travel with their COMMIT. Beside the leader, bound statements are cheaper.
+    /// Returns whether writes are sent together with their COMMIT. In the leader's region, bound
+    /// statements are cheaper.
     pub(super) fn buffers_writes(&self) -> bool {
         let leader_region = self.seen.leader_region();
         leader_region.is_some_and(|it| it != self.surroundings.region)
@@ -91,7 +94,8 @@ impl Shared {
         ended.attempt
     }
 
-    /// `None` if it was rolled back with unverified counts, and must run again without a buffer.
+    /// Runs the transaction once. Returns `None` if it was rolled back with unverified counts, and
+    /// must run again without buffering.
     async fn run_once(
         &self,
         leader: &Leader,
@@ -126,7 +130,8 @@ impl Shared {
                 Ok(ended) => return Some(ended),
                 Err(rejected) => rejected,
             },
-            // A connection that broke while it was idle: nothing was sent that could have happened.
+            // The connection broke while it was idle, so nothing that was sent can have taken
+            // effect.
             Ok(Err(error)) if tx.is_unanswered() => {
                 return Some(Ended::broken(Attempt::Moved(error)));
             }
@@ -144,7 +149,7 @@ impl Shared {
         }
     }
 
-    /// An error means that a buffered write was not accepted, so that the COMMIT has not run.
+    /// Commits. An error means that a buffered write was rejected, so the COMMIT has not run.
     async fn commit(
         &self,
         leader: &Leader,
@@ -177,7 +182,8 @@ impl Shared {
             }
             Ok((Err(error), _)) if tx.has_unverified_counts() => return Err(error.into()),
             Ok((Err(error), _)) => match sql_state(&error).as_deref() {
-                // Only these say for certain that nothing was committed; 40003 says that nobody knows.
+                // Only these codes prove that nothing was committed. 40003 means that the outcome
+                // is unknown.
                 Some(state) if state.starts_with("40") && state != "40003" => {
                     (Attempt::Again(error.into()), true)
                 }
@@ -197,7 +203,7 @@ impl Shared {
         Ok(Ended { attempt, reusable })
     }
 
-    /// What to make of a COMMIT that took long: see [`PROMPT_COMMIT`].
+    /// Decides the outcome of a slow COMMIT. See [`PROMPT_COMMIT`].
     async fn late_commit(&self, leader: &Leader, deadline: Instant) -> Attempt {
         if self.seen.needs_standby() || leader.has_standby_rule() {
             self.seen.look_again(deadline).await;
@@ -224,7 +230,7 @@ impl Ended {
     }
 }
 
-/// What to do with a command that was given up before its COMMIT.
+/// Decides how to continue a command that was abandoned before its COMMIT.
 fn lapsed(lapse: Lapse) -> Attempt {
     match lapse {
         Lapse::Late => Attempt::Failed(late()),
@@ -242,7 +248,7 @@ pub(super) fn after_rollback(error: MetadataError) -> Attempt {
     match error {
         error if error.is_lock_timeout() => Attempt::Blocked(error),
         error if again => Attempt::Again(error),
-        // The connection broke, or the server is shutting down or a standby by now.
+        // The connection broke, or the server is shutting down or has become a standby.
         error @ MetadataError::Unavailable(_) => Attempt::Moved(error),
         error => Attempt::Failed(error),
     }

@@ -1,24 +1,28 @@
-//! Settings of PostgreSQL that an operator should correct, although they do not stop writes; whether a
-//! standby confirms commits; and this process's share of the connections.
+//! Checks for PostgreSQL settings that an operator should correct, although they do not stop
+//! writes. Also determines whether a standby confirms commits, and this process's share of the
+//! connections.
 
 use sqlx::PgConnection;
 
 use crate::config::Failover;
 
-/// The first half of the advisory lock by which a process shows its limit on connections, which is the second half.
-/// The lock ends with the process, and is visible from every database of the server.
+/// The first key of the advisory lock with which a process announces its connection limit. The
+/// second key is the limit. The lock ends with the process, and is visible from every database of
+/// the server.
 const LIMIT_LOCK: i32 = 0x6866_636e;
 
-/// Connections of a process beside its pool: the watch, and a barrier or read lease.
+/// Number of connections that a process has outside its pool: the watch, and a barrier or read
+/// lease.
 const BESIDE_POOL: u32 = 2;
 
-/// Left free for the probes of the status, and for a process that starts.
+/// Connections left free for status probes and for a starting process.
 const SPARE: i64 = 2;
 
-/// A snapshot, a command and a query can run together.
+/// The smallest pool, in which a snapshot, a command and a query can run together.
 const MIN_SHARE: u32 = 3;
 
-/// The default names of programs that stream the log or a backup. Only a privileged role could tell them from standbys otherwise.
+/// The default names of programs that stream the log or a backup. Without the names, only a
+/// privileged role could distinguish them from standbys.
 macro_rules! backup_programs {
     () => {
         "('pg_basebackup', 'pg_receivewal', 'barman_receive_wal', 'barman_streaming_backup')"
@@ -26,10 +30,12 @@ macro_rules! backup_programs {
 }
 pub(super) use backup_programs;
 
-/// Every role may read these. Logical replication has a database, and backups can't be promoted.
-/// After a takeover, asynchronous standbys are expected.
+/// Reads the replication state and the connection limits, using only views that every role may
+/// read. Logical replication (recognised by having a database) and backups cannot be promoted, so
+/// they do not count as standbys. After a takeover, asynchronous standbys are expected.
 ///
-/// There is a row for each limit on connections: the server's, and those of the role and the database if they have one.
+/// There is one row for each connection limit: the server's, and those of the role and the database
+/// if they have one.
 const FACTS: &str = concat!(
     "SELECT (SELECT COUNT(*) FROM pg_stat_replication JOIN pg_stat_activity USING (pid) \
      WHERE datid IS NULL AND pg_stat_replication.application_name NOT IN ",
@@ -83,7 +89,8 @@ pub(super) async fn announce_limit(
     locked.await.map(drop)
 }
 
-/// What to correct. `failover` is `None` if neither the configuration nor the URL says it.
+/// Checks the server's settings. `failover` is `None` if neither the configuration nor the URL
+/// determines it.
 pub(super) async fn check(
     connection: &mut PgConnection,
     failover: Option<Failover>,

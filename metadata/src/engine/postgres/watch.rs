@@ -1,11 +1,15 @@
-//! One connection a process that watches the leader: that it still leads, that its commits can't be
-//! lost, what time it is there. It also has the lock of [`super::super::sole_server`].
+//! The leader watch: one connection per process that checks that the leader still leads and that
+//! its commits cannot be lost, and samples its clock. This connection also holds the lock of
+//! [`super::super::sole_server`].
 //!
-//! **What no standby has is not believed.** After a crash PostgreSQL shows transactions that nobody was
-//! ever told of and that a failover would take back. So a tiny commit is replicated first (the barrier):
-//! all that is visible lies before it in the log. One is enough for all connections: they share a lock
-//! with a random number, the *marker*. A new one that finds it taken leads to the same server, and that
-//! has not crashed since, which would have ended them all.
+//! **Data that no standby has is not trusted.** After a crash, PostgreSQL shows transactions that
+//! were never acknowledged and that a failover would lose. A tiny commit (the barrier) is therefore
+//! replicated first. Everything that is visible precedes it in the log.
+//!
+//! One barrier is enough for all connections, because they share an advisory lock with a random
+//! number, the *marker*. If a new connection finds the marker held, it has reached the same server.
+//! That server has not crashed since, because a crash would have ended all connections that hold
+//! the marker.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,13 +38,13 @@ use crate::engine::sole_server::{Claim, Sharing, SoleServer};
 use crate::error::OpenError;
 use crate::postgres_url;
 
-/// How often the leader is looked at.
+/// The interval between checks of the leader.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// How often the warnings are brought up to date.
 const WARN_EVERY: Duration = Duration::from_secs(5);
 
-/// The pool counts time in these checks.
+/// The interval between checks of the pool, which measures time by counting them.
 const CHECK_POOL_EVERY: Duration = Duration::from_secs(1);
 
 const TAKEN: &str = "other processes now hold the metadata database";
@@ -49,13 +53,13 @@ const EMPTY: &str = "the database in PostgreSQL was replaced by an empty one, or
 /// PostgreSQL's code for `undefined_table`.
 const NO_TABLE: &str = "42P01";
 
-/// A process that wants to serve, and where the answer goes.
+/// A request for the lock that a serving process needs, with the channel for the response.
 pub(super) struct Ask {
     pub(super) sharing: Sharing,
     pub(super) answer: oneshot::Sender<Result<SoleServer, OpenError>>,
 }
 
-/// See the module.
+/// The task that watches the leader.
 pub(super) struct Watch {
     pub(super) hosts: Arc<Hosts>,
     pub(super) seen: Arc<Seen>,
@@ -66,16 +70,16 @@ pub(super) struct Watch {
     pub(super) claim: Option<Claim>,
 }
 
-/// Why a server is watched no more.
+/// Why the watch of a server ended.
 enum End {
-    /// Look for the leader again.
+    /// The leader must be searched for again.
     Gone,
-    /// Nobody needs it.
+    /// The watch is no longer needed.
     Closed,
 }
 
 impl Watch {
-    /// Watches until the engine is closed and nobody has the lock.
+    /// Runs until the engine is closed and the lock has been released.
     pub(super) async fn run(mut self, first: Found) {
         let (mut found, lease_slot) = (Some(first), random_lock());
         loop {
@@ -96,7 +100,7 @@ impl Watch {
                 Err(error) => {
                     self.report(&error);
                     let woken = self.seen.woken();
-                    // Nobody waits longer because somebody asks often.
+                    // A request can shorten the pause, but not below a fifth of the interval.
                     let _ = timeout(EVERY, async { tokio::join!(woken, sleep(EVERY / 5)) }).await;
                 }
             }
@@ -116,7 +120,7 @@ impl Watch {
         self.closed.is_cancelled() && self.claim.as_ref().is_none_or(Claim::is_released)
     }
 
-    /// Stays with a leader for as long as it leads and answers.
+    /// Watches a leader for as long as it leads and responds.
     async fn follow(&mut self, found: Found, lease_slot: i64) -> End {
         let mut rival = self.hosts.rival(&found);
         let Found {
@@ -141,7 +145,8 @@ impl Watch {
         } else {
             self.seen.goes_on();
         }
-        // Before anything is done there: others may have taken the lock meanwhile.
+        // Retake the lock before using the server, because other processes may have taken it
+        // meanwhile.
         if let Some(claim) = &mut self.claim
             && timeout(PATIENCE, claim.keep(&mut connection))
                 .await
@@ -150,7 +155,8 @@ impl Watch {
             return End::Gone;
         }
         let mut barrier = self.barrier(&options, marker, leads);
-        // A task of its own: it must go on while this one waits for the leader.
+        // The lease needs its own task, because it must be renewed while this task waits for the
+        // leader.
         let rule = self.hosts.standby_rule(&options);
         let lease = read_lease::keep(
             Arc::clone(&self.seen),
@@ -181,7 +187,7 @@ impl Watch {
                     }
                 }
                 () = self.closed.cancelled(), if self.claim.is_none() => {
-                    // The server need not find out by itself that nobody is there any more.
+                    // Close explicitly, so that the server need not detect the disconnect itself.
                     let _ = timeout(PATIENCE, connection.close()).await;
                     return End::Closed;
                 }
@@ -206,7 +212,7 @@ impl Watch {
                 _ = warning_ticks.tick() => {
                     match timeout(PATIENCE, self.check_settings(&mut connection, &mut recorder)).await {
                         Ok(Ok(())) => {}
-                        // The next look finds out whether the connection broke.
+                        // The next check detects whether the connection broke.
                         Ok(Err(error)) => tracing::debug!(%error, "can't check PostgreSQL's settings"),
                         Err(_) => return End::Gone,
                     }
@@ -235,7 +241,8 @@ impl Watch {
         recorded
     }
 
-    /// Takes a share in the server's marker, or gives it one; whether it is new.
+    /// Takes a share of the server's marker, or creates a marker. Returns the marker and whether it
+    /// is new.
     async fn mark(&self, connection: &mut PgConnection) -> Result<(i64, bool), sqlx::Error> {
         warnings::announce_limit(connection, self.seen.pool_size()).await?;
         let known = self.seen.marker();
@@ -246,7 +253,7 @@ impl Watch {
         Ok((new_marker(connection).await?, true))
     }
 
-    /// Looks at the leader; whether it answers.
+    /// Checks the leader's settings and clock. Returns whether it responds.
     async fn look(&mut self, connection: &mut PgConnection, options: &PgConnectOptions) -> bool {
         let asked = std::time::Instant::now();
         let Ok(Ok(look)) = timeout(PATIENCE, Look::at(connection)).await else {
@@ -256,7 +263,7 @@ impl Watch {
             clock.note(asked, look.now_ms());
         }
         let mut trouble = self.hosts.trouble(&look, options);
-        // A role's and a database's own settings hold for connections that are made later.
+        // Settings of a role or database apply only to new connections, so check with a new one.
         if self.seen.take_suspicion() || trouble.is_some() {
             match timeout(PATIENCE, look_afresh(options)).await {
                 Ok(Ok(look)) => trouble = self.hosts.trouble(&look, options),
@@ -278,7 +285,8 @@ impl Watch {
         let surroundings = self.surroundings.clone();
         let is_new = !seen.is_confirmed();
         Barrier {
-            // It waits for as long as no standby confirms: one connection, not one after the other.
+            // The barrier waits on a single connection for as long as no standby confirms it,
+            // without reconnecting.
             under_way: Box::pin(async move {
                 let memory = is_new.then_some((&*acknowledged, &surroundings));
                 let confirmed = confirm(&options, marker, leads, &hosts, memory).await;
@@ -310,7 +318,7 @@ impl Watch {
             self.claim = Some(claim);
             server
         });
-        // Who does not wait for the answer any more lets go of the lock with it.
+        // If the requester is gone, dropping the response releases the lock.
         let _ = ask.answer.send(answer);
     }
 }
@@ -323,7 +331,7 @@ pub(super) async fn new_marker(connection: &mut PgConnection) -> Result<i64, sql
     Ok(marker)
 }
 
-/// The number of an advisory lock that nobody else uses.
+/// Returns a random advisory lock number that no other process uses.
 fn random_lock() -> i64 {
     let (high, low) = Uuid::new_v4().as_u64_pair();
     (high ^ low.rotate_left(32)).cast_signed()
@@ -343,10 +351,10 @@ async fn look_afresh(options: &PgConnectOptions) -> Result<Look, sqlx::Error> {
     Ok(look)
 }
 
-/// A barrier that is under way, or was.
+/// A running or finished barrier.
 struct Barrier {
     under_way: BoxFuture<'static, bool>,
-    /// How many doubts there were when it began: it says nothing of later ones.
+    /// The count of doubtful commits when the barrier began. The barrier does not cover later ones.
     doubts: u64,
     state: BarrierState,
 }
@@ -368,7 +376,7 @@ impl Barrier {
         }
     }
 
-    /// Whether another is needed.
+    /// Returns whether another barrier is needed.
     fn is_due(&self, seen: &Seen) -> bool {
         match self.state {
             BarrierState::UnderWay => false,
@@ -378,12 +386,13 @@ impl Barrier {
     }
 }
 
-/// The numbers of drives.
+/// Reads the number of each drive.
 const NUMBERS: &str = "SELECT drive_number, drive_id FROM drives";
 
-/// Has a standby confirm all that the server shows; says why it could not. A new leader is also compared with the
-/// `memory` of this process: the writes that it has acknowledged, and the numbers of the drives. Returns whether
-/// a new leader was an asynchronous standby.
+/// Waits until a standby has confirmed everything that is visible on the server, or returns the
+/// reason for the failure. A new leader is also compared with the `memory` of this process: its
+/// acknowledged writes and its drive numbers. Returns whether a new leader was an asynchronous
+/// standby.
 async fn confirm(
     options: &PgConnectOptions,
     marker: i64,
