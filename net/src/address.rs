@@ -1,28 +1,28 @@
-//! What kind of place an IP address is, and which kinds may be connected to.
+//! Classifies IP addresses, and decides which classes may be connected to.
 //!
-//! The list is an allow-list at heart: an IPv6 address that is not known to be global unicast is
-//! refused. Addresses that hold another one (IPv4-mapped, NAT64) are judged by that one, and the
-//! metadata services of clouds by what they are, wherever their address lies. Sources: IANA's
+//! IPv6 uses an allow-list: an address that is not known to be global unicast is refused. An
+//! address that embeds an IPv4 address (IPv4-mapped, NAT64) gets the class of that address. Cloud
+//! metadata services count as link-local in whichever range they are. Source: IANA's
 //! special-purpose address registries (RFC 6890).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// What kind of place an address is.
+/// The class of an IP address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
     /// The Internet.
     Public,
-    /// A network of one's own: RFC 1918, shared address space, unique local addresses.
+    /// A private network: RFC 1918, shared address space, unique local addresses.
     Private,
     /// This machine.
     Loopback,
-    /// This link, and the services of clouds that hand out credentials.
+    /// Link-local addresses, and cloud metadata services, which hand out credentials.
     LinkLocal,
-    /// Nothing that could be connected to with good reason: multicast, documentation, tunnels.
+    /// Ranges that are never a legitimate destination: multicast, documentation, tunnels.
     Never,
 }
 
-/// Which places, besides public ones, may be connected to.
+/// The address classes, besides public addresses, that may be connected to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Allowance {
     /// [`Reach::Private`].
@@ -47,7 +47,7 @@ impl Allowance {
     }
 }
 
-/// What kind of place `ip` is.
+/// Returns the class of `ip`.
 #[must_use]
 pub fn reach(ip: IpAddr) -> Reach {
     match ip {
@@ -83,7 +83,7 @@ fn reach_v6(ip: Ipv6Addr) -> Reach {
     }
     match ip.segments() {
         [0, 0, 0, 0, 0, 0, 0, 1] => Reach::Loopback,
-        // NAT64: whoever translates it reaches the IPv4 address in it.
+        // NAT64: the translator connects to the embedded IPv4 address.
         [0x64, 0xff9b, 0, 0, 0, 0, high, low] => {
             let [a, b] = high.to_be_bytes();
             let [c, d] = low.to_be_bytes();
@@ -101,14 +101,14 @@ fn reach_v6(ip: Ipv6Addr) -> Reach {
     }
 }
 
-/// Metadata services that do not lie in 169.254/16: Alibaba's, Azure's, Oracle's.
+/// Metadata services outside 169.254/16: those of Alibaba, Azure and Oracle.
 const METADATA_V4: [Ipv4Addr; 3] = [
     Ipv4Addr::new(100, 100, 100, 200),
     Ipv4Addr::new(168, 63, 129, 16),
     Ipv4Addr::new(192, 0, 0, 192),
 ];
 
-/// AWS's, over IPv6.
+/// The IPv6 address of AWS's metadata service.
 const METADATA_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254);
 
 #[cfg(test)]

@@ -14,12 +14,12 @@ use tokio_util::io::poll_read_buf;
 /// Four TLS records. They stay in the processor's cache until they are decrypted.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// See the module. Writes pass through.
+/// A stream with a read buffer that exists only while it is needed. Writes pass through.
 #[derive(Debug)]
 pub(crate) struct Buffered<S> {
     stream: S,
     unread: BytesMut,
-    /// Whether the last read got all that it asked for, so that more is probably waiting.
+    /// Whether the last read filled its buffer, so that more data is probably waiting.
     expects_more: bool,
 }
 
@@ -101,7 +101,7 @@ mod tests {
 
     use super::*;
 
-    /// Bytes that count how often they are read.
+    /// A reader that counts the calls to it.
     struct Counted<'b>(&'b [u8], usize);
 
     impl AsyncRead for Counted<'_> {

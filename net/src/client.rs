@@ -25,10 +25,10 @@ use crate::guard::dial;
 use crate::wire::{Stream, Wire};
 use crate::{Allowance, HttpUrl, Net, PostError, SystemNet};
 
-/// How long it may take, TLS included.
+/// Timeout for opening a connection, including the TLS handshake.
 const DEADLINE: Duration = Duration::from_secs(3);
 
-/// The builder of a pool of connections.
+/// Returns a builder for a connection pool.
 #[must_use]
 pub fn pool() -> Builder {
     let mut builder = Client::builder(TokioExecutor::new());
@@ -65,7 +65,8 @@ pub(crate) async fn connect_checked(
         .map_err(|source| PostError::Tls { host, source })
 }
 
-/// Opens the connections of a pool. It goes to its server whatever a request's address says.
+/// Opens the connections of a pool. It always connects to its own server and ignores the request's
+/// URI.
 #[derive(Debug, Clone)]
 pub struct Connector {
     /// Plain TCP or TLS.
@@ -96,10 +97,11 @@ impl Connector {
     }
 }
 
-/// Connections that are opened at once. Hundreds of TLS handshakes together would all miss the deadline.
+/// Maximum number of concurrent handshakes. Hundreds of TLS handshakes at once would all time out.
 const OPENING_AT_ONCE: usize = 32;
 
-/// A [`Connector`] for bursts: it opens a few connections at a time, and the deadline counts from each one's turn.
+/// A [`Connector`] for bursts. It opens a few connections at a time, and time in the queue does not
+/// count towards the timeout.
 #[derive(Debug, Clone)]
 pub struct QueuedConnector {
     connector: Connector,
@@ -140,7 +142,7 @@ pub struct CheckedConnector {
     pub url: HttpUrl,
     /// Plain TCP or TLS.
     pub wire: Wire,
-    /// The address ranges that it may be in.
+    /// The address ranges that the server may be in.
     pub allowance: Allowance,
 }
 
@@ -166,7 +168,7 @@ impl Service<Uri> for CheckedConnector {
     }
 }
 
-/// A connection as the pool wants it.
+/// A connection with the traits that hyper's pool requires.
 pub struct Io(TokioIo<Box<dyn Stream>>);
 
 impl Connection for Io {

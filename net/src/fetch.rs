@@ -1,4 +1,5 @@
-//! One request over a connection of its own, for a small response: of a key service or an identity provider.
+//! A single request on its own connection, for a small response from a key service or an identity
+//! provider.
 //!
 //! The address is checked as for [`Poster`](crate::Poster), and so is that of each redirect.
 
@@ -21,13 +22,13 @@ const MAX_REDIRECTS: usize = 5;
 /// Why there is no complete response.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// No response began.
+    /// No response was received.
     #[error(transparent)]
     Exchange(#[from] PostError),
-    /// Its body was cut off, or is longer than 1 MiB.
+    /// The response body was truncated, or is longer than 1 MiB.
     #[error("the response can't be read: {0}")]
     Body(Box<dyn std::error::Error + Send + Sync>),
-    /// It is a redirect that must not be followed.
+    /// The response is a redirect that must not be followed.
     #[error("its redirect is not followed: {0}")]
     Redirect(String),
 }

@@ -1,8 +1,7 @@
-//! Connecting to a host that must not be used to reach what was not meant.
+//! Connects to a configured host while guarding against server-side request forgery.
 //!
-//! The name is resolved once; each address is judged, and only one that was judged good is
-//! connected to. So a name server that answers differently the second time (DNS rebinding) gains
-//! nothing: nobody asks it a second time.
+//! The name is resolved once, each address is checked, and only an allowed address is connected to.
+//! DNS rebinding therefore has no effect, because there is no second lookup.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -16,19 +15,19 @@ use crate::address::Allowance;
 use crate::proxy::{self, OutboundProxy};
 use crate::wire::Stream;
 
-/// How names are resolved and addresses connected to: the system's, or a test's.
+/// Name resolution and connecting, provided by the system or by a test.
 #[async_trait]
 pub trait Net: Send + Sync + 'static {
-    /// The addresses of a name.
+    /// Resolves a name to its addresses.
     ///
     /// # Errors
-    /// What the resolver says.
+    /// The resolver's error.
     async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<IpAddr>>;
 
     /// Connects to exactly this address.
     ///
     /// # Errors
-    /// What the network says.
+    /// The network error.
     async fn connect(&self, address: SocketAddr) -> io::Result<Box<dyn Stream>>;
 
     /// The proxy that connections go through.
@@ -59,16 +58,16 @@ impl Net for SystemNet {
 
 pub(crate) fn tuned(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
     stream.set_nodelay(true)?;
-    // So that an upload's progress is that of the line, and not of a kernel buffer of megabytes.
+    // Makes an upload's progress reflect the network, and not a kernel buffer of several megabytes.
     #[cfg(target_os = "linux")]
     socket2::SockRef::from(&stream).set_tcp_notsent_lowat(128 << 10)?;
     Ok(Box::new(stream))
 }
 
-/// Why there is no connection.
+/// Why a connection could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// Every address of the host is of a kind that was not allowed.
+    /// Every address of the host is in a range that is not allowed.
     #[error(
         "{host} resolves to {address}, which is blocked: if this is intended, allow its address \
          range (private, loopback or link-local) when you create the target"
@@ -87,20 +86,20 @@ pub enum DialError {
         /// The cause.
         source: io::Error,
     },
-    /// It has no address.
+    /// The host could not be resolved.
     #[error("can't resolve {host}: {source}")]
     Resolve {
         /// The host.
         host: String,
-        /// What the resolver said.
+        /// The resolver's error.
         source: io::Error,
     },
-    /// None of its addresses could be connected to.
+    /// Connecting failed for every address that was tried.
     #[error("can't connect to {address}: {source}")]
     Connect {
-        /// The last that was tried.
+        /// The last address that was tried.
         address: SocketAddr,
-        /// What the network said.
+        /// The network error.
         source: io::Error,
     },
 }
@@ -143,7 +142,7 @@ pub async fn dial(
     Err(last.unwrap_or_else(|| no_address(host)))
 }
 
-/// The addresses of `host` that may be connected to: at least one.
+/// Returns the allowed addresses of `host`. The list is never empty.
 async fn admitted(
     net: &dyn Net,
     host: &str,
@@ -182,11 +181,11 @@ fn no_address(host: &str) -> DialError {
     }
 }
 
-/// For one address. Across the world a handshake takes a third of a second.
+/// Timeout for one address. A handshake across the world takes a third of a second.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
-/// For a name that the proxy resolves.
+/// Timeout for the local lookup of a name that the proxy resolves.
 const OPTIONAL_LOOKUP_DEADLINE: Duration = Duration::from_secs(1);
-/// A name with many addresses must not make an attempt long.
+/// Maximum number of addresses to try, which bounds the duration of an attempt.
 const MOST_ADDRESSES: usize = 4;
 
 #[cfg(test)]
@@ -196,8 +195,8 @@ mod tests {
 
     use super::*;
 
-    /// Answers each question of the resolver with the next of its answers, and remembers what was
-    /// connected to.
+    /// A fake network that returns scripted lookup results in order, and records the addresses that
+    /// were dialled.
     struct Script {
         answers: Mutex<Vec<Vec<&'static str>>>,
         dialled: Mutex<Vec<String>>,
@@ -249,7 +248,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_name_that_changes_its_mind_reaches_nothing() {
-        // Good when it is looked at, this machine when it is asked again: the trick of rebinding.
+        // DNS rebinding: the first lookup returns a public address, and later lookups return local
+        // ones.
         let net = Script::new(&[&["8.8.8.8"], &["127.0.0.1"], &["169.254.169.254"]]);
         assert!(reached(&net, "rebind.example", NOTHING).await);
         assert!(!reached(&net, "rebind.example", NOTHING).await);
@@ -303,8 +303,8 @@ mod tests {
 
     #[tokio::test]
     async fn numbers_that_a_resolver_takes_for_addresses_are_judged_too() {
-        // What `getaddrinfo` makes of 2130706433 or 0x7f.1 is not a literal here, but is judged
-        // when it comes back.
+        // 2130706433 and 0x7f.1 do not parse as IP literals here. `getaddrinfo` converts them, and
+        // its result is checked.
         for host in ["2130706433", "0x7f.1", "localhost"] {
             assert!(!matches!(
                 dial(&SystemNet, host, 1, NOTHING).await,

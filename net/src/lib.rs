@@ -1,12 +1,15 @@
-//! HTTP over TCP and TLS, for whoever serves and for whoever asks.
+//! HTTP servers and clients over TCP and TLS.
 //!
-//! [`server`] is what clients connect to. The rest is for connections that Holdfast opens: [`wire`] is the stream below HTTP, plain or TLS, to a host that an operator or a command line
-//! named. [`guard`] is for addresses that could be turned against the machine we run on (webhooks,
-//! identity providers): the name is resolved once, every address is
-//! checked, and only a checked one is connected to, so that neither a name that changes its mind
-//! nor a redirect reaches what was not meant. [`post`] is one bounded HTTP exchange over that.
-//! [`peers`] is how the processes of a cluster prove themselves to each other, and [`client`] is the
-//! HTTP client for all of these.
+//! [`server`] accepts connections from clients. The other modules are for connections that Holdfast
+//! opens:
+//!
+//! - [`wire`] is the stream below HTTP, plain or TLS, to a host that an operator has named.
+//! - [`guard`] is for addresses that could be abused to reach internal services (webhooks, identity
+//!   providers). It resolves the name once and connects only to a checked address, so neither DNS
+//!   rebinding nor a redirect can reach a forbidden one.
+//! - [`post`] is one bounded HTTP exchange over a guarded connection.
+//! - [`peers`] authenticates the processes of a cluster to each other.
+//! - [`client`] is the HTTP client for all of these.
 
 pub mod address;
 mod buffered;

@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use crate::HttpUrl;
 
-/// Where a node is reached: `n1:9100`. Whether that is over TLS follows from how peers prove themselves.
+/// The address of a node, such as `n1:9100`. The peer authentication method decides whether TLS is
+/// used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAddress {
     /// A name or an IP address without brackets.
@@ -14,7 +15,7 @@ pub struct NodeAddress {
     pub authority: String,
 }
 
-/// A text that is no address of a node.
+/// The error for a string that is not a valid node address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not a storage node address such as n1:9100")]
 pub struct NodeAddressError {
@@ -22,7 +23,7 @@ pub struct NodeAddressError {
 }
 
 impl NodeAddress {
-    /// The port of a node whose address says none.
+    /// The default port.
     const PORT: u16 = 9100;
 }
 

@@ -1,13 +1,15 @@
-//! How the processes of a cluster prove themselves to each other.
+//! Authentication between the processes of a cluster.
 //!
-//! Promises that a process which serves peers knows who sent each request, that nodes obey gateways
-//! and workers but never each other, and that a gateway or worker which meant one node talks to that
-//! one and no other. The proof is mutual TLS under the cluster's own authority ([`PeersConfig::Tls`])
-//! or, where a service mesh ends TLS, a secret that signs each request ([`PeersConfig::Secret`]).
-//! There is no third way: a process without either serves this machine alone.
+//! A process that serves peers knows who sent each request. Nodes accept requests from gateways and
+//! workers, but never from each other. A gateway or worker talks only to the node that it intended
+//! to reach.
 //!
-//! What a peer may ask for is the service's to decide. Bodies are not covered by signatures: what
-//! depends on a body carries its checksum in a `holdfast-` header, which is.
+//! Peers authenticate by mutual TLS under the cluster's own certificate authority
+//! ([`PeersConfig::Tls`]) or, if a service mesh terminates TLS, by signing each request with a
+//! secret ([`PeersConfig::Secret`]). A process with neither serves only its own machine.
+//!
+//! Authorization is left to each service. Signatures do not cover bodies: a request that depends on
+//! its body carries a checksum in a `holdfast-` header, which is signed.
 
 mod authority;
 mod certificate;
@@ -39,19 +41,19 @@ pub(crate) use tls::{PEER_SERVER_NAME, ShownCertificates};
 
 use crate::server;
 
-/// What a process is in its cluster.
+/// The role of a process in its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum PeerRole {
     /// Serves S3.
     Gateway,
     /// Repairs, moves and deletes in the background.
     Worker,
-    /// Keeps fragments.
+    /// Stores fragments.
     Node,
 }
 
 impl PeerRole {
-    /// As it stands in certificates and signatures.
+    /// Returns the role's name as it appears in certificates and signatures.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -65,17 +67,18 @@ impl PeerRole {
 /// One process of a cluster: `gateway/g1`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Peer {
-    /// What it is.
+    /// The process's role.
     pub role: PeerRole,
-    /// Its name; a node's is the node's name.
+    /// The process's name. For a node, this is the node name.
     pub name: String,
 }
 
 impl Peer {
-    /// A peer with a name that can stand in a certificate, a header and a file's name.
+    /// Creates a peer whose name is valid in a certificate, a header and a file name.
     ///
     /// # Errors
-    /// If the name is not 1 to 63 letters, digits, `-`, `_` and `.`, beginning with a letter or digit.
+    /// If the name is not 1 to 63 letters, digits, `-`, `_` and `.`, beginning with a letter or
+    /// digit.
     pub fn new(role: PeerRole, name: impl Into<String>) -> Result<Self, PeerNameError> {
         let name = name.into();
         let is_good = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
@@ -108,7 +111,7 @@ impl FromStr for Peer {
     }
 }
 
-/// No process can have this name.
+/// The error for an invalid process name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a process name has 1 to 63 letters, digits, `-`, `_` and `.`, and begins with a letter or \
@@ -116,7 +119,7 @@ impl FromStr for Peer {
 )]
 pub struct PeerNameError;
 
-/// How this process proves itself, as its configuration says.
+/// The configured method by which this process authenticates to its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeersConfig {
     /// A certificate.
@@ -129,21 +132,21 @@ pub enum PeersConfig {
     },
 }
 
-/// Where a process keeps what `holdfast admin certs` made for it, all as PEM but the last.
+/// Paths of the files that `holdfast admin certs` created for a process. All but `revoked` are PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerFiles {
-    /// Its certificate.
+    /// The process's certificate.
     pub cert: PathBuf,
     /// The certificate's private key.
     pub key: PathBuf,
-    /// The authorities that are trusted: one, or two while one replaces the other.
+    /// The trusted certificate authorities: one, or two during a rotation.
     pub authority: PathBuf,
-    /// Who is not trusted any more: a peer (`node/n1`) or the serial number of a certificate a line.
+    /// The revocation list. Each line is a peer (`node/n1`) or the serial number of a certificate.
     pub revoked: Option<PathBuf>,
 }
 
 impl PeerFiles {
-    /// The files as they are named in a folder that `holdfast admin certs` made.
+    /// Returns the standard paths in a folder that `holdfast admin certs` created.
     #[must_use]
     pub fn in_folder(folder: &Path) -> Self {
         Self {
@@ -161,10 +164,10 @@ impl PeerFiles {
     }
 }
 
-/// Why this process can't prove itself, or judge others.
+/// Why this process can't authenticate itself or verify its peers.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
-    /// Its name can't be one.
+    /// The process's name is invalid.
     #[error(transparent)]
     Name(#[from] PeerNameError),
     /// A file can't be read.
@@ -172,51 +175,51 @@ pub enum PeerError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A secret is not one, or not for this process.
+    /// A secret is invalid, or is not meant for this process.
     #[error("{}: {source}", path.display())]
     Secret {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         source: SecretError,
     },
     /// A certificate and its key can't be used.
     #[error(transparent)]
     Pair(#[from] server::TlsError),
-    /// A certificate would not be believed by peers, or is not this process's.
+    /// Peers would reject the certificate, or it belongs to another process.
     #[error("the certificate in {} can't be used: {reason}", path.display())]
     Certificate {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Nobody is trusted.
+    /// No certificate authority could be loaded.
     #[error("{} contains no usable CA certificate: {reason}", path.display())]
     Authority {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Whom not to trust can't be told.
+    /// The revocation list has an invalid line.
     #[error("line {line} of {} is neither a peer such as node/n1 nor a serial number", path.display())]
     Revoked {
         /// The file.
         path: PathBuf,
-        /// From 1.
+        /// The line number, starting at 1.
         line: usize,
     },
 }
 
-/// Whoever asked is no peer, or none that is obeyed here. The reason is in the log, and nowhere else:
-/// an answer says the same to everybody.
+/// The sender is not a peer, or its role is not accepted here. The reason is only logged, so every
+/// rejected sender gets the same response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not admitted")]
 pub struct NotAdmitted;
 
-/// What fits in a part of a host name, and with a role before it in a file's name.
+/// The limit of a DNS label. A name of this length also fits in a file name after its role.
 const MAX_NAME_LEN: usize = 63;

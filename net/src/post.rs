@@ -1,8 +1,9 @@
-//! One POST to one fixed address, bounded in every way.
+//! POST requests to one fixed address, with limits on time and size.
 //!
-//! Redirects are not followed: a 3xx is an answer like any other. What the other side sends back is
-//! thrown away up to a limit, beyond which the connection is closed. Connections are kept for the
-//! next POST for a while; one that was kept and turns out to be closed is replaced once.
+//! Redirects are not followed: a 3xx is returned like any other response. The response body is
+//! discarded up to a limit, beyond which the connection is closed. Connections are kept for a while
+//! for the next POST. If a reused connection turns out to be closed, the request is retried once on
+//! a new one.
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,37 +26,38 @@ use crate::guard::{DialError, Net};
 use crate::url::HttpUrl;
 use crate::wire::Wire;
 
-/// Why a POST was not answered.
+/// Why a POST got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum PostError {
-    /// There is no connection.
+    /// No connection could be opened.
     #[error(transparent)]
     Dial(#[from] DialError),
-    /// TLS failed: the certificate is not trusted, or is another's.
+    /// The TLS handshake failed, for example because the certificate is untrusted or names another
+    /// host.
     #[error("TLS handshake with {host} failed: {source}")]
     Tls {
         /// The host.
         host: String,
-        /// What the handshake said.
+        /// The handshake's error.
         source: std::io::Error,
     },
-    /// The other side closed the connection, or spoke no HTTP.
+    /// The server closed the connection, or its response was not HTTP.
     #[error("no response: {0}")]
     Http(#[from] hyper::Error),
-    /// It took too long.
+    /// The request timed out.
     #[error("no response within {} s", .0.as_secs())]
     Late(Duration),
-    /// The request can't be written.
+    /// The request could not be built.
     #[error("can't build the request: {0}")]
     Request(#[from] http::Error),
 }
 
-/// The head of an answer.
+/// The relevant parts of a response's head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reply {
-    /// Its status.
+    /// The status code.
     pub status: StatusCode,
-    /// Its `Retry-After`, from now on.
+    /// The `Retry-After` header, as a delay from now.
     pub retry_after: Option<Duration>,
 }
 
@@ -71,11 +73,11 @@ pub struct Poster {
     idle: Mutex<Vec<Kept>>,
 }
 
-/// A connection between two POSTs.
+/// A connection that can be reused for the next POST.
 pub(crate) struct Kept {
     pub(crate) sender: http1::SendRequest<Full<Bytes>>,
     opened: Instant,
-    /// Of the task that moves its bytes, which must not outlive it.
+    /// The task that drives the connection. It is aborted when the connection is dropped.
     task: Task,
 }
 
@@ -107,7 +109,8 @@ impl Drop for Task {
 }
 
 impl Poster {
-    /// Posts to `url` over `wire`, with this Authorization header, each within `deadline`.
+    /// Creates a client that posts to `url` over `wire` with this Authorization header. `deadline`
+    /// applies to each POST.
     #[must_use]
     pub fn new(
         url: HttpUrl,
@@ -133,17 +136,17 @@ impl Poster {
         }
     }
 
-    /// Posts bodies of another type than JSON.
+    /// Sets a content type other than JSON.
     #[must_use]
     pub const fn with_content_type(mut self, content_type: &'static str) -> Self {
         self.content_type = content_type;
         self
     }
 
-    /// Posts JSON; what the other side answered.
+    /// Posts `body`, and returns the head of the response.
     ///
     /// # Errors
-    /// Why there is no answer. It may have been received nevertheless.
+    /// If no response arrives. The server may still have received the request.
     #[boxed]
     pub async fn post(&self, body: Bytes) -> Result<Reply, PostError> {
         tokio::time::timeout(self.deadline, self.exchange(body))
@@ -153,7 +156,7 @@ impl Poster {
 
     async fn exchange(&self, body: Bytes) -> Result<Reply, PostError> {
         if let Some(mut kept) = self.take() {
-            // It may have been closed while nobody looked: then nothing was lost by trying.
+            // The server may have closed the idle connection. In that case, retry on a new one.
             if let Ok(response) = kept.sender.send_request(self.request(body.clone())?).await {
                 return Ok(self.finish(response, kept).await);
             }
@@ -174,7 +177,7 @@ impl Poster {
         Ok(request.body(Full::new(body))?)
     }
 
-    /// Throws the body away; keeps the connection if it came to its end soon.
+    /// Discards the response body, and keeps the connection if the body ended within the limits.
     async fn finish(&self, response: http::Response<Incoming>, kept: Kept) -> Reply {
         let (head, body) = response.into_parts();
         let drained = tokio::time::timeout(DRAIN_DEADLINE, drain(body)).await;
@@ -202,7 +205,8 @@ impl Poster {
     }
 }
 
-/// Seconds, or a date (RFC 9110, 10.2.3). One that is past or can't be read says nothing.
+/// Parses `Retry-After` as seconds or a date (RFC 9110, 10.2.3). A past date or an invalid value is
+/// ignored.
 fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     match text.parse() {
@@ -214,7 +218,7 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     }
 }
 
-/// Whether the body ended within what is read of one.
+/// Discards the body. Returns whether it ended within `MAX_BODY_LEN` bytes.
 async fn drain(mut body: Incoming) -> bool {
     let mut left = MAX_BODY_LEN;
     while !body.is_end_stream() {
@@ -234,7 +238,7 @@ async fn drain(mut body: Incoming) -> bool {
 }
 
 impl fmt::Debug for Poster {
-    /// Never shows the Authorization.
+    /// Omits the Authorization header.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Poster")
             .field("url", &self.url)
@@ -242,17 +246,17 @@ impl fmt::Debug for Poster {
     }
 }
 
-/// Of an answer's head.
+/// Maximum size of a response's head.
 const MAX_HEAD_LEN: usize = 64 << 10;
-/// See [`MAX_HEAD_LEN`].
+/// Maximum number of response headers.
 const MAX_HEADERS: usize = 100;
-/// Of an answer's body, all of which is thrown away.
+/// Maximum number of body bytes that are read and discarded.
 const MAX_BODY_LEN: usize = 64 << 10;
-/// An answer counts when its head is here; its body may not take long.
+/// Timeout for discarding the body. The response counts as received once its head has arrived.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(2);
-/// A name is looked up again at least so often.
+/// Maximum age of a reused connection, so that the name is resolved again at least this often.
 const LONGEST_KEPT: Duration = Duration::from_secs(60);
-/// More than are ever posted at once to one address.
+/// Maximum number of idle connections. It exceeds the number of concurrent POSTs to one address.
 const MOST_KEPT: usize = 64;
 
 #[cfg(test)]

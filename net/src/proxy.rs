@@ -20,7 +20,7 @@ const MAX_HEAD_LEN: u64 = 16 << 10;
 
 pub(crate) static OF_PROCESS: OnceLock<OutboundProxy> = OnceLock::new();
 
-/// A proxy, and the hosts that it is for. Domains are in lower case, and include the names below them.
+/// A proxy, and the hosts that use it. Domains are in lower case and include their subdomains.
 pub struct OutboundProxy {
     /// Its address.
     pub url: HttpUrl,
@@ -46,7 +46,8 @@ impl OutboundProxy {
         !is_within(host, &self.direct_domains)
     }
 
-    /// At a proxy on another machine, a loopback or link-local address would be another server.
+    /// Returns whether `ip` is reached through the proxy. For a proxy on another machine, a
+    /// loopback or link-local address would mean a different server.
     pub(crate) fn is_for_address(&self, ip: IpAddr) -> bool {
         let is_here =
             self.url.host() == "localhost" || self.url.ip().is_some_and(|it| it.is_loopback());
@@ -117,7 +118,7 @@ async fn read_status(stream: &mut BufReader<Box<dyn Stream>>) -> io::Result<u16>
 
 fn is_within(host: &str, domains: &[String]) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
-    // A proxy could read another host out of a name with other characters.
+    // With other characters in the name, a proxy could parse it as a different host.
     let is_name = host
         .bytes()
         .all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it));

@@ -1,9 +1,14 @@
-//! HTTP serving with a limit on everything, for the S3 and the admin listener alike.
+//! The HTTP server of the S3 and admin listeners, with a limit on every resource.
 //!
-//! Promises that a service sees only requests with one meaning and a bounded head, that every wait
-//! for a client ends, that a client whose request is answered before its body was read gets the
-//! answer rather than a reset, and that stopping lets requests in flight finish. Parsing is hyper's
-//! (HTTP/1.1 and HTTP/2, told apart by the first bytes); what a request means is the service's.
+//! It guarantees that:
+//!
+//! - A service sees only unambiguous requests with a bounded head.
+//! - Every wait for a client has a timeout.
+//! - A client gets its response instead of a reset, even if the request body was not read.
+//! - Requests in flight may finish during shutdown.
+//!
+//! hyper parses HTTP/1.1 and HTTP/2, which are distinguished by their first bytes. The service
+//! interprets the requests.
 
 mod abort;
 mod accept;

@@ -1,5 +1,5 @@
-//! Which master key wraps in a cluster: the newest that all processes have said they have, whoever comes,
-//! goes and dies meanwhile.
+//! Tests which master key a cluster uses to wrap new keys: the newest one that all processes have
+//! reported, even while processes start, stop and crash.
 
 use holdfast_metadata::cluster::{ClusterProcess, MasterKeysInUse, ProcessRole};
 use uuid::Uuid;
@@ -47,7 +47,7 @@ async fn say(world: &World, number: u128, keys: &[&str]) -> MasterKeysInUse {
         .unwrap()
 }
 
-/// Which key a process is told to wrap by.
+/// Reports the keys of a process, and returns the key that it is told to wrap with.
 async fn wraps(world: &World, number: u128, keys: &[&str]) -> Option<String> {
     say(world, number, keys).await.wraps
 }
@@ -63,15 +63,15 @@ async fn a_new_key_wraps_when_the_last_process_has_it(world: World) {
         "the first decides"
     );
     assert_eq!(wraps(&world, 2, &[OLD]).await, some(OLD));
-    // One restarts with the new key, and the other dies without a word.
+    // One process restarts with the new key. The other crashes without deregistering.
     world.metadata.leave(Uuid::from_u128(1)).await.unwrap();
     assert_eq!(wraps(&world, 3, &[NEW, OLD]).await, some(OLD));
     assert_eq!(wraps(&world, 4, &[NEW, OLD]).await, some(OLD));
     world.clock.advance_ms(LATER);
-    // Nobody else has said anything for a minute.
+    // The crashed process has not reported for a minute.
     assert_eq!(wraps(&world, 3, &[NEW, OLD]).await, some(NEW));
     assert_eq!(wraps(&world, 4, &[NEW, OLD]).await, some(NEW));
-    // All of them give the old one up, one after another.
+    // The processes drop the old key, one after another.
     assert_eq!(wraps(&world, 3, &[NEW]).await, some(NEW));
     assert_eq!(wraps(&world, 4, &[NEW]).await, some(NEW));
 }
@@ -90,7 +90,7 @@ async fn a_process_without_the_key_changes_nothing(world: World) {
     world.metadata.put_object(put).await.unwrap();
     assert_eq!(say(&world, 2, &[OLD]).await.missing, [NEW]);
     assert_eq!(wraps(&world, 1, &[NEW, OLD]).await, some(NEW));
-    // Not even when it is the only one.
+    // The wrapping key stays even when the process without it is the only one left.
     world.metadata.leave(Uuid::from_u128(1)).await.unwrap();
     let alone = say(&world, 2, &[OLD]).await;
     assert_eq!(

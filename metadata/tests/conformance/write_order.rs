@@ -21,7 +21,7 @@ super::on_both! {
     a_stalled_write_yields_to_nothing_else,
 }
 
-/// The handle of a request that arrived so long ago.
+/// Returns a handle for a request that arrived `seconds` ago.
 fn request(world: &World, seconds: u64) -> Metadata {
     let arrived = Instant::now().checked_sub(Duration::from_secs(seconds));
     let timer = arrived.map(RequestTimer::new);
@@ -50,8 +50,9 @@ async fn every_kind_of_stalled_write_yields_to_a_later_one(world: World) {
     let source = world.current(&bucket, "source").await.unwrap();
     let newer = world.current(&bucket, "k").await.unwrap();
 
-    // On PostgreSQL these share a set. Each is a new request: the test's clock stands still, so after 100 ms a request
-    // would take its own first arrival for a later one.
+    // On PostgreSQL these writes share a set. Each is a new request, because the test's clock
+    // stands still: after 100 ms, a reused request would mistake its own first write for a later
+    // one.
     let stalled_put = async |key| request(&world, 30).put_object(put(key)).await;
     let puts = join_all(["k", "absent", "free"].map(stalled_put)).await;
     assert_matches!(
@@ -106,7 +107,7 @@ async fn a_stalled_write_yields_to_nothing_else(world: World) {
         let put = world.put_of("b", key, 10, "e");
         request(&world, seconds).put_object(put).await
     };
-    // An earlier request, the store's own change, and a write that was refused.
+    // None of these overtakes a write: an earlier request, an internal change, and a refused write.
     let old = put(60, "k").await.unwrap().version_id;
     world.put("b", "k", 10, "own").await;
     let mut refused = world.put_of("b", "k", 10, "e");
@@ -114,7 +115,7 @@ async fn a_stalled_write_yields_to_nothing_else(world: World) {
     request(&world, 0).put_object(refused).await.unwrap_err();
     put(30, "k").await.unwrap();
 
-    // No later write can have the id of a version.
+    // A delete by version id is never overtaken, because no later write can have that id.
     put(0, "k").await.unwrap();
     let delete = delete_of("b", "k", old.as_ref());
     request(&world, 30).delete_object(delete).await.unwrap();

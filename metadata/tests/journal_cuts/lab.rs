@@ -1,5 +1,5 @@
-//! Metadata with a journal on simulated drives that all lose their power at one moment, and what
-//! must be so afterwards, with nothing left but those drives.
+//! Test fixture: metadata with a journal on simulated drives that all lose power at the same
+//! moment, and the checks that must pass afterwards when only those drives are left.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,42 +31,42 @@ use super::forbidden::FORBIDDEN;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::from_bytes([0xC1; 16]);
 
-/// As many as three holders, and the two that replace the two that may be lost.
+/// Three holders of the journal, and two replacements for the two that may be lost.
 pub(crate) const DRIVES: usize = 5;
 pub(crate) const MAY_LOSE: usize = 2;
-/// Drives by number that are holders first: the journal takes them in the order of their ids.
+/// Numbers of the initial holders. The journal chooses drives in the order of their ids.
 pub(crate) const HOLDERS: [usize; MAY_LOSE + 1] = [0, 1, 2];
-/// The drive that is brought in first when one of them fails.
+/// The drive that replaces the first holder that fails.
 pub(crate) const JOINING: usize = 3;
 const BUCKET: &str = "b";
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// What stays when the process dies: the drives, and the folder of a database that will be lost.
+/// The state that outlives the process: the drives, and the folder of a database that will be lost.
 pub(crate) struct Lab {
     pub(crate) disks: Vec<SimDisk>,
     pub(crate) gate: Arc<Gate>,
     /// Bytes of records after which the journal begins a new image.
     pub(crate) rebase_bytes: u64,
     pub(crate) size: JournalSize,
-    /// A start opens this many of the disks.
+    /// Number of disks that are opened at startup.
     pub(crate) registered: usize,
     folder: Arc<TempDir>,
 }
 
-/// Metadata that is served.
+/// A running instance of the metadata with its store.
 pub(crate) struct Process {
     pub(crate) metadata: Metadata,
     store: Arc<LocalStore>,
 }
 
-/// Where a history was, and every row of it then, as digests.
+/// A journal position, and digests of all tables at that position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Moment {
     position: Position,
     tables: Vec<(String, u64, u64)>,
 }
 
-/// What callers were told of a key.
+/// The state of a key according to the responses that callers received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Told {
     There,
@@ -76,7 +76,7 @@ pub(crate) enum Told {
 
 pub(crate) type Ledger = BTreeMap<String, Told>;
 
-/// Holds images back just before they get their name, so that a story can go on meanwhile.
+/// Blocks images just before they are published, so that a scenario can continue in the meantime.
 #[derive(Default)]
 pub(crate) struct Gate {
     state: Mutex<(bool, usize)>,
@@ -93,7 +93,7 @@ impl Gate {
         self.changed.notify_all();
     }
 
-    /// Whether an image waits.
+    /// Returns whether an image is waiting at the gate.
     pub(crate) fn is_reached(&self) -> bool {
         self.state.lock().unwrap().1 > 0
     }
@@ -101,14 +101,14 @@ impl Gate {
     fn pass(&self) {
         let mut state = self.state.lock().unwrap();
         state.1 += 1;
-        // The journal gives a drive up that takes longer than this for one step.
+        // The journal gives up on a drive that takes longer than this for one step.
         let limit = Duration::from_secs(10);
         let waited = self.changed.wait_timeout_while(state, limit, |s| s.0);
         waited.unwrap().0.1 -= 1;
     }
 }
 
-/// Drive `number`, as metadata knows it.
+/// Returns the id of drive `number`.
 pub(crate) const fn id(number: usize) -> DriveId {
     DriveId::from_bytes([number as u8 + 1; 16])
 }
@@ -131,7 +131,7 @@ pub(crate) async fn open(database: &Path) -> Metadata {
     opened.unwrap()
 }
 
-/// Every table with its number of rows and a digest of them.
+/// Returns the name, row count and digest of every table.
 async fn tables(metadata: &Metadata) -> Vec<(String, u64, u64)> {
     let mut stream = metadata.image(Some(CLUSTER), None).await.unwrap();
     let mut bytes = Vec::new();
@@ -143,13 +143,13 @@ async fn tables(metadata: &Metadata) -> Vec<(String, u64, u64)> {
     image.verify().unwrap().tables
 }
 
-/// The database is lost in every story: it may lie in memory.
+/// Creates a folder in memory. Every scenario loses the database, so it need not be durable.
 fn memory_folder() -> Arc<TempDir> {
     Arc::new(TempDir::new_in("/dev/shm").unwrap_or_else(|_| TempDir::new().unwrap()))
 }
 
 impl Lab {
-    /// Formatted drives and no database.
+    /// Creates formatted drives and no database.
     pub(crate) fn new() -> Self {
         let disks: Vec<SimDisk> = (0..DRIVES).map(|_| SimDisk::new(256 << 20)).collect();
         for (number, disk) in disks.iter().enumerate() {
@@ -169,7 +169,7 @@ impl Lab {
         }
     }
 
-    /// The same drives in another universe, without the database.
+    /// Returns an independent copy of the drives, without the database.
     pub(crate) fn fork(&self) -> Self {
         Self {
             disks: self.disks.iter().map(SimDisk::fork).collect(),
@@ -181,7 +181,7 @@ impl Lab {
         }
     }
 
-    /// The same with the database, which must be closed.
+    /// Returns an independent copy of the drives and the database, which must be closed.
     pub(crate) fn fork_whole(&self) -> Self {
         let fork = self.fork();
         let log = std::fs::metadata(format!("{}-wal", self.database().display()));
@@ -205,13 +205,13 @@ impl Lab {
         }
     }
 
-    /// Puts an empty disk in the place of drive `number`.
+    /// Replaces drive `number` with an empty disk.
     pub(crate) fn lose_drive(&self, number: usize) {
         let empty = SimDisk::new(256 << 20).remove().unwrap();
         self.disks[number].insert(empty);
     }
 
-    /// From now on nothing becomes durable on drive `number`.
+    /// Makes every later sync on drive `number` fail.
     pub(crate) fn fail_drive(&self, number: usize) {
         self.disks[number].inject(Fault::always(SimOp::Sync));
         self.disks[number].inject(Fault::always(SimOp::SyncFolder));
@@ -234,7 +234,7 @@ impl Lab {
         }
     }
 
-    /// Opens the drives as a start does.
+    /// Opens the drives as the server does at startup.
     pub(crate) async fn open_drives(&self) -> Arc<LocalStore> {
         let disks = self.disks.iter().take(self.registered);
         let drives = disks.enumerate().map(|(number, disk)| {
@@ -255,7 +255,7 @@ impl Lab {
         Arc::new(store.unwrap())
     }
 
-    /// Opens the database and journals it on the drives of `store`; else why it can't.
+    /// Opens the database and starts its journal on the drives of `store`.
     pub(crate) async fn begin(&self, store: Arc<LocalStore>) -> Result<Process, String> {
         let metadata = open(&self.database()).await;
         let (lent, gate) = (Arc::clone(&store), Arc::clone(&self.gate));
@@ -273,7 +273,8 @@ impl Lab {
         Ok(Process { metadata, store })
     }
 
-    /// Does what a start does before it opens the database. `insists` stands for `--restore-from-drives`.
+    /// Runs the recovery that precedes opening the database at startup. `insists` stands for
+    /// `--restore-from-drives`.
     pub(crate) async fn restore(&self, insists: bool) -> Result<Recovered, RecoverError> {
         let disks = self.disks.iter();
         let read = disks.filter_map(|disk| ReadShelf::on(disk, ShelfFolder::Metadata).ok());
@@ -288,7 +289,7 @@ impl Lab {
         recover(recovery).await
     }
 
-    /// Makes the database anew from nothing but the drives.
+    /// Rebuilds the database from the drives alone.
     pub(crate) async fn recover(&self, story: &str) -> Position {
         match self.restore(false).await {
             Ok(Recovered::Restored { to, .. }) => to,
@@ -296,7 +297,7 @@ impl Lab {
         }
     }
 
-    /// No group is there by half.
+    /// Asserts that no group of commits was applied partially.
     async fn check_rows(&self, story: &str) {
         let options = sqlx::sqlite::SqliteConnectOptions::new().filename(self.database());
         let connected = sqlx::SqliteConnection::connect_with(&options).await;
@@ -309,8 +310,9 @@ impl Lab {
         connection.close().await.unwrap();
     }
 
-    /// After a cut, with no database: what callers were told is so, all of the last moment is there
-    /// and at most one group more, whole; and it goes on from there.
+    /// Recovers without the database after a power cut. Asserts that every acknowledged write is
+    /// there, that the state is `live` plus at most one complete group, and that new writes
+    /// succeed.
     pub(crate) async fn check(&self, told: &Ledger, live: &Moment, story: &str) -> Process {
         let to = self.recover(story).await;
         let process = self.begin(self.open_drives().await).await;
@@ -331,7 +333,7 @@ impl Lab {
         process
     }
 
-    /// And what was seen since is durable itself.
+    /// Asserts that the recovered state survives a second power cut.
     pub(crate) async fn check_again(&self, process: Process, story: &str) {
         let live = process.moment().await;
         self.power_cycle(Survival::Nothing);
@@ -346,7 +348,7 @@ impl Lab {
 }
 
 impl Process {
-    /// Each key is as its caller was told.
+    /// Asserts that the state of each key matches the response that its caller received.
     pub(crate) async fn assert_told(&self, told: &Ledger, story: &str) {
         let bucket = self.metadata.bucket(BUCKET).await;
         let bucket = bucket.unwrap_or_else(|why| panic!("{story}: {why}"));
@@ -368,7 +370,7 @@ impl Process {
         }
     }
 
-    /// Makes the bucket that everything is in.
+    /// Creates the bucket that all tests use.
     pub(crate) async fn make_bucket(&self) {
         let policy = Policy::new(
             "standard".to_owned(),
@@ -380,7 +382,7 @@ impl Process {
         made.await.unwrap();
     }
 
-    /// Puts an object whose row says which key it is of.
+    /// Puts an object whose row identifies its key.
     pub(crate) async fn put(&self, ledger: &mut Ledger, key: &str) {
         self.put_with(ledger, key, Attributes::default()).await;
     }
@@ -445,7 +447,7 @@ impl Process {
         ledger.insert(key.to_owned(), told);
     }
 
-    /// All rows that are committed here, and where that is.
+    /// Returns the current journal position and the digests of all committed rows.
     pub(crate) async fn moment(&self) -> Moment {
         let status = self.metadata.journal_status().unwrap();
         Moment {
@@ -454,7 +456,7 @@ impl Process {
         }
     }
 
-    /// Waits until `holds`, or until the power is gone.
+    /// Waits until `holds` returns true or the power is cut.
     pub(crate) async fn until(&self, lab: &Lab, what: &str, holds: impl Fn() -> bool) {
         let limit = tokio::time::Instant::now() + DEADLINE;
         while !lab.is_cut() && !holds() {
@@ -464,7 +466,7 @@ impl Process {
         }
     }
 
-    /// Waits until the journal is on as many drives as it should be, and not on `failed`.
+    /// Waits until the journal has its full number of holders, none of them in `failed`.
     pub(crate) async fn until_whole_without(&self, lab: &Lab, failed: &[usize]) {
         self.until(lab, "the journal is whole", || {
             let status = self.metadata.journal_status().unwrap();
@@ -480,11 +482,11 @@ impl Process {
     }
 }
 
-/// The shelf of an open drive, which keeps images back until the gate lets them pass.
+/// The file store of an open drive, which blocks images until the gate opens.
 struct Gated(Arc<dyn Shelf>, Arc<Gate>);
 
 impl Gated {
-    /// What the drives of an open store have of the metadata.
+    /// Wraps the metadata file stores of all drives of `store`.
     fn all(store: &LocalStore, gate: &Arc<Gate>) -> Vec<Arc<dyn Shelf>> {
         let shelves = store.shelves(ShelfFolder::Metadata).into_iter();
         shelves

@@ -1,5 +1,5 @@
-//! The image of a database with very many rows is restored in little memory: by a process of its
-//! own, which is asked what it took.
+//! Tests that restoring the image of a large database needs little memory. The restore runs in a
+//! child process, which reports its peak memory use.
 
 use std::path::Path;
 use std::process::Command;
@@ -18,15 +18,15 @@ use super::lab::{CLUSTER, id, open, region, runtime};
 
 const CHILD: &str = "HOLDFAST_RESTORE_CHILD";
 const ROWS: i64 = 100_000;
-/// What a restore may take: far less than the rows have bytes.
+/// Memory limit for the restore, far below the total size of the rows.
 const MEMORY_KIB: u64 = 40 << 10;
 const DRIVES: usize = 2;
 
-/// Rows that nothing asks for, as many as a store of many objects has.
+/// Inserts filler rows, as many as a store with many objects has.
 const FILL: &str = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < $1) \
     INSERT INTO meta (name, value) SELECT 'row ' || i, hex(randomblob(400)) FROM n";
 
-/// How much the rows are: their number, and the bytes in them.
+/// Returns the number of filler rows and their total size in bytes.
 async fn rows(database: &Path) -> (i64, i64) {
     let mut connection = connect(database).await;
     let sql = "SELECT COUNT(*), SUM(LENGTH(value)) FROM meta WHERE name LIKE 'row %'";
@@ -81,7 +81,7 @@ async fn fill(folder: &Path) {
     metadata.close().await;
 }
 
-/// The most memory that this process ever held.
+/// Returns the peak resident memory of this process.
 fn peak_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -89,7 +89,8 @@ fn peak_kib() -> u64 {
     number.parse().unwrap()
 }
 
-/// Not a test by itself: the process that restores, and says by how much its peak rose.
+/// Not a test by itself: the child process, which restores and prints the growth of its peak
+/// memory.
 #[test]
 fn the_process_that_restores() {
     let Ok(folder) = std::env::var(CHILD) else {

@@ -1,9 +1,10 @@
-//! The power of all drives is cut at every single disk operation of the journal; then the drives
-//! alone, any two of them lost, must give back all that was acknowledged.
+//! Cuts the power of all drives at every disk operation of the journal. The drives alone, with any
+//! two of them lost, must then restore every acknowledged write.
 //!
-//! A cut keeps any part of what was not synced, torn pages too. `HOLDFAST_JOURNAL_CUTS` says how
-//! many more of them are tried at each operation; without it, one in five of the later operations of long
-//! stories is cut, chosen by `HOLDFAST_SEED` (F3, F42).
+//! A cut keeps an arbitrary part of the unsynced data, including torn pages.
+//! `HOLDFAST_JOURNAL_CUTS` is the number of additional outcomes to try at each operation. Without
+//! it, only one in five of the later operations of a long scenario is cut, chosen by
+//! `HOLDFAST_SEED` (F3, F42).
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -21,26 +22,26 @@ use holdfast_storage_node::disk::{Hang, Survival};
 
 use lab::{DRIVES, HOLDERS, JOINING, Lab, Ledger, MAY_LOSE, Moment, Process, Told, runtime};
 
-/// Universes at once: they wait more than they work.
+/// Number of simulations that run concurrently. They spend most of their time waiting.
 const AT_ONCE: u64 = 32;
-/// Operations from the beginning of a story of which each is cut in any case.
+/// Number of operations at the beginning of a scenario that are always cut.
 const ALWAYS_CUT: u64 = 64;
-/// More cuts than any story here has operations.
+/// An upper bound on the number of operations of any scenario.
 const MOST_CUTS: u64 = 3000;
 
-/// What a story does between its start and its end.
+/// The steps of a scenario between startup and shutdown.
 type Act = for<'a> fn(&'a Lab, &'a Process, &'a mut Ledger) -> BoxFuture<'a, ()>;
 
 struct Story {
     name: &'static str,
-    /// Drives that fail in it. They come back as they were, or do not.
+    /// Drives that fail in the scenario. After the cut they either return unchanged or are lost.
     failed: &'static [usize],
-    /// Whether the start is cut too.
+    /// Whether the operations during startup are cut too.
     from_the_start: bool,
     act: Act,
 }
 
-/// Where stories begin: a journal on three drives, and the database closed.
+/// The initial state of all scenarios: a journal on three drives, and a closed database.
 struct Base {
     lab: Lab,
     told: Ledger,
@@ -62,7 +63,7 @@ impl Base {
     }
 }
 
-/// Plays `story` in as many universes as it has operations, cut at another one in each.
+/// Runs `story` once for each of its disk operations, and cuts the power at that operation.
 async fn cut_everywhere(base: Base, story: Story) {
     let (base, story) = (Arc::new(base), Arc::new(story));
     let share = setting("HOLDFAST_SEED");
@@ -87,7 +88,7 @@ async fn cut_everywhere(base: Base, story: Story) {
     panic!("{} has more operations than the test cuts", story.name);
 }
 
-/// One universe; whether the story ended before its cut.
+/// Runs one simulation. Returns whether the scenario ended before its cut.
 async fn play(base: &Base, story: &Story, cut: u64) -> bool {
     let lab = base.lab.fork_whole();
     let store = lab.open_drives().await;
@@ -107,14 +108,15 @@ async fn play(base: &Base, story: &Story, cut: u64) -> bool {
         }
         Err(why) => assert!(lab.is_cut(), "{}: {why}", story.name),
     }
-    // One outcome at each operation, of every kind at neighbours; with the variable many.
+    // By default, try one outcome per operation and rotate through the kinds.
+    // `HOLDFAST_JOURNAL_CUTS` adds more.
     let more = more();
     for number in cut % 4..=cut % 4 + more {
         let survival = match number % 4 {
             0 => Survival::Nothing,
             _ => Survival::Random(cut * 1000 + number),
         };
-        // Every other time the drives that failed are back, with what they had.
+        // In every second outcome, the failed drives return with their old contents.
         let lost = match number % 2 {
             0 => Vec::new(),
             _ => lost_with(story.failed, cut / 2 + number),
@@ -138,7 +140,7 @@ async fn play(base: &Base, story: &Story, cut: u64) -> bool {
     !lab.is_cut()
 }
 
-/// How many outcomes are tried of each cut beyond one.
+/// Returns the number of additional outcomes to try for each cut.
 fn more() -> u64 {
     setting("HOLDFAST_JOURNAL_CUTS")
 }
@@ -147,7 +149,8 @@ fn setting(name: &str) -> u64 {
     std::env::var(name).map_or(0, |text| text.parse().unwrap())
 }
 
-/// As many drives as may be lost, those that failed among them; other ones for each `choice`.
+/// Returns `MAY_LOSE` drives that include the failed ones. `choice` selects among the possible
+/// sets.
 fn lost_with(failed: &[usize], choice: u64) -> Vec<usize> {
     let mut pairs = Vec::new();
     for first in 0..DRIVES {
@@ -261,7 +264,7 @@ fn a_holder_that_is_replaced_survives_a_cut_at_every_operation() {
     });
 }
 
-/// Two failures: a second holder fails while the replacement of the first has not its image yet.
+/// A second holder fails before the replacement of the first has received its image.
 #[test]
 fn a_second_holder_that_fails_meanwhile_survives_a_cut_at_every_operation() {
     runtime().block_on(async {
@@ -277,7 +280,7 @@ fn a_second_holder_that_fails_meanwhile_survives_a_cut_at_every_operation() {
                     let reached = || lab.gate.is_reached();
                     process.until(lab, "an image is made", reached).await;
                     lab.fail_drive(HOLDERS[1]);
-                    // It waits for the image: one drive is too few.
+                    // The write waits for the image, because one drive is too few.
                     let before = lab.disks[HOLDERS[2]].names("metadata");
                     let next_term = || lab.disks[HOLDERS[2]].names("metadata") != before;
                     let opened = async {
@@ -295,7 +298,7 @@ fn a_second_holder_that_fails_meanwhile_survives_a_cut_at_every_operation() {
     });
 }
 
-/// Two failures: the drive that is being filled in the place of a holder fails itself.
+/// A holder fails, and then its replacement fails while it is being filled.
 #[test]
 fn a_replacement_that_fails_meanwhile_survives_a_cut_at_every_operation() {
     runtime().block_on(async {
@@ -323,8 +326,8 @@ fn a_replacement_that_fails_meanwhile_survives_a_cut_at_every_operation() {
     });
 }
 
-/// The holders do not answer while a drive that is to become one takes the group. Nobody is told of
-/// it, and the start after a power cut does not ask for drives that are there.
+/// The holders do not respond while a future holder stores the group. The group is not
+/// acknowledged, and startup after a power cut must not demand drives that are already present.
 #[test]
 fn a_group_that_only_a_future_holder_has_is_no_doubt() {
     runtime().block_on(async {
@@ -349,15 +352,16 @@ fn a_group_that_only_a_future_holder_has_is_no_doubt() {
             }
             let before = lab.disks[JOINING].operations();
             let cut = async {
-                // The record, and its sync.
+                // Two operations: the write of the record and its sync.
                 let taken = || lab.disks[JOINING].operations() >= before + 2;
                 process.until(&lab, "the group is taken", taken).await;
-                // Of more failed holders than may be lost, all drives must be there.
+                // If more holders failed than may be lost, recovery needs all drives.
                 let lost: &[&[usize]] = match hangs {
                     true => &[&[], &[0], &[0, 1], &[0, 2], &[0, 4]],
                     false => &[&[]],
                 };
-                // All at once: during the checks, the journal may give up on the holders that hang.
+                // Fork all at once, because during the checks the journal may give up on the
+                // hanging holders.
                 let forks: Vec<_> = lost.iter().map(|lost| (lost, lab.fork())).collect();
                 for (lost, fork) in forks {
                     let story = format!("hangs: {hangs}, without {lost:?}");
@@ -394,7 +398,7 @@ fn a_new_image_and_what_it_replaces_survive_a_cut_at_every_operation() {
                         names
                     };
                     let before = images();
-                    // Records must outgrow the image that there is.
+                    // The records must grow larger than the existing image.
                     for number in 0..12 {
                         process.put(told, &format!("more {number}")).await;
                     }

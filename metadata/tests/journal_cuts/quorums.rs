@@ -1,7 +1,8 @@
-//! The power is cut at each disk operation of a change of the quorum.
+//! Cuts the power at each disk operation of a quorum change.
 //!
-//! After the cut, each set of drives in turn continues with the database, and then the other drives alone are asked to restore
-//! it. They must refuse: whatever they have is outdated. All drives together must restore everything that was acknowledged.
+//! After the cut, a subset of the drives continues with the database. A restore from only the other
+//! drives must then be refused, because their data is outdated. A restore from all drives must
+//! contain every acknowledged write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use holdfast_storage_node::disk::Survival;
 use super::lab::{Lab, Ledger, Process, Told, id, runtime};
 use super::{MOST_CUTS, more, setting};
 
-/// Each universe starts the store several times.
+/// Number of concurrent simulations. Each starts the store several times.
 const AT_ONCE: u64 = 8;
 
 struct Change {
@@ -61,7 +62,7 @@ async fn cut_everywhere(change: Change) {
     panic!("{} has more operations than the test cuts", base.2.name);
 }
 
-/// Whether the change ended before its cut.
+/// Runs one simulation. Returns whether the change ended before its cut.
 async fn play(base: &Lab, mut told: Ledger, change: &Change, cut: u64) -> bool {
     let mut lab = base.fork_whole();
     lab.registered = change.before.1.max(change.after.1);
@@ -86,7 +87,7 @@ async fn play(base: &Lab, mut told: Ledger, change: &Change, cut: u64) -> bool {
 
     let story = format!("{}, cut at operation {cut}", change.name);
     let all = (1_u64 << lab.registered) - 1;
-    // Sets of neighbouring cuts differ, so each step of the change meets many.
+    // Adjacent cuts use different subsets, so each step of the change is tested with many of them.
     for turn in 0..2 + more() {
         let online = (cut * 5 + turn * 7) % (all - 1) + 1;
         continue_on(&lab, online, &format!("{story}, continued on {online:b}")).await;
@@ -106,7 +107,8 @@ async fn play(base: &Lab, mut told: Ledger, change: &Change, cut: u64) -> bool {
     has_ended
 }
 
-/// Starts with the database and the drives whose bit is set in `online`. If they commit, the others must not restore.
+/// Starts with the database and the drives whose bit is set in `online`. If a commit succeeds, a
+/// restore from the other drives must be refused.
 async fn continue_on(lab: &Lab, online: u64, story: &str) {
     let (with, without) = (lab.fork_whole(), lab.fork());
     for number in 0..lab.registered {

@@ -15,7 +15,8 @@ use self::huge::{SLOT_BYTES, crc_of_slot, free_slots};
 
 /// Bytes that return to the pool when dropped.
 ///
-/// A new one holds what its last user left, which is another object's data: pass on only what you have overwritten.
+/// A new buffer still contains the data of its previous user, which belongs to another object. Pass
+/// on only the bytes that you have overwritten.
 pub struct Buffer {
     memory: Memory,
     start: usize,
@@ -31,7 +32,7 @@ enum Memory {
 }
 
 impl Memory {
-    /// At least `size` bytes from a page boundary on.
+    /// Allocates at least `size` bytes that start at a page boundary.
     fn aligned(size: usize) -> Self {
         if size == SLOT_BYTES
             && let Ok(pages) = MmapOptions::new().len(size).populate().map_anon()
@@ -49,7 +50,7 @@ impl Memory {
         }
     }
 
-    /// Its length without the padding for alignment.
+    /// Returns the length without the padding for alignment.
     fn pooled_size(&self) -> usize {
         self.bytes().len() / GRAIN * GRAIN
     }
@@ -58,7 +59,7 @@ impl Memory {
 const ALIGNMENT: usize = 4096;
 /// Pooled lengths are rounded up to a multiple of this, so that similar ones share buffers.
 const GRAIN: usize = 32 << 10;
-/// What the pool keeps at most. The oldest buffer gives way.
+/// Maximum size of the idle buffers in the pool. The oldest buffer is evicted first.
 const IDLE_BYTES: usize = 24 << 20;
 
 static POOL: Mutex<Pool> = Mutex::new(Pool::new());
@@ -67,7 +68,7 @@ impl Buffer {
     /// See [`Buffer::cached_crc`].
     pub const CACHED_CRC_LEN: usize = SLOT_BYTES;
 
-    /// `len` bytes. From 32 KiB on they are pooled and page-aligned.
+    /// Returns a buffer of `len` bytes. Buffers of 32 KiB or more are pooled and page-aligned.
     #[must_use]
     pub fn new(len: usize) -> Self {
         if len < GRAIN {
@@ -80,7 +81,7 @@ impl Buffer {
         Self::aligned(len)
     }
 
-    /// `len` pooled and page-aligned bytes, however few.
+    /// Returns a pooled, page-aligned buffer of `len` bytes, even if `len` is small.
     #[must_use]
     pub fn aligned(len: usize) -> Self {
         let size = len.next_multiple_of(GRAIN);
@@ -102,7 +103,7 @@ impl Buffer {
         bytes.as_ptr().addr().is_multiple_of(ALIGNMENT)
     }
 
-    /// The same memory, shared and read-only.
+    /// Converts the buffer to shared, read-only bytes without copying.
     #[must_use]
     pub fn freeze(self) -> Bytes {
         if let Some(mut crc) = crc_of_slot(&self) {
@@ -111,8 +112,9 @@ impl Buffer {
         Bytes::from_owner(self)
     }
 
-    /// What `compute` gave for these bytes, the first time since they were frozen. `None` unless they are a whole pooled
-    /// buffer of [`Buffer::CACHED_CRC_LEN`]. Every caller must compute the same function.
+    /// Returns the result of `compute`, cached since these bytes were frozen. Returns `None` unless
+    /// they are a whole pooled buffer of [`Buffer::CACHED_CRC_LEN`]. Every caller must compute the
+    /// same function.
     pub fn cached_crc(bytes: &Bytes, compute: impl FnOnce() -> u64) -> Option<u64> {
         Some(*crc_of_slot(bytes)?.get_or_insert_with(compute))
     }
@@ -159,7 +161,7 @@ impl Drop for Buffer {
 }
 
 struct Pool {
-    /// The newest last: it may still be in the processor's cache.
+    /// Idle buffers, the newest last. The newest may still be in the processor's cache.
     idle: VecDeque<Memory>,
     bytes: usize,
 }
@@ -181,7 +183,7 @@ impl Pool {
         self.idle.remove(place)
     }
 
-    /// Returns the buffers that no longer fit.
+    /// Adds a buffer to the pool, and returns the evicted buffers.
     fn put(&mut self, memory: Memory) -> Vec<Memory> {
         self.bytes += memory.pooled_size();
         self.idle.push_back(memory);

@@ -1,4 +1,4 @@
-//! The callers that queues serve in turn.
+//! Caller identities, by which queues share their capacity fairly.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -11,7 +11,7 @@ pub struct Caller(pub u64);
 impl Caller {
     /// The process's own work.
     pub const PROCESS: Self = Self(0);
-    /// Clients' work that names no caller.
+    /// Client work without an identified caller.
     pub const UNNAMED: Self = Self(1);
 
     /// The caller with this key or address.
@@ -33,7 +33,7 @@ impl<T> Default for PerCaller<T> {
 }
 
 impl<T> PerCaller<T> {
-    /// The value that the caller's other requests hold, or else a new one.
+    /// Returns the value that the caller's other requests hold, or else creates one.
     pub fn get(&self, caller: Caller, new: impl FnOnce() -> T) -> Arc<T> {
         let mut values = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(value) = values.get(&caller).and_then(Weak::upgrade) {

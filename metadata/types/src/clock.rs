@@ -1,26 +1,27 @@
-//! Time comes in through a constructor, so that tests can move it.
+//! Injectable clocks, so that tests can control time.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Tells the time of day.
+/// A source of wall-clock time.
 pub trait Clock: Send + Sync + 'static {
     /// Milliseconds since 1970-01-01T00:00:00Z.
     fn now_ms(&self) -> u64;
 
-    /// Whether it shows what somebody set it to. Such a clock is everybody's; of others there are as
-    /// many as machines, and what these must agree on goes by a clock that they share.
+    /// Returns whether this clock is set manually, and is therefore the same for all processes.
+    /// Real clocks differ between machines, so processes that must agree on a time use a shared
+    /// clock instead.
     fn is_set(&self) -> bool {
         false
     }
 
-    /// Milliseconds since some moment, by a clock that nobody sets and that goes on while the machine
-    /// sleeps. `None`: there is none, and the time of day is believed whatever it is.
+    /// Returns milliseconds on a monotonic clock that also runs while the machine sleeps. `None`
+    /// means that there is no such clock, and that the wall-clock time is always trusted.
     fn steady_ms(&self) -> Option<u64> {
         None
     }
 
-    /// Whether the system says that the time of day is right. May block for a while.
+    /// Returns whether the system reports its clock as synchronised. May block for a while.
     fn is_synchronised(&self) -> bool {
         false
     }
@@ -43,7 +44,7 @@ impl Clock for SystemClock {
 pub struct ManualClock(AtomicU64);
 
 impl ManualClock {
-    /// A clock that shows `now_ms`.
+    /// Creates a clock that shows `now_ms`.
     #[must_use]
     pub const fn new(now_ms: u64) -> Self {
         Self(AtomicU64::new(now_ms))
@@ -70,7 +71,7 @@ impl Clock for ManualClock {
     }
 }
 
-/// The clocks of a machine, in a test: time passes as it is told, and the time of day can jump.
+/// A simulated machine clock for tests. Time passes on command, and the wall-clock time can jump.
 #[derive(Debug, Default)]
 pub struct JumpingClock {
     shown_ms: AtomicU64,
@@ -79,7 +80,7 @@ pub struct JumpingClock {
 }
 
 impl JumpingClock {
-    /// A machine that has just been switched on, and whose clock shows `now_ms`.
+    /// Creates the clock of a machine that has just booted, with the wall-clock time `now_ms`.
     #[must_use]
     pub const fn new(now_ms: u64) -> Self {
         Self {
@@ -89,18 +90,18 @@ impl JumpingClock {
         }
     }
 
-    /// Lets time pass.
+    /// Advances both the wall-clock time and the monotonic time.
     pub fn pass_ms(&self, by_ms: u64) {
         self.steady_ms.fetch_add(by_ms, Ordering::SeqCst);
         self.shown_ms.fetch_add(by_ms, Ordering::SeqCst);
     }
 
-    /// Sets the time of day, forward or back, while no time passes.
+    /// Sets the wall-clock time, forward or back, without advancing the monotonic time.
     pub fn set_ms(&self, now_ms: u64) {
         self.shown_ms.store(now_ms, Ordering::SeqCst);
     }
 
-    /// What the system says from now on.
+    /// Sets whether the clock is reported as synchronised.
     pub fn say_synchronised(&self, is_synchronised: bool) {
         self.is_synchronised
             .store(is_synchronised, Ordering::SeqCst);

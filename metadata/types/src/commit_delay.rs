@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-/// With 16 clients this saves a tenth of the CPU time.
+/// Maximum delay. With 16 clients it saves a tenth of the CPU time.
 const LONGEST: Duration = Duration::from_millis(1);
-/// With so many waiting, a sync is shared well enough.
+/// Number of waiting writers that share a sync well enough without a delay.
 const ENOUGH_WAITING: usize = 8;
 
-/// While writers come concurrently, a group waits as long as the last one took, and at most 1 ms. A writer that is alone
-/// does not wait.
+/// The delay before a group commit. While writers arrive concurrently, it is the duration of the
+/// previous group, at most 1 ms. A single writer is not delayed.
 #[derive(Debug, Default)]
 pub struct CommitDelay(Duration);
 
 impl CommitDelay {
-    /// How long to wait before a group begins, with so many writers behind its first.
+    /// Returns the delay before a group begins, given the number of writers queued behind its
+    /// first.
     #[must_use]
     pub const fn before(&self, waiting: usize) -> Duration {
         match waiting < ENOUGH_WAITING {
@@ -22,7 +23,7 @@ impl CommitDelay {
         }
     }
 
-    /// A group of `len` writers took so long.
+    /// Records the duration of a group of `len` writers.
     pub fn record(&mut self, len: usize, took: Duration) {
         self.0 = match len {
             0 | 1 => Duration::ZERO,

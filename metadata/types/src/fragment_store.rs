@@ -1,7 +1,7 @@
-//! Fragments on drives, behind one small trait: local, remote or in memory.
+//! The trait for storing fragments on drives, with local, remote and in-memory implementations.
 //!
-//! A store keeps fragments and never returns a bad one. It does not know what an object is. All
-//! implementations pass one conformance suite (in `storage-node`).
+//! A store never returns corrupt data. It knows nothing about objects. All implementations pass one
+//! conformance suite (in `storage-node`).
 
 use std::io;
 use std::sync::Arc;
@@ -14,68 +14,70 @@ use crate::id::{DriveId, FragmentId, Region};
 use crate::layout::Layout;
 use crate::topology::{Drive, DriveState, ZoneTraffic};
 
-/// What a fragment says of itself.
+/// The description that is stored with each fragment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FragmentHeader {
-    /// Who it is.
+    /// The fragment's identity.
     pub id: FragmentId,
-    /// How its blob is laid out.
+    /// The layout of the blob.
     pub layout: Layout,
-    /// Bytes of its blob: with the layout it gives the fragment's length and each block's.
+    /// Length of the blob in bytes. With the layout, it determines the lengths of the fragment and
+    /// its blocks.
     pub blob_len: u64,
 }
 
 impl FragmentHeader {
-    /// How many blocks it has.
+    /// Returns the number of blocks in the fragment.
     #[must_use]
     pub const fn blocks(&self) -> u64 {
         self.layout.stripes(self.blob_len)
     }
 
-    /// Bytes of block `block`.
+    /// Returns the length of block `block` in bytes.
     #[must_use]
     pub const fn block_len(&self, block: u64) -> u32 {
         self.layout.block_len_at(block, self.blob_len)
     }
 
-    /// Bytes of all its blocks.
+    /// Returns the total length of the blocks in bytes.
     #[must_use]
     pub const fn len(&self) -> u64 {
         self.layout.fragment_len(self.blob_len)
     }
 
-    /// Whether it has no bytes: then there is nothing to store, and a store may refuse it.
+    /// Returns whether the fragment has no bytes. A store may refuse an empty fragment.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.blob_len == 0
     }
 }
 
-/// Why a store could not do it, by what the caller does now.
+/// Errors of a fragment store, grouped by how the caller should react.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
-    /// The drive has no such fragment. Read: use others and report a debt. Delete: it is done.
+    /// The drive has no such fragment. A reader uses other fragments and reports a pending repair.
+    /// A delete is complete.
     #[error("drive {drive} has no fragment {id}")]
     NotFound {
-        /// The drive that was asked.
+        /// The drive.
         drive: DriveId,
         /// The fragment.
         id: FragmentId,
     },
-    /// The fragment is there and is bad as a whole: header, identity or length. Use others and
-    /// report a debt. (A single bad block is reported in [`ReadBlocks`].)
+    /// The fragment exists, but its header, identity or length is wrong. Use other fragments and
+    /// report a pending repair. (A single bad block is reported in [`ReadBlocks`].)
     #[error("fragment {id} on drive {drive} is corrupt: {what}")]
     Corrupt {
-        /// The drive that has it.
+        /// The drive.
         drive: DriveId,
         /// The fragment.
         id: FragmentId,
-        /// What does not hold.
+        /// The check that failed.
         what: String,
-        /// Which fragment it says it is, where that is another one.
+        /// The identity in the header, if it is that of another fragment.
         found: Option<Box<FragmentId>>,
     },
-    /// A fragment of this identity is already there: it is never replaced.
+    /// A fragment with this identity already exists. Fragments are never replaced.
     #[error("drive {drive} already has fragment {id}")]
     Exists {
         /// The drive.
@@ -83,22 +85,23 @@ pub enum StoreError {
         /// The fragment.
         id: FragmentId,
     },
-    /// The drive is not in a state for this. Use another.
+    /// The drive's state does not allow the operation. Use another drive.
     #[error("drive {drive} is {state}: {reason}")]
     Unavailable {
         /// The drive.
         drive: DriveId,
         /// Its state.
         state: DriveState,
-        /// Why, in words for an operator.
+        /// The reason, as a message for an operator.
         reason: String,
     },
-    /// The drive failed at it. Use another; the drive's state has been set by what happened.
+    /// The operation failed on the drive, whose state has been updated accordingly. Use another
+    /// drive.
     #[error("drive {drive} failed: {source}")]
     Io {
         /// The drive.
         drive: DriveId,
-        /// What the operating system said.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
     /// The caller broke the contract: wrong block length, too many or too few blocks.
@@ -109,18 +112,19 @@ pub enum StoreError {
 /// How long the status requests to a storage node take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RoundTrip {
-    /// The shortest of the recent ones: the node's distance.
+    /// The shortest recent round trip, which reflects the node's distance.
     pub shortest: Duration,
-    /// How much longer the latest one took: the time that packets wait on the way.
+    /// The excess of the latest round trip over the shortest: the time that packets spent in
+    /// queues.
     pub queueing: Duration,
-    /// The time since the latest one was sent.
+    /// The time since the latest request was sent.
     pub age: Duration,
 }
 
 /// The blocks of one read, in order. `None`: that block did not match its checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadBlocks {
-    /// One entry for each block that was asked for.
+    /// One entry for each requested block.
     pub blocks: Vec<Option<Bytes>>,
 }
 
@@ -129,43 +133,43 @@ pub struct ReadBlocks {
 pub enum Prefetched {
     /// The blocks were cached, or came as quickly as from flash.
     AtOnce,
-    /// It waited for the disk.
+    /// The prefetch waited for the disk.
     AfterWaiting,
 }
 
-/// Whether a delete found something.
+/// The result of deleting a fragment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deleted {
-    /// It was there, and is gone.
+    /// The fragment existed and was removed.
     Removed,
-    /// It was not there.
+    /// The fragment did not exist.
     Absent,
 }
 
-/// Takes a fragment's blocks in order. Dropped before `commit`, it leaves nothing visible.
+/// Writes a fragment's blocks in order. If it is dropped before `commit`, nothing becomes visible.
 #[async_trait]
 pub trait FragmentWriter: Send {
-    /// Takes the next block; its length must be `header.block_len(n)` for the `n`-th call. May
+    /// Writes the next block. Its length must be `header.block_len(n)` for the `n`-th call. May
     /// return before the bytes are on the drive.
     ///
     /// # Errors
     /// After an error the writer can only be dropped.
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError>;
 
-    /// Makes the whole fragment durable (data, file, folder) and visible. `Ok` is a promise that a
-    /// power cut does not break.
+    /// Makes the whole fragment durable (data, file, folder) and visible. After `Ok`, the fragment
+    /// survives a power cut.
     ///
     /// # Errors
-    /// `Contract` unless all blocks were written; `Exists`; else what the drive said. After an
-    /// error other than `Exists` and `Contract` the fragment may or may not be there.
+    /// `Contract` unless all blocks were written, `Exists`, or the drive's error. After an error
+    /// other than `Exists` and `Contract`, the fragment may or may not exist.
     async fn commit(self: Box<Self>) -> Result<(), StoreError>;
 }
 
-/// Fragments on drives.
+/// Stores fragments on a set of drives.
 #[async_trait]
 pub trait FragmentStore: Send + Sync + 'static {
-    /// Begins to write a fragment. Refused early where the store knows that the drive can't take it;
-    /// else the writer says so, at the latest when it commits.
+    /// Begins to write a fragment. Fails at once if the store knows that the drive can't accept it.
+    /// Otherwise the writer reports the error, at the latest when it commits.
     ///
     /// # Errors
     /// `Unavailable`, `Exists`, `Io`; `Contract` for an empty fragment.
@@ -175,11 +179,11 @@ pub trait FragmentStore: Send + Sync + 'static {
         header: FragmentHeader,
     ) -> Result<Box<dyn FragmentWriter>, StoreError>;
 
-    /// Reads `count` blocks from `first` on, each verified against its checksum, the fragment's
-    /// header against `header`.
+    /// Reads `count` blocks starting at `first`. Verifies each block against its checksum, and the
+    /// stored header against `header`.
     ///
     /// # Errors
-    /// `NotFound`, `Corrupt`, `Unavailable`, `Io`; `Contract` where the blocks do not exist.
+    /// `NotFound`, `Corrupt`, `Unavailable`, `Io`; `Contract` if the blocks do not exist.
     async fn read(
         &self,
         drive: DriveId,
@@ -206,7 +210,7 @@ pub trait FragmentStore: Send + Sync + 'static {
     /// [`FragmentStore::read`] for background work: the blocks need not be cached.
     ///
     /// # Errors
-    /// The same.
+    /// The same as for `read`.
     async fn read_once(
         &self,
         drive: DriveId,
@@ -217,11 +221,11 @@ pub trait FragmentStore: Send + Sync + 'static {
         self.read(drive, header, first, count).await
     }
 
-    /// [`FragmentStore::read_once`] without the bytes, which need not leave a remote drive's node. Returns the number
-    /// of the first block that does not match its checksum.
+    /// Verifies blocks like [`FragmentStore::read_once`], but without transferring them from a
+    /// remote drive's node. Returns the number of the first block that does not match its checksum.
     ///
     /// # Errors
-    /// The same.
+    /// The same as for `read`.
     async fn first_bad_block(
         &self,
         drive: DriveId,
@@ -252,7 +256,7 @@ pub trait FragmentStore: Send + Sync + 'static {
         Ok(blocks)
     }
 
-    /// What the fragment says of itself.
+    /// Returns the fragment's stored header.
     ///
     /// # Errors
     /// `NotFound`, `Corrupt`, `Unavailable`, `Io`.
@@ -264,7 +268,7 @@ pub trait FragmentStore: Send + Sync + 'static {
     /// `Unavailable`, `Io`.
     async fn delete(&self, drive: DriveId, id: &FragmentId) -> Result<Deleted, StoreError>;
 
-    /// Up to `limit` ids of fragments on the drive, in order, after `after`.
+    /// Lists up to `limit` ids of the drive's fragments in order, starting after `after`.
     ///
     /// # Errors
     /// `Unavailable`, `Io`.
@@ -285,10 +289,10 @@ pub trait FragmentStore: Send + Sync + 'static {
         Ok(true)
     }
 
-    /// The drives of this store as they are now.
+    /// Returns the store's drives in their current state.
     fn drives(&self) -> Vec<Drive>;
 
-    /// The same for who asks often: one list for as long as nothing is known that is newer.
+    /// Like `drives`, for frequent callers. The list may be shared until newer information arrives.
     fn known_drives(&self) -> Arc<Vec<Drive>> {
         Arc::new(self.drives())
     }
@@ -298,19 +302,20 @@ pub trait FragmentStore: Send + Sync + 'static {
         None
     }
 
-    /// Whether each call goes over a network, so that few and large ones are worth some memory.
+    /// Returns whether calls cross a network, so that batching them is worth some memory.
     fn is_remote(&self) -> bool {
         false
     }
 
-    /// The same store for a worker that moves fragments under a lease of this generation: a delete of
-    /// one that is over does nothing. `None` where the drives belong to this process, which can't be
-    /// overtaken.
+    /// Returns this store for a worker that moves fragments under a lease of this generation. A
+    /// delete under an outdated lease has no effect. Returns `None` if the drives belong to this
+    /// process, which no other worker can supersede.
     fn under(&self, _generation: u64) -> Option<Arc<dyn FragmentStore>> {
         None
     }
 
-    /// Whether a drive that can't be read may be taken for lost: not while another process reaches it.
+    /// Returns whether an unreadable drive may be treated as lost. It may not while another process
+    /// can reach it.
     fn may_be_lost(&self, _drive: DriveId) -> bool {
         true
     }
@@ -320,13 +325,13 @@ pub trait FragmentStore: Send + Sync + 'static {
         false
     }
 
-    /// Whether a drive is in the zone of this process, so that a read of it costs no traffic between zones.
-    /// `false` for all where that makes no difference.
+    /// Returns whether a drive is in the zone of this process, so that reading it causes no traffic
+    /// between zones. Returns `false` for all drives if zones make no difference.
     fn is_near(&self, _drive: DriveId) -> bool {
         false
     }
 
-    /// In how many regions there are drives.
+    /// Returns the number of regions that have drives.
     fn region_count(&self) -> usize {
         1
     }
@@ -336,22 +341,25 @@ pub trait FragmentStore: Send + Sync + 'static {
         None
     }
 
-    /// The measured round trip to a drive's node. `None` if the node is offline, or no network is between.
+    /// The measured round trip to a drive's node. `None` if the node is offline or the drive is
+    /// local.
     fn round_trip_to(&self, _drive: DriveId) -> Option<RoundTrip> {
         None
     }
 
-    /// The same store for writers that may pause for many minutes between two blocks. `None` where all may.
+    /// Returns this store for writers that may pause for many minutes between two blocks. Returns
+    /// `None` if all writers may.
     fn for_slow_writes(&self) -> Option<Arc<dyn FragmentStore>> {
         None
     }
 
-    /// What went between this process and the drives of each zone; nothing where no network is between.
+    /// Returns the traffic between this process and the drives of each zone. Empty for local
+    /// drives.
     fn traffic(&self) -> Vec<ZoneTraffic> {
         Vec::new()
     }
 
-    /// Looks again at drives that are taken for away. To be called before a request fails for want of
-    /// them: that they are away may be old news, or this process's view alone.
+    /// Probes the drives that are considered offline. Call it before failing a request for lack of
+    /// drives: their state may be outdated, or only this process may see them as offline.
     async fn look_again(&self) {}
 }

@@ -1,8 +1,8 @@
-//! Ids: who a blob, a drive, a fragment is.
+//! Identifiers of blobs, drives and fragments.
 //!
-//! A fragment's identity is (blob, region, placement generation, index), everywhere: in its file
-//! name, its header, every call and every garbage row, so that nothing old can kill or mix with
-//! something new.
+//! A fragment is identified by (blob, region, placement generation, index) everywhere: in its file
+//! name, its header, every call and every garbage row. So a late operation on an old fragment can't
+//! delete a new one, and fragments of different generations are never mixed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,13 +11,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A text that is not the id it should be.
+/// The error for a string that is not a valid id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not a valid {what}")]
 pub struct InvalidId {
-    /// What was expected, in words.
+    /// The expected kind of id.
     pub what: &'static str,
-    /// What was found.
+    /// The rejected string.
     pub text: String,
 }
 
@@ -29,7 +29,7 @@ macro_rules! uuid_id {
         pub struct $name(Uuid);
 
         impl $name {
-            /// Makes a new id that nothing else has.
+            /// Generates a new unique id.
             #[must_use]
             pub fn generate() -> Self {
                 Self(Uuid::$new())
@@ -41,7 +41,7 @@ macro_rules! uuid_id {
                 Self(Uuid::from_bytes(bytes))
             }
 
-            /// The 16 bytes of the id, big-endian: their order is the id's order.
+            /// Returns the 16 bytes of the id. They are big-endian, so they sort like the id.
             #[must_use]
             pub const fn as_bytes(&self) -> &[u8; 16] {
                 self.0.as_bytes()
@@ -90,14 +90,15 @@ uuid_id!(
     now_v7
 );
 impl BlobId {
-    /// No id that is made at this time, in milliseconds since 1970, or later comes before this one.
+    /// Returns a lower bound for the ids that are generated at or after `at_ms` (milliseconds since
+    /// 1970).
     #[must_use]
     pub const fn first_made(at_ms: u64) -> Self {
         Self::from_bytes(((at_ms as u128) << 80).to_be_bytes())
     }
 
-    /// When the id was made, in milliseconds since 1970, by the clock of its maker; `None` if it is
-    /// not a time-ordered id.
+    /// Returns when the id was generated, in milliseconds since 1970 by the generating process's
+    /// clock. Returns `None` if the id is not time-ordered.
     #[must_use]
     pub fn made_ms(&self) -> Option<u64> {
         let bytes = self.as_bytes();
@@ -111,13 +112,13 @@ impl BlobId {
 }
 
 uuid_id!(
-    /// One drive: a folder on a file system of its own, for life, wherever it is mounted.
+    /// Identifies a drive (a folder on its own file system) permanently, wherever it is mounted.
     DriveId,
     "drive id",
     new_v4
 );
 uuid_id!(
-    /// One Holdfast, whatever its regions.
+    /// Identifies one Holdfast installation across all of its regions.
     ClusterId,
     "cluster id",
     new_v4
@@ -132,10 +133,10 @@ impl Region {
     /// The longest name, in bytes.
     pub const MAX_LEN: usize = 32;
 
-    /// Reads a region's name.
+    /// Parses a region's name.
     ///
     /// # Errors
-    /// If it is empty, too long, or has another character.
+    /// If it is empty, too long, or contains an invalid character.
     pub fn parse(text: &str) -> Result<Self, InvalidId> {
         let fits = !text.is_empty() && text.len() <= Self::MAX_LEN;
         let plain = text
@@ -190,7 +191,7 @@ pub struct Generation(pub u32);
 #[serde(transparent)]
 pub struct FragmentIndex(pub u8);
 
-/// A fragment's whole identity.
+/// The full identity of a fragment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FragmentId {
     /// The blob it is a part of.
@@ -199,7 +200,7 @@ pub struct FragmentId {
     pub region: Region,
     /// That placement's generation.
     pub generation: Generation,
-    /// Its place among the blob's fragments.
+    /// Its index among the blob's fragments.
     pub index: FragmentIndex,
 }
 
@@ -230,7 +231,8 @@ impl FromStr for FragmentId {
             generation: Generation(field()?.parse().map_err(|_| invalid())?),
             index: FragmentIndex(field()?.parse().map_err(|_| invalid())?),
         };
-        // Only the canonical text is the id: `007`, `+7` or upper case would be a second name.
+        // Accept only the canonical form. `007`, `+7` or upper case would give a fragment a second
+        // name.
         if id.to_string() == text {
             Ok(id)
         } else {

@@ -10,10 +10,10 @@ use crate::id::DriveId;
 /// Small immutable files on each drive, which can be found without the metadata.
 #[async_trait]
 pub trait JournalStore: Send + Sync + 'static {
-    /// The names of a drive's files, in no order.
+    /// Lists the names of a drive's files, in no particular order.
     async fn list(&self, drive: DriveId) -> io::Result<Vec<String>>;
 
-    /// A whole file.
+    /// Reads a whole file.
     async fn read(&self, drive: DriveId, name: &str) -> io::Result<Bytes>;
 
     /// Creates a file durably. `AlreadyExists` if the name is taken.

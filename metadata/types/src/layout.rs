@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// How a blob's bytes are kept.
+/// How a blob's bytes are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Layout {
@@ -32,50 +32,50 @@ pub enum Layout {
     },
 }
 
-/// Why a layout can't be.
+/// Why a layout is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LayoutError {
     /// A number is out of range.
     #[error("{what} must be {min} to {max}, not {found}")]
     OutOfRange {
-        /// Which number.
+        /// The name of the parameter.
         what: &'static str,
-        /// The least allowed.
+        /// The minimum.
         min: u64,
-        /// The most allowed.
+        /// The maximum.
         max: u64,
-        /// What was asked for.
+        /// The rejected value.
         found: u64,
     },
     /// A block length that is not a multiple of 4096.
     #[error("block_len must be a multiple of 4096, not {0}")]
     BlockLen(u32),
-    /// A text that is no layout.
+    /// A string that can't be parsed as a layout.
     #[error("`{0}` is not a layout: write K+M (like 4+2) or copies:N")]
     Syntax(String),
 }
 
-/// Where one byte, or the rest of its block, is to be found.
+/// The position of a data block in its blob and its fragment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Block {
-    /// Which stripe; also the number of the block within its fragment.
+    /// The stripe's number, which is also the block's number within its fragment.
     pub stripe: u64,
-    /// Which data fragment, `0..k`.
+    /// The index of the data fragment, `0..k`.
     pub fragment: u8,
-    /// Which bytes of the blob the block holds.
+    /// The offset in the blob of the block's first byte.
     pub blob_start: u64,
-    /// How many bytes of the blob it holds (padding not counted).
+    /// Number of blob bytes in the block, without padding.
     pub data_len: u32,
 }
 
 impl Layout {
-    /// The most data fragments.
+    /// Maximum number of data fragments.
     pub const MAX_K: u8 = 32;
-    /// The most parity fragments.
+    /// Maximum number of parity fragments.
     pub const MAX_M: u8 = 16;
-    /// The most copies: one and as many more as there may be parity fragments.
+    /// Maximum number of copies: one more than the maximum number of parity fragments.
     pub const MAX_COPIES: u8 = Self::MAX_M + 1;
-    /// The longest block, in bytes.
+    /// Maximum block length in bytes.
     pub const MAX_BLOCK_LEN: u32 = 4 << 20;
     /// 128 KiB: a 4+2 stripe (768 KiB) is encoded while it is in a 1 MiB L2 cache.
     pub const DEFAULT_BLOCK_LEN: u32 = 128 << 10;
@@ -120,7 +120,7 @@ impl Layout {
         }
     }
 
-    /// How many fragments give the blob back.
+    /// Returns the number of fragments that are needed to read the blob.
     #[must_use]
     pub const fn k(self) -> u8 {
         match self {
@@ -129,7 +129,7 @@ impl Layout {
         }
     }
 
-    /// How many fragments may be lost.
+    /// Returns the number of fragments that may be lost.
     #[must_use]
     pub const fn m(self) -> u8 {
         match self {
@@ -138,7 +138,7 @@ impl Layout {
         }
     }
 
-    /// How many fragments there are: `k + m`.
+    /// Returns the total number of fragments, `k + m`.
     #[must_use]
     pub const fn width(self) -> u8 {
         self.k() + self.m()
@@ -285,8 +285,8 @@ impl FromStr for Layout {
     }
 }
 
-/// Picks a blob's layout by its size: objects too small to be worth splitting are kept as
-/// `copies(m + 1)`, which lose no less and cost one packed record a copy.
+/// Picks a blob's layout by its size. Blobs that are too small to be worth splitting are stored as
+/// `copies(m + 1)`, which tolerates as many failures and costs one packed record per copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SizeRule {
@@ -294,13 +294,13 @@ pub struct SizeRule {
     pub layout: Layout,
     /// Blobs of at most this many bytes are kept as `copies(m + 1)`.
     pub copies_up_to_bytes: u64,
-    /// How many copies of those; `None`: `m + 1`.
+    /// Number of copies of a small blob. `None` means `m + 1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub small_copies: Option<u8>,
 }
 
 impl SizeRule {
-    /// 64 KiB: at 4+2 a copy costs 2x the space of a split, but half the records and syncs.
+    /// 64 KiB. Compared with 4+2, copies cost twice the space but half the records and syncs.
     pub const DEFAULT_COPIES_UP_TO_BYTES: u64 = 64 << 10;
 
     /// The rule for `layout` with the default threshold.

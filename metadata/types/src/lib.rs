@@ -1,7 +1,8 @@
-//! The nouns that every room shares: ids, layouts, topology, and the traits of what is on drives.
+//! Types that all crates share: ids, layouts, topology, and the traits for data on drives.
 //!
-//! No I/O and no policy: what is here is either a value that is right by construction or a trait
-//! with two real implementations. Everything may import this crate; it imports none of the others.
+//! This crate has no I/O and no policy. It contains values that are valid by construction, and
+//! traits with two real implementations. Any crate may import it, and it imports none of the
+//! others.
 
 pub mod buffer;
 pub mod caller;

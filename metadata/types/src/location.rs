@@ -1,4 +1,4 @@
-//! Where a blob is.
+//! The location of a blob's fragments.
 
 use crate::id::{BlobId, DriveId, FragmentId, FragmentIndex};
 use crate::topology::Placement;

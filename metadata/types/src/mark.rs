@@ -1,4 +1,5 @@
-//! Marks: what a drive records of the database, so that either can tell when the other went back in time.
+//! Marks: counters that both a drive and the database record, to detect that either was rolled
+//! back.
 //!
 //! The rules are in `docs/internals/adr/0014-marks.md`.
 
@@ -36,7 +37,7 @@ pub struct Mark {
 pub struct MarkChange {
     /// The drive.
     pub drive: DriveId,
-    /// The mark that it must have.
+    /// The mark that the drive must currently have.
     pub from: Option<Mark>,
     /// Its new mark.
     pub to: Mark,
@@ -57,7 +58,7 @@ pub trait MarkStore: Send + Sync + 'static {
     /// Durably replaces the mark `from` with `to`. Returns within seconds.
     ///
     /// # Errors
-    /// If the drive has another mark than `from`: overwriting it would hide that the drive went back.
+    /// If the drive's mark is not `from`. Overwriting it would hide that the drive was rolled back.
     async fn advance(&self, drive: DriveId, from: Option<Mark>, to: Mark) -> io::Result<()>;
 
     /// Reads the marks of several drives at once.

@@ -1,8 +1,8 @@
-//! Deliberately broken steps, to prove that the tests would notice.
+//! Deliberate bugs (mutants) that prove that the tests would notice them.
 //!
-//! A test suite that cannot catch a missing fsync proves nothing. The places that matter ask
-//! [`active`] whether they are to be skipped; `tests/run full` names one in `HOLDFAST_MUTANT`, and
-//! expects a test to fail. Release builds compile the question away. In a dev build the binary calls
+//! A test suite that cannot catch a missing fsync proves nothing. Critical steps call [`active`] to
+//! check whether they should misbehave. `tests/run full` names one mutant in `HOLDFAST_MUTANT` and
+//! expects a test to fail. Release builds compile the check away. In a dev build the binary calls
 //! [`disable`] first, so it can share its libraries with the test programs.
 
 use std::sync::OnceLock;
@@ -24,47 +24,49 @@ pub enum Mutant {
     SkipChecksum,
     /// A fragment or drive is used without comparing its identity.
     SkipIdentity,
-    /// A range of an encrypted object is sent as it lies on the drives.
+    /// A range of an encrypted object is sent without decryption.
     SkipDecrypt,
     /// Parity is computed wrongly.
     WrongParity,
     /// A write is acknowledged when just enough fragments to read it are durable.
     AckAtK,
-    /// A sync that failed is tried again, and believed.
+    /// A failed sync is retried, and the retry's result is trusted.
     RetryFsync,
-    /// A drive that does not answer is waited for, however long it takes.
+    /// Calls to an unresponsive drive never time out.
     TrustHanging,
-    /// A write replaces a null version without asking whether object lock holds it.
+    /// A write replaces a null version without checking its object lock.
     SkipObjectLock,
-    /// A file comes to its place by being copied there, as over two file systems.
+    /// A file is copied into place instead of renamed, as between two file systems.
     RenameAcross,
-    /// A commit that did not happen, as far as can be found out, is answered as done.
+    /// A commit is reported as successful although no evidence of it can be found.
     UnknownIsDone,
-    /// A COMMIT of PostgreSQL is believed whatever warning came with it.
+    /// A PostgreSQL COMMIT is trusted even if it came with a warning.
     TrustCommit,
     /// A write that is sent with its COMMIT does not check how many rows it changed.
     TrustAssumedCounts,
-    /// What a PostgreSQL server shows after a crash is believed before any standby has it.
+    /// After a crash, a PostgreSQL server's data is trusted before any standby has replicated it.
     SkipBarrier,
-    /// Reads go on at a former leader of PostgreSQL, which does not know that another server leads.
+    /// Reads continue on a former PostgreSQL leader that does not know it was replaced.
     StaleLease,
     /// A listing is read from whichever PostgreSQL server an address leads to, such as a replica.
     ListFromReplica,
-    /// A write takes effect before its condition is asked.
+    /// A write takes effect before its condition is checked.
     EffectBefore412,
     /// An upload that was completed can be completed again.
     CompleteTwice,
-    /// What no placement wanted when the page was read is deleted at once.
+    /// The inventory deletes a fragment at once if no placement referenced it when the page was
+    /// read.
     DeleteByAbsence,
-    /// An unknown blob's fragments are noted, and its id can still be published.
+    /// An unknown blob's fragments are recorded without condemning its id, so it can still be
+    /// committed.
     SkipCondemn,
-    /// A stray is deleted before its time: what a repair or a re-encode is just writing.
+    /// A stray is deleted before it is due, while a repair or a re-encode is still writing it.
     IgnoreIntents,
-    /// A repair takes in what a sweep of strays is just deleting.
+    /// A repair commits a fragment that the sweep of strays is deleting.
     IgnoreDoom,
-    /// A stray is deleted that may be the only copy of an owed fragment.
+    /// A stray is deleted although it may be the only copy of a fragment that awaits repair.
     IgnoreOwed,
-    /// Things are destroyed while a restored metadata was not compared with the drives.
+    /// Data is deleted before restored metadata has been reconciled with the drives.
     IgnoreEpoch,
     /// A node serves a process whose database is in an older or foreign epoch.
     AdmitAnyEpoch,
@@ -76,29 +78,30 @@ pub enum Mutant {
     IgnoreDriveRollback,
     /// A stray is deleted without comparing its drive's mark with the database.
     DeleteBeforeMarkCheck,
-    /// Things are destroyed that a backup knows of.
+    /// Data is deleted although a backup references it.
     IgnoreBackups,
-    /// A blob is swept before its grace is over.
+    /// A blob is swept before its grace period ends.
     SweepEarly,
-    /// A blob is swept that something refers to.
+    /// A blob is swept although it is still referenced.
     SweepReferenced,
-    /// A repair settles a fragment that was not written.
+    /// A repair records a fragment as rebuilt although its write failed.
     SettleUnwritten,
-    /// A rotten fragment is deleted before `k` others were read through.
+    /// A corrupt fragment is deleted before `k` others have been fully verified.
     ReplaceUnread,
     /// A re-encode deletes the old generation before the new one is current.
     RemoveBeforeSwitch,
-    /// A placement names a drive that was removed, and nothing is owed.
+    /// A placement names a removed drive, and no repair is recorded as pending.
     RemovedUnowed,
-    /// A webhook's place in the log is saved before the events are delivered.
+    /// A webhook's cursor in the change log is saved before the events are delivered.
     CursorFirst,
-    /// The change log is read by its numbers, whoever has not ended yet.
+    /// The change log is read by sequence number, without regard to transactions that are still
+    /// running.
     SequenceCursor,
-    /// Lifecycle acts a day before its time.
+    /// Lifecycle rules act a day early.
     ExpireEarly,
-    /// The journal's terms follow on those of the drives that a start sees, and on no others.
+    /// The journal numbers a new term only from the drives that are visible at startup.
     ForgetTerms,
-    /// Records that can't be read are taken for records that never were.
+    /// Unreadable journal records are treated as if they had never existed.
     IgnoreUnread,
     /// A clock that jumped is trusted.
     TrustAnyClock,
@@ -139,7 +142,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// Its name in `HOLDFAST_MUTANT`.
+    /// Returns the mutant's name in `HOLDFAST_MUTANT`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -1,7 +1,7 @@
-//! A few files that a drive keeps for others, whose meaning it does not know.
+//! A simple file store on a drive, for files whose contents the drive does not interpret.
 //!
-//! All calls block on the disk. `storage-node` has it for real and simulated disks; the metadata keeps
-//! its journal there.
+//! All calls block on the disk. `storage-node` implements the traits for real and simulated disks.
+//! The metadata keeps its journal in such a store.
 
 use std::io;
 
@@ -12,66 +12,69 @@ pub trait Shelf: Send + Sync + 'static {
     /// The drive.
     fn drive(&self) -> DriveId;
 
-    /// Whether it takes new files just now.
+    /// Returns whether the drive currently accepts new files.
     fn is_writable(&self) -> bool;
 
-    /// The names of the files, in no order. None were ever made: an empty list.
+    /// Lists the names of the files, in no particular order. The list is empty if none was ever
+    /// created.
     ///
     /// # Errors
-    /// What the disk says.
+    /// Any I/O error of the disk.
     fn list(&self) -> io::Result<Vec<String>>;
 
     /// Opens a file.
     ///
     /// # Errors
-    /// `NotFound`; else what the disk says.
+    /// `NotFound`, or any I/O error of the disk.
     fn open(&self, name: &str) -> io::Result<Box<dyn ShelfRead>>;
 
-    /// Begins a file that has no name yet.
+    /// Creates a file that has no name yet.
     ///
     /// # Errors
-    /// What the disk says.
+    /// Any I/O error of the disk.
     fn create(&self) -> io::Result<Box<dyn ShelfFile>>;
 
-    /// Removes a file, durably; no error if it is not there.
+    /// Removes a file durably. A missing file is not an error.
     ///
     /// # Errors
-    /// What the disk says.
+    /// Any I/O error of the disk.
     fn remove(&self, name: &str) -> io::Result<()>;
 }
 
 /// An open file.
 pub trait ShelfRead: Send + Sync {
-    /// Reads into `buffer` from `offset`; less than its length only at the end of the file.
+    /// Reads into `buffer` from `offset`. The read is short only at the end of the file.
     ///
     /// # Errors
-    /// What the disk says.
+    /// Any I/O error of the disk.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// The file's length.
+    /// Returns the file's length.
     ///
     /// # Errors
-    /// What the disk says.
+    /// Any I/O error of the disk.
     fn len_bytes(&self) -> io::Result<u64>;
 }
 
-/// A file that is being written, from its beginning on.
+/// A file that is being written sequentially.
 pub trait ShelfFile: Send {
-    /// Adds bytes.
+    /// Appends bytes.
     ///
     /// # Errors
-    /// What the disk says. The file must not be used any more.
+    /// Any I/O error of the disk. The file must not be used afterwards.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes what was added durable.
+    /// Makes the appended bytes durable.
     ///
     /// # Errors
-    /// What the disk says. The file must not be used any more: a sync is never repeated.
+    /// Any I/O error of the disk. The file must not be used afterwards, because a failed sync is
+    /// never retried.
     fn sync(&mut self) -> io::Result<()>;
 
-    /// Makes what was added durable and gives the file its name, durably. It can be added to.
+    /// Makes the appended bytes durable, and durably gives the file its name. Further appends are
+    /// allowed.
     ///
     /// # Errors
-    /// `AlreadyExists`; else what the disk says. The file must not be used any more.
+    /// `AlreadyExists`, or any I/O error of the disk. The file must not be used afterwards.
     fn publish(&mut self, name: &str) -> io::Result<()>;
 }

@@ -1,4 +1,4 @@
-//! Names and paths in the commands that messages advise.
+//! Shell quoting for the names and paths in commands that messages suggest.
 
 /// Quotes `text` as one word for a shell.
 #[must_use]

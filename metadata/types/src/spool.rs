@@ -1,7 +1,9 @@
-//! A region's spool: blocks of other regions' blobs that its readers leave for each other, so that each crosses the link once.
+//! The spool: a region's shared cache of blocks that were read from other regions, so that each
+//! block is transferred once.
 //!
-//! The first reader of a block gets a *claim*, reads the block from its region and stores it. Later readers get the block,
-//! or wait for the claimant. A spool holds the only copy of nothing: without an answer, a reader reads the source itself.
+//! The first reader of a block gets a *claim*, reads the block from the source region and stores
+//! it. Later readers get the block, or wait for the claimant. The spool never holds the only copy
+//! of a block: if it does not respond, a reader reads from the source.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -9,20 +11,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::BlobId;
 
-/// The blocks that begin in one such stretch of a blob are kept together.
+/// Size of a chunk. The blocks that begin in the same chunk of a blob are stored together.
 pub const CHUNK_BYTES: u64 = 8 << 20;
 
-/// The bytes of a blob that one block holds.
+/// The byte range of a blob that one block holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Extent {
-    /// Where they begin.
+    /// The offset in the blob.
     pub offset: u64,
-    /// How many they are.
+    /// The length in bytes.
     pub len: u32,
 }
 
 impl Extent {
-    /// The number of its chunk.
+    /// Returns the number of the chunk in which the extent begins.
     #[must_use]
     pub const fn chunk(self) -> u64 {
         self.offset / CHUNK_BYTES
@@ -34,18 +36,18 @@ impl Extent {
 pub enum Spooled {
     /// The block, verified.
     Here(Bytes),
-    /// The caller is to read it from its region.
+    /// The caller has claimed the block, and must read it from the source region.
     Claimed,
-    /// Another reader has claimed it.
+    /// Another reader has claimed the block.
     Pending,
 }
 
 /// Whether a lookup waits for another reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Wait {
-    /// It returns at once.
+    /// The lookup returns at once.
     No,
-    /// It waits up to a second while its first block is pending.
+    /// The lookup waits up to a second while its first block is pending.
     ForFirst,
 }
 
@@ -58,8 +60,8 @@ pub trait Claim: Send {
 /// The spool of this process's region.
 #[async_trait]
 pub trait Spool: Send + Sync {
-    /// Looks up blocks of one chunk, and claims those that are neither stored nor claimed. `None` if the spool is late
-    /// or failing.
+    /// Looks up blocks of one chunk, and claims those that are neither stored nor claimed. Returns
+    /// `None` if the spool times out or fails.
     async fn look_up(
         &self,
         blob: BlobId,

@@ -1,4 +1,4 @@
-//! Drives, where they are, how they are; and which of them hold a blob.
+//! Drives with their locations and states, and the placement of a blob on them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,27 +9,29 @@ use crate::id::{BlobId, DriveId, FragmentId, FragmentIndex, Generation, InvalidI
 use crate::layout::Layout;
 use crate::pool::DriveClass;
 
-/// How a drive is.
+/// The observed state of a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DriveState {
-    /// Reads and writes.
+    /// Accepts reads and writes.
     Online,
-    /// Well, and being emptied because an operator wants it so: reads and removals, nothing new.
+    /// Healthy, but being emptied at an operator's request. Accepts reads and deletes, but no new
+    /// fragments.
     Draining,
-    /// Reads only: full, or a write or a sync failed. What is on it counts as durable.
+    /// Accepts only reads, because it is full or a write or sync failed. Its data counts as
+    /// durable.
     ReadOnly,
-    /// It gives neither an answer nor an error: a call to its disk has not returned for long. Nothing
-    /// is read from it or written to it until the call returns.
+    /// A call to the disk has been hanging for a long time. The drive is not read or written until
+    /// the call returns.
     NotResponding,
-    /// Not to be trusted: reads fail, or its identity file is foreign, newer or unreadable.
+    /// Untrusted: reads fail, or the identity file is foreign, too new or unreadable.
     Faulty,
-    /// Its folder or identity file is not there.
+    /// The drive's folder or identity file does not exist.
     Missing,
 }
 
 impl DriveState {
-    /// All of them, the best first.
+    /// All states, the healthiest first.
     pub const ALL: [Self; 6] = [
         Self::Online,
         Self::Draining,
@@ -39,19 +41,20 @@ impl DriveState {
         Self::Missing,
     ];
 
-    /// Whether fragments on it can be read.
+    /// Returns whether fragments can be read in this state.
     #[must_use]
     pub const fn readable(self) -> bool {
         matches!(self, Self::Online | Self::Draining | Self::ReadOnly)
     }
 
-    /// Whether nothing is wrong with it, wanted or not: what it says it has and has not is so.
+    /// Returns whether the drive is healthy, even if it is draining. Its reports of present and
+    /// missing fragments can then be trusted.
     #[must_use]
     pub const fn is_well(self) -> bool {
         matches!(self, Self::Online | Self::Draining)
     }
 
-    /// The state's name, as people and programs see it.
+    /// Returns the state's name as shown to users and in APIs.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -85,38 +88,40 @@ impl FromStr for DriveState {
     }
 }
 
-/// Bytes of fragments that went between this process and the drives of one zone, since it began.
+/// Fragment bytes transferred between this process and the drives of one zone since the process
+/// started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZoneTraffic {
-    /// The zone of this process, if it was told.
+    /// The zone of this process, if one is configured.
     pub own_zone: Option<String>,
     /// The zone of the drives.
     pub node_zone: String,
-    /// Bytes that came from there.
+    /// Bytes read from that zone.
     pub read_bytes: u64,
-    /// Bytes that were sent there.
+    /// Bytes written to that zone.
     pub written_bytes: u64,
 }
 
 /// One drive as placement sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drive {
-    /// Who it is.
+    /// The drive's id.
     pub id: DriveId,
-    /// The region, zone and node that it is in.
+    /// The drive's region.
     pub region: Region,
-    /// See `region`.
+    /// The drive's zone.
     pub zone: String,
-    /// See `region`.
+    /// The drive's node.
     pub node: String,
     /// Its class. The metadata decides it: a storage node reports `default` for all its drives.
     #[serde(default, skip_serializing_if = "DriveClass::is_default")]
     pub class: DriveClass,
-    /// How it is.
+    /// The drive's state.
     pub state: DriveState,
-    /// Why it is so, in words for an operator; empty when online, unless it is damaged or low on inodes.
+    /// The reason for the state, for an operator. Empty for an online drive, unless it is damaged
+    /// or low on inodes.
     pub reason: String,
-    /// Where its node has it: for people only, never used to find a fragment.
+    /// The drive's path on its node. For display only, never used to find a fragment.
     pub path: String,
     /// Bytes that its file system can hold.
     pub capacity_bytes: u64,
@@ -128,13 +133,14 @@ pub struct Drive {
 }
 
 impl Drive {
-    /// How the reason of a drive begins that is read-only because it has no room.
+    /// Prefix of the `reason` of a drive that is read-only because it is full.
     pub const FULL: &str = "full: ";
-    /// How the reason of a damaged drive begins. It is no state, so that older releases can read it.
+    /// Prefix of the `reason` of a damaged drive. This is not a separate state, so that older
+    /// releases can parse it.
     pub const DAMAGED: &str = "damaged: ";
     /// The reason of a drive that is full because it can't create files. It begins with [`Drive::FULL`].
     pub const NO_INODES: &str = "full: its file system has no inodes left";
-    /// How the reason of an online drive begins whose file system has few inodes left.
+    /// Prefix of the `reason` of an online drive whose file system has few inodes left.
     pub const LOW_INODES: &str = "low on inodes: ";
 
     /// The free bytes above the reserve.
@@ -143,20 +149,21 @@ impl Drive {
         self.free_bytes.saturating_sub(self.reserve_bytes)
     }
 
-    /// Whether it works but has lost many fragments, so that new ones should go to other drives.
+    /// Returns whether the drive works but has lost many fragments, so that new ones should go to
+    /// other drives.
     #[must_use]
     pub fn is_damaged(&self) -> bool {
         self.state == DriveState::Online && self.reason.starts_with(Self::DAMAGED)
     }
 
-    /// Whether it takes no writes because it has no room.
+    /// Returns whether the drive refuses writes because it has no free space.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.state == DriveState::ReadOnly && self.reason.starts_with(Self::FULL)
     }
 }
 
-/// What may be lost at once.
+/// A set of drives that may fail together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FailureDomain {
@@ -188,11 +195,12 @@ impl Topology {
 pub struct Placement {
     /// The region.
     pub region: Region,
-    /// A decode uses fragments of one generation only.
+    /// The generation. A decode uses fragments of one generation only.
     pub generation: Generation,
-    /// How the fragments were made. All placements of a blob give the same bytes.
+    /// The layout of the fragments. All placements of a blob decode to the same bytes.
     pub layout: Layout,
-    /// The drive of each fragment, `layout.width()` of them; `None` = not written (a debt).
+    /// The drive of each of the `layout.width()` fragments. `None` means that the fragment was not
+    /// written and awaits repair.
     pub drives: Vec<Option<DriveId>>,
 }
 

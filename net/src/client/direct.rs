@@ -29,7 +29,7 @@ pub struct DirectPool {
 pub struct DirectBody {
     pool: Arc<DirectPool>,
     lease: Lease,
-    /// `None` only while it is dropped.
+    /// `None` only during `drop`.
     connection: Option<Connection>,
     remaining_bytes: usize,
     keeps_alive: bool,
@@ -65,13 +65,13 @@ impl DirectPool {
         self.connections.keep_ready();
     }
 
-    /// Precedes a request of a long transfer. If all used connections are busy, the transfer is growing, and this opens
-    /// the connections for its next step in the background.
+    /// Call this before each request of a long transfer. If all used connections are busy, the
+    /// transfer is growing, and this opens the connections for its next step in the background.
     pub fn prepare_growth(&self) {
         self.connections.prepare_growth();
     }
 
-    /// The bytes of all bodies so far.
+    /// Returns the total number of body bytes received.
     #[must_use]
     pub fn received_bytes(&self) -> u64 {
         self.received_bytes.load(Ordering::Relaxed)

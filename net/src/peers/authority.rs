@@ -1,7 +1,9 @@
-//! A cluster's own authority: makes the certificates by which its processes know each other.
+//! The cluster's certificate authority, which issues the certificates that its processes
+//! authenticate with.
 //!
-//! The root's key stays off the cluster. It can delegate to a renewer, which only extends certificates that the root
-//! issued, and to an intermediate authority, which issues any.
+//! The root's key stays off the cluster. The root can delegate to a *renewer*, which can only
+//! extend certificates that the root issued, and to an intermediate authority, which can issue any
+//! certificate.
 
 mod https;
 
@@ -22,7 +24,8 @@ use super::certificate::{
 };
 use super::{Peer, PeerRole};
 
-/// Of every key in a cluster. A renewal relies on it, so it must not follow rcgen's default.
+/// The algorithm of every key in a cluster. Renewal relies on it, so it must not follow rcgen's
+/// default.
 static ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
 
 /// Issues certificates.
@@ -36,41 +39,42 @@ pub struct Authority {
 pub struct Issued {
     /// The certificate.
     pub certificate: String,
-    /// Its private key, which is nobody else's business.
+    /// The private key, which must be kept secret.
     pub key: Zeroizing<String>,
 }
 
-/// Why an authority can't work.
+/// Errors of a certificate authority.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    /// Its certificate is none.
+    /// The authority's certificate is invalid.
     #[error("invalid CA certificate: {0}")]
     Certificate(#[from] CertificateError),
-    /// It is no PEM, or lacks the certificate or the key.
+    /// The input is not PEM, or lacks the certificate or the key.
     #[error("can't read the certificate authority: {0}")]
     Pem(#[from] pem::Error),
-    /// Its key does not fit its certificate.
+    /// The key does not match the certificate.
     #[error("the key does not match the CA certificate")]
     OtherKey,
-    /// It can sign nothing any more.
+    /// The authority has expired and can't sign.
     #[error(
         "the certificate authority expired on {}: create a new one with `holdfast admin certs replace begin`",
         day(*ends)
     )]
     Expired {
-        /// In seconds since 1970.
+        /// The expiry time in seconds since 1970.
         ends: i64,
     },
-    /// The library does not make it.
+    /// The certificate library failed.
     #[error("can't create the certificate: {0}")]
     Making(#[from] rcgen::Error),
 }
 
 impl Authority {
-    /// Makes an authority for a cluster: its certificate and its key, as PEM, for [`Self::open`].
+    /// Creates a root authority for a cluster. Returns its certificate and key as PEM, for
+    /// [`Self::open`].
     ///
     /// # Errors
-    /// If `cluster` can't stand in a certificate.
+    /// If `cluster` is not valid in a certificate.
     pub fn create(cluster: &str) -> Result<Zeroizing<String>, AuthorityError> {
         let life = life_or("HOLDFAST_TEST_AUTHORITY_SECONDS", AUTHORITY_LIFE);
         Self::self_signed(&authority_params(cluster, ROOT, life)?)
@@ -83,10 +87,10 @@ impl Authority {
         Ok(Zeroizing::new(certificate + &key_pem))
     }
 
-    /// An authority that was made before.
+    /// Loads an existing authority from PEM.
     ///
     /// # Errors
-    /// If this is not one.
+    /// If `pem` is not the certificate and key of an authority.
     pub fn open(pem: &str) -> Result<Self, AuthorityError> {
         let der = CertificateDer::from_pem_slice(pem.as_bytes())?;
         let key = PrivateKeyDer::from_pem_slice(pem.as_bytes())?;
@@ -112,13 +116,13 @@ impl Authority {
         })
     }
 
-    /// Its own certificate as PEM, by which others trust it.
+    /// Returns the authority's certificate as PEM, for others to trust.
     #[must_use]
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// What its own certificate says.
+    /// Returns the authority's parsed certificate.
     #[must_use]
     pub const fn certificate(&self) -> &PeerCertificate {
         &self.certificate
@@ -161,11 +165,11 @@ impl Authority {
         Ok(Zeroizing::new(self.sign(params, &key)? + &key_pem))
     }
 
-    /// Makes a certificate with a key of its own for a process of the cluster. It is good for a year,
-    /// and not for longer than the authority.
+    /// Issues a certificate with a new key for a process of the cluster. It is valid for a year, or
+    /// until the authority expires if that is earlier.
     ///
     /// # Errors
-    /// If the library does not make it.
+    /// If the authority has expired or the certificate library fails.
     pub fn issue(&self, peer: &Peer) -> Result<Issued, AuthorityError> {
         self.issue_for(
             peer,
@@ -300,18 +304,19 @@ fn subject(cluster: &str, common_name: &str) -> DistinguishedName {
     name
 }
 
-/// Sixteen hexadecimal digits. The first bits are fixed, so that it has no sign and no leading zeros.
+/// Generates a serial number of 16 hexadecimal digits. The first bits are fixed, so that it is
+/// positive and has no leading zeros.
 fn new_serial() -> SerialNumber {
     let mut serial: [u8; 8] = rand::random();
     serial[0] = serial[0] & 0x3f | 0x40;
     SerialNumber::from_slice(&serial)
 }
 
-/// Long enough to outlive the machines, for a key that lies in a safe.
+/// Long enough to outlive the machines. The root's key is kept offline.
 const AUTHORITY_LIFE: Duration = Duration::days(3650);
 const PEER_LIFE: Duration = Duration::days(365);
 
-/// A new certificate is good on machines whose clocks are behind.
+/// New certificates are backdated by up to this time, for machines whose clocks are behind.
 const CLOCKS_DIFFER: Duration = Duration::hours(1);
 
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";

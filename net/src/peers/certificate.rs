@@ -1,7 +1,8 @@
-//! What a certificate says of a peer.
+//! Parses peer certificates.
 //!
-//! The one URI among its names is a SPIFFE id: `spiffe://CLUSTER/node/n1`, and `spiffe://CLUSTER` for
-//! the authority itself. So other issuers than `holdfast admin certs` can make certificates too.
+//! A certificate has exactly one URI among its names, a SPIFFE id: `spiffe://CLUSTER/node/n1`, or
+//! `spiffe://CLUSTER` for the authority itself. So issuers other than `holdfast admin certs` can
+//! create peer certificates too.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -13,20 +14,20 @@ use webpki::{EndEntityCert, Error};
 
 use super::Peer;
 
-/// A certificate as it reads; whether it is good is another question.
+/// The parsed fields of a certificate. Parsing does not validate it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerCertificate {
-    /// The cluster that it is good in.
+    /// The cluster that the certificate belongs to.
     pub cluster: String,
-    /// Whom it names; `None` for an authority.
+    /// The subject, or `None` for an authority.
     pub peer: Option<Peer>,
     /// Its serial number in hexadecimal digits.
     pub serial: String,
-    /// The first second at which it is good, since 1970.
+    /// The start of the validity period, in seconds since 1970.
     pub begins: i64,
-    /// The last one.
+    /// The last second of the validity period, in seconds since 1970.
     pub ends: i64,
-    /// Its issuer, going by the issuer's name.
+    /// The issuer, according to the issuer's name.
     pub signer: Signer,
 }
 
@@ -54,7 +55,7 @@ impl Signer {
 /// Why a certificate names no peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// It is none, or a strange one.
+    /// The certificate is malformed or unsupported.
     #[error("it can't be read: {0}")]
     Unreadable(#[from] Error),
     /// It has no single name of the form `spiffe://CLUSTER/ROLE/NAME`.
@@ -63,10 +64,10 @@ pub enum CertificateError {
 }
 
 impl PeerCertificate {
-    /// Reads a certificate.
+    /// Parses a certificate.
     ///
     /// # Errors
-    /// If it is none of a cluster's.
+    /// If it is malformed, or is not a certificate of a Holdfast cluster.
     pub fn read(certificate: &CertificateDer<'_>) -> Result<Self, CertificateError> {
         let parsed = EndEntityCert::try_from(certificate)?;
         let mut names = parsed.valid_uri_names();
@@ -95,28 +96,28 @@ impl PeerCertificate {
         })
     }
 
-    /// Reads the first certificate of a PEM text.
+    /// Parses the first certificate of a PEM text.
     ///
     /// # Errors
-    /// If there is none, or none of a cluster's.
+    /// If there is none, or it is not a certificate of a Holdfast cluster.
     pub fn read_pem(pem: &str) -> Result<Self, CertificateError> {
         let certificate = CertificateDer::from_pem_slice(pem.as_bytes());
         Self::read(&certificate.map_err(|_| Error::BadDer)?)
     }
 
-    /// How long it is good in all.
+    /// Returns the length of the validity period.
     #[must_use]
     pub fn life(&self) -> Duration {
         Duration::from_secs(u64::try_from(self.ends - self.begins).unwrap_or(0))
     }
 
-    /// How long it is still good; zero when it is not.
+    /// Returns the time until expiry, or zero if the certificate has expired.
     #[must_use]
     pub fn left(&self, now: i64) -> Duration {
         Duration::from_secs(u64::try_from(self.ends - now).unwrap_or(0))
     }
 
-    /// Whether two thirds of its life are over, and it is time for another.
+    /// Returns whether two thirds of the validity period have passed, so that a renewal is due.
     #[must_use]
     pub fn is_due(&self, now: i64) -> bool {
         self.left(now) <= self.life() / 3
@@ -156,7 +157,7 @@ pub(super) fn now() -> i64 {
     time::OffsetDateTime::now_utc().unix_timestamp()
 }
 
-/// The id that a certificate carries.
+/// Returns the SPIFFE id for a certificate.
 pub(super) fn id(cluster: &str, peer: Option<&Peer>) -> String {
     match peer {
         Some(peer) => format!("{SCHEME}{cluster}/{peer}"),
@@ -164,8 +165,8 @@ pub(super) fn id(cluster: &str, peer: Option<&Peer>) -> String {
     }
 }
 
-/// From when to when a certificate is good: the fifth field of its signed part. webpki checks this and
-/// does not tell.
+/// Returns the validity period, the fifth field of the certificate's signed part. webpki checks it
+/// but does not expose it.
 pub(crate) fn validity(certificate: &[u8]) -> Option<(i64, i64)> {
     let (certificate, _) = field(certificate, SEQUENCE)?;
     let (mut rest, _) = field(certificate, SEQUENCE)?;
@@ -212,7 +213,7 @@ fn fields(mut der: &[u8], tag: u8) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The content of the first DER field, which must have this tag, and what comes after it.
+/// Returns the content of the first DER field, which must have this tag, and the remaining input.
 fn field(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (&found, rest) = der.split_first()?;
     let (&first, rest) = rest.split_first()?;
@@ -228,7 +229,7 @@ fn field(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     (found == tag).then(|| rest.split_at_checked(length))?
 }
 
-/// The time that comes first, in seconds since 1970: `YYMMDDHHMMSSZ`, or with four digits for the year.
+/// Parses a leading time (`YYMMDDHHMMSSZ`, or with a four-digit year) into seconds since 1970.
 fn moment(der: &[u8]) -> Option<(i64, &[u8])> {
     let (text, rest, century) = match *der.first()? {
         UTC_TIME => {

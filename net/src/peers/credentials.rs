@@ -1,4 +1,5 @@
-//! What the files of a process say: who it is, whom it trusts, and who is revoked.
+//! A process's credentials as loaded from its files: its certificate, the trusted authorities and
+//! the revocation list.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -18,10 +19,11 @@ use super::refusals::Cause;
 use super::{Authority, Peer, PeerError, PeerFiles, PeerRole};
 use crate::server::{TlsFiles, read_pair};
 
-/// What a process proves itself with and judges others by, at one moment. Cheap to clone.
+/// A snapshot of the credentials with which a process authenticates itself and validates its peers.
+/// Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Credentials {
-    /// With the newest renewal, if there is one.
+    /// The key and certificate chain, with the newest renewal if there is one.
     pub(super) pair: Arc<CertifiedKey>,
     pub(super) own: PeerCertificate,
     /// The certificate in the file.
@@ -34,7 +36,7 @@ pub(super) struct Credentials {
 
 struct Authorities {
     anchors: Vec<TrustAnchor<'static>>,
-    /// Those from `holdfast admin certs`.
+    /// The roots that `holdfast admin certs` created.
     roots: Vec<PeerCertificate>,
 }
 
@@ -46,7 +48,7 @@ pub(super) enum Expiry {
     Ignored,
 }
 
-/// Digests of the files that this was read from.
+/// Digests of the files from which the credentials were read.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 struct Contents {
     pair: [u8; 32],
@@ -85,8 +87,8 @@ impl Credentials {
         Ok(read)
     }
 
-    /// Reads the files again. Each part that can't be used stays as it was, so that a bad
-    /// certificate does not keep a revocation from being heard. Gives the first error, too.
+    /// Reads the files again. Each part that is invalid keeps its previous value, so that a bad
+    /// certificate does not block a revocation. Also returns the first error.
     pub(super) fn reread(
         &self,
         files: &PeerFiles,
@@ -136,7 +138,8 @@ impl Credentials {
         self.contents == other.contents
     }
 
-    /// Finds out whom a certificate proves, if it is good for this now.
+    /// Validates a certificate for `usage` at the current time, and returns the peer that it
+    /// identifies.
     pub(super) fn judge(
         &self,
         certificate: &CertificateDer<'_>,
@@ -231,7 +234,7 @@ impl Credentials {
         self.authorities.roots.iter().find(|it| it.serial == serial)
     }
 
-    /// Whether peers that trust the same authorities will take this process for what it is.
+    /// Checks that peers which trust the same authorities will accept this process's certificate.
     fn check_own(
         &self,
         files: &PeerFiles,
@@ -339,7 +342,7 @@ fn read_authorities(file: &Path) -> Read<Authorities> {
     ))
 }
 
-/// Peers and single certificates that are no longer good.
+/// The revoked peers and serial numbers.
 #[derive(Debug, Default)]
 struct Revoked(HashSet<String>);
 
@@ -370,14 +373,14 @@ impl Revoked {
     }
 }
 
-/// An entry of the list of the revoked in its one form: `ROLE/NAME`, or a serial number as
-/// [`PeerCertificate::serial`] has it. `None` for anything else.
+/// Normalises an entry of the revocation list to `ROLE/NAME`, or to a serial number in the form of
+/// [`PeerCertificate::serial`]. Returns `None` for anything else.
 #[must_use]
 pub fn revocable(entry: &str) -> Option<String> {
     if let Ok(peer) = entry.parse::<Peer>() {
         return Some(peer.to_string());
     }
-    // openssl writes them in capitals, and some tools with colons.
+    // openssl prints serial numbers in upper case, and some tools add colons.
     let serial = entry.replace(':', "").to_lowercase();
     let is_serial = !serial.is_empty() && serial.bytes().all(|it| it.is_ascii_hexdigit());
     is_serial.then_some(serial)

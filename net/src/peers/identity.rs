@@ -1,4 +1,4 @@
-//! This process among its peers.
+//! The identity of this process in its cluster.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -26,7 +26,7 @@ use crate::server::Tls;
 use crate::server::client_address;
 use crate::wire::{TlsError, Wire};
 
-/// This process among its peers: proves it to others, and judges who asks. Cheap to clone.
+/// Authenticates this process to its peers, and authenticates their requests. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PeerIdentity(Arc<Identity>, Expiry);
 
@@ -40,7 +40,7 @@ struct Identity {
 enum Proof {
     Tls(Arc<TlsProof>),
     Secret(SecretProof),
-    /// None, so only this machine is served.
+    /// No credentials, so only this machine is served.
     Loopback,
 }
 
@@ -51,17 +51,17 @@ struct SecretProof {
     replays: Mutex<Replays>,
 }
 
-/// What the file held when it was last good.
+/// The last valid contents of the secret file.
 struct Held {
     secrets: Arc<Secrets>,
     content: [u8; 32],
 }
 
 impl PeerIdentity {
-    /// Reads what proves this process.
+    /// Loads this process's credentials.
     ///
     /// # Errors
-    /// If it is not there, or is not this process's.
+    /// If they are missing or invalid, or belong to another process.
     pub fn load(config: &PeersConfig, me: Peer) -> Result<Self, PeerError> {
         let me = Peer::new(me.role, me.name)?;
         Ok(Self::of(match config {
@@ -90,7 +90,8 @@ impl PeerIdentity {
         Self::load(&PeersConfig::Tls(files), me)
     }
 
-    /// For tests and trials on one machine: proves nothing, and admits whoever is on this machine.
+    /// Returns an identity without credentials, which admits any client on this machine. For tests
+    /// and trials.
     #[must_use]
     pub fn loopback_only() -> Self {
         Self::of(Proof::Loopback)
@@ -114,7 +115,7 @@ impl PeerIdentity {
         }
     }
 
-    /// What the listener for peers speaks; `None` for plain HTTP.
+    /// Returns the TLS configuration of the peer listener, or `None` for plain HTTP.
     #[must_use]
     pub fn server_tls(&self) -> Option<Tls> {
         match &self.0.proof {
@@ -123,11 +124,11 @@ impl PeerIdentity {
         }
     }
 
-    /// Finds out which gateway or worker sent a request that came in. A signature is good once: ask
-    /// once for each request, before anything else is done with it.
+    /// Authenticates a request, and returns the gateway or worker that sent it. A signature is
+    /// valid only once, so call this once for each request, before any other processing.
     ///
     /// # Errors
-    /// If it was nobody who may. The reason is logged here.
+    /// If the sender is not an accepted peer. The reason is logged here.
     pub fn admit(&self, head: &Parts) -> Result<Peer, NotAdmitted> {
         let client = head.extensions.get::<SocketAddr>().copied();
         let judged = match &self.0.proof {
@@ -145,10 +146,10 @@ impl PeerIdentity {
         })
     }
 
-    /// How the node `node` is reached at `host`.
+    /// Returns the transport for connecting to the node `node` at `host`.
     ///
     /// # Errors
-    /// If `host` can't be in a certificate.
+    /// If `host` is not a valid TLS server name.
     pub fn wire(&self, host: &str, node: &str) -> Result<Wire, TlsError> {
         match &self.0.proof {
             Proof::Tls(proof) => proof.wire(host, Some(node), self.1),
@@ -167,9 +168,9 @@ impl PeerIdentity {
         }
     }
 
-    /// Rises when certificates, authorities or revocations change. Connections that were made under an
-    /// older one finish their request and are not used again: they may be with a node that is revoked,
-    /// or show it a certificate that ends.
+    /// Returns a counter that rises when certificates, authorities or revocations change.
+    /// Connections from an older generation finish their request and are not reused: their node may
+    /// have been revoked, or their client certificate may be about to expire.
     #[must_use]
     pub fn generation(&self) -> u64 {
         match &self.0.proof {
@@ -178,8 +179,8 @@ impl PeerIdentity {
         }
     }
 
-    /// In how many seconds this process's certificate ends, for the metrics; 0 when it has ended, `None`
-    /// where it needs none.
+    /// Returns the seconds until this process's certificate expires, for the metrics. Returns 0 if
+    /// it has expired, and `None` if the process uses no certificate.
     #[must_use]
     pub fn certificate_seconds_left(&self) -> Option<u64> {
         match &self.0.proof {
@@ -188,15 +189,16 @@ impl PeerIdentity {
         }
     }
 
-    /// Signs a request to the node `node`, where signatures prove it. To be done last, and again for
-    /// each attempt: `content-length`, if there is a body, and all `holdfast-` headers are covered.
+    /// Signs a request to the node `node`, if this cluster uses signatures. Call it last, and again
+    /// for each attempt: the signature covers `content-length`, if there is a body, and all
+    /// `holdfast-` headers.
     pub fn sign(&self, head: &mut Parts, node: &str) {
         if let Proof::Secret(proof) = &self.0.proof {
             proof.sign(head, node);
         }
     }
 
-    /// Looks at the files again and again, and takes what is new in them. Does not end.
+    /// Reloads the credential files periodically. Never returns.
     #[boxed]
     pub async fn watch(self) {
         let mut ticks = interval(LOOK_AGAIN);
@@ -221,7 +223,7 @@ impl PeerIdentity {
         }
     }
 
-    /// Says so if the certificate should have been renewed by now.
+    /// Logs a warning if the certificate's renewal is overdue. Returns whether it did.
     fn warn_of_end(&self) -> bool {
         let status = self.certificate_status();
         let Some(own) = status.filter(|it| it.seconds_left < it.lifetime_seconds / 6) else {
@@ -232,10 +234,10 @@ impl PeerIdentity {
         true
     }
 
-    /// Looks at the files, and takes what is new and good in them.
+    /// Reloads the credential files, and applies the valid changes.
     ///
     /// # Errors
-    /// If what is new is not good. What was there before stays in use.
+    /// If a file is invalid. Its previous contents stay in use.
     pub fn reload(&self) -> Result<(), PeerError> {
         match &self.0.proof {
             Proof::Tls(proof) => proof.reload(),
@@ -268,7 +270,7 @@ impl SecretProof {
     }
 
     fn sign(&self, head: &mut Parts, node: &str) {
-        // A node has nobody to ask.
+        // Nodes send no requests, so they sign nothing.
         if let Secrets::Cluster(secrets) = &*self.secrets()
             && let Some(secret) = secrets.first()
         {
@@ -340,7 +342,7 @@ fn now_ms() -> u64 {
     since.map_or(0, |since| since.as_millis() as u64)
 }
 
-/// How soon new files are in use.
+/// Interval between reloads of the credential files.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
 const WARN_AGAIN: Duration = Duration::from_secs(24 * 3600);

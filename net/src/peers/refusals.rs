@@ -1,5 +1,4 @@
-//! Why somebody was not admitted: said in the log, so often that it is noticed and no flood fills a
-//! disk.
+//! Logs why peer requests were refused, with a rate limit so that a flood can't fill the disk.
 
 use std::collections::HashMap;
 use std::mem::{Discriminant, discriminant};
@@ -71,7 +70,7 @@ pub(super) enum Cause {
     NotLoopback,
 }
 
-/// What was said of each kind of cause. There are as many entries as kinds.
+/// The rate limit's state, with at most one entry for each kind of cause.
 #[derive(Debug, Default)]
 pub(super) struct Refusals(Mutex<HashMap<Discriminant<Cause>, Said>>);
 
@@ -82,7 +81,7 @@ struct Said {
 }
 
 impl Refusals {
-    /// Logs a refusal, unless one of its kind was logged just now.
+    /// Logs a refusal, unless one of the same kind was logged recently.
     pub(super) fn log(&self, cause: &Cause, client: Option<SocketAddr>) {
         let Some(unsaid) = self.count(cause) else {
             return;
@@ -91,8 +90,8 @@ impl Refusals {
         warn!(%client, %cause, unsaid, "refused a peer request");
     }
 
-    /// How many of the kind went unsaid since the last one that was not; `None` if this one is not to
-    /// be said either.
+    /// Returns the number of refusals of this kind that were suppressed since the last log line.
+    /// Returns `None` if this one is to be suppressed too.
     fn count(&self, cause: &Cause) -> Option<u64> {
         let now = Instant::now();
         let mut said = self.0.lock();

@@ -1,8 +1,9 @@
 //! Renewal of peer certificates without the root's key.
 //!
-//! A renewal is the original certificate with a later end, signed by a worker's renewer. It is shown as a chain of
-//! three: the renewal, the renewer and the original. The key never changes, so a chain is public and can be stored
-//! anywhere. The serial number never changes, so a revocation covers all renewals.
+//! A renewal is the original certificate with a later expiry, signed by a worker's renewer. It is
+//! presented as a chain of three: the renewal, the renewer and the original. The key never changes,
+//! so a chain is public and can be stored anywhere. The serial number never changes, so a
+//! revocation covers all renewals.
 //!
 //! The caller decides which peers are members of the cluster.
 
@@ -22,11 +23,11 @@ use super::{AuthorityError, Peer, PeerCertificate, PeerIdentity};
 /// The state of a process's own certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateStatus {
-    /// Its holder.
+    /// The certificate's subject.
     pub peer: Peer,
-    /// 0 if it has expired.
+    /// Seconds until expiry, or 0 if it has expired.
     pub seconds_left: u64,
-    /// Of the original, and so of each renewal.
+    /// The lifetime of the original certificate, which is also that of each renewal.
     pub lifetime_seconds: u64,
     /// Whether workers can renew it. Otherwise its issuer does.
     pub is_renewable: bool,
@@ -46,17 +47,17 @@ pub enum RenewalError {
     /// The chain is malformed, untrusted, revoked or another peer's.
     #[error("{0}")]
     Invalid(String),
-    /// Another worker may have one.
+    /// This process has no suitable renewer. Another worker may have one.
     #[error("this process has no renewer.pem from the authority that issued the certificate")]
     NoRenewer,
-    /// It expired more than one lifetime ago.
+    /// The certificate expired more than one lifetime ago.
     #[error(
         "the certificate expired on {}, too long ago for automatic renewal: run `holdfast admin certs renew` \
          where the authority's key is",
         day(*ends)
     )]
     TooLate {
-        /// In seconds since 1970.
+        /// The expiry time in seconds since 1970.
         ends: i64,
     },
     /// The renewer could not sign.
@@ -65,7 +66,7 @@ pub enum RenewalError {
 }
 
 impl PeerIdentity {
-    /// `None` for a process without a certificate.
+    /// Returns the state of this process's certificate, or `None` if it has none.
     #[must_use]
     pub fn certificate_status(&self) -> Option<CertificateStatus> {
         let credentials = self.tls_proof()?.credentials();
@@ -85,7 +86,7 @@ impl PeerIdentity {
         })
     }
 
-    /// The certificates that this process shows, as PEM.
+    /// Returns the certificate chain that this process presents, as PEM.
     #[must_use]
     pub fn certificate_chain(&self) -> Option<String> {
         Some(pem(&self.tls_proof()?.credentials().pair.cert))
@@ -126,8 +127,8 @@ impl PeerIdentity {
         Ok(renewer.extend(&last[0])? + &pem(last))
     }
 
-    /// Shows `chain` from now on, if it ends later than the current one. An expired renewal is accepted too, because
-    /// the time limit for the next renewal counts from its end.
+    /// Presents `chain` from now on, if it expires later than the current chain. An expired renewal
+    /// is accepted too, because the time limit for the next renewal counts from its expiry.
     ///
     /// # Errors
     /// If it is not a renewal of the certificate in this process's file.

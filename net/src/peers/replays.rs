@@ -1,9 +1,9 @@
-//! Which signed requests were seen, so that none is obeyed twice.
+//! Replay protection for signed requests, in bounded memory.
 //!
-//! Promises that a signature is good once, within a window of time, with bounded memory. There is one
-//! rule: what is older than the *floor* is refused, and everything since the floor is remembered. The
-//! floor rises with the requests that are admitted, when memory is full, and at the start, because what
-//! an earlier process of this node saw is not known. It never falls, whatever the clock does.
+//! A signature is valid once, within a time window. Requests older than the *floor* are refused,
+//! and all requests since the floor are remembered. The floor begins at the start of the process,
+//! because the requests that an earlier process saw are unknown. It rises as newer requests are
+//! admitted, and when the memory limit is reached. It never falls, even if the clock goes back.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use super::signature::Stamp;
 #[derive(Debug)]
 pub(super) struct Replays {
     floor_ms: u64,
-    /// By time and nonce.
+    /// The time and nonce of each request.
     seen: BTreeSet<(u64, u64)>,
     max_seen: usize,
 }
@@ -28,7 +28,8 @@ impl Replays {
         }
     }
 
-    /// Admits a request whose signature is good, and remembers it.
+    /// Admits a request with a valid signature unless it is a replay or out of the window, and
+    /// remembers it.
     pub(super) fn admit(&mut self, stamp: &Stamp, now_ms: u64) -> Result<(), Cause> {
         let time_ms = stamp.time_ms;
         if time_ms.abs_diff(now_ms) > WINDOW_MS {
@@ -48,7 +49,7 @@ impl Replays {
     }
 
     fn forget(&mut self, admitted_ms: u64) {
-        // A clock may be a window ahead, and another one a window behind.
+        // One sender's clock may be a window ahead, and another's a window behind.
         let floor_ms = admitted_ms.saturating_sub(2 * WINDOW_MS);
         self.floor_ms = self.floor_ms.max(floor_ms);
         while let Some(&(oldest_ms, _)) = self.seen.first()
@@ -60,10 +61,10 @@ impl Replays {
     }
 }
 
-/// How far the clocks of two machines may differ, and how long a request may be on its way.
+/// Maximum sum of the clock skew between two machines and a request's time in transit.
 pub(super) const WINDOW_MS: u64 = 60_000;
 
-/// About 30 MB, and 8,000 requests a second before the window gets narrower.
+/// About 30 MB. Above 8,000 requests a second, this limit narrows the window.
 const MAX_SEEN: usize = 1 << 20;
 
 #[cfg(test)]
@@ -89,7 +90,7 @@ mod tests {
         for now_ms in [START + 6, START + 5 + WINDOW_MS, START + 6 + WINDOW_MS] {
             assert!(replays.admit(&request, now_ms).is_err(), "{now_ms}");
         }
-        // Others of the same time are others.
+        // A request with the same time and another nonce is not a replay.
         assert!(replays.admit(&stamp(START + 5, 2), START + 6).is_ok());
     }
 

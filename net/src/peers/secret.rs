@@ -1,9 +1,9 @@
-//! The cluster's secret, and the key that each node has instead of it.
+//! The cluster's secret, and the per-node keys that are derived from it.
 //!
-//! A node's key is derived from the secret and the node's name, one way: whoever steals a node's key
-//! can sign requests to that node, which they have already, and to no other. Files hold one secret or
-//! key a line. The first signs and all are accepted, so that a secret can be changed while the cluster
-//! runs.
+//! A node's key is a one-way function of the secret and the node's name. An attacker who steals it
+//! can sign requests only to that node, which is already compromised. Files hold one secret or key
+//! per line. The first one signs and all are accepted, so that a secret can be rotated while the
+//! cluster runs.
 
 use std::fmt;
 
@@ -13,32 +13,32 @@ use zeroize::Zeroizing;
 
 use super::{Peer, PeerRole};
 
-/// What gateways and workers sign with. Never shown.
+/// The secret with which gateways and workers sign requests. Never printed.
 #[derive(Clone)]
 pub struct ClusterSecret(Key);
 
-/// What one node checks signatures with. Never shown.
+/// The key with which one node verifies signatures. Never printed.
 #[derive(Clone)]
 pub struct NodeKey(Key);
 
 type Key = Zeroizing<[u8; KEY_LEN]>;
 
-/// What is wrong with the content of a secret's file. Says nothing of the content itself.
+/// Why a secret file is invalid. The messages reveal nothing of its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
-    /// There is nothing in it.
+    /// The file contains no secret.
     #[error("the file contains no secret")]
     Empty,
-    /// A line is not what `holdfast admin certs` writes.
+    /// A line is not in the format that `holdfast admin certs` writes.
     #[error("line {0} is not a secret created by `holdfast admin certs`")]
     Malformed(usize),
-    /// More than anybody needs for a change of the secret.
+    /// The file has more secrets than a rotation needs.
     #[error("it holds more than {MAX_KEYS} secrets")]
     TooMany,
     /// A gateway or worker was given a node's key.
     #[error("it holds a node's key, and this process needs the cluster's secret")]
     NotForClients,
-    /// A node was given what would let it command the others.
+    /// A node was given the cluster's secret, with which it could command other nodes.
     #[error("it holds the cluster's secret, but a storage node may only have its own node key")]
     NotForNodes,
     /// A node was given another node's key.
@@ -47,13 +47,13 @@ pub enum SecretError {
 }
 
 impl ClusterSecret {
-    /// A new one.
+    /// Generates a random secret.
     #[must_use]
     pub fn generate() -> Self {
         Self(Zeroizing::new(rand::random()))
     }
 
-    /// The key of the node with this name.
+    /// Derives the key of the node with this name.
     #[must_use]
     pub fn node_key(&self, node: &str) -> NodeKey {
         let mut mac = new_mac(&self.0);
@@ -62,16 +62,16 @@ impl ClusterSecret {
         NodeKey(Zeroizing::new(mac.finalize().into_bytes().into()))
     }
 
-    /// Its line in a file.
+    /// Formats the secret as a line of a secret file.
     #[must_use]
     pub fn line(&self) -> Zeroizing<String> {
         Zeroizing::new(format!("{CLUSTER_SECRET} {}\n", encoded(&self.0).as_str()))
     }
 
-    /// The secrets of a file, the one that signs first.
+    /// Parses the secrets of a file. The first one is used for signing.
     ///
     /// # Errors
-    /// If it holds anything else.
+    /// If the file holds anything else.
     pub fn parse_file(text: &str) -> Result<Vec<Self>, SecretError> {
         parsed_lines(text, |words| match words {
             [CLUSTER_SECRET, key] => decoded(key).map(Self).map(Ok),
@@ -82,16 +82,16 @@ impl ClusterSecret {
 }
 
 impl NodeKey {
-    /// Its line in the file of the node with this name.
+    /// Formats the key as a line of the secret file of `node`.
     #[must_use]
     pub fn line(&self, node: &str) -> Zeroizing<String> {
         Zeroizing::new(format!("{NODE_KEY} {node} {}\n", encoded(&self.0).as_str()))
     }
 
-    /// The keys of the file of the node with this name.
+    /// Parses the keys in the secret file of `node`.
     ///
     /// # Errors
-    /// If it holds anything else.
+    /// If the file holds anything else.
     pub fn parse_file(text: &str, node: &str) -> Result<Vec<Self>, SecretError> {
         parsed_lines(text, |words| match words {
             [NODE_KEY, of, key] if *of == node => decoded(key).map(Self).map(Ok),
@@ -106,12 +106,12 @@ impl NodeKey {
     }
 }
 
-/// What a process holds by its role.
+/// The secrets or keys of a process, depending on its role.
 #[derive(Debug, Clone)]
 pub(super) enum Secrets {
-    /// A gateway's or worker's: never empty.
+    /// The secrets of a gateway or worker. Never empty.
     Cluster(Vec<ClusterSecret>),
-    /// A node's: never empty.
+    /// The keys of a node. Never empty.
     Node(Vec<NodeKey>),
 }
 
@@ -176,7 +176,7 @@ impl fmt::Debug for NodeKey {
 
 const KEY_LEN: usize = 32;
 
-/// One in use, one that replaces it, and one that somebody forgot.
+/// The current secret, its replacement, and one left over from an earlier rotation.
 const MAX_KEYS: usize = 3;
 
 const CLUSTER_SECRET: &str = "cluster-secret";
@@ -243,7 +243,7 @@ mod tests {
         }
     }
 
-    /// Fixed for ever: nodes and gateways of different versions derive the same.
+    /// The derivation must never change, so that nodes and gateways of different versions agree.
     #[test]
     fn the_derivation_stays_as_it_is() {
         let secret = ClusterSecret(Zeroizing::new([7; KEY_LEN]));

@@ -1,10 +1,10 @@
-//! A signature on one request to one node, in its `authorization` header:
+//! The signature of one request to one node, in its `authorization` header:
 //! `holdfast-1 ROLE/NAME/TIME/NONCE/SIGNATURE`.
 //!
-//! Covers who asks which node when, the method, the path with its query, `content-length` and every
-//! header whose name begins with `holdfast-`. Each is preceded by its length, so that no two requests
-//! are signed as one. What proxies add or change on the way (`host`, `via`, `x-forwarded-for`) is not
-//! covered and must mean nothing to the node.
+//! It covers the sender, the node, the time, the method, the path with its query, `content-length`
+//! and every header whose name begins with `holdfast-`. Each field is preceded by its length, so
+//! that different requests never have the same signed bytes. Headers that proxies add or change
+//! (`host`, `via`, `x-forwarded-for`) are not covered, and the node must not rely on them.
 
 use hmac::{Hmac, Mac};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH};
@@ -16,18 +16,18 @@ use super::Peer;
 use super::refusals::Cause;
 use super::secret::NodeKey;
 
-/// What a signature says beside what it covers.
+/// The fields of the `authorization` header besides the signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Stamp {
-    /// Who signed.
+    /// The signer.
     pub(super) from: Peer,
-    /// When, by the signer's clock.
+    /// The time of signing, by the signer's clock.
     pub(super) time_ms: u64,
-    /// Never the same again.
+    /// A random number that makes the request unique.
     pub(super) nonce: u64,
 }
 
-/// Signs a request to the node `node`, whose key this is.
+/// Signs a request to the node `node` with that node's key.
 pub(super) fn sign(head: &mut Parts, key: &NodeKey, node: &str, stamp: &Stamp) {
     let signature = hex::encode(mac(head, key, node, stamp).finalize().into_bytes());
     let Stamp {
@@ -42,8 +42,8 @@ pub(super) fn sign(head: &mut Parts, key: &NodeKey, node: &str, stamp: &Stamp) {
     head.headers.insert(AUTHORIZATION, value);
 }
 
-/// Finds out who signed a request to this node, by any of its keys. Whether it was seen before is the
-/// caller's question.
+/// Verifies a request's signature against each of this node's keys, and returns its stamp. The
+/// caller must check for replays.
 pub(super) fn check(head: &Parts, keys: &[NodeKey], node: &str) -> Result<Stamp, Cause> {
     let mut values = head.headers.get_all(AUTHORIZATION).iter();
     let (Some(value), None) = (values.next(), values.next()) else {
@@ -94,7 +94,7 @@ fn mac(head: &Parts, key: &NodeKey, node: &str, stamp: &Stamp) -> Hmac<Sha256> {
     cover(head.method.as_str().as_bytes());
     let target = head.uri.path_and_query().map_or("/", |it| it.as_str());
     cover(target.as_bytes());
-    // An empty body is sent with a length of 0 or without one, as the HTTP library likes.
+    // The HTTP library may send an empty body with a length of 0 or without a length.
     let length = head.headers.get(CONTENT_LENGTH);
     cover(length.map_or(b"0", HeaderValue::as_bytes));
     for (name, value) in covered_headers(head) {
@@ -104,7 +104,7 @@ fn mac(head: &Parts, key: &NodeKey, node: &str, stamp: &Stamp) -> Hmac<Sha256> {
     mac
 }
 
-/// In an order that does not depend on how they were sent, but for values of one name.
+/// Returns the signed headers sorted by name. Values of the same name keep their order.
 fn covered_headers(head: &Parts) -> Vec<(&HeaderName, &HeaderValue)> {
     let mut covered: Vec<_> = head
         .headers

@@ -1,4 +1,4 @@
-//! Peers that ask a node through real sockets.
+//! Tests of peer requests to a node over real sockets.
 
 mod pooled;
 mod secret;
@@ -19,7 +19,7 @@ use super::{Peer, PeerIdentity, PeerRole};
 use crate::server::{HttpService, Limits, Refusal, RequestBody, RequestId, Transport, serve};
 use crate::wire::Wire;
 
-/// Tells each peer who it is, and strangers that they are refused.
+/// A service that responds with the authenticated peer's name, or with 403.
 struct Greeter(PeerIdentity);
 
 impl HttpService for Greeter {
@@ -44,7 +44,7 @@ fn answer(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     answer
 }
 
-/// Serves peers on a port of this machine for as long as the test runs.
+/// Serves peers on a loopback port until the test ends.
 async fn serve_peers(identity: &PeerIdentity) -> SocketAddr {
     serve_with(identity, identity.server_tls()).await
 }
@@ -84,7 +84,7 @@ impl Connection {
         Ok(Self(sender))
     }
 
-    /// The status and what was said.
+    /// Sends a request, and returns the response's status and body.
     async fn send(&mut self, head: Parts) -> (u16, String) {
         self.0.ready().await.unwrap();
         let body = Full::from("12345");

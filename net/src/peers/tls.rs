@@ -1,9 +1,9 @@
-//! Mutual TLS: what a process shows, and what it makes of what others show.
+//! Mutual TLS between peers: presents this process's certificate and validates those of others.
 //!
-//! A handshake succeeds with any certificate, or none, as long as the client has its key: so a stranger
-//! gets the answers that strangers get, and no hint. Who it is, is judged with each request, so that a
-//! revocation and the end of a certificate count on connections that are open, too. The other way a
-//! client ends the handshake with any node but the one that it meant.
+//! The server completes a handshake with any certificate whose key the client has, or with none. An
+//! unknown client therefore gets an ordinary refusal and no hint. The certificate is validated on
+//! each request, so that revocation and expiry also affect open connections. The client aborts the
+//! handshake unless the server is the node that it intended to reach.
 
 use std::fmt;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ use crate::wire::{TlsError, Wire, server_name};
 /// The TLS server name at which an admin listener presents its peer certificate instead of the HTTPS certificate.
 pub(crate) const PEER_SERVER_NAME: &str = "peer.holdfast.invalid";
 
-/// A process that proves itself with a certificate.
+/// The credentials of a process that authenticates with a certificate.
 pub(super) struct TlsProof {
     me: Peer,
     files: PeerFiles,
@@ -45,12 +45,12 @@ pub(super) struct TlsProof {
     generation: AtomicU64,
 }
 
-/// The certificates that a client showed when it connected. Each of its requests carries them as an
-/// extension.
+/// The certificates that a client presented when it connected. Each of its requests carries them as
+/// an extension.
 #[derive(Debug)]
 pub(crate) struct ShownCertificates {
     chain: Vec<CertificateDer<'static>>,
-    /// Whom they prove, and in which generation of our files that was so.
+    /// The cached result of validation, with the generation of the credentials that it used.
     proven: Mutex<Option<(u64, Peer, PeerCertificate)>>,
 }
 
@@ -117,7 +117,8 @@ impl TlsProof {
     pub(super) fn admit(&self, head: &Parts) -> Result<Peer, Cause> {
         let shown = head.extensions.get::<Arc<ShownCertificates>>();
         let shown = shown.ok_or(Cause::NoProof)?;
-        // Before the credentials: a verdict by newer ones than it says is only made once more.
+        // Read the generation before the credentials. If they change in between, the only cost is
+        // another validation.
         let generation = self.generation();
         let mut proven = shown.proven.lock();
         if let Some((of, peer, certificate)) = &*proven
@@ -158,7 +159,7 @@ impl TlsProof {
             .with_custom_certificate_verifier(Arc::new(meant))
             .with_client_cert_resolver(resolver);
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        // A session that goes on is not judged again, and connections are kept anyway.
+        // A resumed session would skip validation, and connections are reused anyway.
         config.resumption = Resumption::disabled();
         Ok(Wire::Tls(TlsConnector::from(Arc::new(config)), name))
     }
@@ -198,8 +199,7 @@ impl fmt::Debug for TlsProof {
     }
 }
 
-/// Lets every client through the handshake that has the key of what it shows: [`TlsProof::admit`]
-/// judges.
+/// Accepts any client certificate whose key the client has. [`TlsProof::admit`] validates it later.
 #[derive(Debug)]
 struct AnyClient(Arc<CryptoProvider>);
 
@@ -246,7 +246,8 @@ impl ClientCertVerifier for AnyClient {
     }
 }
 
-/// A cause as rustls shows it to whoever can't connect: by its debugging text.
+/// Wraps a cause so that its `Debug` output is its message, because rustls reports errors with
+/// `Debug`.
 #[derive(thiserror::Error)]
 #[error(transparent)]
 struct Reason(Cause);
@@ -277,7 +278,7 @@ impl ServerCertVerifier for ExpectedServer {
     ) -> Result<ServerCertVerified, Error> {
         let usage = match self.node {
             Some(_) => KeyUsage::server_auth(),
-            // Another issuer may give gateways and workers no other usage.
+            // A third-party issuer may give gateways and workers only this usage.
             None => KeyUsage::client_auth(),
         };
         let credentials = self.proof.credentials();

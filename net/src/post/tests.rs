@@ -1,4 +1,4 @@
-//! A POST against servers that answer well, badly, slowly, too much or not at all.
+//! Tests of POST against servers whose responses are correct, malformed, slow, too long or missing.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -11,13 +11,13 @@ use crate::guard::SystemNet;
 /// What a server does with each request of a connection.
 #[derive(Clone, Copy)]
 enum Manner {
-    /// Sends this.
+    /// Sends this response.
     Says(&'static str),
-    /// Sends this and closes.
+    /// Sends this response and closes the connection.
     SaysAndCloses(&'static str),
-    /// Sends a head and then a body without end.
+    /// Sends a head and then an endless body.
     TalksForEver,
-    /// Takes the request and never answers.
+    /// Reads the request and never responds.
     Silent,
 }
 
@@ -104,7 +104,7 @@ fn poster(port: u16, deadline: Duration) -> Poster {
     )
 }
 
-/// Far more than anything here takes.
+/// A timeout that only a failure reaches.
 const LONG: Duration = Duration::from_secs(120);
 
 #[tokio::test]

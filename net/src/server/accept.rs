@@ -23,15 +23,15 @@ use super::limits::{ACCEPT_QUEUE, ACCEPT_RETRY, Limits, MAX_UNPLACED, OPEN_AND_C
 use super::service::HttpService;
 use super::transport::Transport;
 
-/// How a listener stopped.
+/// The result of a listener's shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stopped {
-    /// Connections that still had a request in flight at the deadline, and were cut.
+    /// Number of connections that were aborted at the deadline with a request in flight.
     pub cut_connections: usize,
 }
 
-/// Serves until `stop` is ready; then accepts no more, lets requests in flight finish until the
-/// deadline, and reports.
+/// Serves connections until `stop` is ready. Then stops accepting, and lets requests in flight
+/// finish until the deadline.
 pub async fn serve<S: HttpService>(
     listener: TcpListener,
     transport: Transport,
@@ -47,7 +47,8 @@ pub async fn serve<S: HttpService>(
         warn!(%error, "can't have the kernel date incoming requests");
     }
     let stop_deadline = limits.stop_deadline;
-    // Sockets, as opposed to places: those that gave way and those that are refused still have one.
+    // This limits sockets, not connection slots: evicted and refused connections still have a
+    // socket.
     let sockets = limits.max_connections * OPEN_AND_CLOSING + MAX_UNPLACED;
     let sockets = Arc::new(Semaphore::new(sockets));
     let shared = Arc::new(Shared {

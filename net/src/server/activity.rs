@@ -1,8 +1,8 @@
-//! What a connection is doing, and whether it may go on.
+//! Tracks a connection's activity, and decides when it has timed out.
 //!
-//! Written by the socket and by each request, read by the connection's own ticking: hyper has a
-//! timeout for heads, but none for a connection without requests that would not also cut the time
-//! for a head, and none for a client that stops reading.
+//! The socket and each request update the state, and the connection's timer reads it. hyper has a
+//! timeout for heads, but no idle timeout that would not also shorten the time for a head, and none
+//! for a client that stops reading.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -19,34 +19,37 @@ use super::limits::{Limits, MAX_UNPARSED_HEAD_BYTES};
 use super::pace::{Judgement, Pace};
 use super::splice::Pipes;
 
-/// What is to be done with a connection.
+/// The result of a connection's timeout check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It may go on.
+    /// The connection may continue.
     GoOn,
-    /// It has been idle for too long: tell the client and close.
+    /// The connection has been idle for too long. Notify the client and close.
     Idle,
-    /// The client holds it up: close.
+    /// The client is too slow. Close the connection.
     Stuck(AbortReason),
 }
 
-/// What a connection is doing. Times are milliseconds since it began, plus one; 0 is "not".
+/// The activity of a connection. Times are milliseconds since it began, plus one. 0 means unset.
 #[derive(Debug)]
 pub(super) struct Activity {
     pub(super) began: Instant,
     requests_in_flight: AtomicUsize,
-    /// When the last request ended, the client last took some of an answer that had to wait, or the connection began.
+    /// The latest of: the end of the last request, the last progress of a blocked response, and the
+    /// start of the connection.
     idle_since: AtomicU64,
-    /// Whether an answer of HTTP/1.1 waits for the client. Its request has ended when hyper has taken the last bytes.
+    /// Whether an HTTP/1.1 response is waiting for the client to read. Its request ends earlier,
+    /// when hyper has taken the last bytes.
     is_answer_waiting: AtomicBool,
-    /// When the first byte came that is part of no request yet.
+    /// When the first byte of the next request's head arrived.
     head_since: AtomicU64,
     head_bytes: AtomicU64,
     /// When the first input since the end of the last request arrived. Only known just after a freeze.
     pub(super) input_arrived: Mutex<Option<Instant>>,
-    /// How fast the client takes what we send.
+    /// The rate at which the client reads responses.
     taking: Mutex<Pace>,
-    /// Heads and bodies can't be told apart in the bytes of HTTP/2.
+    /// Whether the connection uses HTTP/2, in whose byte stream heads and bodies can't be
+    /// distinguished.
     is_h2: AtomicBool,
     unread_input: AtomicBool,
     /// Why the server closes the connection.
@@ -79,7 +82,7 @@ impl Activity {
         }
     }
 
-    /// How long there has been no request and no answer; `None` while there is one.
+    /// Returns how long the connection has been idle, or `None` during a request or response.
     pub(super) fn idle_for(&self) -> Option<Duration> {
         if self.has_requests() || self.is_answer_waiting.load(Ordering::Relaxed) {
             return None;
@@ -116,8 +119,8 @@ impl Activity {
         self.requests_in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Notes input. The first of a connection tells which HTTP it is; where it comes in too small
-    /// pieces for that, the first request does.
+    /// Records received bytes. The first bytes of a connection reveal the HTTP version. If they
+    /// arrive in pieces too small for that, the first request reveals it.
     pub(super) fn received(&self, bytes: &[u8]) {
         if self.has_requests() || self.is_h2() {
             return;
@@ -137,7 +140,7 @@ impl Activity {
         self.head_since.load(Ordering::Relaxed) != 0
     }
 
-    /// Whether so much has come that no head can still be incomplete.
+    /// Returns whether more bytes have arrived than any valid head can have.
     pub(super) fn head_too_large(&self) -> bool {
         self.head_bytes.load(Ordering::Relaxed) > MAX_UNPARSED_HEAD_BYTES
     }
@@ -156,7 +159,7 @@ impl Activity {
         self.backlog.wrote(bytes, waited);
     }
 
-    /// Notes that a request was answered while input of it may still come.
+    /// Records that a request was answered while more of its body may still arrive.
     pub(super) fn leaves_input_unread(&self) {
         self.unread_input.store(true, Ordering::Relaxed);
     }
@@ -173,7 +176,7 @@ impl Activity {
         let Some(idle) = self.idle_for() else {
             return Verdict::GoOn;
         };
-        // The time for a pipelined head runs from the end of the answer before it.
+        // The timeout of a pipelined head starts at the end of the previous response.
         if self.head_age().min(idle) >= limits.head_timeout {
             return Verdict::Stuck(AbortReason::SlowHead);
         }
@@ -204,7 +207,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX - 1)
 }
 
-/// Of HTTP/2's preface. No method of HTTP/1.1 begins so.
+/// The start of the HTTP/2 preface. No HTTP/1.1 method begins with these bytes.
 const H2_FIRST_BYTES: &[u8] = b"PRI";
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! How much of an HTTP/1 response may wait in memory for the client.
+//! Limits how much of an HTTP/1 response may wait in memory for the client.
 //!
-//! hyper takes pieces of a body until it holds half a MiB, however slow the client is. For a fast client that saves
-//! system calls. Any other gets its next piece only when the socket has taken the last one.
+//! hyper buffers up to half a MiB of a body, however slow the client is. For a fast client that
+//! saves system calls. For other clients, the next piece of the body is produced only after the
+//! socket has accepted the previous one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -11,17 +12,18 @@ use futures::task::AtomicWaker;
 
 /// Small pieces are collected up to this size, also for a slow client.
 const SLOW_BACKLOG_BYTES: u64 = 64 << 10;
-/// A client that lets the socket wait so long takes less than 600 kB/s.
+/// A client that blocks the socket for this long reads less than 600 kB/s.
 const LONG_WAIT: Duration = Duration::from_millis(100);
-/// A client that has taken so much without a long wait is fast. Socket buffers alone take less.
+/// A client that has read this much without a long wait counts as fast. The socket buffers alone
+/// hold less.
 const PROOF_BYTES: u64 = 2 << 20;
 
 /// The backlog of one connection. Only the connection's own task uses it.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// Given to hyper since the last complete flush.
+    /// Bytes given to hyper since the last complete flush.
     queued_bytes: AtomicU64,
-    /// Written to the socket since the last long wait.
+    /// Bytes written to the socket since the last long wait.
     prompt_bytes: AtomicU64,
     body: AtomicWaker,
 }
@@ -42,7 +44,7 @@ impl Backlog {
         self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// The socket took `bytes` after it was full for `waited`.
+    /// Records that the socket accepted `bytes` after it was full for `waited`.
     pub(super) fn wrote(&self, bytes: u64, waited: Duration) {
         if waited >= LONG_WAIT {
             self.prompt_bytes.store(0, Ordering::Relaxed);
@@ -50,7 +52,7 @@ impl Backlog {
         self.prompt_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Neither hyper nor TLS holds anything unsent.
+    /// Records that neither hyper nor TLS holds unsent bytes.
     pub(super) fn flushed(&self) {
         self.queued_bytes.store(0, Ordering::Relaxed);
         self.body.wake();

@@ -1,14 +1,14 @@
-//! Slots for blocks of the default length, cut from huge pages.
+//! Slots for blocks of the default length, allocated from huge pages.
 //!
-//! A direct write of such a block is one segment for the device instead of 32, and one page to pin. The memory is taken
-//! as it is first needed, and kept.
+//! A direct write of such a block is one segment for the device instead of 32, and one page to pin.
+//! The memory is committed on first use and never released.
 
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use memmap2::{Advice, MmapMut};
 
 pub(super) const SLOT_BYTES: usize = 128 << 10;
-/// What the drives' write batches hold at most, and the stripes of some uploads.
+/// Enough for the largest write batches of the drives, plus the stripes of some uploads.
 const ARENA_BYTES: usize = 80 << 20;
 
 #[derive(Default)]
@@ -39,12 +39,12 @@ pub(super) fn free_slots() -> MutexGuard<'static, Vec<&'static mut [u8]>> {
     ARENA.free.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The place for the CRC of `bytes`, if they are a whole slot.
+/// Returns the CRC cache entry for `bytes`, if they are a whole slot.
 pub(super) fn crc_of_slot(bytes: &[u8]) -> Option<MutexGuard<'static, Option<u64>>> {
     if bytes.len() != SLOT_BYTES {
         return None;
     }
-    // A slice of that length which begins in a slot is the slot.
+    // A slice of this length that begins in a slot must be the whole slot.
     let offset = bytes.as_ptr().addr().checked_sub(ARENA.address)?;
     let crc = ARENA.crcs.get(offset / SLOT_BYTES)?;
     Some(crc.lock().unwrap_or_else(PoisonError::into_inner))

@@ -29,7 +29,8 @@ pub(super) struct Connections {
 
 #[derive(Default)]
 struct State {
-    /// Taken from the back. Used connections are there, because their TCP windows are open.
+    /// Idle connections, taken from the back. Used connections go to the back, because their TCP
+    /// windows are already large.
     idle: VecDeque<Idle>,
     waiters: VecDeque<oneshot::Sender<io::Result<Connection>>>,
     /// Handshakes that run or wait for their turn: at least one for each waiter.
@@ -69,7 +70,7 @@ impl Connections {
                 Ok(connection) => connection,
                 Err(next) => return Ok((next.await.map_err(io::Error::other)??, lease)),
             };
-            // One that the server has closed is readable.
+            // A connection that the server has closed is readable.
             if connection.fill_buf().now_or_never().is_none() {
                 return Ok((connection, lease));
             }
@@ -149,7 +150,7 @@ impl Drop for Lease {
 }
 
 impl State {
-    /// Busy, idle and opening ones.
+    /// Returns the number of busy, idle and opening connections.
     fn connections(&self) -> usize {
         self.requests.saturating_sub(self.waiters.len()) + self.idle.len() + self.opening
     }
@@ -195,15 +196,16 @@ impl State {
     }
 }
 
-/// Holds a head with a small body. Longer reads bypass it.
+/// Enough for a response head with a small body. Longer reads bypass the buffer.
 const BUFFER_BYTES: usize = 8 << 10;
 /// A distant region has hundreds of small reads in flight.
 const MAX_IDLE: usize = 512;
 /// Connections that are ready for the first requests of a transfer.
 const KEPT: usize = 2;
-/// The window of far reads grows by up to this factor in a round trip.
+/// The window of reads from a distant server grows by up to this factor in a round trip.
 const GROWTH: usize = 8;
-/// A pool with so many connections opens no spares. Its requests grow longer instead of more numerous.
+/// A pool with this many connections opens no spares. Its requests grow longer instead of more
+/// numerous.
 const MAX_GROWN: usize = 64;
 /// The spares that all pools of a process may have for growth, whatever the number of servers.
 static GROWTH_PERMITS: Semaphore = Semaphore::const_new(192);

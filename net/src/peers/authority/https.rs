@@ -1,8 +1,9 @@
-//! The HTTPS certificates of a cluster that has none from elsewhere.
+//! Self-issued HTTPS certificates, for a cluster that has none from another authority.
 //!
-//! Their root is not the one of the peers, which can then be replaced without a change to any client. It delegates to
-//! an *issuer*, whose key is on the machines so that they can renew their certificates. Browsers trust a root for every
-//! site, so the issuer is limited to the cluster's own DNS names.
+//! Their root differs from the peers' root, so that the latter can be replaced without changing any
+//! client. It delegates to an *issuer*, whose key is on the machines so that they can renew their
+//! certificates. Browsers trust a root for every site, so the issuer is limited to the cluster's
+//! own DNS names.
 
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa,

@@ -1,4 +1,4 @@
-//! Peers behind hyper's pool of connections, as gateways ask.
+//! Tests of peer requests through hyper's connection pool, which gateways use.
 
 use http::{Method, Uri};
 use hyper_util::client::legacy::Client;

@@ -127,7 +127,7 @@ async fn a_request_that_was_changed_or_seen_before_is_refused_like_any_strangers
         change(&mut head);
         assert_eq!(send(head).await, refused(), "{what}");
     }
-    // What proxies add means nothing.
+    // Headers that proxies add do not affect the signature.
     let mut head = signed(&client, "n1");
     set(&mut head, "x-forwarded-for", "10.0.0.1");
     assert_eq!(send(head).await.0, 200);
@@ -185,7 +185,7 @@ fn a_stolen_nodes_key_is_good_for_that_node_alone() {
     // A node signs nothing by itself.
     let head = signed(&cluster.node("n1"), "n2");
     assert!(!head.headers.contains_key("authorization"));
-    // Nor is its key of use elsewhere, or its name.
+    // Other nodes accept neither its key nor its name.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let try_as = |key, role| {
         let stamp = Stamp {
@@ -231,7 +231,7 @@ fn the_secret_changes_while_requests_go_on() {
     assert!(!works(), "and good for nothing");
 }
 
-/// Time is simulated: it goes on when all tasks wait.
+/// Time is simulated, and advances when all tasks are waiting.
 #[tokio::test(start_paused = true)]
 async fn a_running_process_finds_its_new_secret_by_itself() {
     let cluster = Cluster::new();

@@ -1,4 +1,4 @@
-//! Peers that know each other by certificates.
+//! Tests of peer authentication by certificates.
 
 mod renewal;
 
@@ -40,7 +40,7 @@ impl Cluster {
         PeerFiles::in_folder(&self.folder.path().join(peer))
     }
 
-    /// Writes a certificate, and what else the process needs if it is the first.
+    /// Writes a process's certificate, and its other files if they do not exist yet.
     fn write(&self, peer: &str, issued: &Issued) -> PeersConfig {
         let files = self.files(peer);
         if !files.authority.exists() {
@@ -72,7 +72,7 @@ impl Cluster {
         std::fs::write(self.files(at).revoked.unwrap(), whom).unwrap();
     }
 
-    /// Connects to a node as somebody who shows this, or nothing, whatever our own clients would do.
+    /// Connects to a node with the given certificate or none, without the checks of our own client.
     async fn stranger(&self, node: &str, at: SocketAddr, shows: Option<&Issued>) -> Connection {
         let trust = Trust::of_file(&self.files(node).cert).unwrap();
         let config = ClientConfig::builder_with_provider(Arc::new(crate::wire::crypto_provider()))
@@ -170,7 +170,8 @@ async fn every_stranger_gets_the_same_refusal() {
     assert_eq!(peer.send(put()).await.0, 200);
 }
 
-/// As cert-manager makes them: the names are right, and one authority serves two clusters.
+/// Certificates as cert-manager issues them: the names are right, and one authority serves two
+/// clusters.
 #[tokio::test]
 async fn clusters_are_apart_though_a_companys_authority_signs_for_both() {
     let mut params = CertificateParams::default();
@@ -195,7 +196,7 @@ async fn clusters_are_apart_though_a_companys_authority_signs_for_both() {
     for (uri, status) in [
         ("spiffe://c1/gateway/g1", 200),
         ("spiffe://c2/gateway/g1", 403),
-        // Good for clients too, and still a node's.
+        // Valid for client authentication, but it names a node.
         ("spiffe://c1/node/n2", 403),
         ("spiffe://c1", 403),
     ] {
@@ -242,13 +243,13 @@ async fn a_revoked_peer_is_refused_on_the_connection_that_it_has() {
     cluster.revoke("node/n1", &format!("# stolen\n{stolen} # in May\n"));
     node.reload().unwrap();
     assert_eq!(connection.send(put()).await, refused());
-    // The gateway goes on with another certificate.
+    // The gateway continues with another certificate.
     let renewed = cluster.issue("gateway/g1");
     let mut connection = cluster.stranger("node/n1", at, Some(&renewed)).await;
     assert_eq!(connection.send(put()).await.0, 200);
 
-    // A list that can't be read changes nothing, and neither does a bad certificate keep one from being
-    // heard.
+    // An invalid revocation list changes nothing, and a bad certificate does not block a valid
+    // list.
     cluster.revoke("node/n1", "gateway/g1 and others\n");
     assert_matches!(node.reload(), Err(PeerError::Revoked { line: 1, .. }));
     assert_eq!(connection.send(put()).await.0, 200);
@@ -371,5 +372,5 @@ fn a_process_without_a_good_certificate_of_its_own_does_not_start() {
     assert!(PeerIdentity::load(&config, "node/n1".parse().unwrap()).is_ok());
 }
 
-/// Longer than anything takes that is not broken.
+/// A timeout that only a failure reaches.
 const WAIT: Duration = Duration::from_secs(20);
