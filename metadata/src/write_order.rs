@@ -1,13 +1,15 @@
-//! Keeps a stalled write from replacing a later one.
+//! Keeps a stalled write from replacing a later write.
 //!
-//! A proxy may keep a request's connection open after its client has given up and written again. So each client's write
-//! records its arrival in the key's head, with the statement that locks the key. A write that has waited for over a second
-//! is refused if it finds a later arrival there. Parts and staged writes do the same in their own rows.
+//! A proxy may keep a request's connection open after its client has given up and written again.
+//! Each client write therefore records its arrival time in the key's head, in the statement that
+//! locks the key. A write that has waited for over a second is rejected if it finds a later arrival
+//! there. Parts and staged writes do the same in their own rows.
 //!
-//! Each gateway has its own queue for a key, and a short queue overtakes a long one. So the first seconds in a queue that keeps
-//! moving are no part of the wait.
+//! Each gateway has its own queue for a key, and a write in a short queue overtakes writes in a
+//! long queue. The first seconds in a queue that keeps moving therefore don't count as waiting.
 //!
-//! Arrivals are dated by the metadata's clock, which all gateways share. Waits are measured by the steady clock.
+//! Arrival times come from the metadata's clock, which all gateways share. Waits are measured with
+//! the monotonic clock.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,29 +17,33 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A write that commits sooner is concurrent with those that it meets, and may follow them.
+/// A write that commits within this time counts as concurrent with later arrivals, and may replace
+/// them.
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(1);
 
-/// After a longer time in a queue, the client may have given up although the queue was moving.
+/// Maximum queue time that does not count as waiting. After this, the client may have given up
+/// although the queue was moving.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(5);
 
-/// Arrivals this close have no order: tasks take turns, and the gateways' clocks differ a little.
+/// Arrivals this close count as simultaneous, because of task scheduling and skew between the
+/// gateways' clocks.
 const TOLERANCE_MS: u64 = 100;
 
-/// When a client's request arrived, and since when it has been waiting for the store. Clones are the same timer.
+/// Tracks when a client's request arrived, and since when it has been waiting for the store. Clones
+/// share their state.
 #[derive(Debug, Clone)]
 pub struct RequestTimer(Arc<Times>);
 
 #[derive(Debug)]
 struct Times {
     arrived: Instant,
-    /// Dated once, so that the commands of one request don't overtake each other.
+    /// Computed once, so that the commands of one request don't overtake each other.
     arrived_ms: OnceLock<u64>,
     waiting_since: Mutex<Instant>,
 }
 
 impl RequestTimer {
-    /// The wait begins with the arrival.
+    /// Creates a timer whose wait begins at `arrived`.
     #[must_use]
     pub fn new(arrived: Instant) -> Self {
         Self(Arc::new(Times {
@@ -47,7 +53,7 @@ impl RequestTimer {
         }))
     }
 
-    /// Leaves out a time in which the store waited for the client.
+    /// Excludes time that the store spent waiting for the client.
     pub fn exclude(&self, duration: Duration) {
         *self.0.waiting_since.lock() += duration;
     }
@@ -58,7 +64,7 @@ impl RequestTimer {
         *since = time.max(*since);
     }
 
-    /// The place of a command that is queued at `now_ms`.
+    /// Returns the place of a command that is queued at `now_ms`.
     pub(crate) fn place(&self, now_ms: u64) -> WritePlace {
         let times = &self.0;
         let date = |time: Instant| now_ms.saturating_sub(time.elapsed().as_millis() as u64);
@@ -86,7 +92,8 @@ pub(crate) struct WritePlace {
 }
 
 impl WritePlace {
-    /// Leaves out a time behind other writers of the key, none of which stalled. A write that had stalled before keeps its place.
+    /// Excludes time spent behind other writers of the key, none of which stalled. A write that had
+    /// already stalled keeps its place.
     pub(crate) fn exclude_queue_time(&mut self, time: Duration) {
         if self.waiting_since.elapsed().saturating_sub(time) <= MAX_WAIT {
             let time = time.min(MAX_QUEUE_TIME);
@@ -95,7 +102,8 @@ impl WritePlace {
         }
     }
 
-    /// `last_arrived_ms` must be read under the lock that the command keeps until its commit.
+    /// Whether a later write has overtaken this one. `last_arrived_ms` must be read under the lock
+    /// that the command holds until its commit.
     pub(crate) fn is_overtaken(self, last_arrived_ms: Option<u64>) -> bool {
         last_arrived_ms > Some(self.yields_after_ms) && self.waiting_since.elapsed() > MAX_WAIT
     }

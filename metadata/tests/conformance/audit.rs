@@ -1,8 +1,8 @@
-//! What an audit reads: of sound metadata that nothing is wrong, in pages of any size; and of
-//! metadata that was damaged behind its back what is wrong with it, and nothing else.
+//! Audit queries find nothing in intact metadata, at any page size. In metadata that was corrupted
+//! directly, they find exactly the corruption.
 //!
-//! Damage is done over PostgreSQL. Over SQLite the suite restores each story from its journal, which
-//! knows nothing of damage; there `verify`'s own tests do it.
+//! Only PostgreSQL is corrupted here. On SQLite, the suite restores each test's database from its
+//! journal, which would not contain the corruption. The tests of `verify` cover SQLite.
 
 use std::collections::BTreeSet;
 
@@ -29,8 +29,8 @@ const BOUNDS: LogBounds = LogBounds {
     rows: 1000,
 };
 
-/// Objects and a copy, a removed one, versions and a marker, an upload that is completed and one
-/// that is open, and a bucket with locks of which one was bypassed.
+/// Creates objects, a copy, a deleted object, versions, a delete marker, a completed and an open
+/// upload, and a bucket with locks, one of which was bypassed.
 async fn furnish(world: &World) {
     let plain = world.bucket("plain").await;
     world.put("plain", "one", 100, "e").await;
@@ -87,7 +87,7 @@ async fn furnish(world: &World) {
     metadata.delete_object(delete).await.unwrap();
 }
 
-/// All that an audit finds, in a few words each.
+/// Returns a short description of each audit finding.
 async fn found(metadata: &Metadata, page: usize) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut tell = |what: &str, whom: &[u8]| {
@@ -226,7 +226,7 @@ async fn sound_metadata_is_sound_in_pages_of_any_size(world: World) {
     assert_eq!((size.versions, size.blobs), (8, 11));
     assert_eq!(size.bytes, 100 + 10 + 20 + 30 + 5 + 150 + 40 + 61 + 62);
 
-    // One blob, by its own name, and whose it is.
+    // Look up one blob by its id, and its owners.
     let plain = metadata.bucket("plain").await.unwrap();
     let one = world.current(&plain, "one").await.unwrap();
     let blob = world.slices(&one).await[0].blob.blob;
@@ -254,7 +254,7 @@ async fn sound_metadata_is_sound_in_pages_of_any_size(world: World) {
     let locked = metadata.audit_locked_owners(blob, START_MS, 10).await;
     assert_eq!(locked.unwrap()[0].key, b"held");
 
-    // What a quota goes by is what was counted.
+    // The usage that quotas check matches the recount.
     let usage = metadata.audit_usage(BucketId(i64::MIN), 10).await.unwrap();
     for bucket in usage {
         let stored = metadata.bucket_stored(bucket.bucket).await.unwrap();
@@ -266,14 +266,14 @@ async fn sound_metadata_is_sound_in_pages_of_any_size(world: World) {
         );
     }
 
-    // A log that was trimmed says nothing of what was before, and accuses nobody.
+    // Versions whose log rows were trimmed are not reported as unlogged.
     while metadata.trim_changes(BOUNDS, 5).await.unwrap().passed > 0 {}
     world.clock.advance_ms(1);
     world.put("plain", "later", 1, "e").await;
     let versions = metadata.audit_versions(None, 1000).await.unwrap();
     assert!(versions.iter().all(|version| version.is_logged));
 
-    // Nor does it when the clock was ahead then.
+    // That also holds for a version written while the clock was ahead.
     let now_ms = world.clock.now_ms();
     world.clock.advance_ms(HOUR_MS);
     world.put("plain", "ahead", 1, "e").await;
@@ -284,7 +284,7 @@ async fn sound_metadata_is_sound_in_pages_of_any_size(world: World) {
     assert!(versions.iter().all(|version| version.is_logged));
 }
 
-/// Statements, and all that is then found.
+/// Corrupting statements, each with all the findings that it must cause.
 const DAMAGE: &[(&str, &[&str])] = &[
     (
         "DELETE FROM changes WHERE key = 'copy'::bytea",
@@ -379,7 +379,7 @@ const DAMAGE: &[(&str, &[&str])] = &[
         &["too long the dead letters of webhook hook"],
     ),
     (
-        // The newest row, far behind the others.
+        // A new row whose number is far above the others.
         "INSERT INTO changes (change_number, transaction_id, bucket_id, key, sequence, kind, \
          event, version_id, size, etag, at_ms) OVERRIDING SYSTEM VALUE \
          VALUES (5000, 0, -1, 'k', 1, 'put', 'put', 'null', 0, '', 0)",

@@ -1,5 +1,5 @@
-//! Backups: what one knows is not destroyed while it may be needed, it becomes a database of either
-//! kind again, row by row, and what was before a restore does not come back.
+//! Backups: the data that a backup refers to is kept while it may be needed. A backup restores into
+//! either kind of database with identical rows. The state from before a restore does not come back.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -119,7 +119,7 @@ async fn backed_up(metadata: &Metadata, file: PathBuf) -> PathBuf {
     file
 }
 
-/// A backup as `admin metadata backup` takes it: recorded, written, and then known to be whole.
+/// Takes a backup like `admin metadata backup`: records it, writes it, and marks it as complete.
 async fn taken(metadata: &Metadata, file: PathBuf) -> PathBuf {
     let backup = metadata.begin_backup("/elsewhere", DAY).await.unwrap();
     let bytes = image_of(metadata, Some(backup.id)).await;
@@ -129,8 +129,8 @@ async fn taken(metadata: &Metadata, file: PathBuf) -> PathBuf {
     file
 }
 
-/// What `backups list` says: each backup's place and length, in the order of places: two that were
-/// taken within a millisecond are as old as each other.
+/// Returns each backup's location and length, as in `backups list`. Sorted by location, because two
+/// backups may be taken within one millisecond.
 async fn listed(metadata: &Metadata) -> Vec<(String, u64)> {
     let backups = metadata.backups().await.unwrap().into_iter();
     let mut listed: Vec<_> = backups.map(|backup| (backup.place, backup.bytes)).collect();
@@ -138,7 +138,7 @@ async fn listed(metadata: &Metadata) -> Vec<(String, u64)> {
     listed
 }
 
-/// The image was taken before anybody knew that it would become whole.
+/// The image is taken before its backup is marked as complete.
 #[test]
 fn a_restored_backup_knows_that_it_is_whole_and_where_it_is() {
     runtime().block_on(async {
@@ -176,7 +176,7 @@ fn a_restored_backup_knows_that_it_is_whole_and_where_it_is() {
     });
 }
 
-/// All tables but the one that says which epoch it is.
+/// Returns the digests of all tables except `meta`, which holds the epoch.
 async fn rows(metadata: &Metadata) -> BTreeMap<String, (u64, u64)> {
     let mut content = content(metadata).await;
     content.remove("meta");
@@ -207,7 +207,7 @@ fn a_backup_goes_from_sqlite_to_postgres_and_back_row_by_row() {
         assert_matches!(again, Err(RestoreError::NotEmpty));
         let metadata = opened(url).await;
         assert_eq!(rows(&metadata).await, before);
-        // The database's own numbering goes on where it was.
+        // Generated ids continue where they left off.
         metadata.create_bucket("c", "standard", None).await.unwrap();
         let after = rows(&metadata).await;
         let file = backed_up(&metadata, folder.path().join("2")).await;
@@ -286,7 +286,7 @@ fn a_damaged_backup_or_one_of_another_cluster_changes_nothing() {
     });
 }
 
-/// What a restore has brought back may be older than what is on the drives.
+/// Restored metadata may be older than the data on the drives.
 #[test]
 fn nothing_is_destroyed_before_a_restore_is_confirmed() {
     runtime().block_on(async {
@@ -311,8 +311,8 @@ fn nothing_is_destroyed_before_a_restore_is_confirmed() {
     });
 }
 
-/// F56, F57: a database from before a restore is refused, and nothing is destroyed before the
-/// restored one was compared and confirmed.
+/// F56, F57: a database from before a restore is refused, and nothing is deleted before the
+/// restored database is reconciled and confirmed.
 #[test]
 fn f56_what_was_before_a_restore_does_not_come_back() {
     runtime().block_on(async {
@@ -343,7 +343,7 @@ fn f56_what_was_before_a_restore_does_not_come_back() {
         assert!(store.world.current(&bucket, "key 1").await.is_ok());
         assert!(store.world.current(&bucket, "key 2").await.is_err());
 
-        // The drives know of the restore too: it outlives its database as everything does.
+        // The restore is in the journal too, so it survives the loss of the database.
         store.stop().await;
         store.lose_database();
         store.start().await.unwrap();

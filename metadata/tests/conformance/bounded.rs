@@ -1,5 +1,5 @@
-//! No transaction removes more rows than a few steps' worth, however large what is removed: on SQLite
-//! every other write waits for it. Rows are counted, not time.
+//! Large deletions run in bounded transactions, because on SQLite every other write waits for them.
+//! The tests measure rows, not time.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -25,14 +25,14 @@ super::on_both! {
     a_drive_with_many_strays_is_removed_in_steps,
 }
 
-/// Parts of what is large here: several steps' worth.
+/// Number of parts in a large upload, which takes several steps to remove.
 const PARTS: u32 = 900;
 
-/// The most rows that the statements of one transaction may read and change together. In one piece,
-/// removing [`PARTS`] parts takes three times their number, and more.
+/// Maximum number of rows that one transaction may read and change. Removing [`PARTS`] parts in one
+/// transaction would take over three rows per part.
 const MOST_ROWS: u64 = 1100;
 
-/// The rows of each transaction since the last [`Rows::take`].
+/// Counts the rows per transaction since the last [`Rows::take`].
 #[derive(Default)]
 struct Rows {
     now: AtomicU64,
@@ -40,7 +40,7 @@ struct Rows {
 }
 
 impl Rows {
-    /// The most rows that a transaction had.
+    /// Returns and resets the highest row count of any transaction.
     fn take(&self) -> u64 {
         self.most.swap(0, Ordering::SeqCst)
     }
@@ -69,7 +69,7 @@ async fn counted(world: World) -> (World, Arc<Rows>) {
     (world, rows)
 }
 
-/// Uploads parts of a byte each, many at a time.
+/// Uploads one-byte parts, many at a time.
 async fn parts(
     world: &World,
     upload: &Upload,
@@ -94,7 +94,7 @@ async fn large_object(world: &World, bucket: &Bucket, key: &str) -> Version {
     world.current(bucket, key).await.unwrap()
 }
 
-/// Lets the worker do the rest; after each step everything agrees.
+/// Runs the remaining worker steps, and checks the invariants after each.
 async fn finish(world: &World, rows: &Rows) {
     let mut steps = 0;
     rows.take();
@@ -125,7 +125,7 @@ async fn an_aborted_upload_goes_in_steps(world: World) {
     abort.await.unwrap();
     rows.assert_few("the abort");
     invariants::check(&world).await;
-    // For its clients it is over: what it had may be used again, and nothing of it is seen.
+    // For clients the upload is already gone: its parts are invisible and its quota is free.
     let found = world.metadata.upload(bucket.id, b"k", upload.id).await;
     assert_eq!(found.unwrap().state, UploadState::Aborted);
     let left = world.metadata.parts(upload.id, 0, 10).await.unwrap();
@@ -134,7 +134,7 @@ async fn an_aborted_upload_goes_in_steps(world: World) {
     let late = world.metadata.put_part(late).await;
     assert_matches!(late, Err(MetadataError::NoSuchUpload));
     world.put("b", "other", u64::from(PARTS), "e").await;
-    // A restart between two steps forgets nothing.
+    // A restart between two steps loses no pending work.
     let (world, rows) = counted(world).await;
     finish(&world, &rows).await;
     assert_eq!(garbage(&world).await, u64::from(PARTS));
@@ -159,7 +159,7 @@ async fn a_bucket_with_many_uploads_is_deleted_at_once(world: World) {
     world.metadata.delete_bucket("b").await.unwrap();
     rows.assert_few("the deletion");
     invariants::check(&world).await;
-    // Its name is free, and who has it next sees nothing of it.
+    // The name is free, and a new bucket with that name sees none of the old uploads.
     let second = world.bucket("b").await;
     assert_ne!(first.id, second.id);
     let page = world.metadata.list_uploads(second.id, b"", None, None, 10);
@@ -222,7 +222,7 @@ async fn parts_that_are_not_listed_go_in_steps(world: World) {
     rows.take();
     let complete = complete_of("b", &upload, &[&parts[0], &parts[10]]);
     world.metadata.complete_upload(complete).await.unwrap();
-    // It has to read all parts, and to take each of the others out of the upload.
+    // Complete has to read all parts, and to move each unlisted part out of the upload.
     let most = rows.take();
     assert!(most <= MOST_ROWS + 2 * u64::from(PARTS), "{most} rows");
     invariants::check(&world).await;

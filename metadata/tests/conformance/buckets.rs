@@ -203,7 +203,7 @@ async fn drives_are_remembered(world: World) {
     };
     let mut ids = world.drives.clone();
     ids.sort();
-    // A placement names drives before anybody has described them.
+    // A placement can name drives that have no description yet.
     let bucket = world.bucket("b").await;
     world.put("b", "k", 1, "e").await;
     assert!(world.metadata.drives().await.unwrap().is_empty());

@@ -10,7 +10,7 @@ use holdfast_metadata::{CacheUse, ContextStatus, Metadata, MetadataError};
 use super::hooks::Watch;
 use super::world::{World, on_postgres, query};
 
-/// A handle that has taken the context of the bucket `b` from the cache.
+/// Returns a handle that has taken the context of the bucket `b` from the cache.
 async fn assuming(world: &World) -> Metadata {
     world
         .metadata
@@ -49,7 +49,7 @@ fn the_first_statement_confirms_a_cached_context_and_keeps_its_rows() {
             assert_eq!(watch.statements().len(), 1);
         }
 
-        // A confirmed request outlives later changes.
+        // Later changes do not affect a request whose context was confirmed.
         let handle = assuming(&world).await;
         handle.confirm_context().await.unwrap();
         world.bucket("other").await;

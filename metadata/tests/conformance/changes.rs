@@ -1,5 +1,5 @@
-//! The change log names the operation, the version, its size and ETag, and who asked; what changes
-//! nothing leaves no row.
+//! The change log records the operation, the version, its size and ETag, and the requester. An
+//! operation that changes nothing leaves no row.
 
 use holdfast_metadata::command::{DeleteObject, PutTags};
 use holdfast_metadata::model::{
@@ -15,7 +15,7 @@ super::on_both! {
     a_null_version_is_logged_as_what_replaced_it,
 }
 
-/// The key of the change that stories wait for.
+/// The key of the sentinel change that tests wait for.
 const LAST: &str = "the last one";
 
 fn by(principal: &str, cause: ChangeCause) -> Origin {
@@ -27,8 +27,8 @@ fn by(principal: &str, cause: ChangeCause) -> Origin {
     }
 }
 
-/// All changes so far. A change of its own comes last and is waited for, because a transaction
-/// anywhere on the server may hold back what a reader may see.
+/// Returns all changes so far. Writes a sentinel change and waits for it, because any transaction
+/// on the server may delay what a reader sees.
 async fn log(world: &World) -> Vec<Change> {
     world.put("b", LAST, 1, "last").await;
     let mut changes = world.changes_with(LAST).await;

@@ -1,4 +1,4 @@
-//! A clock that jumps deletes nothing, on no path that deletes by time, until it is confirmed.
+//! After a clock jump, no time-based path deletes anything until the new time is confirmed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ super::on_both! {
     a_restart_at_another_time_deletes_nothing_until_the_system_vouches_for_it,
 }
 
-/// A machine's clocks instead of the one that is set by hand.
+/// Reopens the metadata with a simulated machine clock instead of the manual clock.
 async fn with_clock(mut world: World, now_ms: u64) -> (World, Arc<JumpingClock>) {
     world.metadata.clone().close().await;
     let clock = Arc::new(JumpingClock::new(now_ms));
@@ -33,13 +33,13 @@ async fn with_clock(mut world: World, now_ms: u64) -> (World, Arc<JumpingClock>)
     (world, clock)
 }
 
-/// One of everything that goes with time.
+/// One item of each kind that is deleted by age.
 struct Perishable {
-    /// Deleted, and its grace not over.
+    /// A deleted blob within its grace period.
     garbage: BlobId,
-    /// In compliance mode for a month.
+    /// A version locked in compliance mode for a month.
     locked: VersionId,
-    /// Of a blob that nobody knows.
+    /// A fragment of an unknown blob.
     stray: (DriveId, FragmentId),
 }
 
@@ -89,7 +89,7 @@ async fn fill(world: &World) -> Perishable {
     };
     metadata.note_found(note).await.unwrap();
 
-    // Keeps the log of changes, until that is cut by its age.
+    // This webhook retains the change log until it is trimmed by age.
     let webhook = Webhook {
         name: "away".to_owned(),
         number: 0,
@@ -112,7 +112,7 @@ async fn fill(world: &World) -> Perishable {
     }
 }
 
-/// Tries every path that deletes by time; what each did.
+/// Runs every path that deletes by time, and returns whether each deleted anything.
 async fn decay(world: &World, things: &Perishable) -> Vec<(&'static str, bool)> {
     let metadata = &world.metadata;
     let lifecycle = turn(metadata).await;
@@ -172,7 +172,7 @@ async fn a_clock_that_jumps_deletes_nothing_until_it_is_confirmed(world: World) 
     let before = metadata.totals().await.unwrap();
 
     clock.set_ms(START_MS + 400 * DAY_MS);
-    // A transaction sees the jump by itself, whoever looks after the clock.
+    // A transaction detects the jump itself, even before `tend_clock` runs.
     all(&decay(&world, &things).await, false);
     clock.pass_ms(60 * DAY_MS);
     all(&decay(&world, &things).await, false);
@@ -191,7 +191,7 @@ async fn a_restart_at_another_time_deletes_nothing_until_the_system_vouches_for_
     let (world, _) = with_clock(world, START_MS).await;
     world.metadata.tend_clock().await.unwrap();
     let things = fill(&world).await;
-    // What a backup needs stays as long as it is pinned.
+    // The data that a backup needs is kept until the backup expires.
     let backup = world
         .metadata
         .begin_backup("/there", Duration::from_secs(3600));
@@ -202,12 +202,12 @@ async fn a_restart_at_another_time_deletes_nothing_until_the_system_vouches_for_
     let status = world.metadata.tend_clock().await.unwrap();
     assert_eq!(status.doubt, Some(ClockDoubt::Unsynchronised));
 
-    // The clock was wrong, and is right at the next start.
+    // The clock was wrong, and is correct at the next start.
     let (world, _) = with_clock(world, START_MS + HOUR_MS / 2).await;
     all(&decay(&world, &things).await, false);
     assert_eq!(world.metadata.clock_status().doubt, None);
 
-    // And a machine that was off for so long is no jump.
+    // With a synchronised clock, a long downtime does not count as a jump.
     let (world, clock) = with_clock(world, START_MS + 400 * DAY_MS).await;
     clock.say_synchronised(true);
     let status = world.metadata.tend_clock().await.unwrap();

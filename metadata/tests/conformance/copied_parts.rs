@@ -1,4 +1,4 @@
-//! Parts of bytes that other objects have, tags, and settings of buckets.
+//! Parts that share bytes with other objects, object tags, and bucket settings.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ fn copied(source: &Version, range: Range<u64>, upload: &Upload, number: u32) -> 
     }
 }
 
-/// An object of parts of 100, 70 and 30 bytes.
+/// Creates an object with parts of 100, 70 and 30 bytes.
 async fn object_of_parts(world: &World, key: &str) -> Version {
     let bucket = world.metadata.bucket("b").await.unwrap();
     let upload = world.upload("b", key).await;
@@ -92,7 +92,7 @@ async fn a_part_takes_a_range_of_many_slices(world: World) {
             .collect();
         assert_eq!(found, expected, "{range:?}");
     }
-    // A copy of a copy, between two parts of its own.
+    // A copy of a copy, between two uploaded parts.
     let first = world.part("b", &upload, 1, 5).await;
     let middle = world
         .metadata

@@ -17,7 +17,7 @@ fn west() -> Region {
     Region::parse("west").unwrap()
 }
 
-/// The west's handle. It is owed all of bucket `b`.
+/// Adds the region `west` to the policy of bucket `b`, and returns a handle for that region.
 pub(crate) async fn open_west(world: &World, watch: &Arc<Watch>) -> Metadata {
     let mut policy = policy("standard");
     policy.generation += 1;
@@ -41,7 +41,7 @@ pub(crate) async fn owed(world: &World, metadata: &Metadata) -> Vec<OwedCopy> {
     metadata.owed_copies(&pages, 100).await.unwrap().concat()
 }
 
-/// Of two fragments, the first has no drive.
+/// Builds a request for a two-fragment copy whose first fragment has no drive.
 fn begin(owed: &OwedCopy, drive: DriveId) -> BeginCopy {
     BeginCopy {
         blob: owed.blob,
@@ -115,7 +115,7 @@ fn a_copy_that_is_refused_does_not_fail_its_batch() {
         let mut settled = metadata.settle_copies(settles.to_vec()).await.unwrap();
         assert_eq!(settled.pop(), Some(Switched::Made));
         assert_eq!(settled, [Switched::Not; 4]);
-        // As after a lost reply.
+        // Repeat the command, as after a lost response.
         assert_eq!(
             metadata.settle_copies(settles.to_vec()).await.unwrap(),
             [Switched::Not; 5]

@@ -1,4 +1,5 @@
-//! What another region is owed: by a policy's filters and a bucket's rules, by when, and while it is down.
+//! Pending copies to another region: policy filters, bucket rules, objectives, and regions that are
+//! down.
 
 mod demand;
 mod early;
@@ -25,7 +26,7 @@ pub(crate) fn west() -> Region {
     Region::parse("west").unwrap()
 }
 
-/// The metadata as the region that is owed sees it.
+/// A metadata handle of the destination region `west`.
 pub(crate) struct West(pub(crate) Metadata);
 
 impl West {
@@ -49,7 +50,8 @@ impl West {
         keys
     }
 
-    /// Searches wait for the transactions of other tests on the same server.
+    /// Runs the backfill scans to their end. They may wait for the transactions of other tests on
+    /// the same server.
     pub(crate) async fn search(&self) {
         for _ in 0..6000 {
             self.0.note_searches().await.unwrap();
@@ -62,7 +64,7 @@ impl West {
         panic!("the search does not end");
     }
 
-    /// Does what the copier does for the first blob of an object in bucket `b`.
+    /// Copies the first blob of an object in bucket `b`, as the copy worker would.
     pub(crate) async fn receive(&self, world: &World, key: &str) {
         let found = self
             .0
@@ -97,7 +99,7 @@ impl West {
         );
     }
 
-    /// Whether a lost object of bucket `b` gets a survivor.
+    /// Tries to restore a lost object of bucket `b`, and returns whether a survivor was found.
     pub(crate) async fn restores(&self, key: &str) -> bool {
         let (bucket, keys) = (self.0.bucket("b").await.unwrap(), [key.into()]);
         let done = self
@@ -108,7 +110,7 @@ impl West {
         !done.restored.is_empty()
     }
 
-    /// Records all fragments of the west's copies as missing, or of all copies.
+    /// Records all fragments in `west`, or in all regions, as missing.
     pub(crate) async fn damage(world: &World, is_everywhere: bool) {
         let damage = format!(
             "INSERT INTO debts SELECT blob_id, region, generation, fragment, 1, 'missing', 0 \
@@ -209,7 +211,7 @@ fn every_kind_of_write_is_owed_as_the_filters_say() {
         ] {
             world.put("b", key, len, "e").await;
         }
-        // It is the size of the object that counts, not that of its parts.
+        // Filters use the size of the object, not that of its parts.
         let upload = world.upload("b", "raw/parts").await;
         let parts = [
             &world.part("b", &upload, 1, 60).await,
@@ -324,7 +326,7 @@ fn each_minute_with_an_overdue_copy_counts_once_although_nobody_watched() {
         world.clock.advance_ms(10 * MINUTE_MS);
         assert_eq!(west.missed_minutes().await, 7);
 
-        // Of the rules the first that matches counts, and the policy's objective where that is shorter.
+        // The first matching rule applies, unless the policy's objective is shorter.
         set_rules(
             &world,
             vec![rule("slow", Some(600), None), rule("", Some(10), None)],
@@ -340,7 +342,7 @@ fn each_minute_with_an_overdue_copy_counts_once_although_nobody_watched() {
         world.clock.advance_ms(80_000);
         assert_eq!(west.missed_minutes().await, 9);
 
-        // They stay counted when the copy is no longer wanted.
+        // Missed minutes stay counted when the copy is no longer wanted.
         set_rules(&world, Vec::new()).await.unwrap();
         let alone = Policy {
             generation: 3,

@@ -1,4 +1,5 @@
-//! Drills on both databases: they pass beside writes, cover every row once, and find each kind of difference.
+//! Drills on both databases: they pass during concurrent writes, cover every row once, and find
+//! each kind of difference.
 
 use std::io;
 use std::sync::Arc;
@@ -50,7 +51,7 @@ struct Lab {
 }
 
 impl Lab {
-    /// Overwrites a key after each of the first `writes` steps.
+    /// Runs a drill, and overwrites a key after each of its first `writes` steps.
     async fn drill(
         &self,
         record: &DrillRecord,
@@ -139,7 +140,7 @@ fn on_postgres() {
         )
         .await;
         lab.assert_passes().await;
-        // Ranges rely on the order of bytes in all other keys.
+        // Ranges rely on the primary keys of all other tables being in byte order.
         let by_locale = "SELECT DISTINCT CAST(CAST(indrelid AS regclass) AS TEXT) FROM pg_index, pg_collation \
             WHERE indisprimary AND collname = 'default' AND pg_collation.oid = ANY (indcollation) ORDER BY 1";
         let by_locale: Vec<String> = sqlx::query_scalar(by_locale)

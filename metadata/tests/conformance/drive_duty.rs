@@ -1,5 +1,5 @@
-//! What operators want of drives and workers: a drive that is drained or removed gets nothing new,
-//! nobody settles on one that was removed meanwhile, and orders outlive the process.
+//! Drive duties and worker settings: a draining or removed drive gets no new fragments, no repair
+//! settles on a drive that was removed meanwhile, and worker settings survive a restart.
 
 use std::assert_matches;
 
@@ -106,7 +106,7 @@ async fn a_drive_that_is_drained_gets_nothing_new(world: World) {
         Reservation::Made(vec![true])
     );
 
-    // What was on the old one moves without ever being owed.
+    // The old drive's fragment moves without ever having a debt.
     assert!(set(old, &ALL, DriveDuty::Draining).await.unwrap());
     let moved = settle(&world, blob, old, new).await;
     assert_eq!(moved, Settlement::Made(vec![true]));
@@ -167,7 +167,7 @@ async fn nobody_settles_on_a_drive_that_was_removed(world: World) {
         "it is owed still"
     );
 
-    // What a repair moves away from a removed drive leaves nothing to be deleted there.
+    // A repair that moves a fragment off a removed drive leaves no stray there.
     let gone = world.metadata.set_drive_duty(old, &ALL, DriveDuty::Removed);
     assert!(gone.await.unwrap());
     let third = DriveId::generate();

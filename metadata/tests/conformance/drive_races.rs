@@ -1,10 +1,11 @@
-//! A drive is removed while a put, a part, a re-encode, a repair's move and a repair that found its
-//! fragment well are under way, each of which makes (or lets) a placement name that drive.
+//! A drive is removed during operations that put it into a placement or keep it there: a PUT, a
+//! part upload, a re-encode, a repair that moves a fragment, and a repair that finds its fragment
+//! intact.
 //!
-//! As the worker does that looks for lost fragments, the remover searches the placements once all
-//! transactions that ran at the removal have ended, and never again. Whatever the order, in the end
-//! every fragment that a placement wants on the drive is owed: found by the search, owed by who came
-//! later, or refused. On PostgreSQL statement by statement, on both databases command by command
+//! Like the worker that scans for lost fragments, the remover scans the placements once, after all
+//! transactions that were running at the removal have ended. In any order, every fragment placed on
+//! the drive must end up with a debt, from the scan or from the later operation, unless that
+//! operation was refused. PostgreSQL is interleaved by statement, and both databases by command
 //! (`stage.rs`).
 
 use std::sync::{Arc, Mutex};
@@ -28,28 +29,28 @@ super::on_both! {
     commands_around_a_removal_come_in_any_order,
 }
 
-/// Seeds tried in a test run at the granularity of statements; a soak tries as many as it likes.
+/// Number of seeds for statement interleaving in a normal run. A soak test can use more.
 const SEEDS: u64 = 25;
-/// The same at that of commands.
-/// A quarter of them must suffice to catch the mutant `removed-unowed`.
+/// Number of seeds for command interleaving. A quarter of them must suffice to catch the mutant
+/// `removed-unowed`.
 const COMMAND_SEEDS: u64 = 120;
 
 const ACTORS: [&str; 6] = ["put", "part", "move", "mend", "find-well", "remove"];
 
-/// How often the remover asks whether what ran at the removal has ended.
+/// Number of times the remover checks whether the transactions running at the removal have ended.
 const LOOKS: u32 = 3;
 
 struct Scene {
-    /// The drive that goes.
+    /// The drive that is removed.
     going: DriveId,
     put: PutObject,
     part: PutPart,
     upload: Upload,
-    /// A whole blob, elsewhere so far.
+    /// An intact blob that is on other drives so far.
     moving: BlobId,
-    /// A blob elsewhere, whose fragment 2 is owed.
+    /// A blob on other drives, whose fragment 2 has a debt.
     mending: BlobId,
-    /// A blob whose fragment 1 is on the drive, and owed although it is well.
+    /// A blob whose fragment 1 is on the drive, and has a debt although it is intact.
     found: BlobId,
     outcomes: Mutex<Outcomes>,
 }
@@ -58,11 +59,11 @@ struct Scene {
 struct Outcomes {
     /// Moves and repairs that were refused.
     refused: u32,
-    /// Those that were not.
+    /// Moves and repairs that succeeded.
     made: u32,
-    /// Searches that ended before everybody else had.
+    /// Scans that ended before all other actors had finished.
     searched: u32,
-    /// Fragments that are owed in the end.
+    /// Fragments that have a debt in the end.
     owed: u32,
 }
 
@@ -153,7 +154,7 @@ async fn act(actor: &str, drives: &[DriveId], metadata: &Metadata, scene: &Scene
     }
 }
 
-/// A re-encode of which one fragment comes to be on the drive.
+/// Runs a re-encode that puts one fragment on the drive.
 async fn shift(drives: &[DriveId], metadata: &Metadata, scene: &Scene, cue: &Cue) {
     let to = [drives[0], scene.going, drives[4]];
     let begin = BeginMove {
@@ -183,7 +184,7 @@ async fn shift(drives: &[DriveId], metadata: &Metadata, scene: &Scene, cue: &Cue
     scene.note_made(switched == Switched::Made);
 }
 
-/// A repair that makes an owed fragment anew on the drive.
+/// Runs a repair that rebuilds a fragment on the drive.
 async fn mend(from: DriveId, metadata: &Metadata, scene: &Scene, cue: &Cue) {
     let reserve = ReserveTargets {
         blob: scene.mending,
@@ -230,7 +231,7 @@ async fn remove(metadata: &Metadata, scene: &Scene, cue: &Cue) {
     }
 }
 
-/// Makes debts of what placements want on the drive.
+/// Records debts for all fragments that placements put on the drive.
 async fn search(metadata: &Metadata, scene: &Scene, cue: &Cue) {
     cue.wait().await;
     let debts = wanted_there(metadata, scene).await;
@@ -256,7 +257,7 @@ async fn wanted_there(metadata: &Metadata, scene: &Scene) -> Vec<Debt> {
 async fn check(world: &World, scene: &Scene, seed: u64) {
     let has_searched = scene.outcomes.lock().unwrap().searched > 0;
     if !has_searched {
-        // The next look of a worker that goes on looking.
+        // The worker would scan on its next poll.
         search(&world.metadata, scene, &Cue::none()).await;
     }
     let owed = world.metadata.owed_page(None, 10_000).await.unwrap();
@@ -275,7 +276,7 @@ async fn check(world: &World, scene: &Scene, seed: u64) {
     invariants::check(world).await;
 }
 
-/// Who takes part: fewer meet more closely.
+/// Chooses a random subset of the actors, because fewer actors interleave more tightly.
 fn cast(random: &mut StdRng) -> Vec<usize> {
     (0..ACTORS.len())
         .filter(|at| ACTORS[*at] == "remove" || random.random_bool(0.6))

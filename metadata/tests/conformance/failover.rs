@@ -1,5 +1,5 @@
-//! PostgreSQL with a synchronous standby: what becomes of commands and queries when one of the two goes,
-//! and that nothing is ever told that a failover takes back.
+//! PostgreSQL with a synchronous standby: how commands and queries behave when either server fails.
+//! No result may be returned that a failover could undo.
 
 use std::assert_matches;
 use std::future::Future;
@@ -17,11 +17,11 @@ use super::forbidden::FORBIDDEN;
 use super::postgres_server;
 use super::world::{World, policy, query, region, shown};
 
-/// The two servers, which the stories have one after the other.
+/// The two servers, which the tests use one at a time.
 static PAIR: OnceLock<Option<Pair>> = OnceLock::new();
 static STORIES: tokio::sync::Mutex<u32> = tokio::sync::Mutex::const_new(0);
 
-/// Two servers, and metadata with a bucket `b` over them.
+/// Two servers, and metadata on them with a bucket `b`.
 struct Stage {
     pair: &'static Pair,
     database: String,
@@ -29,7 +29,7 @@ struct Stage {
     bucket: Bucket,
 }
 
-/// Tells a story, which may leave the servers in any state.
+/// Runs a test, which may leave the servers in any state.
 fn on_a_pair<F: Future<Output = ()>>(story: impl FnOnce(Stage) -> F) {
     let Some(pair) = PAIR.get_or_init(Pair::start) else {
         postgres_server::skipped();
@@ -62,7 +62,7 @@ fn on_a_pair<F: Future<Output = ()>>(story: impl FnOnce(Stage) -> F) {
 type Answer<T> = JoinHandle<Result<T, MetadataError>>;
 
 impl Stage {
-    /// Sends a PUT, whose answer is yet to come.
+    /// Starts a PUT in the background.
     fn put(&self, key: &str) -> Answer<Published> {
         let (metadata, put) = (
             self.world.metadata.clone(),
@@ -71,13 +71,13 @@ impl Stage {
         tokio::spawn(async move { metadata.put_object(put).await })
     }
 
-    /// Sends a query for a key.
+    /// Starts a query for a key in the background.
     fn get(&self, key: &'static str) -> Answer<Version> {
         let (world, bucket) = (Arc::clone(&self.world), self.bucket.clone());
         tokio::spawn(async move { world.current(&bucket, key).await })
     }
 
-    /// What becomes of a query: where a slow machine could not say in time it is sent again.
+    /// Returns a query's result. Retries the query if it timed out on a slow machine.
     async fn answer(
         &self,
         get: Answer<Version>,
@@ -90,7 +90,7 @@ impl Stage {
         answer
     }
 
-    /// Waits until the leader gives an answer without any help of the product.
+    /// Waits until a statement sent directly to the leader returns `expected`.
     async fn until(&self, statement: &str, expected: &str) {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
         loop {
@@ -109,14 +109,14 @@ impl Stage {
             .await;
     }
 
-    /// Fails if the leader has what must not be.
+    /// Fails if the leader has forbidden rows.
     fn check(&self) {
         for (name, sql) in FORBIDDEN {
             assert_eq!(self.pair.sql(&self.database, sql), "0", "{name}");
         }
     }
 
-    /// Waits until the metadata refuses writes, and says why.
+    /// Waits until the metadata refuses writes, and returns the reason.
     async fn until_refused(&self) -> String {
         loop {
             match self.world.metadata.writable() {
@@ -132,14 +132,15 @@ impl Stage {
         }
     }
 
-    /// Waits until the leader shows a key to whoever asks it.
+    /// Waits until a key is visible to direct queries on the leader.
     async fn until_it_shows(&self, key: &str) {
         let shown = format!("SELECT count(*) FROM versions WHERE key = '{key}'");
         self.until(&shown, "1").await;
     }
 }
 
-/// Whether a write was answered 503: it has failed, or a slow machine could not find out in time.
+/// Whether the error means a 503: the write failed, or a slow machine could not determine its
+/// outcome in time.
 const fn is_not_done(error: &MetadataError) -> bool {
     matches!(
         error,
@@ -160,7 +161,7 @@ fn f28_a_failover_is_followed_and_loses_nothing() {
         let (put, get) = (stage.put("three"), stage.get("two"));
         stage.pair.promote();
         stage.pair.copy_leader();
-        // If it was just being committed it may have failed for good: then its client sends it again.
+        // A write that was committing may have failed permanently. Its client then sends it again.
         if let Err(error) = put.await.unwrap() {
             assert!(is_not_done(&error), "{error}");
             stage.put("three").await.unwrap().unwrap();
@@ -173,7 +174,7 @@ fn f28_a_failover_is_followed_and_loses_nothing() {
     });
 }
 
-/// The lock that it waits for goes with the leader that it was taken on, and so does the change.
+/// The lock that the write waits for is lost with the leader, and so is the change that holds it.
 #[test]
 fn f28_a_write_that_waits_for_a_change_of_its_bucket_goes_on_after_a_failover() {
     on_a_pair(|stage| async move {
@@ -252,7 +253,7 @@ fn f30_a_role_that_commits_without_waiting_writes_nothing() {
             let database = &stage.database;
             let alter = format!("ALTER DATABASE {database} {what}");
             stage.pair.sql("postgres", &alter);
-            // It holds for connections that are made from now on.
+            // The setting applies only to new connections.
             let cut = format!(
                 "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{database}'"
             );
@@ -284,7 +285,7 @@ fn f31_without_any_standby_writes_are_refused_and_reads_go_on() {
         );
         stage.get("one").await.unwrap().unwrap();
         stage.pair.start_standby();
-        // Its commit came through in the end, and that is found out.
+        // The commit eventually succeeded, and the engine detects that.
         put.await.unwrap().unwrap();
         stage.put("three").await.unwrap().unwrap();
         stage.get("two").await.unwrap().unwrap();
@@ -343,7 +344,8 @@ fn f33_nobody_sees_what_a_crash_exposed_and_a_failover_takes_back() {
         assert!(killed.unwrap().success());
         stage.until_it_shows("exposed").await;
         let get = stage.get("exposed");
-        // It is answered when a standby has what the server shows, and none will.
+        // The query returns only once a standby has the data that the server shows, and no standby
+        // will.
         let asks = "SELECT count(*) FROM pg_stat_activity \
              WHERE wait_event = 'SyncRep' AND query LIKE '%pg_logical_emit_message%'";
         while !get.is_finished() && stage.pair.sql(&stage.database, asks) == "0" {
@@ -360,7 +362,7 @@ fn f33_nobody_sees_what_a_crash_exposed_and_a_failover_takes_back() {
     });
 }
 
-/// The former leader is alive and says that it leads, as when it was cut off from the others.
+/// The former leader is running and still claims to lead, as after a network partition.
 #[test]
 fn f35_reads_leave_a_former_leader_when_another_leads() {
     on_a_pair(|stage| async move {
@@ -379,7 +381,7 @@ fn f35_reads_leave_a_former_leader_when_another_leads() {
     });
 }
 
-/// A load balancer may lead new connections to another server than it led the first one to.
+/// A load balancer may route new connections to a different server than the first connection.
 #[test]
 fn a_standby_answers_no_listing_whatever_the_address_leads_to() {
     on_a_pair(|stage| async move {
@@ -393,7 +395,7 @@ fn a_standby_answers_no_listing_whatever_the_address_leads_to() {
         metadata.put_object(put).await.unwrap();
 
         pair.lead_to_standby();
-        // All connections but the first, by which the leader is watched.
+        // End all connections except the first, which monitors the leader.
         let cut = format!(
             "SELECT pg_terminate_backend(pid) FROM (SELECT pid FROM pg_stat_activity WHERE {own} \
              ORDER BY backend_start OFFSET 1) AS pooled"
@@ -418,7 +420,7 @@ fn a_standby_answers_no_listing_whatever_the_address_leads_to() {
     });
 }
 
-/// Nothing says that the name stands for several servers.
+/// The configuration does not show that the host name stands for several servers.
 #[test]
 fn requests_wait_for_a_new_leader_behind_one_name() {
     on_a_pair(|stage| async move {
@@ -448,7 +450,7 @@ fn requests_wait_for_a_new_leader_behind_one_name() {
         pair.promote();
         pair.copy_leader();
         pair.lead_to_leader();
-        // A slow machine may take longer than a request waits.
+        // On a slow machine, the request may time out first.
         if let Err(error) = put.await.unwrap() {
             assert!(matches!(error, MetadataError::Unavailable(_)), "{error}");
         }

@@ -1,4 +1,5 @@
-//! A process in another region than the leader, whose clients' writes are sent with their COMMIT.
+//! A process in a different region from the leader, which sends client writes together with their
+//! COMMIT.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use super::shared_locks::monitor;
 use super::world::{Place, World, complete_of, on_postgres, query, region};
 use super::{invariants, seals, snapshots};
 
-/// The same database, as if its server were in another region. After a takeover it needs no standby.
+/// Reopens the database as if its server were in another region. It simulates a takeover, so that
+/// no standby is needed.
 async fn open_far(mut world: World, hook: Arc<dyn StatementHook>) -> World {
     let Place::Postgres(database) = &world.place else {
         panic!("only PostgreSQL can be far");
@@ -150,7 +152,7 @@ fn a_write_with_other_counts_than_expected_runs_again() {
         world.put("b", "k", 5, "e").await;
         invariants::check(&world).await;
 
-        // The repetition finds no source, but only because it has assumed that its token is new.
+        // The retry finds no source, but only because it assumed that its token is new.
         let mut rename = rename_of(&world.current(&bucket, "k").await.unwrap(), "renamed");
         let [token, request] = [OpId::generate(), OpId::generate()];
         rename.token = Some(ClientToken { token, request });

@@ -1,4 +1,5 @@
-//! Lost commits, callers that leave, neighbours that fail, and databases that must not be opened.
+//! Lost commits, cancelled callers, failing commands in a shared transaction, and databases that
+//! must not be opened.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -109,7 +110,7 @@ async fn a_caller_that_leaves_cancels_nothing(world: World) {
     assert!(caller.await.unwrap_err().is_cancelled());
     assert!(world.current(&bucket, "k").await.is_err(), "not yet");
     gate.set(true);
-    // Whoever comes behind it sees it.
+    // The write still commits, and a later reader sees it.
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     while world.current(&bucket, "k").await.is_err() {
         assert!(
@@ -132,7 +133,8 @@ async fn one_failure_spoils_nobody_elses_command(world: World) {
         let mut put = world.put_of("b", &format!("k{n:03}"), n + 1, "e");
         match n % 10 {
             3 => put.bucket = "nowhere".to_owned(),
-            // Two debts of one fragment: the database refuses the second, in the middle.
+            // Two debts for one fragment: the database rejects the second in the middle of the
+            // command.
             5 => {
                 let debt = (FragmentIndex(0), None);
                 put.blob.as_mut().unwrap().debts = vec![debt, debt];
@@ -147,7 +149,7 @@ async fn one_failure_spoils_nobody_elses_command(world: World) {
         waiting.push(tokio::spawn(async move { metadata.put_object(put).await }));
     }
     gate.reached.acquire().await.unwrap().forget();
-    // Other tests may keep the processor busy: those that come too late take commits of their own.
+    // Other tests may keep the CPU busy. Writes that are queued too late get their own commits.
     tokio::time::sleep(Duration::from_secs(1)).await;
     gate.set(true);
     let mut bytes = 1;
@@ -317,7 +319,7 @@ fn sqlite_says_that_its_writer_has_panicked() {
         assert_eq!(world.metadata.writable(), Ok(()));
         let put = world.put_of("b", "x", 10, "e");
         world.metadata.put_object(put).await.unwrap_err();
-        // The writer's end answers the waiting command first and closes the queue a moment later.
+        // The exiting writer fails the waiting command first, and closes the queue a moment later.
         let reason = async {
             loop {
                 match world.metadata.writable() {

@@ -1,6 +1,6 @@
-//! Rows that must not be in the database whenever no transaction is under way.
+//! Rows that must not be in the database while no transaction is running.
 
-/// Each counts rows that must not be there.
+/// Named queries that count forbidden rows.
 pub(crate) const FORBIDDEN: &[(&str, &str)] = &[
     (
         "references to blobs that are not live",

@@ -1,4 +1,5 @@
-//! Atomic groups: all writes or none, whoever else writes, reads, aborts or loses a reply.
+//! Atomic groups commit all writes or none, despite concurrent writes, reads, aborts and lost
+//! responses.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -41,7 +42,7 @@ async fn commit(
     metadata.commit_group(commit).await
 }
 
-/// An open group of bucket `b` that puts 10 bytes to each key.
+/// Opens a group in bucket `b` and stages a 10-byte PUT to each key.
 async fn staged(world: &World, keys: &[&str], etag: &str) -> Uuid {
     let group = world.metadata.open_group("b").await.unwrap();
     for key in keys {
@@ -141,7 +142,7 @@ async fn a_commit_does_what_its_writes_would_do_singly(world: World) {
             if is_grouped {
                 let before = contents(&world, &bucket).await;
                 let group = metadata.open_group(name).await.unwrap();
-                // The second takes the place of the first.
+                // The second call replaces the first.
                 for _ in 0..2 {
                     metadata
                         .stage_complete(group, completion().await)

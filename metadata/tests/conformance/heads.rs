@@ -1,4 +1,4 @@
-//! The heads of deleted keys are reclaimed, and nothing that they guarded goes back.
+//! The heads of deleted keys are reclaimed, and a key's sequence and dates never go back.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ super::on_both! {
     keys_that_an_older_release_deleted_are_found,
 }
 
-/// Runs the chore until it is idle; how many heads it reclaimed.
+/// Runs the reclaiming task until it is idle, and returns the number of heads reclaimed.
 async fn work(world: &World) -> u64 {
     let mut heads = 0;
     loop {
@@ -42,7 +42,7 @@ async fn begin_round(world: &World) {
 
 async fn trim_log(world: &World) {
     if world.is_postgres() {
-        // So that transactions of other tests on the server hold nothing back.
+        // Clear the ids, so that transactions of other tests on the server delay nothing.
         sql(
             world,
             "UPDATE heads SET last_transaction = 0; UPDATE changes SET transaction_id = 0",

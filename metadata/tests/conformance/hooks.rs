@@ -1,4 +1,4 @@
-//! Hooks that stories put between a handle and its database.
+//! Statement hooks that tests put between a handle and its database.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -12,11 +12,11 @@ use uuid::Uuid;
 use super::postgres_server;
 use super::world::{Place, World};
 
-/// How the engine sets PostgreSQL's planner on its connections.
+/// The planner settings that the engine uses on its PostgreSQL connections.
 const PLANNER: &str = "SET enable_seqscan = off; SET enable_hashjoin = off; \
      SET enable_mergejoin = off; SET jit = off";
 
-/// Counts the rows that statements give or change, and keeps the statements.
+/// Records statements, and counts the rows that they return or change.
 #[derive(Default)]
 pub(crate) struct Watch {
     rows: AtomicU64,
@@ -51,7 +51,7 @@ impl StatementHook for Watch {
     }
 }
 
-/// How the database would run the query for slices: its very text, caught on its way.
+/// Captures the query for slices and returns its query plan.
 pub(crate) async fn explain_slices(world: &World, watch: &Watch, uid: Uuid) -> String {
     watch.reset();
     world.metadata.slices(uid, 0..1).await.unwrap();
@@ -104,7 +104,7 @@ pub(crate) async fn explain_slices(world: &World, watch: &Watch, uid: Uuid) -> S
     }
 }
 
-/// How the database would run the last query for objects.
+/// Returns the query plan of the last listing query.
 pub(crate) async fn explain_listing(world: &World, watch: &Watch, bucket: i64) -> String {
     let statements = watch.statements();
     let sql = statements
@@ -148,7 +148,8 @@ pub(crate) async fn explain_listing(world: &World, watch: &Watch, bucket: i64) -
     }
 }
 
-/// How many pages PostgreSQL reads for the last query for objects, from another key on.
+/// Returns how many pages PostgreSQL reads for the last listing query when it starts at the key
+/// `from`.
 pub(crate) async fn pages_read(world: &World, watch: &Watch, bucket: i64, from: &str) -> u64 {
     let Place::Postgres(database) = &world.place else {
         return 0;
@@ -184,7 +185,7 @@ pub(crate) async fn pages_read(world: &World, watch: &Watch, bucket: i64, from: 
     counts.sum()
 }
 
-/// Loses the reply of a COMMIT, once.
+/// Loses one COMMIT or its response.
 #[derive(Default)]
 pub(crate) struct LostCommit {
     next: Mutex<Option<Loss>>,
@@ -194,11 +195,11 @@ pub(crate) struct LostCommit {
 /// How a COMMIT goes wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Loss {
-    /// It never arrives.
+    /// The COMMIT never reaches the database.
     Request,
-    /// It is done, and its reply never comes.
+    /// The COMMIT succeeds, and its response is lost.
     Reply,
-    /// It is done, its reply never comes, and then nothing works until [`LostCommit::is_back`].
+    /// Like `Reply`, and all further statements fail until [`LostCommit::is_back`].
     Everything,
 }
 
@@ -244,7 +245,7 @@ impl StatementHook for LostCommit {
     }
 }
 
-/// Holds COMMITs until it is opened.
+/// Blocks COMMITs until the gate is opened.
 pub(crate) struct Gate {
     open: tokio::sync::watch::Sender<bool>,
     pub(crate) reached: Semaphore,
@@ -277,7 +278,7 @@ impl StatementHook for Gate {
     }
 }
 
-/// A gate that holds the replies of COMMITs.
+/// A gate that delays the responses to COMMITs.
 pub(crate) struct AfterCommit(pub(crate) Gate);
 
 #[async_trait]
@@ -287,7 +288,7 @@ impl StatementHook for AfterCommit {
     }
 }
 
-/// A mistake in the program that only the writer meets.
+/// Simulates a bug that panics in the writer.
 pub(crate) struct Panic;
 
 #[async_trait]
@@ -298,7 +299,7 @@ impl StatementHook for Panic {
     }
 }
 
-/// Stops its handle once, before a statement with this text.
+/// Pauses its handle once, before a statement with this text.
 pub(crate) struct Stop {
     before: &'static str,
     armed: AtomicBool,

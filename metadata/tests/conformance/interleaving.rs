@@ -1,8 +1,8 @@
-//! Copy, delete, overwrite, complete and sweep of one shared blob, interleaved: on PostgreSQL
-//! statement by statement (`stage.rs`); on SQLite one writer puts whole commands in order, so all
-//! orders of commands are tried.
+//! Interleaves copy, delete, overwrite, complete and sweep of one shared blob. PostgreSQL is
+//! interleaved by statement (`stage.rs`). SQLite's single writer serializes whole commands, so all
+//! orders of commands are tried there.
 //!
-//! The sweeper's clock is far ahead, so that no grace protects the blob: only the locks do.
+//! The sweeper's clock is far ahead, so only the locks protect the blob, and not the grace period.
 
 use std::assert_matches;
 use std::sync::{Arc, Mutex};
@@ -21,7 +21,7 @@ use super::postgres_server;
 use super::stage::{Seeds, Stage, is_ahead, permutations};
 use super::world::{HOUR_MS, Place, START_MS, World, complete_of, copy_of, delete_of, region};
 
-/// Seeds tried in a test run; a soak tries as many as it likes.
+/// Number of seeds in a normal run. A soak test can use more.
 const SEEDS: u64 = 150;
 
 /// The commands, each with a handle of its own.
@@ -34,8 +34,8 @@ const ACTORS: [&str; 6] = [
     "sweep-again",
 ];
 
-/// One shared blob: `k` refers to it, a garbage row of it is due, and an upload stands ready that
-/// replaces `k`.
+/// One shared blob: the key `k` refers to it, it has a garbage row that is due, and an upload is
+/// ready to replace `k`.
 struct Scene {
     bucket: Bucket,
     key: String,
@@ -65,7 +65,7 @@ async fn scene(world: &World, name: &str) -> Scene {
     }
 }
 
-/// What the commands of a scene answered.
+/// The results of a scene's commands.
 #[derive(Debug, Default)]
 struct Outcomes {
     copied: Option<bool>,
@@ -79,7 +79,7 @@ impl Outcomes {
     }
 }
 
-/// Runs one command; all but a copy of a source that is gone must succeed.
+/// Runs one command. It must succeed, unless it is a copy whose source is gone.
 async fn act(
     actor: &str,
     world: &World,
@@ -120,7 +120,7 @@ async fn act(
     }
 }
 
-/// What must hold when all have answered, beside the invariants.
+/// Checks the conditions, beyond the invariants, that must hold after all commands have finished.
 async fn check(world: &World, scene: &Scene, outcomes: Outcomes) {
     let died = outcomes.has_died();
     let copied = outcomes.copied.unwrap();
@@ -139,12 +139,12 @@ async fn check(world: &World, scene: &Scene, outcomes: Outcomes) {
     invariants::check(world).await;
 }
 
-/// Lets everything go and sweeps: whatever the order was, each blob can die.
+/// Deletes everything and sweeps. Each blob must be collectable after any order of commands.
 async fn drain(world: &World, scene: &Scene) {
     for key in [scene.key.clone(), format!("copy-{}", scene.key)] {
         world.delete("b", &key).await;
     }
-    // Where the upload was not completed it still holds its part.
+    // An upload that was not completed still holds its part.
     let upload = &scene.complete.upload;
     match world
         .metadata
@@ -187,8 +187,8 @@ fn statements_of_a_shared_blob_interleave_on_postgres() {
     super::world::on_postgres(|world: World| interleave(world, SEEDS));
 }
 
-/// A sweep that sees the state from before it waited for a lock deletes bytes in use, so no default
-/// of the server may decide what it sees.
+/// A sweep that saw the state from before its wait for a lock would delete bytes in use. Its
+/// isolation level therefore must not depend on the server's default.
 #[test]
 fn the_default_isolation_of_a_database_changes_nothing() {
     for level in ["repeatable read", "serializable"] {
@@ -248,7 +248,7 @@ async fn interleave(world: World, default_seeds: u64) {
     println!("{count} seeds: {died} sweeps killed, {copied} copies won, {waited} lock waits");
 }
 
-/// Not all of them every time: fewer commands meet more closely.
+/// Chooses a random subset of the commands, because fewer commands interleave more tightly.
 fn cast(random: &mut StdRng) -> Vec<usize> {
     let always = |name: &str| matches!(name, "copy" | "sweep");
     (0..ACTORS.len())

@@ -1,4 +1,4 @@
-//! What must hold in the database whenever no transaction is under way.
+//! Invariants that must hold in the database while no transaction is running.
 
 use sqlx::Connection as _;
 
@@ -6,7 +6,7 @@ use super::forbidden::FORBIDDEN;
 use super::postgres_server;
 use super::world::{Place, World};
 
-/// Fails with the name of what does not hold.
+/// Panics with the name of a violated invariant.
 pub(crate) async fn check(world: &World) {
     check_none(world, FORBIDDEN).await;
 }

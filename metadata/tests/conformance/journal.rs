@@ -1,5 +1,5 @@
-//! The journal: what the drives have is what the database has, after every story there is, and
-//! through every way to lose one of them.
+//! The SQLite journal on the drives matches the database after every test, and after each way of
+//! losing the database or drives.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -26,15 +26,16 @@ use super::world::{Place, World, region};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::from_bytes([0xC1; 16]);
 
-/// A folder that plays a drive, without syncs: nobody pulls its plug.
+/// A folder that simulates a drive. It does not sync, because these tests don't simulate power
+/// loss.
 pub(crate) struct FolderShelf {
     pub(crate) drive: DriveId,
     folder: PathBuf,
-    /// What takes no writes.
+    /// Whether all writes fail.
     pub(crate) broken: AtomicBool,
-    /// What takes no images, but all else: they are long.
+    /// Whether writing images, which are large, fails while other writes succeed.
     pub(crate) no_images: AtomicBool,
-    /// What is not there: nothing can be read either.
+    /// Whether the drive is offline, so that reads fail too.
     pub(crate) away: AtomicBool,
 }
 
@@ -74,7 +75,8 @@ impl FolderShelf {
         Ok(())
     }
 
-    /// Damages every image at its end, which nobody reads before all of it; how many there were.
+    /// Corrupts the last byte of every image, which only a full read detects. Returns the number of
+    /// images.
     pub(crate) fn damage_images(&self) -> usize {
         let images = self.images().into_iter();
         let damage = |name: String| {
@@ -91,7 +93,7 @@ impl FolderShelf {
         names.filter(|name| name.starts_with("image")).collect()
     }
 
-    /// Damages the head of the newest file of records.
+    /// Corrupts the header of the newest record file.
     pub(crate) fn damage_newest_records(&self) {
         let names = self.names().into_iter();
         let newest = names.filter(|name| name.starts_with("journal")).max();
@@ -108,7 +110,8 @@ impl FolderShelf {
     }
 }
 
-/// The trait is for the handle, because files know their shelf.
+/// The trait is implemented on this handle, because open files keep a reference to their file
+/// store.
 pub(crate) struct Handle(pub(crate) Arc<FolderShelf>);
 
 impl Shelf for Handle {
@@ -188,7 +191,7 @@ impl ShelfFile for FolderFile {
     }
 }
 
-/// Drives in a story's folder.
+/// Creates `count` simulated drives in a test's folder.
 pub(crate) fn shelves(folder: &Path, count: u8) -> Vec<Arc<FolderShelf>> {
     (1..=count)
         .map(|number| FolderShelf::new(folder, number))
@@ -201,7 +204,7 @@ pub(crate) fn config(shelves: &[Arc<FolderShelf>], may_lose: usize) -> JournalCo
         cluster: CLUSTER,
         size: JournalSize::of(["copies:1", "copies:2", "2+2"][may_lose].parse().unwrap()),
         shelves: Arc::new(move || handles(&shelves)),
-        // Small enough that stories see images come and go.
+        // Small enough that images are replaced during a test.
         rebase_bytes: 200 << 10,
         check_every: Duration::from_millis(200),
     }
@@ -235,7 +238,7 @@ pub(crate) async fn open(database: &Path) -> Metadata {
     let config = MetadataConfig::new(format!("sqlite:{}", database.display()));
     let limit = std::time::Instant::now() + Duration::from_secs(60);
     loop {
-        // Whoever had it open may still be closing it.
+        // The previous handle may still be closing the database.
         match Metadata::open(&config, region(), Arc::new(SystemClock)).await {
             Ok(metadata) => return metadata,
             Err(error) if std::time::Instant::now() > limit => panic!("{error}"),
@@ -244,7 +247,7 @@ pub(crate) async fn open(database: &Path) -> Metadata {
     }
 }
 
-/// Every row of everything, as digests.
+/// Returns the row count and digest of every table.
 pub(crate) async fn content(metadata: &Metadata) -> BTreeMap<String, (u64, u64)> {
     info(metadata)
         .await
@@ -258,7 +261,7 @@ pub(crate) async fn image(metadata: &Metadata) -> Vec<u8> {
     image_of(metadata, None).await
 }
 
-/// The image that is the backup `backup`.
+/// Returns the bytes of an image, labelled as the backup `backup`.
 pub(crate) async fn image_of(metadata: &Metadata, backup: Option<Uuid>) -> Vec<u8> {
     let mut stream = metadata.image(Some(CLUSTER), backup).await.unwrap();
     let mut bytes = Vec::new();
@@ -275,8 +278,8 @@ pub(crate) async fn info(metadata: &Metadata) -> ImageInfo {
     reader.verify().unwrap()
 }
 
-/// After a story: what the drives tell is what the database has, row by row. A story that opened
-/// the database again without a journal, or changed rows behind its back, is left aside.
+/// Checks after a test that the journal on the drives matches the database, row by row. Skips tests
+/// that reopened the database without a journal, or changed rows directly.
 pub(crate) async fn check_restorable(folder: &Path, shelves: &[Arc<FolderShelf>]) {
     let path = database(folder);
     if !path.exists() || folder.join("behind-its-back").exists() {
@@ -310,7 +313,7 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
         .unwrap()
 }
 
-/// A database with a journal on `count` drives, of which `may_lose` may go.
+/// A database with a journal on `count` drives, of which `may_lose` may be lost.
 pub(crate) struct Journaled {
     folder: Arc<tempfile::TempDir>,
     pub(crate) shelves: Vec<Arc<FolderShelf>>,
@@ -348,12 +351,12 @@ impl Journaled {
         content(&self.world.metadata).await
     }
 
-    /// Closes the database, as a stop does.
+    /// Closes the database, as at shutdown.
     pub(crate) async fn stop(&self) {
         self.world.metadata.clone().close().await;
     }
 
-    /// Opens it again, as a start does.
+    /// Reopens the database, as at startup.
     pub(crate) async fn start(&mut self) -> Result<Recovered, RecoverError> {
         self.start_with(Permission::Careful).await
     }
@@ -380,7 +383,7 @@ impl Journaled {
         handles(&self.shelves)
     }
 
-    /// The shelves that hold the journal now.
+    /// Returns the drives that currently hold the journal.
     pub(crate) fn holders(&self) -> Vec<Arc<FolderShelf>> {
         let holders = self.world.metadata.journal_status().unwrap().holders;
         let shelves = self.shelves.iter();
@@ -418,7 +421,7 @@ fn a_lost_database_comes_back_from_the_drives_again_and_again() {
             let before = store.content().await;
             store.stop().await;
             store.lose_database();
-            // Any two drives may go with it, but not their notices for ever.
+            // Each start restores the database from the drives.
             let recovered = store.start().await.unwrap();
             assert!(matches!(recovered, Recovered::Restored { .. }), "{round}");
             assert_eq!(store.content().await, before, "{round}");
@@ -495,7 +498,7 @@ fn a_holder_that_fails_is_replaced_and_nothing_is_lost() {
         );
         let before = store.content().await;
         store.stop().await;
-        // The broken drive is back as it was, and the two that were holders with it are gone.
+        // The broken drive returns unchanged, and the other two former holders are lost.
         broken.broken.store(false, Ordering::SeqCst);
         store.lose_database();
         for drive in &holders[1..] {
@@ -564,7 +567,7 @@ fn without_enough_drives_nothing_is_committed_and_reads_go_on() {
     });
 }
 
-/// F43: the log is deleted, the file is an old copy, the file is no database.
+/// F43: the log is deleted, the file is an old copy, or the file is not a database.
 #[test]
 fn f43_a_database_that_is_not_what_it_was_is_refused_and_restored_on_demand() {
     runtime().block_on(async {
@@ -593,7 +596,7 @@ fn f43_a_database_that_is_not_what_it_was_is_refused_and_restored_on_demand() {
             assert_eq!(store.content().await, before, "{what}");
             store.stop().await;
         }
-        // An empty file in its place is no fresh start.
+        // An empty file in the database's place does not count as a new store.
         fs::write(store.database(), b"").unwrap();
         assert!(store.start().await.is_err());
     });
@@ -647,7 +650,8 @@ fn images_replace_the_records_before_them() {
     });
 }
 
-/// A COMMIT that fails after the drives have the group: it has happened, and is done again.
+/// If a COMMIT fails after the drives have its group, the group counts as committed and is
+/// replayed.
 #[test]
 fn a_commit_that_fails_after_the_journal_has_it_is_done_again() {
     runtime().block_on(async {

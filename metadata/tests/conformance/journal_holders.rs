@@ -1,4 +1,5 @@
-//! Journals whose holders fail in the middle of a group, and databases that are away for a while.
+//! Journals whose holders fail in the middle of a commit group, and databases that are temporarily
+//! unavailable.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ impl Journaled {
     }
 }
 
-/// The drives that are brought in while a group waits get an image that lacks it: that image must
-/// not be taken for newer than the group, whether the database is there or not.
+/// Drives that become holders while a group is waiting get an image without that group. That image
+/// must not count as newer than the group, with or without the database.
 #[test]
 fn a_group_that_was_rescued_is_the_newest() {
     runtime().block_on(async {
@@ -43,7 +44,8 @@ fn a_group_that_was_rescued_is_the_newest() {
     });
 }
 
-/// The newest image is on one drive alone, and is damaged: an older one leads to the same end.
+/// The newest image is on only one drive, and is damaged. Replaying from an older image gives the
+/// same state.
 #[test]
 fn a_damaged_image_is_done_without() {
     runtime().block_on(async {
@@ -69,7 +71,7 @@ fn a_damaged_image_is_done_without() {
     });
 }
 
-/// A group that was committed although nobody could say so is what the next one follows on.
+/// If a group was committed without a response, the next group must still follow it in the journal.
 #[test]
 fn what_was_done_while_the_database_was_away_stays_in_the_journal() {
     runtime().block_on(async {
@@ -103,7 +105,7 @@ fn what_was_done_while_the_database_was_away_stays_in_the_journal() {
     });
 }
 
-/// A drive that takes records and no images is not asked for ever while a group waits.
+/// A drive that accepts records but no images is not retried forever while a group is waiting.
 #[test]
 fn a_drive_that_takes_no_image_is_given_up() {
     runtime().block_on(async {

@@ -1,4 +1,5 @@
-//! A journal below its quorum: it is read-only, the operator's word ends that, and two halves never both commit.
+//! A journal below its quorum is read-only until the operator overrides that. Two halves of the
+//! drives never both commit.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -54,7 +55,7 @@ impl Journaled {
     }
 }
 
-/// A store with one object that is stopped, and has lost these drives.
+/// Returns a stopped store with one object, whose drives `away` are offline.
 async fn stopped_without(count: u8, may_lose: usize, away: &[usize]) -> Journaled {
     let store = Journaled::new(count, may_lose).await;
     store.put(1).await;
@@ -256,7 +257,7 @@ fn an_old_copy_of_the_database_commits_nothing_on_the_drives_that_were_missing()
     runtime().block_on(async {
         let mut store = Journaled::new(4, 1).await;
         store.put(1).await;
-        // As a snapshot of the system disk has them.
+        // Save the files, as a snapshot of the system disk would.
         let files = ["db", "db-wal"].map(|it| store.database().with_extension(it));
         let old = files.clone().map(|it| std::fs::read(it).unwrap());
         store.set_away(&[0, 1], true);
@@ -278,7 +279,7 @@ fn a_running_store_commits_on_half_of_its_drives_but_not_on_fewer() {
     runtime().block_on(async {
         let mut store = Journaled::new(6, 1).await;
         store.put(1).await;
-        // Drives 0 and 1 hold the journal, and stay.
+        // Drives 0 and 1 hold the journal, and stay online.
         store.set_away(&[3, 4, 5], true);
         store.state(JournalState::Degraded).await;
         store.put(2).await;

@@ -1,4 +1,4 @@
-//! Starts that see different drives, and files that can't be read: an older history is never taken
+//! Starts with different drives online, and unreadable files: an older history is never mistaken
 //! for the newest.
 
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::journal::{self, Journaled, open, restore, runtime};
 
 impl Journaled {
-    /// Only these drives are there.
+    /// Takes all drives offline except these.
     fn only(&self, there: &[usize]) {
         for (number, shelf) in self.shelves.iter().enumerate() {
             shelf.away.store(!there.contains(&number), Ordering::SeqCst);
@@ -29,7 +29,7 @@ fn starts_with_different_majorities_of_the_drives_lose_nothing() {
         let mut store = Journaled::new(6, 2).await;
         store.put(1).await;
         store.stop().await;
-        // Terms begin that two drives do not hear of, and nothing is written.
+        // Begin several terms while two drives are offline, without writing anything.
         store.only(&ALL[..4]);
         for _ in 0..3 {
             store.start().await.unwrap();
@@ -51,8 +51,9 @@ fn starts_with_different_majorities_of_the_drives_lose_nothing() {
     });
 }
 
-/// Each start sees three or more of six drives, and some have no database. It continues with the newest state, or is refused.
-/// It accepts writes if it sees more than half.
+/// Each start sees three or more of six drives, and some starts have no database. The store
+/// continues with the newest state, or refuses to start. It accepts writes if it sees more than
+/// half of the drives.
 #[test]
 fn random_starts_never_go_back() {
     runtime().block_on(async {
@@ -98,8 +99,8 @@ fn random_starts_never_go_back() {
     });
 }
 
-/// Whoever goes on without drives that may know of something newer has decided so: they are not
-/// believed when they are back.
+/// Once the operator continues without drives that may have a newer state, those drives are not
+/// trusted when they return.
 #[test]
 fn what_a_person_gave_up_does_not_come_back() {
     runtime().block_on(async {
@@ -172,7 +173,7 @@ fn records_that_can_not_be_read_are_not_passed_over() {
     });
 }
 
-/// Where each holder is needed, one whose files rot gets new ones while it goes on.
+/// If every holder is needed, a holder with corrupt files gets new files while writes continue.
 #[test]
 fn a_rotten_holder_that_is_needed_is_written_anew() {
     runtime().block_on(async {
@@ -185,7 +186,7 @@ fn a_rotten_holder_that_is_needed_is_written_anew() {
         let is_rotten = |name: &String| rotten.contains(name);
         let limit = Instant::now() + Duration::from_secs(60);
         for number in 1.. {
-            // None is refused.
+            // No write is refused.
             store.put(number).await;
             let images = holder.images();
             if !images.is_empty() && !images.iter().any(is_rotten) {
@@ -198,7 +199,7 @@ fn a_rotten_holder_that_is_needed_is_written_anew() {
         store.stop().await;
         store.lose_database();
         store.shelves[1].away.store(true, Ordering::SeqCst);
-        // One of two drives proves nothing.
+        // One of two drives is not enough for an automatic restore.
         let permission = Permission::RestoreFromDrives;
         let restored = restore(&store.database(), &store.shelves, permission).await;
         restored.unwrap();
@@ -207,8 +208,8 @@ fn a_rotten_holder_that_is_needed_is_written_anew() {
     });
 }
 
-/// Nobody reads a holder's files until they are needed: the journal does, and gives another drive the
-/// metadata while it still can.
+/// Nothing else reads a holder's files until they are needed. The journal therefore checks them,
+/// and copies the metadata to another drive while it still can.
 #[test]
 fn a_holder_whose_files_rot_is_replaced() {
     runtime().block_on(async {
@@ -230,7 +231,8 @@ fn a_holder_whose_files_rot_is_replaced() {
         store.put(2).await;
         let content = store.content().await;
         store.stop().await;
-        // What the rotten one was there for: the other holders go with the database.
+        // Lose the database and the other holders, which is the failure that the corrupt holder had
+        // to cover.
         store.lose_database();
         for holder in &before[1..] {
             holder.away.store(true, Ordering::SeqCst);

@@ -1,7 +1,7 @@
-//! `kill -9` in the middle of commits: what was acknowledged is there afterwards, whole.
+//! `kill -9` in the middle of commits: every acknowledged write is intact afterwards.
 //!
-//! The test starts itself again as a child, which writes as fast as it can and says each key that
-//! was acknowledged; then it kills the child and looks.
+//! The test runs itself as a child process, which writes as fast as it can and prints each
+//! acknowledged key. The parent then kills the child and checks those keys.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -26,7 +26,7 @@ fn what_was_acknowledged_survives_a_kill() {
     let mut world = runtime.block_on(World::new(Place::Sqlite(Arc::new(folder))));
     let bucket = runtime.block_on(world.bucket("b"));
     let mut acknowledged = Vec::new();
-    // On a slow machine it takes more.
+    // A slow machine needs more rounds.
     for round in 0..10 * ROUNDS {
         if round >= ROUNDS && acknowledged.len() > 100 {
             break;
@@ -47,7 +47,8 @@ fn what_was_acknowledged_survives_a_kill() {
     );
 }
 
-/// Lets a child write for a while and kills it; the keys that it acknowledged, with their sizes.
+/// Lets a child write for a while and kills it. Returns the keys that it acknowledged, with their
+/// sizes.
 fn write_and_kill(path: &Path, round: u64) -> Vec<(String, u64)> {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "kill::the_child_that_is_killed", "--nocapture"])
@@ -61,14 +62,14 @@ fn write_and_kill(path: &Path, round: u64) -> Vec<(String, u64)> {
     let reader = std::thread::spawn(move || {
         let mut acknowledged = Vec::new();
         for line in lines.map_while(Result::ok) {
-            // A line that the kill cut off says nothing.
+            // Ignore a line that the kill truncated.
             if let Some(rest) = line.strip_prefix("acknowledged ")
                 && let Some((key, len)) = rest
                     .strip_suffix(" .")
                     .and_then(|rest| rest.split_once(' '))
             {
                 acknowledged.push((key.to_owned(), len.parse().unwrap()));
-                // Nobody waits for more than the first.
+                // The parent waits only for the first acknowledgement.
                 let _ = began.send(());
             }
         }
@@ -81,7 +82,7 @@ fn write_and_kill(path: &Path, round: u64) -> Vec<(String, u64)> {
     reader.join().unwrap()
 }
 
-/// Does nothing in an ordinary run.
+/// The child's entry point. Does nothing in an ordinary run.
 #[test]
 fn the_child_that_is_killed() {
     let Ok(task) = std::env::var(CHILD) else {

@@ -1,4 +1,5 @@
-//! Leases: one holder at a time, by the database's clock, and whoever lost one changes nothing more.
+//! Leases have one holder at a time and expire by the database's clock. A process that lost its
+//! lease can't change anything.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ async fn taken(metadata: &Metadata, holder: Uuid) -> Option<u64> {
 }
 
 fn under(metadata: &Metadata, generation: u64) -> Metadata {
-    // Whether it seems good to its process is not asked here.
+    // The process's own view of whether the lease is valid is not tested here.
     metadata.under(&Fence::held("sweep", generation, Instant::now()))
 }
 
@@ -111,12 +112,13 @@ async fn it_ends_by_the_clock_and_not_before(world: World) {
     assert_eq!(taken(metadata, first).await, Some(1));
     world.clock.advance_ms(TERM_MS - 1);
     assert_eq!(taken(metadata, second).await, None);
-    // Renewed at the last moment, it holds for a whole term from there.
+    // A lease renewed at the last moment lasts for a full term from then.
     let renewed = metadata.renew_leases(first, TERM_MS).await.unwrap();
     assert_eq!(renewed, [("sweep".to_owned(), 1)]);
     world.clock.advance_ms(TERM_MS - 1);
     assert_eq!(taken(metadata, second).await, None);
-    // Late, and nobody was waiting: it goes on as it was, by renewal or by asking for it again.
+    // An expired lease that no other process took continues unchanged, whether it is renewed or
+    // taken again.
     world.clock.advance_ms(TERM_MS);
     let renewed = metadata.renew_leases(first, TERM_MS).await.unwrap();
     assert_eq!(renewed, [("sweep".to_owned(), 1)]);
@@ -130,7 +132,7 @@ async fn it_ends_by_the_clock_and_not_before(world: World) {
             since_ms
         }
     );
-    // Late, and another was there first.
+    // The lease has expired, and another process takes it first.
     world.clock.advance_ms(TERM_MS);
     assert_eq!(taken(metadata, second).await, Some(2));
     let renewed = metadata.renew_leases(first, TERM_MS).await.unwrap();
@@ -138,7 +140,7 @@ async fn it_ends_by_the_clock_and_not_before(world: World) {
     let again = metadata.take_lease(take(first, Some(1))).await.unwrap();
     assert_matches!(&again, LeaseAnswer::Theirs { holder_name, left_ms: TERM_MS, .. }
             if holder_name == "process 2");
-    // What is given up is free at once, and does not come back by a renewal that was under way.
+    // A released lease is free immediately, and a renewal in flight does not revive it.
     metadata.end_leases(second).await.unwrap();
     assert_eq!(metadata.renew_leases(second, TERM_MS).await.unwrap(), []);
     assert_eq!(metadata.worker_leases().await.unwrap()[0].left_ms, 0);
@@ -149,7 +151,7 @@ async fn a_clock_that_goes_back_prolongs_none(world: World) {
     let metadata = &world.metadata;
     let [dead, alive] = [1, 2].map(Uuid::from_u128);
     assert_eq!(taken(metadata, dead).await, Some(1));
-    // As much as two servers of a database may differ.
+    // The maximum clock difference between two database servers.
     world.clock.set_ms(START_MS - TERM_MS);
     assert_eq!(taken(metadata, alive).await, None);
     world.clock.set_ms(START_MS - 3_600_000);
@@ -172,7 +174,7 @@ async fn who_was_overtaken_changes_nothing(world: World) {
     held.put_object(world.put_of("b", "k", 10, "e"))
         .await
         .unwrap();
-    // Its term ends, and nobody else came: still the only one.
+    // The lease expires, but no other process takes it, so its holder can still write.
     world.clock.advance_ms(TERM_MS);
     held.put_worker_orders(orders("mine too")).await.unwrap();
 
@@ -182,7 +184,7 @@ async fn who_was_overtaken_changes_nothing(world: World) {
     assert!(matches!(refused, MetadataError::LeaseLost(_)), "{refused}");
     let refused = held.put_worker_orders(orders("late")).await.unwrap_err();
     assert!(matches!(refused, MetadataError::LeaseLost(_)), "{refused}");
-    // Not of another worker, and not of a generation that is yet to come.
+    // Another worker's lease and a future generation are rejected too.
     for stranger in [
         metadata.under(&Fence::held("repair", 2, Instant::now())),
         under(metadata, 3),
@@ -200,12 +202,12 @@ async fn who_was_overtaken_changes_nothing(world: World) {
     assert!(world.current(&bucket, "k").await.is_ok());
     let late = world.current(&bucket, "late").await;
     assert_matches!(late, Err(MetadataError::NoSuchKey));
-    // Who asks is not who changes: a stale holder may read.
+    // Only changes are fenced, so a stale holder may still read.
     assert_eq!(held.worker_leases().await.unwrap().len(), 1);
     invariants::check(&world).await;
 }
 
-/// On PostgreSQL transactions go on beside each other. A holder is frozen in the middle of one.
+/// PostgreSQL runs transactions concurrently. A holder is paused in the middle of one.
 async fn a_change_under_way_is_waited_for_and_none_comes_after(world: World) {
     if !world.is_postgres() {
         return;
@@ -223,7 +225,7 @@ async fn a_change_under_way_is_waited_for_and_none_comes_after(world: World) {
         async move { frozen.put_worker_orders(orders("under way")).await }
     });
     gate.reached.acquire().await.unwrap().forget();
-    // Renewing does not wait for it.
+    // Renewing does not wait for that transaction.
     let renewed = world.metadata.renew_leases(first, TERM_MS).await.unwrap();
     assert_eq!(renewed.len(), 1);
     world.clock.advance_ms(TERM_MS);
@@ -285,7 +287,7 @@ async fn a_restart_need_not_wait_where_the_database_is_its_own(world: World) {
     assert_eq!(change.is_ok(), world.is_postgres());
 }
 
-/// Clocks of machines, one of them an hour ahead.
+/// A machine clock that is ahead by this many milliseconds.
 struct Ahead(u64);
 
 impl Clock for Ahead {
@@ -310,7 +312,7 @@ async fn each_process_has_a_clock_and_the_databases_counts(world: World) {
     assert_eq!(taken(&ahead, second).await, None, "by its clock it is over");
     let left_ms = ahead.worker_leases().await.unwrap()[0].left_ms;
     assert!((1..=TERM_MS).contains(&left_ms), "{left_ms}");
-    // Held by the one that is ahead, it ends in its time too.
+    // A lease held by the process whose clock is ahead also expires on time.
     right.end_leases(first).await.unwrap();
     let mut brief = take(second, None);
     brief.term_ms = 1;
@@ -322,7 +324,7 @@ async fn each_process_has_a_clock_and_the_databases_counts(world: World) {
     }
 }
 
-/// A database that was restored may know less than the drives: of a lease nothing, or an older generation.
+/// A restored database may have an older lease generation than the drives, or none.
 async fn a_lease_never_has_a_generation_that_drives_have_seen(world: World) {
     let (metadata, one) = (&world.metadata, Uuid::from_u128(1));
     metadata.raise_lease("sweep", 7).await.unwrap();
@@ -340,7 +342,7 @@ async fn a_lease_never_has_a_generation_that_drives_have_seen(world: World) {
     assert_eq!(taken(metadata, other).await, Some(21));
 }
 
-/// A watch of the drives may raise a lease at the moment at which a worker takes it.
+/// The task that monitors the drives may raise a lease's generation while a worker is taking it.
 #[test]
 fn a_lease_that_is_raised_while_it_is_taken_is_not_lowered_again() {
     on_postgres(|world| async move {

@@ -1,5 +1,5 @@
-//! Lifecycle as the metadata keeps it: what is dated, when it is due, what a look does, and what
-//! changes in between do to it.
+//! Lifecycle in the metadata: which versions get a due time, when they are due, what examining them
+//! does, and how changes in between affect that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ super::on_both! {
 }
 
 pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
-/// Stories begin at 8:00.
+/// The first midnight after the start. Tests begin at 8:00.
 pub(crate) const FIRST_MIDNIGHT: u64 = START_MS + 16 * HOUR_MS;
 
 pub(crate) fn rule() -> LifecycleRule {
@@ -84,7 +84,8 @@ pub(crate) async fn set_rules(metadata: &Metadata, bucket: &str, rules: Vec<Life
     metadata.set_lifecycle(bucket, Some(change)).await.unwrap();
 }
 
-/// Walks and looks until there is nothing to do at this time; what the looks did.
+/// Runs walks and examines due entries until no work is left at this time. Returns the actions
+/// taken.
 pub(crate) async fn turn(metadata: &Metadata) -> Vec<LifecycleTurn> {
     let mut turns = Vec::new();
     loop {
@@ -101,7 +102,7 @@ pub(crate) async fn turn(metadata: &Metadata) -> Vec<LifecycleTurn> {
     }
 }
 
-/// What the looks did, without those that did nothing.
+/// Like `turn`, without the examinations that did nothing.
 pub(crate) async fn done(world: &World) -> Vec<LifecycleTurn> {
     let mut turns = turn(&world.metadata).await;
     turns.retain(|turn| *turn != LifecycleTurn::Nothing);
@@ -142,7 +143,7 @@ async fn an_object_goes_at_midnight_after_its_days_and_not_before(world: World) 
     assert_eq!(backlog, Default::default());
 }
 
-/// Events of a key, in order.
+/// Returns a key's events, in order.
 async fn events(world: &World, key: &str) -> Vec<(ChangeEvent, Option<String>)> {
     world.put("b", "last", 1, "last").await;
     let changes = world.changes_with("last").await;
@@ -266,7 +267,7 @@ async fn a_walk_goes_on_where_it_was_cut(world: World) {
         assert!(page.walked <= 4, "{page:?}");
         walked += page.walked;
         pages += 1;
-        // What is between two pages: the process dies.
+        // Simulate a crash between two pages.
         world = world.reopened(Arc::new(Watch::default())).await;
     }
     assert_eq!(walked, 7 * 3 + 5);
@@ -301,7 +302,7 @@ async fn rules_that_change_count_as_they_are_at_the_look(world: World) {
     let bucket = world.metadata.bucket(&bucket.name).await.unwrap();
     assert_eq!(world.metadata.lifecycle_rules(&bucket).await.unwrap(), None);
 
-    // Rules that are only kept, but not enabled.
+    // Rules that are stored but not enabled.
     set_rules(&world.metadata, "b", vec![]).await;
     assert_eq!(done(&world).await, []);
     let document = world.metadata.lifecycle_document(bucket.id).await.unwrap();
@@ -309,7 +310,7 @@ async fn rules_that_change_count_as_they_are_at_the_look(world: World) {
 
     set_rules(&world.metadata, "b", vec![expires(1)]).await;
     assert_eq!(done(&world).await, [LifecycleTurn::Expired]);
-    // What was due is gone: looking once more is no harm.
+    // The due version is gone, and examining it again is harmless.
     let look = world.metadata.examine_lifecycle(due[0].clone()).await;
     assert_eq!(look.unwrap(), LifecycleTurn::Nothing);
 }
@@ -387,7 +388,8 @@ async fn newer_noncurrent_versions_are_counted(world: World) {
     world.clock.advance_ms(5 * DAY_MS);
     assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved; 3]);
     assert_eq!(versions(&world, &bucket).await.len(), 3);
-    // One of the newer ones goes: those that are left are too few, until there is one more.
+    // With versioning suspended, the first write makes one more version noncurrent. The second only
+    // replaces the null version.
     world
         .metadata
         .set_versioning("b", Versioning::Suspended)
@@ -558,7 +560,8 @@ async fn days_of_another_length_are_dated_anew(world: World) {
         .await
         .unwrap();
     assert_eq!(short.restart_lifecycle_walks().await.unwrap(), 1);
-    // Written at a midnight of such days: two of them, and the next midnight.
+    // Written at a midnight of the shortened days, so it expires after two days and the next
+    // midnight.
     world.clock.advance_ms(179_999);
     assert_eq!(turn(&short).await, []);
     world.clock.advance_ms(1);
@@ -566,7 +569,8 @@ async fn days_of_another_length_are_dated_anew(world: World) {
     let put = world.put_of("b", "again", 0, "e");
     short.put_object(put).await.unwrap();
     short.close().await;
-    // Back to real days: what was dated by short ones is looked at early and does not go early.
+    // Back to real days. An object scheduled with short days is examined early, but does not expire
+    // early.
     config.lifecycle_day_seconds = None;
     let real = Metadata::open(&config, region(), world.clock.clone())
         .await
@@ -580,7 +584,7 @@ async fn days_of_another_length_are_dated_anew(world: World) {
     assert!(left.entries.is_empty());
 }
 
-/// Objects of which nearly none is due: as many rows as a walk would have dated.
+/// Number of objects that get a due time as if by a walk. Almost none of them is due.
 const MANY: i64 = 100_000;
 
 async fn what_is_due_costs_what_is_due(world: World) {
@@ -633,7 +637,8 @@ async fn what_is_due_costs_what_is_due(world: World) {
     watch.reset();
     assert_eq!(done(&world).await, [LifecycleTurn::Expired; DUE as usize]);
     let rows = watch.rows();
-    // The queue twice, and of each object that goes its bucket, key, version and log.
+    // The queue is read twice. Each expiring object needs the rows of its bucket, key, version and
+    // log entry.
     assert!(rows <= 20 * DUE + 10, "{rows} rows");
     watch.reset();
     assert_eq!(done(&world).await, []);
@@ -643,7 +648,7 @@ async fn what_is_due_costs_what_is_due(world: World) {
         "{} rows when nothing is due",
         watch.rows()
     );
-    // Only what commands wrote is held to their rules afterwards.
+    // The invariants checked after the test apply only to rows that commands wrote.
     sql(&world, "DELETE FROM versions WHERE attributes = '{}'").await;
 }
 

@@ -1,9 +1,13 @@
-//! A look at a due version, interleaved with what else may happen to its key and its bucket's rules.
+//! Interleaves the examination of a due version with other changes to its key and its bucket's
+//! rules.
 //!
-//! On PostgreSQL statement by statement, on SQLite in all orders of whole commands. The version that
-//! is due is tagged for it. Whatever the order: it is never removed for good (it has not been
-//! noncurrent for a day), what was written meanwhile stays, nothing expires after a tag that saves
-//! it, and when everything has settled, the rules that hold in the end are followed to the letter.
+//! PostgreSQL is interleaved by statement, and SQLite in all orders of whole commands. The version
+//! is due because of its tag. In every order:
+//!
+//! - The version is not permanently removed, because it has not been noncurrent for a day.
+//! - Concurrent writes are kept.
+//! - Nothing expires after a tag change that exempts it.
+//! - Afterwards, the final rules are applied exactly.
 
 use std::sync::Arc;
 
@@ -20,7 +24,7 @@ use super::lifecycle::{drops, expires, set_rules, turn};
 use super::stage::{Seeds, Stage, permutations};
 use super::world::{HOUR_MS, START_MS, World, delete_of, query};
 
-/// Seeds tried in a test run.
+/// Number of seeds in a test run.
 const SEEDS: u64 = 60;
 
 const ACTORS: [&str; 7] = [
@@ -35,7 +39,8 @@ const ACTORS: [&str; 7] = [
 
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Objects tagged `temp=yes` expire after a day; what is noncurrent goes after a day, or five.
+/// Objects tagged `temp=yes` expire after a day. Noncurrent versions are removed after
+/// `noncurrent_days`.
 fn rules(noncurrent_days: u32) -> Vec<LifecycleRule> {
     let mut tagged = expires(1);
     tagged
@@ -45,7 +50,7 @@ fn rules(noncurrent_days: u32) -> Vec<LifecycleRule> {
     vec![tagged, drops(noncurrent_days, 0)]
 }
 
-/// A bucket of its own with one key, whose only version is due.
+/// A separate bucket with one key, whose only version is due.
 struct Scene {
     name: String,
     bucket: Bucket,
@@ -119,15 +124,15 @@ async fn all_versions(world: &World, bucket: &Bucket) -> Vec<Version> {
     page.entries.into_iter().map(version).collect()
 }
 
-/// The whole log. A change of its own comes last and is waited for, because a transaction anywhere
-/// on the server may hold back what a reader may see.
+/// Returns the whole log. Writes a sentinel change and waits for it, because any transaction on the
+/// server may delay what a reader sees.
 async fn all_changes(world: &World, bucket: &Bucket) -> Vec<Change> {
     let last = format!("last of {}", bucket.name);
     world.put("log", &last, 1, "last").await;
     world.changes_with(&last).await
 }
 
-/// See the module. Gives whether the version expired.
+/// Checks the conditions in the module's comment. Returns whether the version expired.
 async fn check(world: &World, scene: &Scene, acted: &[&str], hint: &str) -> bool {
     turn(&world.metadata).await;
     let all = all_versions(world, &scene.bucket).await;
@@ -160,12 +165,12 @@ async fn check(world: &World, scene: &Scene, acted: &[&str], hint: &str) -> bool
         assert!(expired.is_some(), "{hint}: missed: {of_key:?}");
     }
 
-    // The rules that hold in the end decide when what is noncurrent goes: not a day too early, and
-    // nothing is forgotten.
+    // The final rules decide when noncurrent versions are removed: none early, and none missed.
     let days = if acted.contains(&"rules") { 5 } else { 1 };
     let noncurrent = |all: &[Version]| all.iter().filter(|version| !version.is_current).count();
     let before = noncurrent(&all);
-    // Everything became noncurrent now, at 8:00 + 3 days: the midnight after `days` more.
+    // All became noncurrent now, at 8:00 on day 3. They are due at the first midnight after `days`
+    // more days.
     world.clock.advance_ms((days * 24 + 16) * HOUR_MS - 1);
     turn(&world.metadata).await;
     let all = all_versions(world, &scene.bucket).await;

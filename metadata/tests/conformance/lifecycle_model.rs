@@ -1,8 +1,8 @@
-//! None early, none missed: random writes, tags, rules and times against a model that looks at
-//! every version each time.
+//! No lifecycle action is early or missed. Compares random writes, tags, rules and times with a
+//! reference model.
 //!
-//! The model has no queue. At each turn it goes over all versions of all keys again and again until
-//! no rule acts any more; the metadata must be left with exactly the same versions and uploads.
+//! The model has no queue. In each turn it scans all versions of all keys repeatedly until no rule
+//! acts any more. The metadata must then have exactly the same versions and uploads.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use super::invariants;
 use super::lifecycle::{set_rules, turn};
 use super::world::{HOUR_MS, START_MS, World, query};
 
-/// Sequences tried in a test run on each database, and their length.
+/// Number of sequences per database in a test run. `STEPS` is their length.
 const CASES: u64 = 25;
 const STEPS: usize = 60;
 
@@ -85,8 +85,8 @@ fn filter() -> impl Strategy<Value = LifecycleFilter> {
     })
 }
 
-/// At most one rule about noncurrent versions: with two, which of two versions goes first could
-/// decide whether the other has enough newer ones.
+/// Generates rules, with at most one for noncurrent versions. With two, the order of removals could
+/// decide whether a version has enough newer versions.
 fn rules() -> impl Strategy<Value = Vec<LifecycleRule>> {
     let rule = |filter| LifecycleRule {
         id: "r".to_owned(),
@@ -147,7 +147,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A version as the model has it.
+/// A version in the model.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Kept {
     id: VersionId,
@@ -155,11 +155,11 @@ struct Kept {
     size: u64,
     temp: bool,
     written_ms: u64,
-    /// When the one above it was written.
+    /// When its successor was written.
     since_ms: Option<u64>,
 }
 
-/// Versions of each key, the oldest first; open uploads and when they were begun.
+/// Each key's versions, oldest first, and the open uploads with their start times.
 struct Model {
     keys: BTreeMap<&'static str, Vec<Kept>>,
     uploads: BTreeMap<Uuid, (&'static str, u64)>,
@@ -173,7 +173,7 @@ fn midnight_after(since_ms: u64, days: u32) -> u64 {
 }
 
 impl Model {
-    /// Puts a version on top, as the bucket's versioning has it.
+    /// Adds a current version according to the bucket's versioning state.
     fn put(
         &mut self,
         key: &'static str,
@@ -246,7 +246,7 @@ impl Model {
         }
     }
 
-    /// Acts on one version, if there is one to act on.
+    /// Applies a rule to one due version, and returns whether there was one.
     fn act(&mut self) -> bool {
         let found = self.keys.iter().find_map(|(key, versions)| {
             let at = (0..versions.len()).find(|at| {
@@ -280,7 +280,8 @@ impl Model {
         });
     }
 
-    /// As the metadata lists it: newest first, marker or object, bytes, time, whether current.
+    /// Lists versions like the metadata, newest first: key, delete marker flag, size, time and
+    /// current flag.
     fn listing(&self) -> Vec<(String, bool, u64, u64, bool)> {
         let keys = self.keys.iter();
         keys.flat_map(|(key, versions)| {
@@ -327,7 +328,7 @@ fn tags(temp: bool) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// The ids that the metadata has given to a key's versions, the oldest first.
+/// Copies into the model the ids that the metadata has given to each key's versions.
 async fn learn_ids(world: &World, bucket: &Bucket, model: &mut Model) {
     let page = world
         .metadata
@@ -446,7 +447,7 @@ async fn random_versions_rules_and_times_agree_with_the_model(world: World) {
         let mut runner = TestRunner::new_with_rng(Config::default(), random);
         let steps = proptest::collection::vec(step(), STEPS);
         let steps = steps.new_tree(&mut runner).unwrap().current();
-        // Each case in a bucket of its own, at a time of its own.
+        // Each case has its own bucket and its own start time.
         let now_ms = START_MS + (case - seed) * 1000 * DAY_MS;
         world.clock.set_ms(now_ms);
         let bucket = world.bucket(&format!("b-{case}")).await;
@@ -479,7 +480,7 @@ async fn random_versions_rules_and_times_agree_with_the_model(world: World) {
                 open_uploads(&world, &bucket, &model, &uploads).await;
             }
         }
-        // The next case must not find anything of this one due.
+        // Leave nothing due for the next case.
         world
             .metadata
             .set_lifecycle(&bucket.name, None)

@@ -77,7 +77,7 @@ async fn start_import(world: &World, mirrors_back: bool) {
         .unwrap();
 }
 
-/// Its ETag is its id.
+/// Inserts a foreign version whose ETag is its id.
 async fn insert(
     world: &World,
     key: &str,
@@ -95,7 +95,7 @@ async fn insert(
     world.metadata.insert_foreign(foreign, put).await.map(drop)
 }
 
-/// Returns whether the version was taken.
+/// Imports a version, and returns whether it was accepted.
 async fn import(world: &World, key: &str, id: &str, beneath: Option<&str>) -> bool {
     let place = ImportPlace {
         beneath: beneath.map(|id| VersionId(id.to_owned())),

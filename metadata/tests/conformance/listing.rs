@@ -210,7 +210,7 @@ async fn versions_and_common_prefixes_are_paged_together(world: World) {
         }
         assert_eq!(seen, all, "limit {limit}");
     }
-    // A mark inside a common prefix, and one that is there no more.
+    // A marker inside a common prefix, and a marker whose version no longer exists.
     let mut next = with(&bucket, "", "/", "b/1", 100);
     next.after_version = Some(VersionId("0".repeat(32)));
     assert_eq!(world.list_versions(next.clone()).await.0, all[4..]);
@@ -223,7 +223,7 @@ async fn a_version_page_goes_on_after_its_mark_was_deleted(world: World) {
     for _ in 0..5 {
         world.put("b", "k", 0, "e").await;
     }
-    // As a client that empties a bucket does: list a page, delete it, ask for what comes after.
+    // Empty the bucket like a client: list a page, delete it, and request the next page.
     let mut next = query(&bucket, 2);
     let mut deleted = 0;
     loop {
@@ -245,8 +245,8 @@ async fn a_version_page_goes_on_after_its_mark_was_deleted(world: World) {
     world.metadata.delete_bucket("b").await.unwrap();
 }
 
-/// Fills two buckets, one 20 times the other, with equal shapes, and compares what pages of them
-/// cost in rows; then buries one under old versions and markers.
+/// Fills two buckets of the same shape, one 20 times as large, and compares the rows that a page
+/// costs in each. Then repeats that with many noncurrent versions and delete markers.
 async fn a_page_costs_the_page_not_the_bucket(world: World) {
     let mut buckets = Vec::new();
     for (name, folders) in [("small", 50), ("large", 1000)] {
@@ -277,7 +277,7 @@ async fn a_page_costs_the_page_not_the_bucket(world: World) {
         assert_eq!(small, large, "{delimiter:?} after {after:?}");
         assert!(small <= at_most, "{small} rows for {limit} entries");
     }
-    // A run of markers and old versions in front is not walked through.
+    // The listing does not scan through a leading run of delete markers and noncurrent versions.
     world
         .metadata
         .set_versioning("large", Versioning::Enabled)

@@ -1,4 +1,4 @@
-//! One suite of stories for both databases: each is told over SQLite and over PostgreSQL.
+//! The conformance suite. Each test runs on both SQLite and PostgreSQL.
 #![allow(clippy::unwrap_used)]
 
 use holdfast_test_support::postgres_server;
@@ -6,7 +6,7 @@ use holdfast_test_support::postgres_server;
 mod world;
 mod wrapping_key;
 
-/// Makes a test of each story for each database.
+/// Defines a test for each given function and each database.
 macro_rules! on_both {
     ($($story:ident),* $(,)?) => {
         mod sqlite {

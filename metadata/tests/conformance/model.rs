@@ -1,5 +1,5 @@
-//! A reference model: random commands against a `BTreeMap` that a reader can check by eye, and all
-//! listings of both compared after each.
+//! Runs random commands against the metadata and a simple `BTreeMap` reference model, and compares
+//! all listings after each command.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use super::invariants;
 use super::world::{World, copy_of, query};
 
-/// Sequences of commands tried in a test run on each database, and their length.
+/// Number of command sequences per database in a test run. `STEPS` is their length.
 const CASES: u32 = 12;
 const STEPS: usize = 60;
 
@@ -47,7 +47,8 @@ enum Step {
     },
 }
 
-/// Few keys, so that they meet; with bytes that sort and roll up in awkward ways.
+/// Few keys, so that commands collide. Their bytes exercise edge cases of sorting and common
+/// prefixes.
 const KEYS: &[&[u8]] = &[
     b"a", b"a/", b"a/b", b"a/b/c", b"a//", b"a0", b"ab", b"\0", b"a/\xff", b"\xff", b"\xff/x", b"b",
 ];
@@ -85,7 +86,7 @@ struct Model {
 }
 
 impl Model {
-    /// Puts a version on top; where no versions are kept, the null version goes first.
+    /// Adds a current version. A new null version replaces the old null version.
     fn push(&mut self, key: &[u8], version: ModelVersion) {
         let versions = self.keys.entry(key.to_vec()).or_default();
         if version.id.is_null() {

@@ -1,4 +1,4 @@
-//! Multipart uploads: parts, Complete, Abort, expiry, and reads of what came of them.
+//! Multipart uploads: parts, Complete, Abort, expiry, and reads of the resulting objects.
 
 use std::assert_matches;
 
@@ -271,7 +271,8 @@ async fn a_failed_condition_leaves_the_upload_open(world: World) {
     assert_eq!(world.current(&bucket, "k").await.unwrap().size, 10);
 }
 
-/// What AWS calls a conflicting operation: the condition holds again, but not all the time.
+/// AWS calls this a conflicting operation: the condition holds now, but has not held since the
+/// upload began.
 async fn a_condition_is_about_the_time_since_the_upload_began(world: World) {
     world.bucket("b").await;
     let complete_if = async |key: &str, upload: &Upload, condition| {
@@ -320,7 +321,7 @@ async fn a_condition_is_about_the_time_since_the_upload_began(world: World) {
         // A refusal leaves the upload open.
         assert!(done || complete_if(key, &upload, WriteCondition::default()).await);
     }
-    // A clock that was ahead: what it dated counts neither way.
+    // A change dated by a clock that was ahead does not count as a conflict.
     world.clock.advance_ms(HOUR_MS);
     world.put("b", "ahead", 1, "e").await;
     world
@@ -478,7 +479,7 @@ async fn a_range_read_takes_only_the_rows_it_needs(world: World) {
             .len(),
         10_000
     );
-    // What the database itself walks through: each table by its key.
+    // The query plan accesses each table through its key.
     let plan = explain_slices(&world, &watch, version.uid).await;
     assert!(
         !plan.contains("SCAN") && !plan.contains("Seq Scan"),

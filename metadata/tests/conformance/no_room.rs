@@ -1,7 +1,8 @@
-//! The disk of the embedded database is full: writes are refused, reads go on, and all resumes by
-//! itself when there is room. A start says which file system it is.
+//! When the embedded database's disk is full, writes are refused and reads continue. Writes resume
+//! automatically when space is free. A startup error names the full file system.
 //!
-//! The disk is a small tmpfs, which takes root; elsewhere the stories say that they were skipped.
+//! The disk is a small tmpfs, which needs root. Without root, the tests report that they were
+//! skipped.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -42,7 +43,7 @@ impl SmallDisk {
         self.folder.path().join("filler")
     }
 
-    /// Leaves no room at all.
+    /// Fills the disk completely.
     fn fill(&self) {
         let mut filler = File::create(self.filler()).unwrap();
         for len in [1 << 16, 1 << 12, 1] {
@@ -62,7 +63,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Writes until the disk is full; the key that was refused, and how.
+/// Writes until the disk is full. Returns the refused key and the error.
 async fn write_until_refused(world: &World) -> (String, MetadataError) {
     for number in 0..20_000 {
         let key = format!("k{number}");
@@ -111,7 +112,7 @@ async fn full_and_back(disk: SmallDisk, has_journal: bool) {
         let (key, error) = write_until_refused(&world).await;
         match &error {
             MetadataError::NoRoom(reason) => assert!(names(reason, disk.folder.path()), "{reason}"),
-            // It is on the drives, and will be in the database when there is room.
+            // The write is in the journal, and will reach the database when space is free.
             MetadataError::OutcomeUnknown(_) if has_journal => {}
             other => panic!("round {round}: {other}"),
         }
@@ -129,7 +130,7 @@ async fn full_and_back(disk: SmallDisk, has_journal: bool) {
         let reason = world.metadata.writable().unwrap_err();
         assert!(names(&reason, disk.folder.path()), "{reason}");
         disk.make_room();
-        // Nobody has to write for that.
+        // The store recovers without a write to trigger it.
         wait_for_writes(&world).await;
         let happened = match error {
             MetadataError::OutcomeUnknown(Some(op)) => {
@@ -152,7 +153,7 @@ async fn full_and_back(disk: SmallDisk, has_journal: bool) {
     }
 }
 
-/// Who takes its place must have the group, too.
+/// The replacement holder must get the waiting group too.
 #[test]
 fn a_holder_that_fails_while_a_group_waits_for_room_is_replaced_by_a_whole_one() {
     let Some(disk) = SmallDisk::mount() else {
@@ -176,7 +177,7 @@ fn a_holder_that_fails_while_a_group_waits_for_room_is_replaced_by_a_whole_one()
         let holders: Vec<_> = shelves.iter().filter(is_holder).collect();
         assert_eq!(holders.len(), 2);
         holders[0].broken.store(true, Ordering::SeqCst);
-        // The journal is looked after every second.
+        // Journal maintenance runs every second.
         tokio::time::sleep(Duration::from_secs(3)).await;
         disk.make_room();
         wait_for_writes(&world).await;
@@ -190,7 +191,7 @@ fn a_holder_that_fails_while_a_group_waits_for_room_is_replaced_by_a_whole_one()
         }
         let content = journal::content(&world.metadata).await;
         world.metadata.clone().close().await;
-        // The database goes, and the one that was there all the time.
+        // Lose the database and the remaining original holder.
         holders[1].away.store(true, Ordering::SeqCst);
         let anew = drives.path().join("anew.db");
         let restored = journal::restore(&anew, &shelves, Permission::Careful).await;
@@ -215,7 +216,8 @@ fn a_start_on_a_full_disk_says_so_and_calls_nothing_damaged() {
         let bucket = world.bucket("b").await;
         world.put("b", "k", 10, "e").await;
         world.metadata.clone().close().await;
-        // A copy has no shared memory file, with which a start needs no space, and no open files that free some later.
+        // Use a copy. It has no shared memory file, which would let it start without free space,
+        // and no open files that would free space later.
         let database = journal::database(disk.folder.path());
         let original = journal::database(elsewhere.path());
         let connection = rusqlite::Connection::open(&original).unwrap();
@@ -299,7 +301,7 @@ async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
     for number in 0..200 {
         world.put("b", &format!("old {number}"), 10, "e").await;
     }
-    // With an empty log: a long one would be room for writes once it is in the database.
+    // Restart with an empty log, because checkpointing a long log would free space for writes.
     world = again(world).await;
     wait_for_reserve(&disk).await;
     disk.fill();
@@ -307,7 +309,7 @@ async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
     for number in 0..200 {
         if number == 100 {
             refuses(&world).await;
-            // A start is no way around it, and no end of it.
+            // After a restart, writes are still refused and deletes still work.
             world = again(world).await;
         }
         let key = format!("old {number}");

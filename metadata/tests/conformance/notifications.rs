@@ -1,5 +1,5 @@
-//! Who is told of changes: which rules a change is under, what order a reader finds, and what of the
-//! change log may go.
+//! Notifications: which rules apply to a change, the order in which consumers read changes, and
+//! when the change log is trimmed.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ fn rules(id: &str, webhooks: &[&str]) -> Vec<NotificationRule> {
     webhooks.iter().map(rule).collect()
 }
 
-/// Makes a webhook; its name as a consumer.
+/// Creates a webhook and returns its consumer name.
 async fn make(world: &World, name: &str) -> String {
     let number = world.metadata.create_webhook(webhook(name)).await.unwrap();
     webhook_consumer(name, number)
@@ -77,12 +77,13 @@ async fn set(world: &World, bucket: &str, rules: Vec<NotificationRule>) {
     assert_eq!(missing.unwrap(), Vec::<String>::new());
 }
 
-/// The log when it has `count` rows.
+/// Returns the log once it has `count` rows.
 async fn log(world: &World, count: usize) -> Vec<Change> {
     world.changes_after(ChangeCursor::default(), count).await
 }
 
-/// Trims, a few rows at a time, until so many are gone, and sees that no more go.
+/// Trims a few rows at a time until the expected numbers are gone, and checks that no more are
+/// removed.
 async fn trim(world: &World, bounds: LogBounds, passed: u64, forced: u64) -> Vec<ChangeConsumer> {
     let deadline = Instant::now() + Duration::from_secs(60);
     let (mut all, mut late) = ((0, 0), Vec::new());
@@ -138,7 +139,7 @@ async fn a_webhook_is_made_once_and_not_removed_while_a_bucket_needs_it(world: W
     let consumer = metadata.change_consumer(&alpha).await;
     assert_eq!(consumer.unwrap(), None);
 
-    // A bucket that goes needs nothing any more; and who has a name again is somebody else.
+    // A deleted bucket no longer needs its webhook. A webhook that reuses a name is a new consumer.
     assert_ne!(make(&world, "alpha").await, alpha);
     set(&world, "b", rules("x", &["alpha"])).await;
     metadata.delete_bucket("b").await.unwrap();
@@ -179,8 +180,8 @@ async fn a_change_is_under_the_rules_that_held_when_it_was_committed(world: Worl
     );
 }
 
-/// Writers note the newest rules that were in force before they began, and the newest that anybody
-/// had begun to set when they had ended: what the log says must lie between.
+/// Each writer records the newest rules in force before its write, and the newest rules that were
+/// being set after it. The rules in the log must lie between the two.
 async fn rules_that_change_while_others_write_are_exact(world: World) {
     world.bucket("b").await;
     make(&world, "hook").await;
@@ -206,7 +207,7 @@ async fn rules_that_change_while_others_write_are_exact(world: World) {
             let (world, begun, ended) = (world.clone(), begun.clone(), ended.clone());
             tokio::spawn(async move {
                 let mut between = BTreeMap::new();
-                // They leave no gap, and yet the rules change.
+                // The rules must get to change although the writers never pause.
                 while between.len() < 40 || ended.load(Ordering::SeqCst) <= 3 {
                     let least = ended.load(Ordering::SeqCst);
                     let key = format!("k{writer}");
@@ -237,13 +238,13 @@ async fn rules_that_change_while_others_write_are_exact(world: World) {
     }
 }
 
-/// A slow transaction that has its id early and its key late; a fast one that overtakes it on that
-/// key; and one that began between them and has not ended, above which nothing is shown. (Who completes
-/// an upload has an id before it waits for the upload, and then for the key.)
+/// A slow transaction gets its id early and locks its key late. A fast one overtakes it on that
+/// key. A third began between them and is still running, which hides all later ids. (A Complete
+/// gets its id before it waits for the upload, and then for the key.)
 async fn a_key_is_read_in_its_own_order(world: World) {
     world.bucket("b").await;
     if !world.is_postgres() {
-        // One writer: a transaction is numbered and has its locks at once.
+        // With a single writer, a transaction gets its number and its locks at the same time.
         for _ in 0..3 {
             world.put("b", "k", 1, "e").await;
         }
@@ -297,7 +298,7 @@ async fn a_key_is_read_in_its_own_order(world: World) {
     assert_eq!(of_key, [fast.sequence, slow.sequence]);
 }
 
-/// To complete an upload of one part.
+/// Builds the command that completes a new upload of one part.
 async fn complete(world: &World, key: &str) -> CompleteUpload {
     let upload = world.upload("b", key).await;
     let part = world.part("b", &upload, 1, 1).await;
@@ -322,7 +323,7 @@ async fn the_log_keeps_what_a_consumer_has_not_passed(world: World) {
 
     metadata.pass_changes(&fast, all[5].cursor).await.unwrap();
     metadata.pass_changes(&slow, all[2].cursor).await.unwrap();
-    // Going back is no going.
+    // Moving a cursor backwards has no effect.
     metadata.pass_changes(&slow, all[1].cursor).await.unwrap();
     assert!(trim(&world, BOUNDS, 3, 0).await.is_empty());
     assert_eq!(log(&world, 3).await, all[3..]);
@@ -341,13 +342,13 @@ async fn the_log_keeps_what_a_consumer_has_not_passed(world: World) {
     let present = metadata.notifications(bucket).await.unwrap();
     assert_eq!(present[0].id, "two");
 
-    // What comes next comes after.
+    // A new change sorts after the cursor.
     world.put("b", "after", 1, "e").await;
     world.changes_after(all[5].cursor, 1).await;
     let consumer = metadata.change_consumer(&slow).await.unwrap().unwrap();
     assert_eq!((consumer.cursor, consumer.skipped), (all[5].cursor, 0));
 
-    // Nobody reads: nobody needs.
+    // Without consumers, no row is retained.
     set(&world, "b", Vec::new()).await;
     for name in ["fast", "slow"] {
         assert_eq!(metadata.delete_webhook(name).await.unwrap(), None);
@@ -392,7 +393,7 @@ async fn a_log_that_is_too_long_or_too_old_is_cut_and_counted(world: World) {
     assert_eq!(found.skipped, 4);
 }
 
-/// All letters of a webhook, and those that are to be posted again.
+/// Counts a webhook's dead letters, and those requested for resending.
 async fn letters(world: &World, hook: &str) -> (u64, u64) {
     let count = world.metadata.dead_letter_count(hook).await.unwrap();
     (count.all, count.asked)
@@ -424,7 +425,7 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
     let metadata = &world.metadata;
     let hook = make(&world, "hook").await;
     let other = make(&world, "other").await;
-    // Two keys of a bucket, one of another bucket that is called the same as the first.
+    // Two keys in one bucket, and the first of these keys in another bucket.
     for (number, bucket, key) in [(1, 1, "a"), (2, 1, "a"), (3, 1, "b"), (4, 2, "a")] {
         let letter = letter_of(&hook, number, bucket, key);
         metadata.put_dead_letter(letter).await.unwrap();
@@ -466,7 +467,8 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
     let refused = || LetterEnd::Refused {
         reason: "still 400".to_owned(),
     };
-    // Asked for anew while it was posted: the refusal is of the asking before.
+    // The letter is requested again during its delivery. The refusal applies only to the earlier
+    // request.
     assert_eq!(ask(&[1]).await.unwrap(), 1);
     settle(&first, refused()).await;
     assert_eq!(next(start).await, Some((1, START_MS + 1)));
@@ -500,8 +502,8 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
     settle(&second, LetterEnd::Taken).await;
     settle(&second, refused()).await;
     assert_eq!(letters(&world, &hook).await, (3, 2));
-    // Put aside once more by a delivery that begins again before it: that is the same letter, and
-    // it is not asked for.
+    // A delivery that restarts from an earlier cursor parks the event again. It is the same letter,
+    // and is not requested for resending.
     let late = letter_of(&hook, 2, 1, "a");
     metadata.put_dead_letter(late.clone()).await.unwrap();
     metadata.put_dead_letter(late).await.unwrap();
@@ -521,7 +523,7 @@ async fn all_letters_are_asked_for_or_discarded_page_by_page(world: World) {
     let metadata = &world.metadata;
     let hook = make(&world, "hook").await;
     let other = make(&world, "other").await;
-    // More than one page, and exactly two.
+    // Exactly two pages.
     for number in 1..=1000 {
         let letter = letter_of(&hook, number, 1, "k");
         metadata.put_dead_letter(letter).await.unwrap();
@@ -595,7 +597,7 @@ async fn letters_and_messages_are_kept_until_they_are_dropped(world: World) {
     set(&world, "b", Vec::new()).await;
     assert_eq!(metadata.delete_webhook("hook").await.unwrap(), None);
     assert_eq!(letters(&world, &hook).await, (0, 0));
-    // And a versioned bucket's marker is under rules like anything else.
+    // The rules also apply to a delete marker in a versioned bucket.
     make(&world, "hook").await;
     metadata
         .set_versioning("b", Versioning::Enabled)

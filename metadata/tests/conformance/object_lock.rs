@@ -1,4 +1,4 @@
-//! Object lock: no path removes a locked version, and what can't be read is locked.
+//! Object Lock: no path removes a locked version, and an unreadable lock counts as locked.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ super::on_both! {
     retention_and_delete_at_once_never_both_win,
 }
 
-/// A day.
+/// A day in milliseconds.
 pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 
 pub(crate) async fn lockable(world: &World, default: Option<DefaultRetention>) -> Bucket {
@@ -117,7 +117,7 @@ fn is_locked<T: std::fmt::Debug>(outcome: Result<T, MetadataError>) {
     assert_matches!(outcome, Err(MetadataError::Locked));
 }
 
-/// Changes rows behind the metadata's back.
+/// Runs SQL directly on the database, bypassing the metadata layer.
 pub(crate) async fn sql(world: &World, statement: &str) {
     let statement = AssertSqlSafe(statement.to_owned());
     match &world.place {
@@ -196,13 +196,13 @@ async fn only_a_versioned_bucket_gets_object_lock(world: World) {
     set(Some(default)).await.unwrap();
     let bucket = world.metadata.bucket("b").await.unwrap();
     assert_eq!(bucket.object_lock, BucketLock::On(Some(default)));
-    // What was there before is not locked, but can be.
+    // Existing versions are not locked, but can be.
     let null = VersionId::null();
     let version = world.exact(&bucket, "before", &null).await.unwrap();
     assert_eq!(version.lock, VersionLock::default());
     hold(&world, "before", &null, true).await.unwrap();
     is_locked(remove(&world, "before", &null, Bypass::Governance).await);
-    // The default goes again, the lock does not.
+    // The default retention can be removed, but Object Lock stays on.
     set(None).await.unwrap();
     let bucket = world.metadata.bucket("b").await.unwrap();
     assert_eq!(bucket.object_lock, BucketLock::On(None));
@@ -230,7 +230,7 @@ async fn new_versions_get_what_they_ask_for_or_the_default(world: World) {
     let version = world.current(&bucket, "asked").await.unwrap();
     assert_eq!(version.lock, VersionLock::Known(asking.lock));
 
-    // A copy takes nothing of its source's lock.
+    // A copy does not inherit its source's lock.
     world.copy(&version, "b", "copy").await.unwrap();
     let copied = world.current(&bucket, "copy").await.unwrap();
     let only_default = LockState {
@@ -244,7 +244,8 @@ async fn new_versions_get_what_they_ask_for_or_the_default(world: World) {
     let copied = world.current(&bucket, "copy").await.unwrap();
     assert_eq!(copied.lock, VersionLock::Known(asking.lock));
 
-    // An upload's asked lock is kept for its object; the default is that of its completion.
+    // The lock requested for an upload applies to its object. The default retention counts from the
+    // completion.
     let upload = world.upload("b", "u").await;
     let part = world.part("b", &upload, 1, 5).await;
     let mut locked = super::world::create_of("b", "v");
@@ -288,14 +289,14 @@ async fn a_locked_version_goes_on_no_path(world: World) {
     is_locked(world.metadata.delete_object(expire).await);
     let not_empty = world.metadata.delete_bucket("b").await;
     assert_matches!(not_empty, Err(MetadataError::BucketNotEmpty));
-    // A marker may be laid on it, and be removed, and it may become an old version.
+    // A delete marker may be added and removed, and the locked version may become noncurrent.
     let marker = world.delete("b", "k").await.version_id.unwrap();
     remove(&world, "k", &marker, Bypass::No).await.unwrap();
     put(&world, "k").await;
     is_locked(remove(&world, "k", &id, Bypass::Governance).await);
 
-    // A bucket whose lock and versioning somebody has taken away behind our back: the null version
-    // that writes and deletes would replace is locked all the same.
+    // If a bucket's Object Lock and versioning were removed directly in the database, the null
+    // version that writes and deletes would replace is still locked.
     world
         .metadata
         .create_bucket("old", "standard", None)
@@ -326,7 +327,7 @@ async fn a_locked_version_goes_on_no_path(world: World) {
         assert_eq!(null.etag, "null");
         assert_eq!(world.slices(&null).await.len(), 1);
     }
-    // Its time comes for all paths alike.
+    // The lock expires for all paths at the same time.
     world.clock.set_ms(far.until_ms);
     world.put("old", "n", 1, "other").await;
     remove(&world, "k", &id, Bypass::No).await.unwrap();
@@ -368,7 +369,7 @@ async fn a_retention_only_grows(world: World) {
     set(at(compliance, 3), Bypass::No).await.unwrap();
     let version = world.exact(&bucket, "k", &id).await.unwrap();
     assert_eq!(retention_of(&version), at(compliance, 3));
-    // What is over holds nothing.
+    // An expired retention restricts nothing.
     world.clock.set_ms(START_MS + 3 * DAY_MS);
     set(at(governance, 4), Bypass::No).await.unwrap();
     set(None, Bypass::Governance).await.unwrap();
@@ -446,7 +447,7 @@ async fn what_can_not_be_read_is_locked(world: World) {
         sql(&world, mended).await;
         remove(&world, "k", &id, Bypass::No).await.unwrap();
     }
-    // A bucket whose own lock can't be read takes nothing and gives nothing away.
+    // A bucket with an unreadable lock configuration refuses both writes and version deletes.
     let id = put(&world, "k").await;
     sql(&world, "UPDATE buckets SET object_lock = '{\"default\":7}'").await;
     let bucket = world.metadata.bucket("b").await.unwrap();
@@ -473,7 +474,7 @@ async fn a_clock_that_goes_back_unlocks_nothing(world: World) {
     let id = put(&world, "k").await;
     world.clock.set_ms(START_MS - 100 * DAY_MS);
     is_locked(remove(&world, "k", &id, Bypass::Governance).await);
-    // The key's own time does not go back, and the default counts from that.
+    // The key's Last-Modified does not go back, and the default retention counts from it.
     let second = put(&world, "k").await;
     let version = world.exact(&bucket, "k", &second).await.unwrap();
     assert_eq!(
@@ -487,10 +488,10 @@ async fn a_clock_that_goes_back_unlocks_nothing(world: World) {
     remove(&world, "k", &second, Bypass::No).await.unwrap();
 }
 
-/// The retention stops before its COMMIT; the delete comes meanwhile and must see it.
+/// The retention change pauses before its COMMIT. A delete arrives meanwhile and must see it.
 async fn a_delete_waits_for_the_retention_that_came_first(world: World) {
     if !world.is_postgres() {
-        // SQLite's one writer puts whole commands in order: the next story has all there is.
+        // SQLite's single writer serializes whole commands, so the next test covers it.
         return;
     }
     lockable(&world, None).await;
@@ -548,10 +549,10 @@ async fn retention_and_delete_at_once_never_both_win(world: World) {
         let is_there = world.exact(&bucket, &key, &id).await.is_ok();
         for (n, outcome) in outcomes.iter().enumerate() {
             match (n % 3, outcome) {
-                // Whoever was told that it is locked was told the truth.
+                // If a lock was acknowledged, the version must still exist.
                 (0 | 1, Ok(())) => assert!(is_there, "round {round}"),
                 (0 | 1, Err(MetadataError::NoSuchVersion)) => assert!(!is_there),
-                // A delete of what is gone changes nothing and is fine.
+                // Deleting a version that is already gone succeeds and changes nothing.
                 (2, Ok(())) => assert!(!is_there, "round {round}"),
                 (2, Err(MetadataError::Locked)) => assert!(is_there),
                 other => panic!("{other:?}"),

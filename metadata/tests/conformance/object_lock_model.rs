@@ -1,7 +1,7 @@
-//! Random puts, deletes, retentions, holds and moves of the clock: a locked version never goes, and
-//! every answer is the one that a small model gives.
+//! Random PUTs, deletes, retentions, legal holds and clock changes: a locked version is never
+//! removed, and every result matches a small model.
 //!
-//! `HOLDFAST_SEED` says which seed is tried first.
+//! `HOLDFAST_SEED` sets the first seed.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -19,12 +19,12 @@ use super::world::{START_MS, World};
 
 super::on_both! { a_locked_version_never_goes }
 
-/// Steps of a run, and runs.
+/// Number of steps in a run.
 const STEPS: usize = 120;
-/// See [`STEPS`].
+/// Number of runs.
 const RUNS: u64 = 4;
 
-/// What ought to be there.
+/// The expected state.
 #[derive(Default)]
 struct Model {
     versions: BTreeMap<(String, VersionId), LockState>,
@@ -33,7 +33,7 @@ struct Model {
 }
 
 impl Model {
-    /// Written without a look at how the metadata decides it.
+    /// Whether a lock forbids removal. Written independently of the metadata's implementation.
     fn holds(&self, state: &LockState, bypass: Bypass) -> bool {
         let retained = match state.retention {
             Some(Retention {
@@ -155,7 +155,7 @@ async fn one_step(world: &World, bucket: &Bucket, model: &mut Model, random: &mu
             }
         }
         (7, Some((key, _))) => {
-            // Markers come and go, and touch nothing.
+            // Adding and removing a delete marker affects no version.
             let marker = world.delete("b", &key).await.version_id.unwrap();
             remove(world, &key, &marker, Bypass::No).await.unwrap();
         }

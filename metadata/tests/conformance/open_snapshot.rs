@@ -14,7 +14,7 @@ use super::world::{HOUR_MS, World, on_own_postgres, on_postgres_unjournalled};
 
 const PUTS: i64 = 400;
 
-/// One round of the workers that empty the queues.
+/// Runs one round of the workers that empty the queues.
 async fn work(world: &World, chain: &mut Chain) {
     let (metadata, bounds) = (
         &world.metadata,
@@ -30,7 +30,8 @@ async fn work(world: &World, chain: &mut Chain) {
     chain.step(0).await;
 }
 
-/// Sessions report their statistics when they end.
+/// Returns the number of entries read from `tables`. Ends the sessions first, because they report
+/// their statistics when they end.
 async fn entries_read(metadata: &Metadata, sql: &mut PgConnection, tables: &str) -> i64 {
     run(sql, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE application_name IN ('story', 'west') \
         AND datname = current_database()").await;
@@ -107,7 +108,7 @@ fn the_queues_do_not_read_dead_rows_again_and_miss_no_late_commit() {
     });
 }
 
-/// One round of scans of the queues that are ordered by time. Returns how many rows are due.
+/// Scans each time-ordered queue once, and returns the number of due rows.
 async fn scan_by_time(world: &World, west: &Metadata) -> usize {
     west.pending_queues().await.unwrap();
     west.review_fallbacks(100).await.unwrap();

@@ -1,6 +1,6 @@
-//! Paging through a table costs PostgreSQL a few rows for each entry, wherever the page begins, and a report costs no
-//! more than its limit. The rows are those that the server reads by its own statistics, which include the ones that it
-//! filters out.
+//! Paging through a table costs PostgreSQL a few rows per entry, wherever the page begins, and a
+//! report costs no more than its limit. Rows are counted by the server's own statistics, which
+//! include the rows that it filters out.
 //!
 //! A new paged query needs a line here, and its table needs rows in `paging/fill.sql`.
 
@@ -20,7 +20,8 @@ use super::postgres_server;
 use super::world::{Place, World, alone_on_postgres, region};
 
 const ROWS: usize = 2000;
-/// A query that starts each page at the table's beginning, or reads on to its end, reads 40 rows for each entry.
+/// At this page size, a query that scans from the table's start or to its end reads 40 rows per
+/// entry.
 const PAGE: usize = 25;
 
 #[test]
@@ -59,7 +60,7 @@ struct Meter {
     world: World,
     url: String,
     connection: PgConnection,
-    /// Of the next handle.
+    /// The region of the next handle.
     region: Region,
     /// The size of the next handle's pool.
     connections: u32,
@@ -82,7 +83,7 @@ impl Meter {
         }
     }
 
-    /// On a connection of its own, whose reads are reported before the next measurement.
+    /// Runs SQL on a separate connection, whose reads are reported before the next measurement.
     async fn sql(&self, sql: &str) {
         let mut connection = PgConnection::connect(&self.url).await.unwrap();
         let done = sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(&mut connection);
@@ -90,7 +91,7 @@ impl Meter {
         connection.close().await.unwrap();
     }
 
-    /// The result of `work`, and the rows that it read.
+    /// Returns the result of `work` and the number of rows that it read.
     async fn measure<T>(&mut self, work: impl AsyncFnOnce(&Metadata) -> T) -> (T, usize) {
         let (before, _) = self.statistics().await;
         let (mut config, clock) = (self.world.place.config("paging"), self.world.clock.clone());
@@ -103,12 +104,14 @@ impl Meter {
         (result, self.statistics().await.0 - before)
     }
 
-    /// `walk` goes through a table and returns the number of entries. Each may cost `most` rows.
+    /// Checks that each entry costs at most `most` rows. `walk` pages through a table and returns
+    /// the number of entries.
     async fn walk(&mut self, name: &str, most: usize, walk: impl AsyncFnOnce(&Metadata) -> usize) {
         let (_, blocks_before) = self.statistics().await;
         let (entries, rows) = self.measure(walk).await;
         let blocks = self.statistics().await.1 - blocks_before;
-        // Entries that an index scan skips are no rows. Without joins, its blocks show them.
+        // Index entries that a scan skips don't count as rows. In a query without joins, the number
+        // of blocks read reveals them.
         let skips_entries = rows < entries * 3 / 2 && blocks > entries;
         let result = format!("{name}: {rows} rows and {blocks} index blocks for {entries} entries");
         println!("{result}");
@@ -117,7 +120,7 @@ impl Meter {
         }
     }
 
-    /// The same for a query whose page begins after the last entry of the previous one.
+    /// Like `walk`, for a query whose page begins after the last entry of the previous page.
     async fn pages<T>(
         &mut self,
         name: &str,
@@ -137,7 +140,7 @@ impl Meter {
         self.walk(name, most, walk).await;
     }
 
-    /// The same for a step that returns how many entries it took from the front of a queue.
+    /// Like `walk`, for a step that returns how many entries it took from the front of a queue.
     async fn steps(&mut self, name: &str, most: usize, step: impl AsyncFn(&Metadata) -> usize) {
         let walk = async |metadata: &Metadata| {
             let mut entries = 0;
@@ -149,7 +152,8 @@ impl Meter {
         self.walk(name, most, walk).await;
     }
 
-    /// The rows and index blocks read in this database so far. A connection reports its counts when it ends.
+    /// Returns the rows and index blocks read in this database so far. A connection reports its
+    /// counts when it ends.
     async fn statistics(&mut self) -> (usize, usize) {
         const OTHERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
              AND backend_type = 'client backend' AND pid <> pg_backend_pid()";

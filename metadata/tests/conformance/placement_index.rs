@@ -1,4 +1,4 @@
-//! The placement index says what the placements and debts say, however far its updates have come.
+//! The placement index agrees with the placements and debts, however far its updates lag behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ super::on_both! {
     an_older_store_is_indexed_in_steps_and_read_meanwhile,
 }
 
-/// Blobs and bytes, by their drives in order, each with whether it has a debt.
+/// Blob and byte counts, keyed by the sorted drives, each with whether it has a debt.
 type Summary = BTreeMap<Vec<(Option<DriveId>, bool)>, (u64, u64)>;
 
 fn summary(sets: &[PlacementSet]) -> Summary {
@@ -36,7 +36,7 @@ fn summary(sets: &[PlacementSet]) -> Summary {
     summary
 }
 
-/// Each live blob as a set of its own, read without the index.
+/// Reads each live blob as a one-member set, without the index.
 async fn truth(world: &World) -> Vec<PlacementSet> {
     let damaged = world.metadata.owed_page(None, 10_000).await.unwrap();
     let mut debts: BTreeMap<BlobId, Vec<OwedFragment>> = damaged
@@ -187,7 +187,7 @@ async fn an_older_store_is_indexed_in_steps_and_read_meanwhile(world: World) {
         true => (4100, "decode(lpad(to_hex(n), 32, '0'), 'hex')", "''"),
         false => (2100, "unhex(printf('%032x', n))", "x''"),
     };
-    // As the migration leaves a store: placements that no trigger has seen.
+    // Simulate a freshly migrated store, with placements that no trigger has seen.
     let older = format!(
         "WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < {count}) \
          INSERT INTO blobs (blob_id, state, len, since_ms) SELECT {id}, 'live', 40, 0 FROM numbers; \
@@ -202,7 +202,7 @@ async fn an_older_store_is_indexed_in_steps_and_read_meanwhile(world: World) {
         count + 1
     );
     assert!(world.metadata.update_placement_index().await.unwrap());
-    // One blob that the backfill has passed changes, and one that it has not.
+    // Change one blob that the backfill has passed, and one that it has not.
     let all = world.metadata.placements_page(None, 10_000).await.unwrap();
     for placed in [&all[0], &all[count as usize]] {
         move_fragment(&world, placed, FragmentIndex(0), new).await;
@@ -217,7 +217,7 @@ async fn an_older_store_is_indexed_in_steps_and_read_meanwhile(world: World) {
     assert_matches(&world, new, 512).await;
 }
 
-/// The bytes of drive 256 occur in every set of drive 1, a byte further on.
+/// The bytes of drive number 256 occur in every set of drive 1, shifted by one byte.
 #[test]
 fn a_drive_is_not_found_across_two_numbers() {
     on_postgres(|world| async move {

@@ -1,4 +1,4 @@
-//! Policies: made once, changed one after another, kept while something follows them.
+//! Policies are created once, changed in sequence, and can't be deleted while in use.
 
 use std::assert_matches;
 use std::sync::Arc;

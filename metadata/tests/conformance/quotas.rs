@@ -1,4 +1,4 @@
-//! Quotas: what counts, what is refused, and how far writers at once may overshoot.
+//! Quotas: what counts, what is refused, and how far concurrent writers may overshoot.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -76,14 +76,14 @@ async fn a_quota_refuses_what_would_exceed_it(world: World) {
         world.current(&bucket, "one more").await,
         Err(MetadataError::NoSuchKey)
     );
-    // What goes makes room, and an overwrite counts by the difference.
+    // A delete frees quota, and an overwrite counts only the difference.
     put(&world, "a", 30).await.unwrap();
     is_over(put(&world, "b", 31).await, "bytes", 100);
     put(&world, "b", 30).await.unwrap();
     world.delete("b", "exactly").await;
     put(&world, "c", 40).await.unwrap();
     assert_eq!(stored(&world, &bucket).await, (4, 100));
-    // Without a quota there is none, and another bucket has none anyway.
+    // Removing the quota lifts the limit, and other buckets are unaffected.
     world.bucket("other").await;
     world.put("other", "k", 1_000_000, "e").await;
     set(&world, None, None).await;
@@ -119,14 +119,14 @@ async fn parts_of_open_uploads_count(world: World) {
     is_over(world.metadata.put_part(larger).await, "bytes", 100);
     let two = world.part("b", &upload, 2, 50).await;
     assert_eq!(stored(&world, &bucket).await, (0, 90));
-    // An aborted upload gives back what it had.
+    // An aborted upload frees its bytes.
     let other = world.upload("b", "gone").await;
     world.part("b", &other, 1, 10).await;
     assert_eq!(stored(&world, &bucket).await, (0, 100));
     let abort = world.metadata.abort_upload(bucket.id, b"gone", other.id);
     abort.await.unwrap();
     assert_eq!(stored(&world, &bucket).await, (0, 90));
-    // Completing adds no byte, even where the quota is full; a part that is not listed goes.
+    // Completing adds no bytes, even if the quota is full. An unlisted part is freed.
     world.part("b", &upload, 3, 10).await;
     set(&world, Some(1), Some(1)).await;
     let complete = complete_of("b", &upload, &[&one, &two]);
@@ -134,7 +134,7 @@ async fn parts_of_open_uploads_count(world: World) {
     assert_eq!(stored(&world, &bucket).await, (1, 90));
     let usage = world.metadata.bucket_usage(bucket.id).await.unwrap();
     assert_eq!((usage.versions, usage.bytes), (1, 90));
-    // But it adds an object.
+    // Completing does add an object.
     set(&world, None, Some(1)).await;
     let upload = world.upload("b", "another").await;
     let part = world.part("b", &upload, 1, 5).await;
@@ -157,7 +157,7 @@ async fn what_adds_nothing_is_never_refused(world: World) {
     put(&world, "k", 100).await.unwrap();
     put(&world, "l", 100).await.unwrap();
     set(&world, Some(10), Some(1)).await;
-    // Over its quota since it was set: what is there stays, and may become less.
+    // The bucket exceeds its new quota. Existing objects stay, and may shrink.
     put(&world, "k", 100).await.unwrap();
     put(&world, "k", 50).await.unwrap();
     is_over(put(&world, "k", 51).await, "bytes", 10);
@@ -191,8 +191,8 @@ async fn folding_changes_nothing(world: World) {
     put(&world, "x", 50).await.unwrap();
 }
 
-/// A writer stops before its COMMIT, and further ones of its process arrive one by one. On PostgreSQL, a writer of
-/// another process does not see any of them.
+/// A writer pauses before its COMMIT, and further writers of its process arrive one by one. On
+/// PostgreSQL, a writer in another process sees none of them.
 async fn writers_at_once_overshoot_by_what_is_under_way_at_most(world: World) {
     let bucket = bucket(&world, Some(100), None).await;
     put(&world, "before", 50).await.unwrap();

@@ -1,4 +1,5 @@
-//! Commands at once: exactly one wins where one must, and nothing is lost or kept in between.
+//! Concurrent commands: exactly one of several conflicting commands wins, and no data is lost or
+//! leaked.
 
 use std::assert_matches;
 use std::sync::Arc;

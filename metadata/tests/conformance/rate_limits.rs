@@ -1,4 +1,4 @@
-//! Rate limits: set, changed, listed in pages, and gone with what they are of.
+//! Rate limits are set, changed, listed in pages, and deleted with their bucket or key.
 
 use std::assert_matches;
 
@@ -109,7 +109,7 @@ async fn a_limit_goes_with_its_bucket_or_key(world: World) {
         named(RateLimited::Key, "b", limit(3, 4)),
     ];
     assert_eq!(all(&world).await, left);
-    // Whoever takes the name is not limited by it.
+    // A new bucket or key with the same name does not inherit the limit.
     world.bucket("b").await;
     key(&world, "c").await;
     assert_eq!(all(&world).await, left);
@@ -143,7 +143,7 @@ async fn limits_are_listed_in_pages(world: World) {
     assert_eq!(world.metadata.all_rate_limits().await.unwrap(), set_all);
 }
 
-/// Whichever comes first, no limit is left of a bucket or key that is gone.
+/// In either order, no limit outlives its bucket or key.
 async fn a_limit_set_while_its_bucket_is_deleted_does_not_outlive_it(world: World) {
     for _ in 0..10 {
         world.bucket("b").await;

@@ -1,5 +1,5 @@
-//! A leader in the east and its standby in the west: when the standby may answer, and which standbys
-//! commits must wait for.
+//! A leader in the east and its standby in the west: when the standby may serve reads, and which
+//! standbys commits must wait for.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::{far, postgres_server};
 
 const DATABASE: &str = "postgres";
 const HOUR: ReadMode = ReadMode::Bounded(Duration::from_secs(3600));
-/// How long something that must not happen is given to happen.
+/// How long a test waits to confirm that something does not happen.
 const A_WHILE: Duration = Duration::from_millis(500);
 
 fn on_a_pair(story: impl AsyncFnOnce(Arc<Pair>)) {
@@ -182,7 +182,8 @@ fn a_lagging_standby_serves_only_the_modes_that_it_meets() {
         let fresh = view(&west, ReadMode::Session, Some(second)).await;
         assert_eq!(read(&fresh.metadata).await, "2");
 
-        // A restart may take a standby back, so a view from before it answers nothing.
+        // A restart may roll a standby back, so a view from before the restart must not serve
+        // reads.
         pair.kill_leader();
         pair.stop_standby();
         until("it is missed", async || {

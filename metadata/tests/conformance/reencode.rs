@@ -1,6 +1,6 @@
-//! Re-encode: the walk meets every blob, a job is one worker's at a time, and a new generation is
-//! switched to only where the old one is still what it was. How all of this meets deletes, copies,
-//! repairs and sweeps is in `reencode_races.rs`.
+//! Re-encoding: the walk visits every blob, a job has one worker at a time, and a switch succeeds
+//! only if the old generation is unchanged. `reencode_races.rs` covers races with deletes, copies,
+//! repairs and sweeps.
 
 use std::assert_matches;
 
@@ -53,7 +53,7 @@ async fn walk(world: &World, bucket: &Bucket, prefix: &[u8], limit: usize) -> Ve
     }
 }
 
-/// `key:len` of what was met, in order; a part of an open upload with `+`.
+/// Formats the visited blobs as `key:len`, in order. Parts of open uploads get a `+`.
 fn shown(met: &[MetBlob]) -> Vec<String> {
     met.iter()
         .map(|met| {
@@ -229,7 +229,7 @@ async fn a_new_generation_takes_the_old_ones_place(world: World) {
     let met = walk(&world, &bucket, b"", 10).await;
     assert_eq!(met[0].made_by, 7, "the job does not move it again");
 
-    // The old fragments wait for the readers that may be on their way to them.
+    // The old fragments are kept for readers that may still use them.
     assert_eq!(world.metadata.stray_count().await.unwrap(), 6);
     let old = stray(blob, 0, 5, world.drives[5]);
     assert_eq!(judge(&world, &old).await, StrayVerdict::Kept);
@@ -270,7 +270,8 @@ async fn what_changed_meanwhile_is_not_switched(world: World) {
     world.clock.advance_ms(GRACE_MS);
     world.metadata.begin_sweep(blob, &region()).await.unwrap();
     assert_eq!(begin(&world, blob, 2, one).await, Begun::Gone, "it is dead");
-    // Every fragment that was ever written or meant is known: 6 old ones and 3 of the first try.
+    // Every fragment that was written or reserved is a stray: 6 old ones and 3 from the first
+    // attempt.
     assert_eq!(world.metadata.stray_count().await.unwrap(), 9);
 }
 
@@ -300,7 +301,7 @@ async fn a_doomed_fragment_is_never_switched_to(world: World) {
     let blob = blob_of(&world, "k").await;
     let to = world.drives[..3].to_vec();
     begin(&world, blob, 0, &to).await;
-    // The move takes longer than anybody would have thought.
+    // The move takes so long that its reservations expire.
     world.clock.advance_ms(GRACE_MS);
     let one = stray(blob, 1, 1, to[1]);
     assert_eq!(judge(&world, &one).await, StrayVerdict::Doomed);
@@ -340,7 +341,8 @@ async fn what_is_owed_goes_over_to_the_new_generation(world: World) {
     );
     assert_eq!(owed[0].owed[0].index, FragmentIndex(1));
     assert_eq!(owed[0].owed[0].meant, Some(to[1]));
-    // Both late writers may still land: the old one's fragment is a stray, the new one's is owed.
+    // Both late writes may still arrive. The old generation's fragment is a stray, and the new
+    // generation's has a debt.
     world.clock.advance_ms(2 * GRACE_MS);
     let late = stray(id, 0, 4, world.drives[4]);
     let owed = stray(id, 1, 1, to[1]);
@@ -373,7 +375,7 @@ async fn what_is_owed_goes_over_to_the_new_generation(world: World) {
     assert_eq!(judge(&world, &late).await, StrayVerdict::Doomed);
 }
 
-/// A backup that is restored knows nothing of the generations that came after it.
+/// A restored backup has no record of the generations that came after it.
 async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future(world: World) {
     world.bucket("b").await;
     let blob = blob_of(&world, "k").await;
@@ -412,7 +414,8 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
         assert_eq!(found, FoundVerdict::Noted, "{index}");
     }
     assert_eq!(find(7, 0, elsewhere).await.unwrap(), FoundVerdict::Known);
-    // It is never given out again, and goes only while all of the present one is there.
+    // That generation is never reused. Its fragment is deleted only while the current generation is
+    // complete.
     world.clock.advance_ms(2 * GRACE_MS);
     let lost = stray(blob, 7, 0, elsewhere);
     let debt = Debt {

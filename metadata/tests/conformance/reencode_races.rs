@@ -1,12 +1,12 @@
-//! Two re-encodes of one blob meet a repair, a copy, a delete, a sweep and a sweep of strays.
+//! Two re-encodes of one blob race with a repair, a copy, a delete, a sweep and a sweep of strays.
 //!
-//! A model of the drives says what lies where: it is written to after the metadata has allowed it,
-//! and deleted from after the metadata has ordered it. Whatever the order, a live blob's placement
-//! names only fragments that are there (but for those that are owed), and once everything is
-//! deleted nothing is left on any drive that the metadata does not know of.
+//! A model tracks the fragments on each drive. It gains a fragment after the metadata has allowed
+//! the write, and loses one after the metadata has ordered the deletion. In any order, a live
+//! blob's placement names only fragments that exist or have a debt. Once everything is deleted, no
+//! drive has a fragment that the metadata does not record.
 //!
-//! On PostgreSQL statement by statement, on both databases command by command (`stage.rs`). The clock
-//! of both sweeps is far ahead: no grace protects anything.
+//! PostgreSQL is interleaved by statement, and both databases by command (`stage.rs`). The clock of
+//! both sweeps is far ahead, so the grace period protects nothing.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -30,9 +30,9 @@ super::on_both! {
     commands_of_a_moving_blob_come_in_any_order,
 }
 
-/// Seeds tried in a test run at the granularity of statements; a soak tries as many as it likes.
+/// Number of seeds for statement interleaving in a normal run. A soak test can use more.
 const SEEDS: u64 = 80;
-/// The same at that of commands.
+/// Number of seeds for command interleaving.
 const COMMAND_SEEDS: u64 = 120;
 
 const ACTORS: [&str; 7] = [
@@ -53,7 +53,7 @@ struct Scene {
     key: String,
     source: Version,
     blob: BlobId,
-    /// A drive that had nothing of the blob at first.
+    /// A drive that initially has no fragment of the blob.
     seventh: DriveId,
     on_drives: Mutex<BTreeSet<Lying>>,
     outcomes: Mutex<Outcomes>,
@@ -75,7 +75,7 @@ impl Scene {
         world.put("b", &key, 100, "e").await;
         let source = world.current(&bucket, &key).await.unwrap();
         let placed = world.slices(&source).await.remove(0).blob;
-        // A garbage row is due for the sweeper that runs ahead.
+        // Leave a garbage row that is due by the sweeper's advanced clock.
         let passing = format!("passing-{name}");
         world.copy(&source, "b", &passing).await.unwrap();
         world.delete("b", &passing).await;
@@ -124,8 +124,8 @@ impl Scene {
     }
 }
 
-/// Gives a drive its number, in a transaction of its own that locks what everybody needs: before
-/// the story, by a debt of a blob that is not there.
+/// Assigns a drive its number before the test starts, by reporting a debt of a nonexistent blob.
+/// Numbering runs in a separate transaction, whose lock would block all actors.
 pub(super) async fn number(metadata: &Metadata, drive: DriveId) {
     let debt = Debt {
         fragment: FragmentId {
@@ -147,7 +147,7 @@ async fn act(actor: &str, drives: &[DriveId], metadata: &Metadata, scene: &Scene
             let to = [drives[0], drives[4], scene.seventh];
             shift(metadata, scene, cue, "copies:3", &to, None).await;
         }
-        // The last fragment is late, and lands after all.
+        // The last fragment is late, but arrives eventually.
         "move-narrower" => shift(metadata, scene, cue, "2+1/4096", &drives[3..], Some(2)).await,
         "repair" => mend(drives[2], metadata, scene, cue).await,
         "copy" => {
@@ -172,7 +172,7 @@ async fn act(actor: &str, drives: &[DriveId], metadata: &Metadata, scene: &Scene
     }
 }
 
-/// A re-encode: begin, write, switch, or abandon.
+/// Runs a re-encode: begin, write, and then switch or abandon.
 async fn shift(
     metadata: &Metadata,
     scene: &Scene,
@@ -183,7 +183,7 @@ async fn shift(
 ) {
     let targets = (0..).map(FragmentIndex).zip(to.iter().copied());
     cue.wait().await;
-    // The placement that it has read: whichever is current.
+    // Start from whichever placement is current.
     let slices = metadata.slices(scene.source.uid, 0..100).await.unwrap();
     let Some(read) = slices.into_iter().next() else {
         return;
@@ -231,7 +231,8 @@ async fn shift(
     }
 }
 
-/// A repair of the fragment that the first generation has lost: back to its drive.
+/// Repairs the fragment that the first generation has lost, by moving it from `drive` to the
+/// seventh drive.
 async fn mend(drive: DriveId, metadata: &Metadata, scene: &Scene, cue: &Cue) {
     let index = FragmentIndex(2);
     let reserve = ReserveTargets {
@@ -303,7 +304,7 @@ async fn sweep_strays(metadata: &Metadata, scene: &Scene, drive: DriveId, cue: &
     }
 }
 
-/// A live blob is where its one placement says.
+/// Checks that a live blob has one placement, and that its fragments are on those drives.
 async fn check(world: &World, scene: &Scene, seed: u64) {
     let placed = world.metadata.placements_page(None, 10_000).await.unwrap();
     let placed: Vec<_> = placed.iter().filter(|p| p.blob == scene.blob).collect();
@@ -337,7 +338,7 @@ async fn drain(world: &World, ahead: (&Metadata, &ManualClock), scene: &Scene, s
     }
     let free = Cue::none();
     sweep(ahead, scene, &free).await;
-    // The end of a sweep leaves strays where a late writer may still land.
+    // A finished sweep leaves strays wherever a late write may still arrive.
     clock.advance_ms(2 * HOUR_MS);
     for &drive in world.drives.iter().chain([&scene.seventh]) {
         sweep_strays(ahead, scene, drive, &free).await;
@@ -357,7 +358,7 @@ async fn drain(world: &World, ahead: (&Metadata, &ManualClock), scene: &Scene, s
     invariants::check(world).await;
 }
 
-/// Who takes part: fewer meet more closely.
+/// Chooses a random subset of the actors, because fewer actors interleave more tightly.
 fn cast(random: &mut StdRng) -> Vec<usize> {
     (0..ACTORS.len())
         .filter(|_| random.random_bool(0.7))

@@ -1,6 +1,6 @@
-//! Repairs: what is owed, drives reserved before they are written, debts settled only where the
-//! placement still says the same, strays deleted only where nothing needs them; and all of it met
-//! by deletes and sweeps in any order.
+//! Repairs: debts are listed, drives are reserved before they are written, debts are settled only
+//! if the placement is unchanged, and only unneeded strays are deleted. All of this holds with
+//! deletes and sweeps in any order.
 
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts, SweepOutcome};
 use holdfast_metadata::model::{Debt, DebtKind};
@@ -25,7 +25,7 @@ super::on_both! {
 
 const GRACE_MS: u64 = GARBAGE_GRACE.as_millis() as u64;
 
-/// A blob of key `key` that lost fragment 2 of drive 2.
+/// Writes an object and reports its fragment 2, on drive 2, as missing.
 async fn damaged(world: &World, key: &str) -> BlobId {
     let put = world.put_of("b", key, 100, "e");
     let blob = put.blob.clone().unwrap().id;
@@ -133,7 +133,7 @@ async fn owed_fragments_come_with_their_blob(world: World) {
     let mut found = Vec::new();
     let mut after = None;
     loop {
-        // The least that a page may be asked for: 96 rows, which is not a number of whole blobs.
+        // A small page limit that is not a multiple of a blob's debts.
         let page = world.metadata.owed_page(after, 97).await.unwrap();
         let Some(last) = page.last() else { break };
         after = Some(last.blob.blob);
@@ -275,7 +275,7 @@ async fn what_has_changed_since_is_not_settled(world: World) {
     );
     assert_eq!(drives_of(&world, blob).await[2], Some(old));
     assert_eq!(owed(&world).await.len(), 1, "it is owed still");
-    // Found well where it was: nothing was reserved, nothing moves.
+    // The fragment was found intact in place, so nothing was reserved and nothing moves.
     let settled = settle(&world, blob, Some(old), old).await;
     assert_eq!(settled, Settlement::Made(vec![true]));
     assert!(owed(&world).await.is_empty());
@@ -330,7 +330,7 @@ async fn a_doomed_stray_is_never_taken_in(world: World) {
     settle(&world, blob, Some(old), new).await;
     world.clock.advance_ms(GRACE_MS);
     assert_eq!(judge(&world, &stray(blob, old)).await, StrayVerdict::Doomed);
-    // The fragment is lost again, and the drive that had it first comes to mind.
+    // The fragment is lost again, and repair picks its original drive.
     let debt = Debt {
         fragment: FragmentId {
             blob,
@@ -366,8 +366,8 @@ async fn a_doomed_stray_is_never_taken_in(world: World) {
     );
 }
 
-/// The steps of a repair, of a delete and of the sweeps, each actor's in its own order, and all
-/// orders of all of them.
+/// Runs every interleaving of the steps of a repair, a delete and the sweeps. Each actor's own
+/// steps stay in order.
 async fn repair_delete_and_sweep_come_in_any_order(world: World) {
     const ACTORS: [usize; 4] = [2, 1, 2, 2];
     world.bucket("b").await;
@@ -379,7 +379,7 @@ async fn repair_delete_and_sweep_come_in_any_order(world: World) {
         let key = format!("k{number}");
         let blob = damaged(&world, &key).await;
         let (old, new) = (world.drives[2], DriveId::generate());
-        // What is on the two drives: a fragment that is deleted or never written is not.
+        // The drives that currently hold the fragment.
         let mut on_disk = std::collections::BTreeSet::from([old]);
         let mut done = [0_usize; 4];
         let mut verdict = None;
@@ -453,7 +453,7 @@ async fn repair_delete_and_sweep_come_in_any_order(world: World) {
     invariants::check(&world).await;
 }
 
-/// Deletes what is left, sweeps everything, and says what is still on a drive.
+/// Deletes the object, sweeps everything, and updates `on_disk`.
 async fn clear(
     world: &World,
     key: &str,
@@ -483,7 +483,7 @@ async fn clear(
     }
 }
 
-/// All orders in which actors that have so many steps left can take them.
+/// Collects all interleavings of actors that have `left` steps remaining.
 fn interleave(left: &mut Vec<usize>, so_far: &mut Vec<usize>, all: &mut Vec<Vec<usize>>) {
     if left.iter().all(|steps| *steps == 0) {
         all.push(so_far.clone());

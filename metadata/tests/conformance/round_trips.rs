@@ -1,7 +1,7 @@
-//! How many messages the operations of every minute send to the database, `BEGIN` and `COMMIT`
-//! included. To PostgreSQL each is a round trip, which may be 80 ms to another region; on SQLite each
-//! is a statement, for which the one writer has no more time than before. Before a write and
-//! a listing comes the gateway's own look at the bucket and its policy.
+//! Counts the messages that frequent operations send to the database, including `BEGIN` and
+//! `COMMIT`. On PostgreSQL each is a round trip, which may take 80 ms to another region. On SQLite
+//! each is a statement that occupies the single writer. Before a write or a listing, the gateway
+//! also looks up the bucket and its policy.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ super::on_both! {
     hot_operations_send_few_messages,
 }
 
-/// The most that each may send to PostgreSQL and to SQLite. Lower a bound when an operation gets
-/// cheaper.
+/// The maximum number of messages per operation, for PostgreSQL and for SQLite. Lower a bound when
+/// an operation gets cheaper.
 const MOST: [(&str, usize, usize); 16] = [
     ("PUT of a small object", 3, 15),
     ("PUT of a large object", 3, 15),
@@ -42,7 +42,7 @@ async fn hot_operations_send_few_messages(world: World) {
     let watch = Arc::new(Watch::default());
     let world = world.reopened(watch.clone()).await;
     let mut sent = Vec::new();
-    // What a new handle learns once is not an operation's.
+    // Warm up the handle, so that its one-time reads are not counted.
     world.put("b", "first", 1, "e").await;
     operations(&world, &watch, &mut sent).await;
     assert_eq!(sent.len(), MOST.len());
@@ -53,7 +53,7 @@ async fn hot_operations_send_few_messages(world: World) {
         } else {
             sqlite
         };
-        // One blob in a hundred, by its random id, is noted to be read again.
+        // One blob in a hundred, chosen by its random id, is recorded as a sample.
         let is_regular = |sql: &&String| !sql.starts_with("INSERT INTO samples");
         let count = messages.iter().filter(is_regular).count();
         assert!(
@@ -137,7 +137,8 @@ async fn operations(world: &World, watch: &Watch, sent: &mut Sent) {
     note("CompleteMultipartUpload");
 }
 
-/// What a write reads in its first message comes as text, whose form is a setting.
+/// A write's first message returns its results as text, whose format for bytes depends on a server
+/// setting.
 #[test]
 fn a_database_that_writes_bytes_in_another_way_is_read_all_the_same() {
     on_postgres(|world| async move {

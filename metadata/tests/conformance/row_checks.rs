@@ -1,8 +1,8 @@
-//! The checksum in a version's row: every command that writes or changes a version leaves it right,
-//! and a row that was altered is an error, not an answer.
+//! The checksum in a version's row: every command that writes or changes a version keeps it valid,
+//! and reading an altered row is an error.
 //!
-//! [`check`] is also what each story of this suite ends with, so whatever command a story plays is
-//! held to it, and on SQLite what comes back out of the journal as well.
+//! On SQLite, each journalled test of this suite ends with [`check`], on both the database and the
+//! rows restored from the journal. That covers every command that those tests run.
 
 use std::assert_matches;
 
@@ -25,7 +25,7 @@ super::on_both! {
     an_altered_slice_or_part_is_an_error,
 }
 
-/// Fails unless each version has a checksum in its row, and agrees with it.
+/// Fails unless each version's row has a matching checksum.
 pub(crate) async fn check(metadata: &Metadata) {
     let mut after = None;
     loop {
@@ -70,7 +70,7 @@ fn described() -> Attributes {
 async fn every_command_that_changes_a_version_leaves_its_row_right(world: World) {
     let bucket = lockable(&world, None).await;
     let metadata = &world.metadata;
-    // PutObject: plain, described, empty, locked.
+    // PutObject: plain, with attributes, empty, and locked.
     world.put("b", "plain", 10, "e").await;
     let mut put = world.put_of("b", "described", 20, "e");
     put.attributes = described();
@@ -114,7 +114,7 @@ async fn every_command_that_changes_a_version_leaves_its_row_right(world: World)
     hold(&world, "locked", &locked, false).await.unwrap();
     check(metadata).await;
 
-    // DeleteObject: a marker above, the marker gone again, a version gone.
+    // DeleteObject: add a delete marker, remove it again, and remove a version.
     let marker = world.delete("b", "plain").await.version_id.unwrap();
     check(metadata).await;
     world.delete_version("b", "plain", &marker).await;
@@ -123,7 +123,7 @@ async fn every_command_that_changes_a_version_leaves_its_row_right(world: World)
     assert_eq!(world.current(&bucket, "plain").await.unwrap().etag, "e");
     check(metadata).await;
 
-    // Null versions that replace one another, and are left behind when versions begin.
+    // Null versions that replace each other, and that stay when versioning is enabled.
     world.bucket("null").await;
     for etag in ["one", "two"] {
         world.put("null", "k", 5, etag).await;
@@ -135,7 +135,7 @@ async fn every_command_that_changes_a_version_leaves_its_row_right(world: World)
         check(metadata).await;
     }
 
-    // Lifecycle: dated by a walk, covered by a marker, removed.
+    // Lifecycle: scheduled by a walk, hidden by a delete marker, and removed.
     set_rules(metadata, "b", vec![expires(1), drops(1, 0)]).await;
     for _ in 0..3 {
         turn(metadata).await;
@@ -151,7 +151,7 @@ async fn every_command_that_changes_a_version_leaves_its_row_right(world: World)
     );
 }
 
-/// What a flipped bit can make of a row, column by column.
+/// Corruptions that a flipped bit can cause, column by column.
 const ALTERED: [&str; 8] = [
     "size = 144474",
     "etag = 'f'",
@@ -196,13 +196,13 @@ async fn an_altered_row_is_an_error_and_hides_no_other(world: World) {
         assert_eq!((right.size, right.attributes), (1_193_050, described()));
         let listed = world.list(query(&bucket, 100)).await.0;
         assert!(listed.contains(&other), "{altered}: {listed:?}");
-        // What is marked as a delete marker is in no listing of objects.
+        // A row that is flagged as a delete marker is not in object listings.
         assert_eq!(
             listed.contains(&key),
             *altered != "is_marker = 1",
             "{altered}"
         );
-        // It can be replaced, and then all is right again.
+        // Overwriting the object replaces the corrupt row.
         world.put("b", &key, 5, "new").await;
         assert_eq!(world.current(&bucket, &key).await.unwrap().etag, "new");
     }
@@ -219,7 +219,7 @@ async fn an_altered_row_is_made_right_by_nobody(world: World) {
     assert_matches!(refused, Err(MetadataError::Corrupt(_)));
     let refused = world.copy(&source, "b", "copy").await;
     assert_matches!(refused, Err(MetadataError::Corrupt(_)));
-    // Nor does lifecycle believe how old it is.
+    // Lifecycle does not trust an altered date either.
     set_rules(&world.metadata, "b", vec![expires(1)]).await;
     sql(&world, "UPDATE versions SET last_modified_ms = 1").await;
     for _ in 0..3 {
@@ -268,7 +268,8 @@ async fn an_altered_slice_or_part_is_an_error(world: World) {
     let complete = complete_of("b", &upload, &parts.iter().collect::<Vec<_>>());
     world.metadata.complete_upload(complete).await.unwrap();
     let version = world.current(&bucket, "k").await.unwrap();
-    // The middle one, and a range in its middle: no neighbour is read for its own sake.
+    // Alter the middle slice and read a range inside it, so that its neighbours are not part of the
+    // result.
     let range = 5000..5010;
     for altered in ["start = 4097", "start = 4608", "len = 4095", "len = 8192"] {
         let middle = "WHERE start > 0 AND start < 8000";

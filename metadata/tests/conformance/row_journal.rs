@@ -56,7 +56,7 @@ impl JournalStore for Files {
     }
 }
 
-/// The journal of one region, written only when a test asks.
+/// The journal of one region, written only on a test's request.
 pub(crate) struct Chain {
     metadata: Metadata,
     region: Region,
@@ -77,7 +77,7 @@ impl Chain {
         }
     }
 
-    /// With a finished walk.
+    /// Begins a chain and finishes its first walk.
     pub(crate) async fn begin(metadata: &Metadata, region: &str) -> Self {
         let mut chain = Self::new(metadata, region);
         while !chain.step(usize::MAX).await {}
@@ -129,7 +129,7 @@ impl Chain {
         loop {
             assert!(self.step(0).await, "the chain was interrupted");
             let original = info(&self.metadata).await;
-            // A command that a story left running may have committed after the segment.
+            // A command that a test left running may have committed after the segment.
             let journals = self.metadata.region_journals().await.unwrap();
             if journals
                 .iter()
@@ -368,11 +368,11 @@ fn a_truncation_that_includes_the_journals_records_is_a_restore_point() {
     on_postgres_unjournalled(|world| async move {
         let (metadata, mut sql) = (&world.metadata, connect(&world).await);
         let mut chain = Chain::begin(metadata, "west").await;
-        // It keeps the first truncation in the queue.
+        // This offline region keeps the first truncation in the queue.
         let _offline = Chain::begin(metadata, "east").await;
         run(&mut sql, "TRUNCATE webhooks CASCADE").await;
         while !chain.step(usize::MAX).await {}
-        // A point is named by its second.
+        // Restore points are named by the second, so wait for the next one.
         run(
             &mut sql,
             "INSERT INTO settings SELECT 'lost', '' FROM pg_sleep(1)",

@@ -17,7 +17,7 @@ async fn survey(files: &Files) -> Survey {
     Survey::take(files, vec![DriveId::generate()]).await
 }
 
-/// The restored database, and the warnings of the rebuild.
+/// Rebuilds and restores the database. Returns it with the rebuild's warnings.
 async fn recover(
     files: &Files,
     survey: Survey,
@@ -49,7 +49,7 @@ async fn recover(
     (World::moved(open(&database).await), progress.warnings())
 }
 
-/// The postmaster survives, and gives out the ids of the aborted transactions again.
+/// The postmaster survives, and reuses the ids of the aborted transactions.
 #[test]
 fn a_segment_from_before_a_backends_crash_is_not_confirmed() {
     on_own_postgres(|world, url| async move {

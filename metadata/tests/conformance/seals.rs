@@ -1,4 +1,5 @@
-//! Sealed blobs: slices count content, keys are wrapped anew and retired, and go with their blob.
+//! Sealed (encrypted) blobs: slices count plaintext bytes, data keys are rewrapped and deleted with
+//! their blob, and master keys are retired.
 
 use std::assert_matches;
 
@@ -97,7 +98,8 @@ async fn data_keys_move_from_key_to_key(world: World) {
     };
     let page: Vec<Rewrapped> = first.iter().map(rewrapped).collect();
     assert_eq!(metadata.rewrap(NEW, page.clone()).await.unwrap(), 3);
-    // Told again, after a lost reply: nothing is as it was read.
+    // A retry after a lost response changes nothing, because the rows no longer have the old master
+    // key.
     assert_eq!(metadata.rewrap(NEW, page).await.unwrap(), 0);
     let uses = metadata.master_keys().await.unwrap();
     let blobs = |key: &str| uses.iter().find(|used| used.key == key).unwrap().blobs;

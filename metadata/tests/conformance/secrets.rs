@@ -24,7 +24,7 @@ fn key(id: &str, description: &str) -> AccessKey {
     AccessKey::root(id, format!("secret of {id}"), description, 1)
 }
 
-/// Makes a new master key the one that wraps.
+/// Creates a master key and makes it the wrapping key.
 pub(crate) async fn rotate(metadata: &Metadata, keyring: &Keyring) -> String {
     let master = MasterKey::random(0);
     let id = master.id().to_string();

@@ -28,7 +28,7 @@ super::on_both! {
     a_sweep_sends_no_statement_for_each_blob,
 }
 
-/// Runs a story on one thread, where commands that are started together always form one set.
+/// Runs a test on one thread, where commands that are started together always form one set.
 fn in_sets<H: StatementHook>(hook: Arc<H>, story: impl AsyncFnOnce(&World, &H) + Send) {
     at_distance(Distance::Near, hook, story);
 }
@@ -161,7 +161,7 @@ fn a_refused_member_fails_alone_and_leaves_no_trace() {
                 "ok"
             ]
         );
-        // From afar, the server stops the message with the fenced write before its COMMIT.
+        // For a far gateway, the server aborts the message with the fenced write before its COMMIT.
         assert_eq!(
             sent(watch, "COMMIT"),
             1 + usize::from(distance == Distance::Far)

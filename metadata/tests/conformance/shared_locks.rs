@@ -1,5 +1,5 @@
-//! What requests for different keys share, on PostgreSQL: whoever changes it comes before or after each
-//! request that relies on it, and requests leave nothing in the rows that they share.
+//! State that requests for different keys share, on PostgreSQL. A change to it is ordered before or
+//! after each request that relies on it. Requests leave no trace in the shared rows.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use super::postgres_server;
 use super::seals::{OLD, admit, seal, sealed_put};
 use super::world::{HOUR_MS, Place, World, complete_of, copy_of, on_postgres, policy, region};
 
-/// Two processes, of which the second comes when the first stands before its COMMIT.
+/// Two processes. The second starts while the first is paused before its COMMIT.
 pub(super) struct Meeting {
     gate: Arc<Gate>,
     pub(super) first: Metadata,
@@ -45,13 +45,13 @@ impl Meeting {
         }
     }
 
-    /// Has the first stand before its next COMMIT.
+    /// Pauses the first process before its next COMMIT.
     fn hold(&self) {
         self.gate.reached.forget_permits(usize::MAX >> 4);
         self.gate.set(false);
     }
 
-    /// Lets the first go on as soon as the second waits for it; what both answer.
+    /// Resumes the first process as soon as the second waits for it. Returns both results.
     pub(super) async fn of<A: Send + 'static, B: Send + 'static>(
         &mut self,
         first: impl Future<Output = A> + Send + 'static,
@@ -88,7 +88,7 @@ pub(super) async fn waits(monitor: &mut PgConnection, application: &str) -> bool
     waiting > 0
 }
 
-/// A connection to the world's database that no hook sees.
+/// Opens a connection to the test's database that bypasses all hooks.
 pub(super) async fn monitor(world: &World) -> PgConnection {
     let Place::Postgres(database) = &world.place else {
         panic!("only PostgreSQL has more than one writer");
@@ -186,8 +186,8 @@ fn a_change_of_a_bucket_waits_for_the_writes_before_it() {
     });
 }
 
-/// A gateway that stands still in the middle of a write holds up who changes the bucket, and nobody else
-/// for long.
+/// A gateway that hangs in the middle of a write blocks changes to the bucket, but delays other
+/// requests only briefly.
 #[test]
 fn writes_do_not_wait_for_a_change_that_waits_for_a_frozen_process() {
     on_postgres(|world| async move {
@@ -313,7 +313,7 @@ fn the_bytes_of_a_source_stay_while_it_is_copied() {
     });
 }
 
-/// Objects of one blob each whose blobs share a lock: their keys.
+/// Writes single-blob objects until `how_many` of their blobs share a lock. Returns their keys.
 async fn of_one_lock(world: &World, bucket: &Bucket, how_many: usize) -> Vec<String> {
     let mut by_digit: BTreeMap<u8, Vec<String>> = BTreeMap::new();
     for number in 0.. {
@@ -366,7 +366,7 @@ fn a_sweeper_that_stands_still_delays_no_copy_and_the_next_one_deletes_no_copied
         meeting.gate.set(true);
         assert_matches!(swept.await.unwrap(), Ok(SweepOutcome::Dead(_)));
 
-        // The copy stands before its COMMIT, without the lock that it did not get.
+        // The copy is paused before its COMMIT, without the lock that it failed to get.
         world.delete("b", &keys[1]).await;
         world.clock.advance_ms(1000 * HOUR_MS);
         let sweeper = meeting.second.clone();
@@ -447,7 +447,7 @@ fn a_policy_is_deleted_before_an_upload_names_it_or_not_at_all() {
     });
 }
 
-/// Sessions of a process that stand still in a transaction.
+/// Counts a process's sessions that are idle in a transaction.
 async fn standing(monitor: &mut PgConnection, application: &str) -> i64 {
     sqlx::query_scalar(
         "SELECT COUNT(*) FROM pg_stat_activity WHERE datname = current_database() \
@@ -494,8 +494,8 @@ fn who_stands_still_with_a_lock_alone_loses_it_long_before_others_are_ended() {
     });
 }
 
-/// The number of the next list of transactions that lock one row. The server gives one out, and never
-/// has it again for long, whenever two lock a row at once.
+/// Returns the next multixact id. PostgreSQL uses one up whenever two transactions lock a row at
+/// once, and can't reuse it for a long time.
 async fn next_multixact(monitor: &mut PgConnection) -> String {
     sqlx::raw_sql("CHECKPOINT")
         .execute(&mut *monitor)
@@ -540,7 +540,7 @@ fn requests_at_once_leave_no_shared_lock_on_a_row() {
         // The PUTs of one process would share a transaction.
         let gateways = join_all((0..4).map(|_| world.handle("gateway", Some(gate.clone())))).await;
 
-        // Of each kind two, all of which stand before their COMMIT at once.
+        // Start two requests of each kind, and pause them all before their COMMIT.
         let reached = gate.reached.available_permits();
         gate.reached.forget_permits(reached);
         gate.set(false);
@@ -572,7 +572,7 @@ fn requests_at_once_leave_no_shared_lock_on_a_row() {
             .fetch_one(&mut monitor)
             .await
             .unwrap();
-            // PostgreSQL's table of locks has room for so many of each transaction.
+            // PostgreSQL's lock table is sized for this many locks per transaction.
             assert!(locks <= 64, "{locks} locks of one transaction");
             all.forget();
             gate.set(true);

@@ -143,7 +143,7 @@ async fn snapshot_names(world: &World, bucket: &Bucket) -> Vec<String> {
     snapshots.iter().map(|it| it.name.to_string()).collect()
 }
 
-/// Time passes in steps that the clock guard trusts.
+/// Advances the clock by a step that the clock guard trusts, and runs the workers.
 async fn pass(world: &World, ms: u64) {
     world.clock.advance_ms(ms);
     settle(world).await;
@@ -294,7 +294,7 @@ async fn a_full_history_refuses_new_objects_but_no_delete_and_no_restore(world: 
     };
     metadata.set_history("b", limit(200), None).await.unwrap();
     take(metadata, "b", "v1").await;
-    // Versions that no cut has don't count.
+    // Versions that belong to no cut don't count.
     for _ in 0..5 {
         world.put("b", "a", 100, "flood").await;
     }
@@ -356,7 +356,7 @@ async fn a_restore_skips_keys_that_are_written_meanwhile_and_can_be_undone(world
         Err(MetadataError::Conflict(_))
     );
     world.put("b", "a/raced", 1, "client").await;
-    // The job holds its cuts.
+    // The running restore keeps its cuts.
     metadata
         .delete_snapshots("b", vec![name("v1")])
         .await
@@ -420,7 +420,7 @@ async fn a_restore_deletes_first_to_make_room_in_the_quota(world: World) {
     assert_eq!((done.changes_done, done.changes_total), (2, Some(2)));
     assert_eq!(shown(metadata, "b", None).await, "doc=old");
 
-    // An object that gets smaller makes room too.
+    // An object that gets smaller also frees quota.
     for (size, etag, snapshot) in [([90, 10], "v2", true), ([10, 90], "new", false)] {
         world.put("b", "doc", size[0], etag).await;
         world.put("b", "z", size[1], etag).await;
@@ -646,7 +646,7 @@ async fn a_feed_has_the_changes_of_its_bucket_until_they_expire(world: World) {
         world.put(bucket, "k", 1, etag).await;
     }
     let (mut cursor, mut seen) = (start, Vec::new());
-    // A transaction of another test may hold the log back.
+    // A transaction of another test may delay the log.
     while seen.len() < 3 {
         let page = metadata.feed(&bucket, Some(cursor), 2).await.unwrap();
         seen.extend(page.changes.into_iter().map(|it| it.etag));

@@ -1,11 +1,12 @@
-//! A stage on which commands meet, one step at a time, in an order that a seed decides.
+//! A test scheduler that interleaves concurrent commands (*actors*) step by step, in an order that
+//! a seed decides.
 //!
-//! On PostgreSQL the steps are statements: each actor has a handle of its own whose hook stops
-//! before every statement until the scheduler lets it go on, and the scheduler knows from the
-//! server who of them waits for a lock. On either database they may be whole commands: then an
-//! actor waits for its cue before each.
+//! On PostgreSQL the steps can be statements. Each actor has its own handle, whose hook pauses
+//! before every statement until the scheduler releases it. The scheduler queries the server for the
+//! actors that wait for a lock. On either database the steps can be whole commands. An actor then
+//! waits for its cue before each command.
 //!
-//! `HOLDFAST_INTERLEAVINGS` says how many seeds are tried, `HOLDFAST_SEED` which is the first.
+//! `HOLDFAST_INTERLEAVINGS` sets the number of seeds, and `HOLDFAST_SEED` the first seed.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex};
@@ -25,24 +26,24 @@ use tokio::time::{Instant, timeout_at};
 use super::postgres_server;
 use super::world::{HOUR_MS, Place, START_MS, World, region};
 
-/// How often a seed leaves a command in its middle, and within how many statements.
+/// Number of times per seed that a command is preempted.
 const CHANGES: usize = 2;
-/// See [`CHANGES`]: about three commands' worth.
+/// Number of statements within which the [`CHANGES`] preemptions occur. About three commands.
 const STEPS: u32 = 40;
 
-/// How long an order of steps may take.
+/// Timeout for one interleaving.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// How long a statement may take before the server is asked whether it waits for a lock.
+/// How long a statement may take before the scheduler checks whether it waits for a lock.
 const SOON: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Not on the stage: goes on by itself.
+    /// Not controlled by the scheduler.
     Free,
-    /// Before a step.
+    /// Paused before a step.
     Stopped,
-    /// Under way in a step, or waiting for a lock in it.
+    /// Running a step, or waiting for a lock in it.
     Running,
     Done,
 }
@@ -51,7 +52,7 @@ enum State {
 struct Stops {
     state: Mutex<State>,
     go: Semaphore,
-    /// Tells the scheduler that somebody's state has changed.
+    /// Notifies the scheduler that an actor's state has changed.
     changed: Arc<Notify>,
 }
 
@@ -64,7 +65,7 @@ impl Stops {
         })
     }
 
-    /// Lets what has stopped take one more step.
+    /// Lets the paused actor take one more step.
     fn release(&self) {
         self.set(State::Running);
         self.go.add_permits(1);
@@ -86,7 +87,7 @@ impl Stops {
         }
     }
 
-    /// Plays a life on the stage to its end, whatever that is.
+    /// Spawns an actor's future, and marks the actor as done when it ends or panics.
     fn play(self: &Arc<Self>, life: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         struct End(Arc<Stops>);
         impl Drop for End {
@@ -111,7 +112,7 @@ impl StatementHook for Stops {
     }
 }
 
-/// What an actor waits for before each command where commands are the steps.
+/// The signal that an actor waits for before each command, when the steps are whole commands.
 #[derive(Clone)]
 pub(crate) struct Cue(Option<Arc<Stops>>);
 
@@ -130,19 +131,20 @@ impl Cue {
 
 type Actor = (&'static str, Arc<Stops>, Metadata);
 
-/// See the module: the stage of statements.
+/// The scheduler that interleaves statements.
 pub(crate) struct Stage {
     actors: Vec<Actor>,
     monitor: PgConnection,
     changed: Arc<Notify>,
-    /// The clock of actors that are called `sweep…`: no grace protects anything from them.
+    /// The clock of the actors named `sweep…`. It is far ahead, so every grace period has passed
+    /// for them.
     pub(crate) ahead: Arc<ManualClock>,
-    /// How often somebody waited for a lock.
+    /// Number of times an actor waited for a lock.
     pub(crate) waits: u64,
 }
 
 impl Stage {
-    /// Actors with a handle each on the world's database, which is PostgreSQL's.
+    /// Creates actors that each have a handle on the test's PostgreSQL database.
     pub(crate) async fn new(world: &World, names: &[&'static str]) -> Self {
         let Place::Postgres(database) = &world.place else {
             panic!("only PostgreSQL's statements interleave");
@@ -177,7 +179,7 @@ impl Stage {
         self.actors.iter().map(|(_, _, metadata)| metadata)
     }
 
-    /// Lets some actors act, one statement at a time, until all are done.
+    /// Runs the actors in `cast`, one statement at a time, until all are done.
     pub(crate) async fn play<L: Future<Output = ()> + Send + 'static>(
         &mut self,
         seed: u64,
@@ -199,15 +201,15 @@ impl Stage {
 
     async fn schedule(&mut self, seed: u64, random: &mut StdRng) {
         let deadline = Instant::now() + DEADLINE;
-        // The first of an order goes on, as far as it can; at a few random steps whoever is first
-        // then becomes the last, so that a command is left in its middle while others run from end
-        // to end. Source: Burckhardt et al., "A randomized scheduler with probabilistic guarantees
-        // of finding bugs" (2010).
+        // The first actor in `order` runs as far as it can. At a few random steps it moves to the
+        // end of the order, so that its command is interrupted while others run to completion.
+        // Source: Burckhardt et al., "A randomized scheduler with probabilistic guarantees of
+        // finding bugs" (2010).
         let mut order: Vec<usize> = (0..self.actors.len()).collect();
         order.shuffle(random);
         let changes = [(); CHANGES].map(|()| random.random_range(1..STEPS));
         let mut step = 0;
-        // Those that waited for a lock when they were last asked after.
+        // The actors that were waiting for a lock at the last check.
         let mut waiting: Vec<usize> = Vec::new();
         loop {
             assert!(Instant::now() < deadline, "seed {seed} hangs");
@@ -230,7 +232,7 @@ impl Stage {
                 if running.is_empty() {
                     return;
                 }
-                // All that are left wait for each other: the server will end that.
+                // The remaining actors are deadlocked, which the server will resolve.
                 tokio::time::sleep(SOON).await;
                 continue;
             }
@@ -265,7 +267,7 @@ impl Stage {
         }
     }
 
-    /// The actors that wait for a lock that somebody holds.
+    /// Returns the actors that wait for a lock held by another session.
     async fn blocked(&mut self) -> Vec<String> {
         sqlx::query_scalar(
             "SELECT application_name FROM pg_stat_activity \
@@ -278,7 +280,8 @@ impl Stage {
     }
 }
 
-/// Lets actors act on one handle, one command at a time; `turn` hears whose turn it is.
+/// Runs actors on one handle, one command at a time. `turn` is called with the name of each actor
+/// that gets a turn.
 pub(crate) async fn play_commands<L: Future<Output = ()> + Send + 'static>(
     seed: u64,
     random: &mut StdRng,
@@ -299,7 +302,7 @@ pub(crate) async fn play_commands<L: Future<Output = ()> + Send + 'static>(
         of.cloned().collect::<Vec<(&'static str, Arc<Stops>)>>()
     };
     loop {
-        // All others stand before theirs.
+        // Wait until every remaining actor is paused before its next command.
         while !in_state(State::Running).is_empty() {
             let moved = timeout_at(deadline, changed.notified()).await;
             assert!(moved.is_ok(), "seed {seed} hangs");
@@ -326,13 +329,15 @@ pub(crate) fn is_ahead(actor: &str) -> bool {
     actor.starts_with("sweep")
 }
 
-/// The seeds of one story. It continues past the planned ones until the story has seen each outcome that it is about.
+/// The seeds of one test. It continues past the planned seeds until the test has seen every outcome
+/// that it covers.
 pub(crate) struct Seeds {
     first: u64,
     planned: u64,
-    /// The story fails if an outcome is still missing after this many. `None` if the user chose the count.
+    /// The test fails if an outcome is still missing after this many seeds. `None` if the user
+    /// chose the count.
     limit: Option<u64>,
-    /// How many were handed out.
+    /// Number of seeds returned so far.
     pub(crate) count: u64,
 }
 
@@ -353,7 +358,7 @@ impl Seeds {
         }
     }
 
-    /// The next seed, given whether every outcome has occurred so far.
+    /// Returns the next seed. `is_covered` says whether every outcome has occurred so far.
     pub(crate) fn next(&mut self, is_covered: bool) -> Option<u64> {
         if self.count >= self.planned {
             let limit = self.limit.filter(|_| !is_covered)?;

@@ -108,7 +108,7 @@ async fn the_grace_begins_with_the_last_reference(world: World) {
     world.copy(&source, "b", "copy").await.unwrap();
     world.delete("b", "k").await;
     world.clock.advance_ms(GRACE_MS);
-    // The first reference's row is due, but somebody may still be reading through the second.
+    // The first reference's row is due, but a client may still be reading through the second.
     world.delete("b", "copy").await;
     assert_eq!(sweep(&world, blob).await, SweepOutcome::Referenced);
     world.clock.advance_ms(GRACE_MS - 1);
@@ -337,7 +337,7 @@ async fn placements_are_paged_in_the_order_of_blobs(world: World) {
     }
 }
 
-/// Background work goes by these pages: what stands behind damage does not wait for it.
+/// Background work uses these pages, so a corrupt placement must not block the blobs after it.
 #[test]
 fn a_walk_passes_placements_that_cannot_be_read_and_says_so() {
     runtime().block_on(async {
@@ -365,7 +365,7 @@ fn a_walk_passes_placements_that_cannot_be_read_and_says_so() {
         assert_eq!(found, [all[0].clone(), all[5].clone()]);
         let behind: Vec<BlobId> = all[1..5].iter().map(|placed| placed.blob).collect();
         assert_eq!((hidden, walk.unreadable()), (behind, 4));
-        // Whether a drive is empty can't be known.
+        // It is then unknown whether a drive is empty.
         let counted = world.metadata.placed_on(world.drives[0]).await;
         assert_matches!(counted, Err(MetadataError::Corrupt(_)));
     });

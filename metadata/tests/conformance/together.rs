@@ -1,4 +1,5 @@
-//! Who may use a PostgreSQL database at once: one server alone, or the processes of a cluster.
+//! Concurrent use of a PostgreSQL database: either one server exclusively, or the processes of a
+//! cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +45,8 @@ fn who_was_overtaken_is_told_and_does_nothing_more() {
             sqlx::PgConnection::connect(&url).await.unwrap(),
             sqlx::PgConnection::connect(&url).await.unwrap(),
         );
-        // It waits in line, and so has the lock before its holder can take it again.
+        // This session queues for the lock, so it gets the lock before the holder can take it
+        // again.
         let waits = tokio::spawn(async move {
             let wait = sqlx::raw_sql("SELECT pg_advisory_lock(7525352680829580148)");
             wait.execute(&mut other).await.unwrap();
@@ -90,7 +92,7 @@ const BACK_TO_SCHEMA_11: &str = "\
     DROP COLUMN root_fingerprint; \
     UPDATE meta SET value = '11' WHERE name = 'schema_version'";
 
-/// From schema 11 to the last one before the locks changed.
+/// Downgrades from schema 11 to the last schema before the locks changed.
 const BACK_TO_SCHEMA_3: &str = "DROP TABLE regions, owed_copies, region_searches, lost_blobs, \
     fallbacks, regions_down, missed_objectives, group_writes; \
     ALTER TABLE buckets DROP COLUMN regions, DROP COLUMN replication; \
@@ -99,7 +101,7 @@ const BACK_TO_SCHEMA_3: &str = "DROP TABLE regions, owed_copies, region_searches
     DROP TABLE drive_marks; ALTER TABLE processes DROP COLUMN reads; \
     UPDATE meta SET value = '3' WHERE name = 'schema_version'";
 
-/// Waits until another session waits for a lock on this table.
+/// Returns SQL that waits until another session waits for a lock on this table.
 fn until_awaited(table: &str) -> String {
     format!(
         "DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted \
@@ -109,8 +111,8 @@ fn until_awaited(table: &str) -> String {
     )
 }
 
-/// Migrates from schema 11 beside other transactions. Each has run its first statements before, and runs the others
-/// meanwhile.
+/// Migrates from schema 11 while other transactions are open. Each runs its first statements before
+/// the migration, and the rest during it.
 async fn migrate_beside(world: World, transactions: Vec<(&str, String)>) {
     let Place::Postgres(database) = &world.place else {
         return;
@@ -146,12 +148,13 @@ fn a_migration_lets_a_running_write_finish() {
 #[test]
 fn a_migration_starts_again_after_a_deadlock() {
     on_postgres_unjournalled(|world| {
-        // It leaves the search for deadlocks to the migration.
+        // This reader leaves deadlock detection to the migration.
         let reader = (
             "SET deadlock_timeout = '1h'; SELECT FROM access_keys",
             format!("{}; SELECT FROM buckets", until_awaited("changes")),
         );
-        // It holds the migration between the reader's two tables, until the reader waits.
+        // This transaction blocks the migration between the reader's two tables, until the reader
+        // waits.
         let brake = (
             "SELECT FROM changes",
             format!("{}; {}", until_awaited("changes"), until_awaited("buckets")),

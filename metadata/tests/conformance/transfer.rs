@@ -1,5 +1,5 @@
-//! The metadata moves from one kind of database to the other and back: every row is there, and whoever
-//! reads the change log goes on where it was.
+//! The metadata moves from one kind of database to the other and back. All rows are preserved, and
+//! change log consumers continue at the same position.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ fn transfer(on_drives: u64) -> Transfer {
     }
 }
 
-/// All tables but those that say where a database is in time.
+/// Returns the digests of all tables except those in `but_for`.
 async fn rows(metadata: &Metadata, but_for: &[&str]) -> BTreeMap<String, (u64, u64)> {
     let mut content = content(metadata).await;
     content.retain(|name, _| !but_for.contains(&name.as_str()));
@@ -72,7 +72,7 @@ async fn consumer(metadata: &Metadata, name: &str) -> String {
     webhook_consumer(name, metadata.create_webhook(webhook).await.unwrap())
 }
 
-/// What a reader of the log has still to see: keys and their sequences, in order.
+/// Returns the keys and sequences that a consumer has not read yet, in order.
 async fn ahead(world: &World, consumer: &str, count: usize) -> Vec<(Vec<u8>, u64)> {
     let at = world.metadata.change_consumer(consumer).await.unwrap();
     let changes = world.changes_after(at.unwrap().cursor, count).await;
@@ -90,7 +90,7 @@ async fn sql(url: &str, statement: &'static str) {
 }
 
 const ELSEWHERE: [&str; 2] = ["meta", "worker_leases"];
-/// What names a place in the log, which has other numbers in another database.
+/// The tables with positions, mostly in the change log, that differ between the databases.
 const LOG: [&str; 6] = [
     "meta",
     "worker_leases",
@@ -121,7 +121,7 @@ fn it_moves_to_postgres_and_back_row_by_row_and_no_reader_loses_its_place() {
         let url = server.url(&server.database().await, "moved");
         let copied = into_postgres(&here.metadata, &url, &transfer(4)).await.unwrap();
         assert_eq!(copied.epoch, 5, "above all that the drives know");
-        // As after a move that was cut before the store had the copy.
+        // Simulate a move that was interrupted before the store switched to the copy.
         store.put(10).await;
         let before = {
             into_postgres(&here.metadata, &url, &transfer(4)).await.unwrap();
@@ -139,7 +139,8 @@ fn it_moves_to_postgres_and_back_row_by_row_and_no_reader_loses_its_place() {
         assert_eq!(lease(&there.metadata).await, generation + 1);
         assert_eq!(ahead(&there, &reader, 7).await[..6], unseen);
 
-        // Changes go on there, and a transaction may end after one that began later.
+        // Write more changes there, and simulate a transaction that ends after one that began
+        // later.
         for number in 11..16 {
             there.put("b", &format!("key {number}"), 1, "etag").await;
         }
@@ -154,7 +155,7 @@ fn it_moves_to_postgres_and_back_row_by_row_and_no_reader_loses_its_place() {
         assert!(log[15].cursor.number < log[12].cursor.number, "{log:?}");
         there.metadata.pass_changes(&reader, log[12].cursor).await.unwrap();
         let late = consumer(&there.metadata, "late").await;
-        // It may begin earlier, where somebody else's transaction goes on.
+        // A new consumer may start earlier if another test's transaction is still running.
         there.metadata.pass_changes(&late, log[15].cursor).await.unwrap();
         let unseen = ahead(&there, &reader, 3).await;
         let before = rows(&there.metadata, &LOG).await;
@@ -179,7 +180,8 @@ fn it_moves_to_postgres_and_back_row_by_row_and_no_reader_loses_its_place() {
     });
 }
 
-/// What a store has left can't be used any more, and its database can be moved into again.
+/// Checks that the tables that a store has left can't be used, and that the database accepts
+/// another move.
 async fn leave(url: &str, file: &Path) {
     let metadata = opened(&format!("sqlite:{}", file.display())).await;
     let left = |epoch, value| Left {

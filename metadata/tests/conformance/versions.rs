@@ -1,4 +1,5 @@
-//! Versions: enabled and suspended buckets, markers, what becomes current.
+//! Versions: buckets with versioning enabled or suspended, delete markers, and which version
+//! becomes current.
 
 use std::assert_matches;
 
@@ -161,7 +162,7 @@ async fn suspended_buckets_replace_the_null_version_only(world: World) {
         .set_versioning("b", Versioning::Suspended)
         .await
         .unwrap();
-    // The null version is an old one now, and is replaced all the same.
+    // The null version is noncurrent now, and is still replaced.
     world.put("b", "k", 5, "null three").await;
     assert_eq!(
         world.list_versions(query(&bucket, 10)).await.0,

@@ -1,5 +1,5 @@
-//! What a story has: metadata over an empty database of either kind, a clock that stands still, and
-//! short words for what it does.
+//! The fixture of each test (a *story*): metadata on an empty database of either kind, a manual
+//! clock, and helpers for common operations.
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -25,19 +25,19 @@ use uuid::Uuid;
 use super::row_journal::Chain;
 use super::{journal, postgres_server};
 
-/// When stories begin.
+/// The time at which tests begin.
 pub(crate) const START_MS: u64 = 1_800_000_000_000;
 
-/// An hour.
+/// An hour in milliseconds.
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 
-/// Where a story's metadata is.
+/// The location of a test's database.
 pub(crate) enum Place {
     Sqlite(Arc<tempfile::TempDir>),
     Postgres(String),
 }
 
-/// See the module.
+/// A test's metadata, clock and drives.
 pub(crate) struct World {
     pub(crate) metadata: Metadata,
     pub(crate) clock: Arc<ManualClock>,
@@ -57,7 +57,7 @@ fn runtime() -> tokio::runtime::Runtime {
         .unwrap()
 }
 
-/// Tells a story over SQLite, with a journal, from which all of it must come back afterwards.
+/// Runs a test on SQLite with a journal. Afterwards, the journal must restore the whole database.
 pub(crate) fn on_sqlite<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) {
     runtime().block_on(async {
         let folder = Arc::new(tempfile::tempdir().unwrap());
@@ -70,10 +70,11 @@ pub(crate) fn on_sqlite<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) 
     });
 }
 
-/// Tells a story over PostgreSQL, if there is one. Its journal must rebuild the database afterwards.
+/// Runs a test on PostgreSQL, if a server is available. Afterwards, the journal must rebuild the
+/// database.
 pub(crate) fn on_postgres<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) {
     on_postgres_unjournalled(|world| async move {
-        // The journal of the story's own region would delay its deletions.
+        // A journal in the test's own region would delay its deletions.
         let chain = Chain::begin(&world.metadata, "witness").await;
         let (config, clock) = (world.place.config("journal"), world.clock.clone());
         story(world).await;
@@ -82,7 +83,7 @@ pub(crate) fn on_postgres<F: Future<Output = ()>>(story: impl FnOnce(World) -> F
     });
 }
 
-/// The same for a story that has journals of its own, or leaves the database unusable.
+/// Like `on_postgres`, for a test that has its own journals or leaves the database unusable.
 pub(crate) fn on_postgres_unjournalled<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) {
     let Some(server) = postgres_server::server() else {
         return;
@@ -97,7 +98,7 @@ pub(crate) fn on_postgres_unjournalled<F: Future<Output = ()>>(story: impl FnOnc
 /// A database with the schema and no data. Copying it takes a fraction of the time of the migrations.
 fn postgres_template(server: &postgres_server::Server) -> &'static str {
     static TEMPLATE: OnceLock<String> = OnceLock::new();
-    // Its runtime ends here, which closes every connection to it.
+    // The runtime is dropped here, which closes every connection to the template.
     TEMPLATE.get_or_init(|| {
         runtime().block_on(async {
             let name = server.database().await;
@@ -113,7 +114,7 @@ fn postgres_template(server: &postgres_server::Server) -> &'static str {
     })
 }
 
-/// The same on a server that no other test uses. Only one test may call this.
+/// Runs a test on a PostgreSQL server that no other test uses. Only one test may call this.
 pub(crate) fn alone_on_postgres<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) {
     if postgres_server::server().is_some() {
         let place = Place::Postgres(postgres_server::ALONE.to_owned());
@@ -121,7 +122,7 @@ pub(crate) fn alone_on_postgres<F: Future<Output = ()>>(story: impl FnOnce(World
     }
 }
 
-/// The same on a new server. The story also gets its URL.
+/// Runs a test on a new PostgreSQL server, and passes it the server's URL.
 pub(crate) fn on_own_postgres<F: Future<Output = ()>>(story: impl FnOnce(World, String) -> F) {
     let Some(server) = holdfast_test_support::postgres::Server::start() else {
         return postgres_server::skipped();
@@ -140,7 +141,8 @@ pub(crate) fn on_own_postgres<F: Future<Output = ()>>(story: impl FnOnce(World, 
     });
 }
 
-/// What holds back readers of change logs: the transactions with the lowest ids, in any database.
+/// Describes the transactions with the lowest ids in any database, which delay readers of the
+/// change log.
 async fn oldest_transactions() -> Vec<String> {
     let Some(server) = postgres_server::server() else {
         return Vec::new();
@@ -190,14 +192,14 @@ impl World {
         world
     }
 
-    /// The same words for metadata that somebody else has opened.
+    /// Wraps metadata that was opened elsewhere.
     pub(crate) async fn around(metadata: Metadata) -> Self {
         let world = Self::moved(metadata);
         world.number_drives().await;
         world
     }
 
-    /// The same for metadata that has moved, with nothing new in it yet. Its writes are on new drives.
+    /// Wraps metadata that has moved, without writing to it. Later writes use new drives.
     pub(crate) fn moved(metadata: Metadata) -> Self {
         Self {
             metadata,
@@ -207,8 +209,8 @@ impl World {
         }
     }
 
-    /// Gives the drives their numbers, which happens in a transaction of its own that most stories
-    /// do not want to see: by reporting debts of a blob that is not there.
+    /// Assigns the drives their numbers, by reporting debts of a nonexistent blob. Numbering runs
+    /// in a separate transaction, which would disturb most tests.
     async fn number_drives(&self) {
         let debts = self.drives.iter().map(|drive| Debt {
             fragment: FragmentId {
@@ -233,7 +235,7 @@ impl World {
         self
     }
 
-    /// The same with a gate, which is open so far.
+    /// Reopens the metadata with a gate, which starts open.
     pub(crate) async fn reopened_gated(self, gate: &Arc<super::hooks::Gate>) -> Self {
         gate.set(true);
         let world = self.reopened(gate.clone()).await;
@@ -255,8 +257,8 @@ impl World {
             .unwrap()
     }
 
-    /// The change log after a cursor, when it shows `count` changes: a transaction anywhere on the
-    /// server may hold back what a reader may see.
+    /// Returns the change log after a cursor, once it shows `count` changes. Any transaction on the
+    /// server may delay what a reader sees.
     pub(crate) async fn changes_after(&self, cursor: ChangeCursor, count: usize) -> Vec<Change> {
         let is_whole = |found: &[Change]| {
             assert!(found.len() <= count, "{} rows of {count}", found.len());
@@ -265,7 +267,7 @@ impl World {
         self.changes_until(cursor, is_whole).await
     }
 
-    /// The whole change log, as soon as it shows a change of `key`.
+    /// Returns the whole change log, as soon as it shows a change of `key`.
     pub(crate) async fn changes_with(&self, key: &str) -> Vec<Change> {
         let has_key = |found: &[Change]| found.iter().any(|one| one.key == key.as_bytes());
         self.changes_until(ChangeCursor::default(), has_key).await
@@ -441,7 +443,7 @@ impl World {
             .unwrap()
     }
 
-    /// A page of keys, common prefixes with a `*` behind them.
+    /// Lists a page of keys. Common prefixes end with `*`.
     pub(crate) async fn list(&self, query: ListQuery) -> (Vec<String>, bool) {
         shown(&self.metadata.list_objects(&query).await.unwrap())
     }
@@ -451,8 +453,8 @@ impl World {
     }
 }
 
-/// What a page shows: `key`, `key@sequence` for old versions, `key@sequence!` for markers,
-/// `prefix*`.
+/// Formats a page's entries: `key`, `key@sequence` for noncurrent versions, `key@sequence!` for
+/// delete markers, and `prefix*`.
 pub(crate) fn shown(page: &ListPage) -> (Vec<String>, bool) {
     let show = |entry: &ListEntry| match entry {
         ListEntry::CommonPrefix(prefix) => format!("{}*", String::from_utf8_lossy(prefix)),
@@ -562,7 +564,7 @@ fn etags(etag: &str) -> EtagSet {
     }
 }
 
-/// A new id that nothing has.
+/// Returns an id that is not in use.
 pub(crate) fn nobody() -> Uuid {
     Uuid::now_v7()
 }

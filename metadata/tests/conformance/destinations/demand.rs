@@ -1,4 +1,5 @@
-//! Copies on demand protect nothing, are never the last bytes to be dropped, and become full copies when needed.
+//! Copies on demand don't count as protection, are never dropped if they are the last copy, and
+//! become full copies when needed.
 
 use holdfast_metadata::model::VersionSelector;
 use holdfast_metadata::regions::demand::{DemandRule, ReadCount, ReadReport};
@@ -10,7 +11,7 @@ use crate::world::{World, on_postgres, region};
 
 const BUDGET_BYTES: u64 = 250;
 
-/// Bucket `b`, of which the west gets copies on demand.
+/// Creates bucket `b`, for which `west` gets copies on demand.
 pub(super) async fn demanded_bucket(world: &World) -> West {
     world.bucket("b").await;
     let mut policy = world.metadata.policy("standard").await.unwrap().unwrap();
@@ -46,7 +47,7 @@ impl West {
         dropped.await.unwrap() == 1
     }
 
-    /// Bytes in use, and pending copies.
+    /// Returns the bytes in use and the number of pending copies.
     pub(super) async fn usage(&self) -> (u64, u64) {
         self.0.release_ended_copies(10).await.unwrap();
         let usage = &self.0.demand_usage().await.unwrap()[0];
@@ -111,7 +112,7 @@ fn a_copy_on_demand_stays_while_it_may_be_the_last_and_outlives_its_source_regio
         let cold = copies.demand(&world, "cold").await;
         assert!(!copies.drops(cold).await, "it is pending");
         copies.receive(&world, "cold").await;
-        // Damage to such a copy is no replication lag, and does not keep it.
+        // Damage to a copy on demand is not replication lag, and does not prevent dropping it.
         copies.lose_fragments("cold", 3).await;
         assert_eq!(
             (copies.lag().await, copies.pending().await.len()),

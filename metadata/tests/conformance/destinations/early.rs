@@ -1,4 +1,4 @@
-//! The parts of an open upload travel at once, and count as lag only from Complete.
+//! The parts of an open upload are copied immediately, but count as lag only after Complete.
 
 use holdfast_metadata::regions::Replication;
 use holdfast_metadata::regions::copying::is_early_queue;

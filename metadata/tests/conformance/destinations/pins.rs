@@ -19,7 +19,7 @@ fn key(prefix: &str, name: &str) -> PinKey {
 }
 
 impl West {
-    /// Does the copy worker's steps on all pins, and returns the blobs that it has queued.
+    /// Runs the copy worker's steps on all pins, and returns the blobs that were queued.
     async fn step_pins(&self) -> Vec<BlobId> {
         let mut queued = Vec::new();
         for mut job in self.0.pin_jobs().await.unwrap() {
@@ -98,7 +98,7 @@ fn a_renewal_adds_newer_objects_and_a_release_cancels_pending_copies() {
         world.put("b", "1", 100, "e").await;
         other.0.create_pin(key("", ""), 60).await.unwrap();
         other.step_pins().await;
-        // A deleted object is not waited for, and not reported as there.
+        // A deleted object is neither waited for nor reported as present.
         world.delete("b", "1").await;
         other.step_pins().await;
         other.step_pins().await;
@@ -182,7 +182,7 @@ fn a_pin_is_not_ready_while_a_copy_is_damaged() {
             other.step_pins().await;
             assert_eq!(other.first_pin().await, (PinState::Ready, 100, 100));
 
-            // Nothing is left to wait for.
+            // With all copies damaged, there is nothing left to wait for.
             West::damage(&world, true).await;
             assert_eq!(other.first_pin().await, (PinState::Lost, 0, 100));
             other.0.create_pin(key("set/", ""), 60).await.unwrap();

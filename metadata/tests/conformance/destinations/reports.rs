@@ -1,4 +1,4 @@
-//! What is reported and decided about copies in regions, compared with what the regions hold.
+//! Reports and decisions about copies in regions must match the data that the regions hold.
 
 use std::assert_matches;
 
@@ -18,7 +18,7 @@ use crate::world::{HOUR_MS, START_MS, World, complete_of, on_postgres, policy, r
 
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Bucket `b`, whose objects are to be in the west within a minute.
+/// Creates bucket `b`, whose objects must reach `west` within a minute.
 async fn copied_bucket(world: &World) -> West {
     world.bucket("b").await;
     copy_west(world, Vec::new(), Some(60)).await;
@@ -30,7 +30,7 @@ impl West {
         self.0.lags().await.unwrap().owed.pop()
     }
 
-    /// Goes through the backlog as the copier does: forgets what is not needed, and returns the rest.
+    /// Processes the backlog like the copy worker: cancels unneeded copies and returns the rest.
     async fn wanted(&self) -> Vec<OwedCopy> {
         let lists = self.0.owed_lists().await.unwrap().into_iter();
         let pages: Vec<_> = lists.map(|list| OwedPage { list, after: None }).collect();
@@ -68,7 +68,7 @@ impl West {
         found.await.unwrap().durable_in
     }
 
-    /// The keys that `region plan` lists, and whether each is lost already.
+    /// Returns the keys that `region plan` lists, and whether each is already lost.
     pub(super) async fn plan(&self, without: &Region) -> Vec<(String, bool)> {
         let bucket = self.0.bucket("b").await.unwrap().id;
         let found = self.0.only_in(without, bucket, None).await.unwrap();
@@ -105,7 +105,7 @@ fn a_hot_key_is_copied_and_its_watermark_is_that_of_the_first_write_not_covered(
         assert_eq!((wanted[0].len, &wanted[0].key[..]), (1, &b"hot"[..]));
         assert_eq!(west.lag().await.unwrap().oldest_ms, Some(START_MS));
 
-        // The second write is the first that the west does not cover. Its own bytes are skipped.
+        // The second write is the first that `west` does not cover. Its own bytes are skipped.
         west.receive_blob(&world, wanted[0].places[0].clone()).await;
         west.review_after(&world, 2 * HOUR_MS).await;
         let wanted = west.wanted().await;
@@ -242,7 +242,7 @@ fn a_copy_with_fewer_than_k_fragments_counts_nowhere() {
         let awaited = copies.0.unkept(vec![promise.clone()]).await;
         assert_matches!(awaited, Err(MetadataError::Lost));
 
-        // One of the fragments turns up again.
+        // One of the fragments is found again.
         let found = SettleDebts {
             blob: place.blob,
             region: west(),
@@ -412,7 +412,7 @@ fn a_fallback_stays_for_a_week_from_when_no_copy_is_wanted() {
         alone.generation = 3;
         world.metadata.update_policy(alone).await.unwrap();
         copies.0.forget_unwanted("standard", &west()).await.unwrap();
-        // The last of these reviews removes it.
+        // The last of these reviews removes the fallback.
         for days in [1, 6, 2] {
             assert_eq!(copies.review_after(&world, days * DAY_MS).await, 1);
         }

@@ -1,4 +1,4 @@
-//! Every paged query, with the rows that one of its entries may cost: the tables that it joins, and some slack.
+//! Every paged query, with its allowed rows per entry: one for each joined table, plus some slack.
 
 use holdfast_identity::AccountId;
 use holdfast_metadata::audit::{BlobAudit, UsageAudit, VersionAudit};
@@ -68,7 +68,8 @@ pub(super) async fn listings(meter: &mut Meter, [wide, deep]: &[Bucket; 2]) {
         metadata.list_versions(&query).await.unwrap().entries
     };
     meter.pages("versions with a delimiter", 5, page).await;
-    // It descends the index for each entry, which `pages` would take for skipped entries.
+    // This query descends the index for each entry, which `pages` would mistake for skipped
+    // entries.
     let mut folders = query(wide, 1000);
     folders.delimiter = Some(b"!".to_vec());
     let list = async |metadata: &Metadata| metadata.list_objects(&folders).await.unwrap();
@@ -334,7 +335,7 @@ pub(super) async fn identities(meter: &mut Meter) {
     meter.pages("rate limits", 5, page).await;
 }
 
-/// These change the tables.
+/// Measures the paged commands, which change the tables.
 pub(super) async fn commands(meter: &mut Meter) {
     let walk = async |metadata: &Metadata| {
         while metadata.walk_lifecycle(PAGE).await.unwrap().is_some() {}

@@ -58,7 +58,7 @@ pub(super) async fn are_bounded(meter: &mut Meter) {
     assert!(rows < ROWS / 4, "{rows} rows");
     assert_eq!((size.versions, size.is_estimate), (2 * ALL, true));
 
-    // What is left to read is the queue of pending copies.
+    // The only remaining reads are of the queue of pending copies.
     meter
         .sql("TRUNCATE lost_blobs; DELETE FROM buckets WHERE bucket_id > 2")
         .await;
@@ -123,7 +123,8 @@ async fn lags(meter: &mut Meter, most: u64) -> (Lags, usize) {
     meter.measure(lags).await
 }
 
-/// The number and age of the copies that region `here` lacks, and whether there may be more.
+/// Returns the number and age of the copies that region `here` lacks, and whether there may be
+/// more.
 async fn damage_here(meter: &mut Meter, most: u64) -> (Vec<(u64, Option<u64>)>, bool) {
     let (lags, _) = lags(meter, most).await;
     let here = lags.owed.iter().filter(|it| it.region == meter.region);

@@ -196,7 +196,8 @@ impl Script<'_> {
         if self.mode == Mode::Together {
             join_all(commands).await;
             let ends = ["COMMIT", "ROLLBACK"].map(|end| sent(self.watch, end));
-            // Only clients buffer their writes, and theirs of one key run in turn, even in different buckets.
+            // Only client writes are buffered, and those to the same key run in turn, even in
+            // different buckets.
             let most = if self.distance == Distance::Far {
                 BUCKETS.len()
             } else {

@@ -58,7 +58,7 @@ fn concurrent_lookups_share_statements_and_each_gets_its_own_result() {
     });
 }
 
-/// Holds the responses of lookups.
+/// Delays the responses to lookups.
 struct SlowLookups(Gate);
 
 #[async_trait]
@@ -80,7 +80,7 @@ fn a_lookup_never_joins_a_running_statement() {
             let clients = world.metadata.for_clients();
             let early = join_all([(); 20].map(|()| found(&clients, "b", "k")));
             let late = async {
-                // Eight lone lookups, and a set.
+                // Eight single lookups, and one set.
                 hook.0.reached.acquire_many(9).await.unwrap().forget();
                 world.put("b", "k", 2, "new").await;
                 let release = async {

@@ -89,7 +89,7 @@ async fn every_snapshot_and_fork_stays_as_its_copy_in_the_model(world: World) {
     }
 }
 
-/// Every byte is released, and no row of history is left.
+/// Checks that all bytes are released and no row of history is left.
 pub(super) async fn check_nothing_is_left(world: &World) {
     macro_rules! rows_of {
         ($($table:literal)*) => { &[$(($table, concat!("SELECT COUNT(*) FROM ", $table))),*] };
@@ -269,7 +269,7 @@ impl Run<'_> {
                     return;
                 };
                 world.delete_version(name, &key, &current.version_id).await;
-                // The model has no old versions.
+                // The model does not track noncurrent versions.
                 match world
                     .current(&bucket, &key)
                     .await
@@ -439,7 +439,7 @@ impl Run<'_> {
                 .unwrap();
         }
         settle(self.world).await;
-        // A base can go only after its forks.
+        // A base can be deleted only after its forks.
         while let Some(name) = self.buckets.keys().choose(&mut self.random).cloned() {
             let bucket = metadata.bucket(&name).await.unwrap();
             let deleted = if bucket.mode.is_fork() {

@@ -1,4 +1,5 @@
-//! A cut that is taken while a write stands still in its transaction. Only PostgreSQL has such writes.
+//! Cuts that are taken while a write is paused in its transaction. This can happen only on
+//! PostgreSQL.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Snapshots in regions, and history beside the other things that regions do with a version's bytes.
+//! Snapshots in regions, and how history interacts with replication.
 
 use std::assert_matches;
 
@@ -10,7 +10,7 @@ use super::{name, new_snapshot, pass, point, restore, restore_of, settle, shown,
 use crate::destinations::{West, copy_west, west};
 use crate::world::{World, on_postgres, region};
 
-/// Does the copier's work for an object of a snapshot.
+/// Copies an object of a snapshot, as the copy worker would.
 async fn receive(world: &World, other: &West, bucket: &Bucket, snapshot: &str, key: &str) {
     let (point, key) = (point(snapshot), key.as_bytes());
     let found = world
@@ -18,7 +18,7 @@ async fn receive(world: &World, other: &West, bucket: &Bucket, snapshot: &str, k
         .find_at(bucket, Some(&point), key, Some(0), Detail::Plain)
         .await;
     let blob = found.unwrap().first.unwrap().blob;
-    // No policy names the region, and the copy stays queued all the same.
+    // The copy stays queued although no policy names the region.
     other.0.forget_owed(blob.blob).await.unwrap();
     other.receive_blob(world, blob).await;
 }
@@ -74,7 +74,7 @@ fn a_snapshot_is_complete_in_a_region_when_all_its_bytes_are_and_is_restored_fro
             ["null", "in-history", "null"]
         );
 
-        // The second snapshot is walked as a diff from the first, which stays for that.
+        // The second snapshot is walked as a diff from the first, whose cut is kept for that.
         world
             .metadata
             .delete_snapshots("b", vec![name("v1")])

@@ -50,7 +50,7 @@ impl Lab {
         lab
     }
 
-    /// Lets the interval pass, and does the work of the workers.
+    /// Advances the clock past the cut interval, and runs the workers.
     async fn advance(&self) {
         let metadata = &self.world.metadata;
         pass(&self.world, 6000).await;
@@ -191,7 +191,7 @@ fn a_point_follows_the_filters_and_is_checked_again_when_they_widen() {
         lab.advance().await;
         let point = lab.point().await;
         assert!(point.is_outdated && point.waits_for.unwrap() == b"scratch");
-        // The check has queued it, without a backfill.
+        // The check has queued the object, without a backfill.
         lab.other.receive(&lab.world, "scratch").await;
         lab.advance().await;
         assert!(!lab.point().await.is_outdated);
@@ -337,7 +337,7 @@ fn a_recovery_replaces_only_lost_objects_and_revives_keys_only_on_request() {
             .unwrap();
         assert_eq!(alone.versions.len(), 2);
 
-        // The second round is an operator's repetition, after the point has moved on.
+        // In the second round, an operator repeats the command after the point has advanced.
         for _ in 0..2 {
             survivor.keep_loss_points(&region()).await.unwrap();
             survivor.forget_region(region(), None).await.unwrap();

@@ -1,4 +1,5 @@
-//! Which object a key gets back after a loss, and which buckets have a point to get it from.
+//! Which object is restored to a key after the loss of a region, and which buckets have a safe
+//! point to restore from.
 
 use holdfast_identity::{Account, CannedAcl, ObjectAccess};
 use holdfast_metadata::model::{Attributes, Encryption, PolicyRegion, VersionSelector, Versioning};
@@ -25,7 +26,8 @@ impl Lab {
         found.await.unwrap().first.unwrap().blob
     }
 
-    /// Takes a cut with `step`, and overwrites that so fast that it does not stay as a fallback.
+    /// Takes a cut that contains the write `step`, and overwrites it so quickly that it is not kept
+    /// as a fallback.
     async fn outrun(&self, key: &str, step: u32) -> BlobLocation {
         self.write(key, step - 1).await;
         let blob = self.write(key, step).await;
@@ -37,7 +39,7 @@ impl Lab {
         blob
     }
 
-    /// Afterwards the safe point moves on, and its earlier cuts are pruned.
+    /// Forgets the first region. The safe point then advances, and its earlier cuts are pruned.
     async fn lose_first_region(&self) {
         self.other.0.keep_loss_points(&region()).await.unwrap();
         self.other.0.forget_region(region(), None).await.unwrap();
@@ -300,7 +302,7 @@ fn a_snapshot_is_used_until_another_region_is_lost() {
         survivor.keep_loss_points(&region()).await.unwrap();
         assert!(is_used().await, "a repetition is no new loss");
 
-        // This loss names no snapshot.
+        // This loss creates no loss snapshot.
         let south = Region::parse("south").unwrap();
         lab.put_copied("elsewhere", "1").await;
         sql(
@@ -355,7 +357,7 @@ fn a_backfill_finds_the_classes_of_older_objects_also_after_an_upgrade() {
         lab.advance().await;
         assert_eq!(lab.objects().await, "step-1=1");
 
-        // As release 0.22.0 leaves it.
+        // Simulate the state that release 0.22.0 leaves.
         sql(
             &lab.world,
             "DELETE FROM bucket_settings WHERE name = 'copied_class:both'",
