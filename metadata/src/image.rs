@@ -1,9 +1,9 @@
-//! Everything that the metadata knows, as one stream that either database can write and read.
+//! The complete metadata as one stream that either database can write and read.
 //!
-//! An *image* is a consistent copy of all rows: what `admin metadata backup` makes, and what the
-//! journal on the drives starts from. It carries its format's version, the schema that it was
-//! taken under, where in the metadata's history it was taken, and checksums; it is valid only with
-//! its end. `docs/internals/formats.md` describes every byte.
+//! An *image* is a consistent copy of all rows. `admin metadata backup` writes one, and the journal
+//! on the drives starts from one. It carries its format version, the schema under which it was
+//! taken, its position in the metadata's history, and checksums. An image is valid only if it has
+//! its end frame. `docs/internals/formats.md` describes every byte.
 
 mod bulk;
 mod cell;

@@ -1,8 +1,9 @@
-//! What is asked when the fragments on a drive are compared with the placements.
+//! The request and result types of the inventory, which compares the fragments on a drive with the
+//! placements.
 
 use holdfast_types::{DriveId, FragmentId};
 
-/// A fragment that lies on a drive.
+/// A fragment that was found on a drive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundFragment {
     /// The drive.
@@ -11,31 +12,33 @@ pub struct FoundFragment {
     pub fragment: FragmentId,
 }
 
-/// Asks what a found fragment is; one that nothing needs is noted, and its quarantine begins.
+/// Classifies a found fragment. A fragment that is not needed is recorded as a stray, which starts
+/// its quarantine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoteFound {
-    /// The fragment. If its blob is not known, the blob's id is condemned: ask only for one that is
-    /// older than any publish can take.
+    /// The fragment. If its blob is unknown, the blob's id is condemned, so the fragment must be
+    /// older than the longest possible publish.
     pub found: FoundFragment,
-    /// The drive on which the caller has just seen the same fragment, whole.
+    /// The drive on which the caller has just seen an intact copy of the same fragment.
     pub seen_on: Option<DriveId>,
-    /// How long it must lie before it may be deleted.
+    /// How long the fragment must be kept before it may be deleted.
     pub quarantine_ms: u64,
 }
 
-/// What a found fragment is.
+/// The classification of a found fragment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FoundVerdict {
-    /// Where it should be: it was published or moved there since, or its sweep is under way.
+    /// The fragment belongs on this drive: it was published or moved there in the meantime, or its
+    /// sweep is running.
     Placed,
-    /// The blob is live and wants this fragment on the other drive, if it says where: nothing is
-    /// noted until it was seen there.
+    /// The blob is live, and its placement expects this fragment on another drive or names no
+    /// drive. Nothing is recorded until the fragment has been seen on that other drive.
     Surplus {
-        /// Where the placement wants it.
+        /// The drive that the placement names.
         elsewhere: Option<DriveId>,
     },
-    /// Nothing needs it: it was noted now.
+    /// The fragment is not needed, and has now been recorded as a stray.
     Noted,
-    /// Nothing needs it, and that was noted before.
+    /// The fragment is not needed, and was already recorded as a stray.
     Known,
 }

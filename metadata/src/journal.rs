@@ -1,18 +1,24 @@
-//! The metadata's journal: every committed group is durable on several drives before it is answered.
+//! The metadata journal: every commit group is durable on several drives before it is acknowledged.
 //!
-//! The embedded database is one file on one disk. With a journal its loss loses nothing: each group
-//! of commands is written, row by row, to `may_lose + 1` drives and synced there *before* the
-//! database commits it, so that nobody ever sees what the drives do not have. From an *image* on a
-//! drive and the records after it the database is made anew (`recover`).
+//! The embedded database is one file on one disk. With a journal, losing that file loses no data.
+//! The row changes of each group of commands are written to `may_lose + 1` drives (the *holders*)
+//! and synced *before* the database commits them, so no reader sees data that the drives lack. The
+//! database can be rebuilt from an *image* on a drive and the records after it (`recover`).
 //!
-//! - [`Shelf`] is what a drive lends: a few files, no meaning. `storage-node` implements it.
-//! - `record`, `segment`, `notice` are the formats; `docs/internals/formats.md` describes every byte.
-//! - `capture` finds out which rows a group changed; `redo` changes them again elsewhere.
-//! - `keeper` decides which drives hold the journal, and says so in a *notice* on every drive, with
-//!   a *term* that rises with each change: a drive that was away can never be taken for current.
-//! - `quorum` says how many drives a commit needs, and how that changes with the drives and layouts.
-//! - `survey` reads what drives have; `recover` decides what a start does about it.
-//! - `end` says on the drives that there is no journal any more: the metadata has moved to PostgreSQL.
+//! - [`Shelf`] is a drive's file store for the journal, which does not interpret the files.
+//!   `storage-node` implements it.
+//! - `record`, `segment` and `notice` are the formats. `docs/internals/formats.md` describes every
+//!   byte.
+//! - `capture` records which rows a group changed, and `redo` replays those changes on another
+//!   database.
+//! - `keeper` chooses the holders and announces them in a *notice* on every drive. The notice's
+//!   *term* increases with each change, so a drive that was offline is never mistaken for current.
+//! - `quorum` defines how many drives a commit needs, and how that changes with the drives and
+//!   layouts.
+//! - `survey` reads the journal files on the drives, and `recover` decides from them what startup
+//!   does.
+//! - `end` records on the drives that the journal has ended, because the metadata has moved to
+//!   PostgreSQL.
 
 mod base;
 mod capture;
@@ -58,31 +64,32 @@ pub(crate) use redo::redo;
 pub(crate) use status::JournalBoard;
 pub use status::{JournalState, JournalStatus};
 
-/// What a journal needs to know.
+/// The configuration of a journal.
 #[derive(Clone)]
 pub struct JournalConfig {
-    /// The cluster whose metadata it is.
+    /// The cluster that the metadata belongs to.
     pub cluster: ClusterId,
-    /// Its size at the start; see [`crate::Metadata::resize_journal`].
+    /// The journal's initial size. See [`crate::Metadata::resize_journal`].
     pub size: JournalSize,
-    /// Gives what each drive of the cluster lends, whatever its state is; asked again and again,
-    /// because drives are added and removed.
+    /// Returns the file store of each drive in the cluster, whatever the drive's state. It is
+    /// called repeatedly, because drives are added and removed.
     pub shelves: Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + Send + Sync>,
-    /// Bytes of records after which a new image is begun at the earliest.
+    /// Minimum number of record bytes before a new image is started.
     pub rebase_bytes: u64,
-    /// How long after one holder's files were read for rot the next one's are.
+    /// The interval between checking one holder's files for damage and checking the next holder's.
     pub check_every: Duration,
 }
 
 impl JournalConfig {
-    /// Below so many bytes of records a new image saves nothing worth having.
+    /// With fewer bytes of records, a new image is not worth its cost.
     pub const REBASE_BYTES: u64 = 64 << 20;
 
-    /// With three holders each is read four times a day.
+    /// With three holders, each is checked four times a day.
     pub const CHECK_EVERY: Duration = Duration::from_secs(2 * 3600);
 }
 
-/// The number of drives that must learn of the journal's end, so that the others can't restore it. Blocks on the disks.
+/// Returns the number of drives that must record the journal's end, so that it cannot be restored
+/// from the others. Blocks on the disks.
 #[must_use]
 pub fn notices_needed(size: &JournalSize, shelves: &[Arc<dyn Shelf>]) -> usize {
     let (survey, drives) = (survey::Survey::take(shelves), shelves.iter());
@@ -91,7 +98,7 @@ pub fn notices_needed(size: &JournalSize, shelves: &[Arc<dyn Shelf>]) -> usize {
     size.inherited(drives, notice).notices
 }
 
-/// The newest epoch that any drive knows of; 0 where none knows of one. Blocks on the disks.
+/// Returns the newest epoch recorded on any drive, or 0 if there is none. Blocks on the disks.
 #[must_use]
 pub fn newest_epoch(shelves: &[Arc<dyn Shelf>]) -> u64 {
     survey::Survey::take(shelves).newest().0
@@ -100,16 +107,16 @@ pub fn newest_epoch(shelves: &[Arc<dyn Shelf>]) -> u64 {
 /// A point in the metadata's history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// Raised by each restore of a backup.
+    /// The epoch, which each restore of a backup increases.
     pub epoch: u64,
-    /// The group's number.
+    /// The number of the commit group.
     pub group: u64,
-    /// The group's own name: two histories never share one.
+    /// The group's unique id. Two diverging histories never share one.
     pub mark: Uuid,
 }
 
 impl Position {
-    /// Where a database is that has nothing in it.
+    /// Returns the position of an empty database.
     pub(crate) const fn of_nothing() -> Self {
         Self {
             epoch: FIRST_EPOCH,
@@ -118,7 +125,8 @@ impl Position {
         }
     }
 
-    /// What the metadata keeps of it, beside the epoch.
+    /// Returns the text under which the metadata stores the group and mark. The epoch is stored
+    /// separately.
     pub(crate) fn text(&self) -> String {
         format!("{} {}", self.group, self.mark.simple())
     }
@@ -154,13 +162,13 @@ impl Position {
         Self::parse(value("cluster_epoch"), value("last_group"))
     }
 
-    /// Where an embedded database is.
+    /// Reads the position of an embedded database.
     pub(crate) async fn of_sqlite(connection: &mut SqliteConnection) -> Result<Self, sqlx::Error> {
         let rows: Vec<(String, String)> = sqlx::query_as(META).fetch_all(connection).await?;
         Self::of_rows(&rows)
     }
 
-    /// The same, on the writer's connection.
+    /// Like `of_sqlite`, on the writer's connection.
     pub(crate) fn of_writer(connection: &Embedded) -> Result<Self, sqlx::Error> {
         let rows: Vec<(String, String)> = connection.with(|it| {
             it.prepare(META)?
@@ -170,7 +178,7 @@ impl Position {
         Self::of_rows(&rows)
     }
 
-    /// Where a cluster's database is: it has an epoch and no groups.
+    /// Reads the position of a PostgreSQL database, which has an epoch but no groups.
     pub(crate) async fn of_postgres(connection: &mut PgConnection) -> Result<Self, sqlx::Error> {
         let rows: Vec<(String, String)> = sqlx::query_as(META).fetch_all(connection).await?;
         Self::of_rows(&rows)

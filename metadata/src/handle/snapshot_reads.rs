@@ -39,10 +39,12 @@ impl Metadata {
         query!(self.reader, diff::past_objects(bucket, key, limit))
     }
 
-    /// [`Self::find_with`] of the visible object at a point, or with `None` of the present one, which a fork may inherit.
+    /// Like [`Self::find_with`], for the object that was visible at `point`. With `None` it finds
+    /// the current object, which a fork may inherit.
     ///
-    /// A past or inherited object has the version id `null`, no lock and no replication status, and is found in a
-    /// bucket without versioning and lifecycle. Its `uid` can be read and be the source of a copy.
+    /// A past or inherited object has the version id `null`, no lock and no replication status. Its
+    /// bucket is reported without versioning and lifecycle rules. Its `uid` can be read, and can be
+    /// the source of a copy.
     ///
     /// # Errors
     /// `NoSuchBucket`, `NoSuchKey`, `History`, `Lost`.
@@ -100,8 +102,9 @@ impl Metadata {
         query!(self.snapshot(Lookup), objects_at(bucket, point, keys))
     }
 
-    /// [`Self::list_objects`] at a point, or with `None` of the present objects, with those that a fork inherits.
-    /// A truncated page may have fewer entries than the limit, but has at least one.
+    /// Like [`Self::list_objects`], at `point`. With `None` it lists the current objects, including
+    /// those that a fork inherits. A truncated page may have fewer entries than the limit, but has
+    /// at least one.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`; `SourceChanged` if the snapshot was replaced meanwhile.

@@ -18,7 +18,8 @@ use crate::snapshots::{
     prune, take,
 };
 
-/// The database ends a transaction that stands still for 30 s.
+/// How long to wait for running writes. The database terminates a transaction that is idle for 30
+/// s.
 const WRITERS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The most snapshots that one request deletes.
@@ -51,7 +52,8 @@ impl Metadata {
         }
     }
 
-    /// The second and third step of cuts, which are in the order of their buckets.
+    /// Runs the second and third step of taking cuts: waits for running writes, then confirms the
+    /// cuts. `cuts` must be in bucket order.
     pub(super) async fn confirm_cuts(&self, cuts: Vec<Cut>) -> Result<()> {
         if cuts.is_empty() {
             return Ok(());
@@ -60,11 +62,11 @@ impl Metadata {
             self.await_writers(&Vec::from_iter(cuts.iter().map(|it| it.bucket)))
                 .await?;
         }
-        // The cuts are committed, so they are confirmed even if the client has left.
+        // The cuts are committed, so they are confirmed even if the client has disconnected.
         self.without_assumption().run(Confirm(cuts)).await
     }
 
-    /// Waits until the transactions have ended that hold the lock of one of these buckets now.
+    /// Waits for all transactions that currently hold the lock of one of these buckets.
     pub(super) async fn await_writers(&self, buckets: &[BucketId]) -> Result<()> {
         // A standby does not know the leader's locks.
         let leader = Self {
@@ -89,8 +91,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// The worker's step: takes the cuts that windows and schedules need, and confirms abandoned ones. Returns how many,
-    /// or `None` if no bucket has a window or a schedule.
+    /// Runs one step of the worker: takes the cuts that windows and schedules need, and confirms
+    /// abandoned cuts. Returns their number, or `None` if no bucket has a window or a schedule.
     ///
     /// # Errors
     /// See the module.
@@ -105,7 +107,7 @@ impl Metadata {
         self.confirm_cuts(cuts).await.map(|()| Some(count))
     }
 
-    /// A snapshot.
+    /// Returns the snapshot with this name.
     ///
     /// # Errors
     /// `History`.
@@ -148,7 +150,8 @@ impl Metadata {
         query!(self.snapshot, named::newest_complete_in(bucket, region))
     }
 
-    /// Extends a snapshot's lock if `locked_until_ms` is given, and has it copied to `regions`, which must exist.
+    /// Extends a snapshot's lock if `locked_until_ms` is given, and requests copies in `regions`,
+    /// which must exist.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
@@ -170,7 +173,8 @@ impl Metadata {
         .await
     }
 
-    /// Deletes up to 1,000 snapshots, all or none. The worker frees their space. A fork keeps the state that it began as.
+    /// Deletes up to 1,000 snapshots atomically. The worker frees their space. A fork keeps the
+    /// state from which it was created.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
@@ -180,8 +184,9 @@ impl Metadata {
         self.run(DeleteSnapshots { bucket, names }).await
     }
 
-    /// The versions that deleting these snapshots would release. Bytes that a copy shares stay on the drives. It takes
-    /// as long as the changes between them and the following cuts.
+    /// Counts the versions that deleting these snapshots would release. Bytes that a copy shares
+    /// stay on the drives. The cost is proportional to the number of changes between each snapshot
+    /// and the following cut.
     ///
     /// # Errors
     /// `History`.
@@ -211,8 +216,8 @@ impl Metadata {
         Ok(all)
     }
 
-    /// Replaces the settings of a bucket's history. The regions of schedules must exist. A schedule that is removed
-    /// leaves its snapshots. With `expected`, it refuses to replace any other settings than those.
+    /// Replaces the settings of a bucket's history. The regions of schedules must exist. Removing a
+    /// schedule keeps its snapshots. If `expected` is given, the current settings must equal it.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.

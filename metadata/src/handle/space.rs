@@ -1,4 +1,4 @@
-//! The sizes for the report on space.
+//! The queries for the space usage report.
 
 use async_recursion::async_recursion as boxed;
 
@@ -6,7 +6,7 @@ use super::{Metadata, Result};
 use crate::model::{BucketId, BucketSpace, CountedBytes};
 use crate::queries::space::{self, Position};
 
-/// The versions that one statement reads.
+/// Number of versions that one statement reads.
 const PAGE_ROWS: u64 = 10_000;
 
 /// A statement counts as at least this many rows, which also limits the round trips for many small buckets.
@@ -60,7 +60,7 @@ impl Metadata {
         query!(self.reader, space::fallbacks(most))
     }
 
-    /// Whether the bucket has any of them.
+    /// Returns whether a bucket has overwritten versions that wait for a region.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.

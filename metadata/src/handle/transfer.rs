@@ -1,4 +1,4 @@
-//! The ends of a move to another database: see [`crate::transfer`].
+//! The first and last steps of a migration to another database. See [`crate::transfer`].
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::Drive;
@@ -22,7 +22,7 @@ impl Metadata {
         Ok(count_rows(&mut snapshot).await?)
     }
 
-    /// Rises with each restore and each move.
+    /// Returns the epoch, which increases with each restore and each migration.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -31,7 +31,7 @@ impl Metadata {
         query!(self.reader, transfer::epoch())
     }
 
-    /// Whether this database is a copy that no store was served from yet.
+    /// Returns whether this database is a copy that has not yet served a store.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -40,10 +40,10 @@ impl Metadata {
         query!(self.reader, transfer::is_copy())
     }
 
-    /// Makes sure that a copy is there and can't be lost, whichever server leads.
+    /// Ensures that the copy exists and would survive a failover.
     ///
     /// # Errors
-    /// `NotFound` if it is not there; `Unavailable`, `Database`.
+    /// `NotFound` if the database is not a copy; `Unavailable`, `Database`.
     #[boxed]
     pub async fn confirm_copy(&self) -> Result<()> {
         match command!(self, confirm_copy())? {
@@ -52,7 +52,7 @@ impl Metadata {
         }
     }
 
-    /// Takes a copy for the store's own from now on. Whether it was one.
+    /// Turns a copy into the store's own database. Returns whether it was a copy.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -61,7 +61,8 @@ impl Metadata {
         command!(self, admit_copy())
     }
 
-    /// Gives all drives of a store to a storage node; `settings` are what changes of the store with that.
+    /// Assigns all drives of a store to a storage node. `settings` are the store's settings that
+    /// change with this step.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.

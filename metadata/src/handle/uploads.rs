@@ -31,7 +31,7 @@ impl Metadata {
         query!(self.reader(Key), uploads::upload(bucket, key, &id))
     }
 
-    /// The same with all its parts, in one round trip. An upload has at most 10,000.
+    /// Returns an upload with all its parts, in one round trip. An upload has at most 10,000 parts.
     ///
     /// # Errors
     /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
@@ -48,7 +48,8 @@ impl Metadata {
         )
     }
 
-    /// Gives SSE-S3 to an open upload that has no encryption. It can then be completed only from encrypted parts.
+    /// Enables SSE-S3 for an open upload that has no encryption. The upload can then be completed
+    /// only from encrypted parts.
     ///
     /// # Errors
     /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
@@ -69,7 +70,7 @@ impl Metadata {
         self.run(put).await
     }
 
-    /// Commits a part of bytes that another object has.
+    /// Commits a part that shares the bytes of another object.
     ///
     /// # Errors
     /// As `put_part`, and `SourceChanged`.
@@ -90,18 +91,18 @@ impl Metadata {
         )
     }
 
-    /// Makes an object of parts.
+    /// Creates an object from an upload's parts.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `NoSuchUpload`, `NoSuchKey`, `PreconditionFailed`, `SourceChanged`, `PlainParts`,
-    /// `Fenced`, `OutcomeUnknown`; `Unavailable`, `Database`.
+    /// `NoSuchBucket`, `NoSuchUpload`, `NoSuchKey`, `PreconditionFailed`, `SourceChanged`,
+    /// `PlainParts`, `Fenced`, `OutcomeUnknown`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn complete_upload(&self, complete: CompleteUpload) -> Result<Published> {
         self.run(complete).await
     }
 
-    /// Aborts an open upload; its parts become garbage, those of a large one in steps
-    /// (`expire_uploads`).
+    /// Aborts an open upload. Its parts become garbage. For a large upload, that happens in later
+    /// steps (`expire_uploads`).
     ///
     /// # Errors
     /// `NoSuchUpload`; `Unavailable`, `Database`.

@@ -11,11 +11,11 @@ use crate::model::{BucketId, VersionSelector};
 pub struct NewBucketAccess {
     /// Its owner.
     pub owner: AccountId,
-    /// `None`: private.
+    /// The bucket's ACL, or `None` for a private bucket.
     pub acl: Option<Acl>,
     /// Its ownership controls.
     pub ownership: ObjectOwnership,
-    /// `None`: it has no public access block.
+    /// The public access block, if the bucket has one.
     pub block: Option<PublicAccessBlock>,
 }
 

@@ -1,7 +1,8 @@
-//! Which objects are metadata backups.
+//! Tracks which objects are metadata backups.
 //!
-//! The rows of `backups` name them. A backup's object outlives its row, and its secrets stay valid, so the name of a
-//! forgotten backup is kept as a bucket setting. All default names share one such setting.
+//! The rows of `backups` name these objects. A backup's object outlives its row, and the secrets in
+//! it stay valid. When the row is deleted, the object's key is therefore kept as a bucket setting.
+//! All default names share one such setting.
 
 use uuid::Uuid;
 

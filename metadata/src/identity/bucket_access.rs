@@ -33,8 +33,9 @@ macro_rules! access_setting_names {
 }
 pub(crate) use access_setting_names;
 
-/// What releases up to 0.5 stored for deleted ownership controls or a deleted block. Deleting had no effect then, so
-/// the setting reads back as absent and the default stays in force.
+/// The value that releases up to 0.5 stored for deleted ownership controls or a deleted block.
+/// Deleting had no effect in those releases, so the setting reads back as absent and the default
+/// stays in force.
 const DELETED_WITHOUT_EFFECT: &str = "\"deleted\"";
 
 /// A setting as it is reported, and as it is in force.
@@ -243,7 +244,8 @@ impl Apply for ChangeBucketAccess {
 }
 
 impl ChangeBucketAccess {
-    /// `NoSuchBucket` also if another bucket has taken its name.
+    /// Locks the bucket exclusively. Fails with `NoSuchBucket` also if another bucket has taken its
+    /// name.
     async fn lock(&self, tx: &mut Tx<'_>) -> Result<Bucket> {
         let found = crate::queries::buckets::of_id(tx, self.bucket).await?;
         let name = found.ok_or(MetadataError::NoSuchBucket)?.name;

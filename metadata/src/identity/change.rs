@@ -74,30 +74,30 @@ pub enum IamChange {
     },
     /// Creates or replaces an inline policy.
     PutInlinePolicy {
-        /// The user or group.
+        /// The user, group or role.
         holder_id: String,
         /// The policy.
         policy: InlinePolicy,
     },
     /// Deletes an inline policy.
     DeleteInlinePolicy {
-        /// The user or group.
+        /// The user, group or role.
         holder_id: String,
         /// The policy's name.
         name: String,
     },
     /// Attaches a managed or built-in policy, unless it is attached.
     Attach {
-        /// The user or group.
+        /// The user, group or role.
         holder_id: String,
         /// Exactly [`ManagedPolicy::arn`], or the ARN of a built-in policy.
         policy_arn: String,
     },
     /// Detaches a policy.
     Detach {
-        /// The user or group.
+        /// The user, group or role.
         holder_id: String,
-        /// As it was attached.
+        /// The ARN exactly as it was attached.
         policy_arn: String,
     },
     /// Adds an access key.

@@ -1,6 +1,8 @@
-//! The console's sign-ins and links of permanent keys, which are listed and revoked together with sessions.
+//! The console's sign-ins and links that belong to permanent keys. They are listed and revoked
+//! together with sessions.
 //!
-//! Those of temporary credentials need no handling: they end with their session, which can't come back.
+//! Sign-ins and links of temporary credentials need no handling here. They end with their session,
+//! which cannot be revived.
 
 use serde::Deserialize;
 
@@ -34,8 +36,9 @@ pub struct ConsoleCredential {
     pub expires_ms: u64,
 }
 
-/// The records of kind $1 in account $2 that are valid at $4. $3 is their key, the name of one, or NULL.
-/// Until the upgrade from 0.23 is finished, an `owner` can end with a space and a fingerprint of 16 digits.
+/// Selects the records of kind $1 in account $2 that are valid at time $4. $3 is an access key, the
+/// name of one record, or NULL for all. Until the upgrade from 0.23 is finished, an `owner` can end
+/// with a space and a fingerprint of 16 digits.
 macro_rules! selected {
     () => {
         concat!(
@@ -49,7 +52,7 @@ macro_rules! selected {
     };
 }
 
-/// Ends those of a key, and its folder deletions.
+/// Ends a key's sign-ins, links and folder deletions.
 pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     // `!` is the character after the space.
     let sql = "DELETE FROM console_records WHERE kind = $1 AND owner >= $2 AND owner < $3";
@@ -61,7 +64,8 @@ pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> 
     Ok(())
 }
 
-/// Ends the selected ones, and returns their number. It also stops the folder deletions of the selected keys.
+/// Ends the selected sign-ins and links, and returns their number. Also stops the folder deletions
+/// of the selected keys.
 pub(super) async fn revoke(tx: &mut Tx<'_>, filter: &SessionFilter) -> Result<u64> {
     if !selects_keys(filter) {
         return Ok(0);
@@ -91,7 +95,7 @@ pub(super) async fn revoke(tx: &mut Tx<'_>, filter: &SessionFilter) -> Result<u6
     Ok(total)
 }
 
-/// The selected ones whose names follow `after`.
+/// Returns the selected sign-ins and links whose names follow `after`.
 pub(crate) async fn page(
     tx: &mut Tx<'_>,
     filter: &SessionFilter,
@@ -111,7 +115,7 @@ pub(crate) async fn page(
         if !selects_keys(filter) || kind.as_str() < after_kind || left == 0 {
             continue;
         }
-        // A name has only the start of its id.
+        // A name contains only a prefix of its record's id.
         let from = if kind.as_str() == after_kind {
             format!("{after_id}~")
         } else {

@@ -26,7 +26,7 @@ macro_rules! generation_column {
 }
 pub(crate) use generation_column;
 
-/// A statement that gives the current generation as its only value.
+/// A statement that returns the current generation as its only value.
 pub(crate) const GENERATION_SQL: &str = concat!("SELECT ", generation_column!());
 
 impl Generation {
@@ -52,8 +52,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// The same without a caller whose key has expired. Time passes without a new generation, so every context that
-    /// leaves this crate goes through here.
+    /// Removes the caller if its key has expired. Expiry does not change the generation, so every
+    /// context that leaves this crate passes through here.
     pub(crate) fn without_expired(mut self, now_ms: u64) -> Self {
         let expired = self
             .caller
@@ -70,7 +70,7 @@ pub struct Caller {
     pub secret: CallerSecret,
     /// When the key expires.
     pub expires_ms: Option<u64>,
-    /// Who signs with it.
+    /// The identity that signs with the key.
     pub identity: Arc<Identity>,
 }
 
@@ -79,13 +79,14 @@ pub struct Caller {
 pub enum CallerSecret {
     /// The secret of a permanent key.
     Permanent(String),
-    /// A session's secret follows from this and its token.
+    /// The salt from which, together with its token, a session's secret is derived.
     Session(SessionSalt),
 }
 
 impl Caller {
-    /// The secret that requests with this session token are signed with. `None` if the token is not the key's: a
-    /// session needs its own, and a permanent key has none.
+    /// Returns the secret that requests with this session token are signed with. Returns `None` if
+    /// the token does not match the key: a session needs its own token, and a permanent key must
+    /// have none.
     #[must_use]
     pub fn signing_secret(&self, token: Option<&str>) -> Option<String> {
         match (&self.secret, token) {

@@ -28,12 +28,12 @@ use crate::error::{MetadataError, Result};
 use crate::snapshots::base_denies;
 use crate::sql::{Row, Tx, values};
 
-/// The columns before those of the bucket.
+/// Number of columns that precede the bucket's columns.
 const PART_COLUMNS: usize = 6;
 
-/// `$caller` selects by $1 at most one row with the columns of [`BY_KEY`]'s selection. $2 is the
-/// bucket's name, and $3 the start of the places of backups in it. NULL in an account's place is the first account.
-/// `$more` adds parts.
+/// Builds the context statement. `$caller` uses $1 to select at most one row, with the same columns
+/// as in [`BY_KEY`]. $2 is the bucket's name, and $3 is the prefix of the `place` of backups in
+/// that bucket. A NULL account means the first account. `$more` adds further parts.
 macro_rules! context {
     ($caller:expr $(, $more:literal)?) => {
         concat!(
@@ -104,7 +104,7 @@ const BY_ROOT_SECRET: &str = context!(
      CAST(NULL AS BIGINT) AS expires_ms"
 );
 
-/// The context of a request. An expired key is still in it.
+/// Reads the context of a request. The caller is included even if its key has expired.
 pub(crate) async fn context(
     tx: &mut Tx<'_>,
     access_key: Option<&str>,
@@ -143,7 +143,7 @@ pub(crate) async fn context(
     })
 }
 
-/// The identity of a user, as a key without limit would have it.
+/// Returns the identity of a user, as an unrestricted key of that user would have it.
 pub(crate) async fn user_identity(
     tx: &mut Tx<'_>,
     user_id: &str,
@@ -165,7 +165,8 @@ pub(crate) async fn role_identity(
     let (Some(key), Some(account)) = (&parts.key, &parts.account) else {
         return Ok(None);
     };
-    // No client can choose this name, so the identity is never taken for the caller's own.
+    // No client can choose this session name, so the identity is never mistaken for the caller's
+    // own.
     let user = key.json::<IamRole>(3)?.user("*");
     Ok(Some(Identity {
         policies: parts.policies(&user, parsed)?,
@@ -180,15 +181,16 @@ struct Parts {
     generation: Option<Generation>,
     secret: Option<StoredSecret>,
     session: Option<SessionRecord>,
-    /// Nothing, key limit, the id and the record of the user, role or provider, expiry.
+    /// Columns: unused, key limit, id and record of the user, role or provider, expiry.
     key: Option<Row>,
-    /// Id, canonical id, name.
+    /// Columns: id, canonical id, name.
     account: Option<Row>,
-    /// Name, document, the record of the group if it is a group's.
+    /// Columns: name, document, and the group's record if the policy belongs to a group.
     inline: Vec<Row>,
-    /// ARN, document unless it is built in.
+    /// Columns: ARN, and the document unless the policy is built in.
     attached: Vec<Row>,
-    /// The owner's id, canonical id and name, the storage policy, any limit of the owner's quota, then the bucket.
+    /// Columns: the owner's id, canonical id and name, the storage policy, any limit of the owner's
+    /// quota, then the bucket.
     bucket: Option<Row>,
     settings: Settings,
     backup_keys: BTreeSet<Vec<u8>>,
@@ -269,7 +271,7 @@ impl Parts {
             }
             _ => {
                 identity.user = key.optional_json::<IamUser>(3)?.map(|it| it.user());
-                // Without this check the key of a lost user would be a root key.
+                // Without this check, the key of a missing user would act as a root key.
                 if identity.user.is_none() && key.optional_text(2)?.is_some() {
                     return Err(orphan("user"));
                 }
@@ -359,7 +361,8 @@ impl Parts {
         Ok(())
     }
 
-    /// Sorted by source, so that explanations do not depend on the query plan.
+    /// Returns a user's policies, sorted by source so that explanations do not depend on the query
+    /// plan.
     fn policies(&self, user: &User, parsed: &ParsedPolicies) -> Result<Vec<GrantedPolicy>> {
         let kind = match user.kind {
             UserKind::Role { .. } => "role",

@@ -14,7 +14,8 @@ pub(crate) const RETIRED: &str = "retired_root_keys";
 /// The setting that is 1 while SQLite's journal may still have the rows from before a conversion.
 pub(crate) const IN_JOURNAL: &str = "fast_fingerprints_in_journal";
 
-/// The form that all processes can compare. `others` are fingerprints of this store.
+/// Returns a fingerprint in the form that all running processes can compare. `others` are existing
+/// fingerprints of this store.
 pub(crate) async fn stored_form(
     tx: &mut Tx<'_>,
     fingerprint: &Fingerprint,
@@ -52,7 +53,8 @@ pub(crate) async fn has_fast(tx: &mut Tx<'_>) -> Result<bool> {
         || !retired(tx).await?.iter().all(|it| Fingerprint::is_slow(it)))
 }
 
-/// Converts the fast fingerprints, and removes those in the owners of the console's links and jobs.
+/// Converts the fast fingerprints to slow ones, and removes the fingerprints from the `owner` of
+/// the console's links and jobs.
 pub(crate) async fn slow_down(tx: &mut Tx<'_>) -> Result<()> {
     overwrite_deleted(tx, "PRAGMA secure_delete = ON").await?;
     let mut retired = lock_retired(tx).await?;
@@ -70,7 +72,7 @@ pub(crate) async fn slow_down(tx: &mut Tx<'_>) -> Result<()> {
         let sql = "UPDATE access_keys SET root_fingerprint = $2 WHERE root_fingerprint = $1";
         tx.execute(sql, values![&fast, &slow]).await?;
     }
-    // A job may be that of an earlier key of the same name, so it must not be resumed.
+    // A job may belong to an earlier key with the same name, so it must not be resumed.
     for sql in [
         "DELETE FROM console_records WHERE kind = 'job' AND owner LIKE '% ________________'",
         "UPDATE console_records SET owner = substr(owner, 1, length(owner) - 17) \
@@ -82,7 +84,8 @@ pub(crate) async fn slow_down(tx: &mut Tx<'_>) -> Result<()> {
     overwrite_deleted(tx, "PRAGMA secure_delete = OFF").await
 }
 
-/// SQLite's file may be on a drive, and keeps the bytes of replaced rows by default.
+/// Sets `secure_delete` on SQLite. Its file may be on a data drive, and by default keeps the bytes
+/// of replaced rows.
 async fn overwrite_deleted(tx: &mut Tx<'_>, pragma: &'static str) -> Result<()> {
     if matches!(tx.dialect(), Dialect::Sqlite) {
         tx.fetch(pragma, values![]).await?;

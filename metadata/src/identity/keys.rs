@@ -36,8 +36,9 @@ macro_rules! select_keys {
     };
 }
 
-/// Precedes a root key's IAM policy in `key_limit`. That column also holds the released limits of keys that older
-/// releases must refuse, and the two kinds can have the same JSON.
+/// The prefix of a root key's IAM policy in `key_limit`. That column also holds limits in the
+/// format of earlier releases, for keys that those releases must refuse, and the two kinds can have
+/// the same JSON.
 const IAM_LIMIT_MARK: &str = "iam:";
 
 /// The document in a stored limit, and whether it is marked as an IAM policy.
@@ -134,7 +135,7 @@ pub(crate) async fn of_owner(
 /// Adds a key whose owner exists.
 pub(crate) async fn insert(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecret) -> Result<()> {
     insert_row(tx, key, secret).await?;
-    // An earlier key of this name may have left sign-ins, links or a use.
+    // An earlier key with this name may have left sign-ins, links or a record of its last use.
     super::console_credentials::end_of_key(tx, &key.access_key).await?;
     forget_use(tx, &key.access_key).await
 }
@@ -182,7 +183,7 @@ pub(crate) async fn set_disabled(tx: &mut Tx<'_>, access_key: &str, disabled: bo
     let KeyRow { key, secret } = key.ok_or(MetadataError::NotFound("access key"))?;
     // This also converts a row without a `status`.
     delete_row(tx, access_key).await?;
-    // Also when it is enabled again: a request in flight may have left some.
+    // End the sessions on re-enabling too, because a request in flight may have created some.
     if disabled || key.disabled {
         sessions::end_of_key(tx, access_key).await?;
     }
@@ -260,7 +261,8 @@ pub(crate) struct RecentUses(RwLock<HashMap<String, u64>>);
 const MAX_RECENT_USES: usize = 100_000;
 
 impl RecentUses {
-    /// Whether this use is to be recorded. True for one caller in each interval.
+    /// Returns whether this use should be recorded. This is true for one caller per key and
+    /// interval.
     pub(crate) fn claim(&self, access_key: &str, now_ms: u64) -> bool {
         let is_recent = |uses: &HashMap<String, u64>| {
             let age_ms = uses.get(access_key).map(|at_ms| now_ms.abs_diff(*at_ms));

@@ -1,6 +1,7 @@
-//! A version's ACL changes in place, under its key's lock.
+//! Changes a version's ACL in place, under its key's lock.
 //!
-//! The key's sequence and time stay, and the change log gets no row: the object's content has not changed.
+//! The key's sequence and time stay the same, and the change log gets no row, because the object's
+//! content has not changed.
 
 use async_trait::async_trait;
 use holdfast_identity::{Acl, Grant, Grantee, ObjectAccess, Permission};
@@ -30,7 +31,8 @@ impl Apply for SetObjectAcl {
         };
         let bucket = buckets::lock_by_id(tx, self.bucket).await?;
         let bucket = bucket.ok_or(MetadataError::NoSuchBucket)?;
-        // This ACL is in force even while ACLs are disabled. Setting it clears suspended grants.
+        // The bucket owner's private ACL is in force even while ACLs are disabled, so it needs no
+        // check. Setting it clears suspended grants.
         if self.access.owner.id != bucket.owner || !self.access.acl.is_private(bucket.owner) {
             bucket_access::check_object_acl(tx, self.bucket, &self.access.acl).await?;
         }
@@ -59,8 +61,8 @@ impl Apply for SetObjectAcl {
     }
 }
 
-/// The owner and ACL of an object that is restored, without the grants that its `later` state lacks. `None` is private
-/// to the bucket's owner.
+/// Returns the owner and ACL for a restored object, without the grants that its `later` state
+/// lacks. `None` means private to the bucket's owner.
 pub(crate) fn common_access(
     old: Option<&ObjectAccess>,
     later: Option<&ObjectAccess>,
@@ -72,7 +74,8 @@ pub(crate) fn common_access(
     })
 }
 
-/// The grants that both give. Equal to `old` if `later` gives all of those.
+/// Returns the grants that both ACLs give. The result equals `old` if `later` gives all grants of
+/// `old`.
 pub(crate) fn common_acl(old: &Acl, later: &Acl) -> Acl {
     let gives = |grants: &[Grant], wanted: &Grant| {
         grants.iter().any(|it| {

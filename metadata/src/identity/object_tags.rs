@@ -1,6 +1,8 @@
-//! Chooses the tags of a restored object, so that they give no access that its earlier or its later tags refuse.
+//! Chooses the tags of a restored object, so that they grant no access that its earlier or its
+//! later tags deny.
 //!
-//! A tag can grant access, and so can its absence, so the policies decide. A tag that no policy tests returns as it was.
+//! Both the presence and the absence of a tag can grant access, so the choice depends on the
+//! policies. A tag that no policy tests is restored unchanged.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +35,8 @@ enum TagTest {
 }
 
 impl TagTests {
-    /// Those of all IAM policies and key limits, and of the policies that apply to `bucket`.
+    /// Collects the tag tests of all IAM policies and key limits, and of the policies that apply to
+    /// `bucket`.
     pub(crate) async fn read(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Self> {
         let sql = "SELECT document FROM (SELECT document FROM iam_inline_policies \
                    UNION ALL SELECT document FROM iam_policy_versions \
@@ -50,7 +53,7 @@ impl TagTests {
         Ok(tests)
     }
 
-    /// Adds those of a policy, or of the policies within a JSON document.
+    /// Adds the tag tests of a policy, or of the policies within a JSON document.
     pub(crate) fn add(&mut self, text: &str) {
         let folded = text.to_lowercase().replace("\\/", "/");
         if !folded.contains("existingobjecttag") {
@@ -60,7 +63,7 @@ impl TagTests {
             let name = rest.split(['}', ',']).next().unwrap_or_default();
             self.push(name.trim(), TagTest::Variable);
         }
-        // A key's limit has a mark before its policy.
+        // A key's limit has a prefix before its policy.
         let document = &text[text.find('{').unwrap_or(0)..];
         self.visit(&serde_json::from_str(document).unwrap_or_default());
     }
@@ -112,8 +115,9 @@ impl TagTests {
             .any(|it| self.0.contains_key(&it.to_lowercase()))
     }
 
-    /// `old`, where each tested tag has its old value, its later one or none: the first that permits only what both
-    /// permit. Failing that, it has the later one.
+    /// Returns `old` with a safe value for each tested tag. The candidates are the old value, the
+    /// later value and no tag, in that order. The first that permits only what both states permit
+    /// is chosen. If none qualifies, the later value is used.
     pub(crate) fn common(&self, old: &Tags, later: &Tags) -> Tags {
         let (mut result, none) = (old.clone(), Tags::new());
         for (name, tests) in &self.0 {

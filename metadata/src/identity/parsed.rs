@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 /// The cache is emptied when its documents exceed this size.
 const MAX_TEXT_BYTES: usize = 16 << 20;
 
-/// See the module.
+/// A cache of parsed policies, keyed by their text.
 #[derive(Default)]
 pub(crate) struct ParsedPolicies(Mutex<State>);
 
@@ -33,7 +33,8 @@ impl State {
 }
 
 impl ParsedPolicies {
-    /// The policy that a stored document states. An unreadable one may have held a Deny, so it denies everything.
+    /// Parses a stored document, or returns it from the cache. An unreadable document may have held
+    /// a Deny, so it denies everything.
     pub(crate) fn get(&self, text: &str, kind: PolicyKind, name: &str) -> Arc<AccessPolicy> {
         if let Some(policy) = self.0.lock().of(kind).get(text) {
             return Arc::clone(policy);

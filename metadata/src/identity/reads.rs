@@ -15,12 +15,13 @@ pub(crate) fn account_id(row: &Row, column: usize) -> Result<AccountId> {
         .ok_or_else(|| MetadataError::Corrupt(format!("`{text}` is not an account id")))
 }
 
-/// A name as it is compared and sorted.
+/// Returns the form in which a name is compared and sorted.
 pub(crate) fn fold(name: &str) -> String {
     name.to_ascii_lowercase()
 }
 
-/// The rows of a search. PostgreSQL refuses text with U+0000, which no record has.
+/// Runs a query. Returns no rows if a text value contains U+0000, which PostgreSQL refuses and no
+/// record has.
 async fn search(tx: &mut Tx<'_>, sql: &'static str, values: &[Value<'_>]) -> Result<Vec<Row>> {
     let has_nul =
         |value: &Value<'_>| matches!(value, Value::Text(Some(text)) if text.contains('\0'));
@@ -131,7 +132,7 @@ pub(crate) async fn list(
     path_prefix: &str,
     page: Page<'_>,
 ) -> Result<Vec<String>> {
-    // Of a bare `=`, PostgreSQL expects so few rows that it sorts them all for each page.
+    // With a bare `=`, PostgreSQL would estimate so few rows that it sorts them all for each page.
     let sql = "SELECT detail FROM iam_entities WHERE account_id = $1 AND kind = $2 AND folded_name > $3 \
                AND COALESCE(substr(path, 1, length($4)) = $4, false) ORDER BY folded_name LIMIT $5";
     let (account, after) = (scope.account.to_string(), page.after());

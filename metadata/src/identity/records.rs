@@ -93,7 +93,7 @@ pub struct IamRole {
     pub name: String,
     /// Begins and ends with `/`.
     pub path: String,
-    /// What it is for.
+    /// Its description.
     pub description: String,
     /// The trust policy, byte for byte.
     pub trust: String,
@@ -183,7 +183,7 @@ pub struct ManagedPolicy {
     pub path: String,
     /// Attachments refer to it by exactly this text. It never changes.
     pub arn: String,
-    /// What it is for.
+    /// Its description.
     pub description: String,
     /// The number of the version that is in force.
     pub default_version: u32,
@@ -208,7 +208,7 @@ pub struct PolicyVersion {
     pub created_ms: u64,
 }
 
-/// A policy that is part of one user or group.
+/// A policy that is part of one user, group or role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InlinePolicy {
     /// Unique within its holder, without regard to ASCII case.
@@ -220,7 +220,7 @@ pub struct InlinePolicy {
 /// The last recorded use of an access key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyUse {
-    /// When. Later uses within [`KEY_USE_INTERVAL`] are not recorded.
+    /// The time of the use. Later uses within [`KEY_USE_INTERVAL`] are not recorded.
     pub used_ms: u64,
     /// The service that was called, such as `s3`.
     pub service: String,

@@ -1,4 +1,5 @@
-//! Puts the secrets of existing keys under the master key in use, and reports those that are left.
+//! Encrypts the secrets of existing keys with the current master key, and reports those that
+//! remain.
 
 use std::sync::Arc;
 
@@ -12,18 +13,18 @@ use crate::commands::sealing;
 use crate::error::Result;
 use crate::sql::{Tx, values};
 
-/// Secrets that one transaction encrypts at most.
+/// Maximum number of secrets that one transaction encrypts.
 const STEP: usize = 200;
 
-/// A key whose secret can be put under the master key now.
+/// A key whose secret can be encrypted with the master key now.
 pub(crate) struct Pending {
     access_key: String,
     secret: String,
-    /// It is the root key, and has no fingerprint yet.
+    /// Whether this is the root key and has no fingerprint yet.
     needs_fingerprint: bool,
 }
 
-/// The next keys to put under `to`. Keys whose secret can't be read are left out.
+/// Returns the next keys to encrypt with `to`. Keys whose secret can't be read are left out.
 pub(crate) async fn pending(
     tx: &mut Tx<'_>,
     secrets: &Secrets,

@@ -1,8 +1,9 @@
-//! The present rights of the user or role that saved a replication or notification rule.
+//! The current rights of the user or role that saved a replication or notification rule.
 //!
-//! Deleting an author must not release the keys that it was denied, and IAM's API removes all its policies first. So
-//! each removal keeps its Denies with the buckets of its rules, as the setting `former_author:ID`. They count while the
-//! author has no policy, and once it is deleted.
+//! A rule holds back the object keys that its author is denied. Deleting the author must not
+//! release those keys, but the IAM API removes all of an author's policies before the deletion.
+//! Each removal therefore stores the author's Deny policies with the buckets of its rules, in the
+//! setting `former_author:ID`. They apply while the author has no policy, and after it is deleted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::model::BucketId;
 use crate::queries::buckets;
 use crate::sql::{Tx, values};
 
-/// The caller whose Denies hold a rule back.
+/// The principal whose Deny statements restrict a rule.
 #[derive(Debug, Clone)]
 pub struct Author(pub Principal);
 
@@ -99,7 +100,8 @@ impl Conditions for KnownConditions<'_> {
         }
         match key {
             "s3:prefix" if self.action == LIST_BUCKET => Some(self.of.key).into(),
-            // As when the rule is saved, only root's rules can use an exemption for the server's copies.
+            // As when the rule is saved, only a rule of the account's root can use an exemption for
+            // server-side copies.
             "holdfast:servercopy" => {
                 let is_root = self.of.author.0.identity().is_some_and(Identity::is_root);
                 Some(is_root.to_string()).into()
@@ -113,13 +115,13 @@ impl Conditions for KnownConditions<'_> {
 
 #[derive(Serialize, Deserialize)]
 struct FormerAuthor {
-    /// Its record.
+    /// The author's IAM record.
     detail: String,
-    /// The names and documents of its present and removed policies that had a Deny.
+    /// The names and documents of the author's current and removed policies that had a Deny.
     policies: Vec<(String, String)>,
 }
 
-/// The start of the names of those settings.
+/// The prefix of the names of the settings that store former authors.
 pub(crate) const FORMER_AUTHOR: &str = "former_author:";
 
 fn setting(id: &str) -> String {
@@ -167,7 +169,8 @@ async fn keep_in_bucket(
             policies.push((row.text(0)?, row.text(1)?));
         }
     }
-    // The removed Denies of an author that has a policy don't count, and its deletion does not change that.
+    // Removed Denies do not apply to an author that has a policy, and deleting the author must not
+    // revive them.
     if (removal == Removal::Policies || !has_policy(tx, id).await?)
         && let Some(earlier) = former(tx, bucket, id).await?
     {
@@ -208,7 +211,8 @@ fn corrupt(id: &str, error: &serde_json::Error) -> MetadataError {
     MetadataError::Corrupt(format!("the former author {id}: {error}"))
 }
 
-/// `None` for the account, and for an author that an older release deleted.
+/// Returns the rights of a rule's author. Returns `None` for the account, and for an author that an
+/// older release deleted.
 pub(crate) async fn identity(
     tx: &mut Tx<'_>,
     bucket: BucketId,

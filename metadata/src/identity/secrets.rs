@@ -1,7 +1,9 @@
-//! How the secrets of access keys are stored: encrypted under a master key wherever every process can read that.
+//! Stores the secrets of access keys. They are encrypted with a master key, provided that every
+//! process has that key.
 //!
-//! The root key must work without any master key. Its row therefore also holds a fingerprint, and a process that was
-//! started with the matching secret uses its own copy. A former root key does not match, so it stays invalid.
+//! The root key must work without any master key. Its row therefore also holds a fingerprint, and a
+//! process that was started with the matching secret uses its own copy. A former root key does not
+//! match, so it stays invalid.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -46,7 +48,8 @@ pub enum PlainReason {
 /// The secrets that need an operator's attention.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SecretsReport {
-    /// How many are stored without encryption, and why they stay so. `None` if they are about to be encrypted.
+    /// The number of secrets stored without encryption, and the reason. `None` if they are about to
+    /// be encrypted.
     pub plain: Option<(u64, PlainReason)>,
     /// The keys that this process can't use.
     pub unreadable: Vec<SecretFault>,
@@ -87,18 +90,19 @@ impl StoredSecret {
     }
 }
 
-/// What a process needs to encrypt and decrypt secrets. Offline commands have neither part.
+/// The keys with which a process encrypts and decrypts secrets. Offline commands have neither a
+/// keyring nor a root key.
 #[derive(Default)]
 pub(crate) struct Secrets {
     pub(crate) keyring: OnceLock<Keyring>,
     /// The root key that the process was started with. It may have been replaced since.
     pub(crate) own_root: OnceLock<AccessKey>,
-    /// The recorded root keys that `own_root` replaces, while that can't be committed.
+    /// The recorded root keys that `own_root` replaces, while the replacement can't be committed.
     pub(crate) replaced_roots: RwLock<Option<Vec<String>>>,
     own_fingerprint: OnceLock<Fingerprint>,
     /// Set once neither the database nor its journal has a fast fingerprint.
     pub(crate) are_fingerprints_slow: AtomicBool,
-    /// When this process first asked for an image of the journal without them.
+    /// When this process first requested a journal image without fast fingerprints.
     pub(crate) image_wanted_ms: OnceLock<u64>,
 }
 
@@ -139,11 +143,13 @@ impl Secrets {
         keyring.ok_or(NoWrappingKey::Undecided)?.wrapping()
     }
 
-    /// `None` if secrets must be encrypted.
+    /// Returns the reason to store secrets without encryption, or `None` if they must be encrypted.
     pub(crate) async fn plain_reason(&self, tx: &mut Tx<'_>) -> Result<Option<PlainReason>> {
-        // After the first such secret a process without the master key is not ready, and must not weaken the others.
+        // Once one secret is encrypted, a process without the master key is not ready, and must not
+        // cause plain secrets.
         let sql = "SELECT 1 FROM access_keys WHERE sealed_secret IS NOT NULL AND root_fingerprint IS NULL LIMIT 1";
-        // A single server that waits for the drives with its key must not store plain secrets meanwhile.
+        // A standalone server that waits for the drives that hold its key must not store plain
+        // secrets meanwhile.
         let is_alone = self.keyring.get().is_some_and(|it| !it.is_shared());
         if (is_alone && self.wrapping().is_err()) || tx.exists(sql, values![]).await? {
             return Ok(None);
@@ -159,7 +165,7 @@ impl Secrets {
         if wrapping_key::was_unshared(tx).await? {
             return Ok(Some(PlainReason::MasterKeyWasNotShared));
         }
-        // A single server has no process rows.
+        // A standalone server has no process rows.
         let is_gateway =
             |seen: &SeenProcess| seen.may_serve() && seen.process.role == ProcessRole::Gateway;
         let has_gateway = processes.is_empty() || processes.iter().any(is_gateway);
@@ -183,7 +189,8 @@ impl Secrets {
         Ok(master.seal_secret(&key.access_key, &key.secret_key))
     }
 
-    /// The same for the root key. It needs no master key: giving up a lost one takes the root key.
+    /// Like `store`, for the root key. This works without a master key, because the root key is
+    /// needed to give up a lost master key.
     pub(crate) async fn store_root(
         &self,
         tx: &mut Tx<'_>,

@@ -21,7 +21,8 @@ use crate::sql::{Tx, Value, values};
 /// The start of every session's access key, as at AWS. An imported permanent key may have it too.
 pub const SESSION_KEY_PREFIX: &str = "ASIA";
 
-/// The sessions that one key or one subject of a provider can have at a time. A training job takes one per process.
+/// Maximum number of concurrent sessions of one key, or of one subject of a provider. A training
+/// job uses one per process.
 pub const MAX_SESSIONS_PER_SOURCE: u64 = 100_000;
 
 /// One set of temporary credentials, without its secret.
@@ -35,9 +36,9 @@ pub struct SessionRecord {
     pub arn: String,
     /// Whose rights it has.
     pub rights: SessionRights,
-    /// It ends with this key or provider.
+    /// The key or provider that it was obtained with. The session ends with its source.
     pub source: SessionSource,
-    /// It also ends with the session that it was obtained with, if any.
+    /// The session that it was obtained with, if any. It ends with that session too.
     pub parent_session: Option<String>,
     /// When it was created.
     pub created_ms: u64,
@@ -52,9 +53,9 @@ pub struct SessionRecord {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SessionAttributes {
-    /// Those of its source token. `None` without a token, and before 0.13.0.
+    /// The claims of the source token. `None` without a token, and for sessions from before 0.13.0.
     pub claims: Option<TokenClaims>,
-    /// They replace the role's tags of the same names.
+    /// The session's tags, which override the role's tags of the same names.
     pub tags: BTreeMap<String, String>,
     /// The names of the tags that chained sessions inherit.
     pub transitive_tags: Vec<String>,
@@ -88,11 +89,12 @@ impl SessionRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionRights {
-    /// Those of its source key.
+    /// The rights of its source key.
     Key,
-    /// Those of its source key that this session policy also allows. The key has no limit of its own.
+    /// The rights of its source key that this session policy also allows. The key has no limit of
+    /// its own.
     KeyWithin(String),
-    /// Those of a role.
+    /// The rights of a role.
     Role {
         /// The role.
         role_id: String,
@@ -101,7 +103,7 @@ pub enum SessionRights {
         /// The session policies as they were when it was created. Without any, it has all rights of the role.
         policies: Vec<String>,
     },
-    /// Those that its source provider gives to these groups.
+    /// The rights that its source provider gives to these groups.
     Groups {
         /// The name to display.
         name: String,
@@ -128,7 +130,7 @@ pub enum SessionSource {
 }
 
 impl SessionSource {
-    /// The same as an identity has it.
+    /// Converts this to the form that an identity uses.
     #[must_use]
     pub fn origin(&self) -> SessionOrigin {
         match self.clone() {
@@ -240,8 +242,9 @@ impl Apply for CreateSession {
     }
 }
 
-/// A revocation of the parent session either comes first and fails this, or waits and then finds the new row. The key
-/// needs no lock, because each request checks it.
+/// Checks that the source key and the parent session are still valid. A concurrent revocation of
+/// the parent session either comes first and fails this check, or waits and then finds the new row.
+/// The key needs no lock, because each request checks it.
 async fn check_parents(tx: &mut Tx<'_>, new: &SessionRecord) -> Result<()> {
     let key = concat!(
         "SELECT 1 FROM access_keys WHERE access_key = $1 AND ",
@@ -280,7 +283,7 @@ async fn remove_expired(tx: &mut Tx<'_>) -> Result<()> {
     tx.execute(sql, values![expired_ms]).await.map(drop)
 }
 
-/// Ends the selected sessions and those that were obtained with them. Its outcome is their number.
+/// Ends the selected sessions and those that were obtained with them. Returns their number.
 pub(crate) async fn revoke_sessions(tx: &mut Tx<'_>, filter: SessionFilter) -> Result<u64> {
     writes::replace_version(tx, None).await?;
     let (account, now_ms) = (filter.account.to_string(), tx.now_ms());

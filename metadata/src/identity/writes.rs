@@ -213,7 +213,7 @@ async fn delete_account(tx: &mut Tx<'_>, account: AccountId) -> Result<()> {
         return Err(AccessRefusal::FirstAccount.into());
     }
     let id = account.to_string();
-    // First, because it waits for a CreateBucket that has locked the row.
+    // Delete the row first, because this waits for any CreateBucket that has locked it.
     delete(
         tx,
         "account",
@@ -285,7 +285,7 @@ impl<'e> EntityRow<'e> {
     async fn put(self, tx: &mut Tx<'_>) -> Result<()> {
         require_account(tx, self.account).await?;
         let account = self.account.to_string();
-        // The name or ARN is taken, or the id is that of another account, kind or ARN.
+        // The name or ARN is taken, or the id belongs to another account, kind or ARN.
         let clash = "SELECT 1 FROM iam_entities WHERE (entity_id <> $1 AND \
                      ((account_id = $2 AND kind = $3 AND folded_name = $4) OR arn = $5)) \
                      OR (entity_id = $1 AND (account_id <> $2 OR kind <> $3 OR arn <> $5)) LIMIT 1";
@@ -305,7 +305,8 @@ impl<'e> EntityRow<'e> {
     }
 }
 
-/// The attachments put the documents into the contexts of its sessions, and keep the policies from being deleted.
+/// Stores a provider and attaches the policies of its groups. The attachments put the documents
+/// into the contexts of its sessions, and keep the policies from being deleted.
 async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result<()> {
     let id = &provider.id;
     let row = EntityRow::new(provider, id, provider.account, &provider.name, "/")?;

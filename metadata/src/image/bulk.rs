@@ -60,7 +60,8 @@ impl Bulk {
                 .fetch_all(&mut *connection)
                 .await?;
             let (drops, builds): (Vec<_>, Vec<_>) = indexes.into_iter().unzip();
-            // Not all at the end, so that the share of the image that was read shows the progress.
+            // Build the previous table's indexes now instead of at the end, so that the share of
+            // the image read reflects the progress.
             run(connection, &std::mem::replace(&mut self.builds, builds)).await?;
             run(connection, &drops).await?;
         }
@@ -76,7 +77,7 @@ impl Bulk {
 
     pub(super) async fn finish(mut self, connection: &mut PgConnection) -> Result<(), sqlx::Error> {
         run(connection, &self.builds).await?;
-        // The disabled triggers would have done this.
+        // Replace the context generation, as the disabled triggers would have done.
         let generation = "UPDATE meta SET value = replace(CAST(gen_random_uuid() AS TEXT), '-', '') WHERE name = 'context_generation'";
         self.afterwards.push(generation.to_owned());
         run(connection, &self.afterwards).await

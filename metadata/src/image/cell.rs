@@ -24,7 +24,7 @@ pub(crate) enum Cell {
     Bytes(Vec<u8>),
 }
 
-/// Bytes that are not what they must be; says what.
+/// Malformed input, with a description of the problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Malformed(pub(crate) &'static str);
@@ -63,7 +63,7 @@ fn put_long(bytes: &mut Vec<u8>, kind: u8, content: &[u8]) {
     bytes.extend_from_slice(content);
 }
 
-/// Takes numbers and cells off the front of some bytes.
+/// Reads numbers and cells from the front of a byte slice.
 pub(crate) struct Reader<'b>(pub(crate) &'b [u8]);
 
 impl<'b> Reader<'b> {

@@ -1,6 +1,6 @@
-//! Writing an image: all rows of all tables of one snapshot, in chunks.
+//! Writes an image: all rows of all tables of one snapshot, in chunks.
 //!
-//! The snapshot is the database's own, so that writers go on meanwhile.
+//! It uses the database's own snapshot, so writes continue meanwhile.
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
@@ -17,7 +17,7 @@ use crate::engine::Snapshot;
 use crate::engine::postgres::Pooled;
 use crate::journal::Position;
 
-/// What the dumper knows and the database does not.
+/// The header fields that come from the caller and not from the database.
 pub(crate) struct About {
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) backup: Option<Uuid>,
@@ -25,8 +25,8 @@ pub(crate) struct About {
     pub(crate) term: u64,
 }
 
-/// Sends the image of `snapshot` in chunks; stops when nobody takes them any more. The header that
-/// it wrote.
+/// Sends the image of `snapshot` in chunks, and returns its header. Stops if the receiver is
+/// dropped.
 pub(crate) async fn dump(
     snapshot: &mut Snapshot,
     about: &About,
@@ -63,8 +63,8 @@ pub(crate) async fn count_rows(snapshot: &mut Snapshot) -> Result<u64, sqlx::Err
     Ok(sum.unsigned_abs())
 }
 
-/// Lets the statements of a transaction take as long as they take: connections are made for those of
-/// requests, which are given up after half a minute.
+/// Disables the timeouts for the current transaction. By default, connections have the 30 s
+/// timeouts meant for requests.
 async fn take_time(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     sqlx::raw_sql(
         "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0",
@@ -112,8 +112,8 @@ async fn send_bytes(chunk: Vec<u8>, chunks: &mpsc::Sender<Bytes>) -> Result<(), 
     })
 }
 
-// The two differ in the types of the connection and of a row, which a macro says shorter than
-// bounds do.
+// The two databases differ in their connection and row types. A macro is shorter than the trait
+// bounds would be.
 macro_rules! dump_rows {
     ($connection:ident, $schema:ident, $writer:ident, $chunks:ident, $cell:path) => {
         for (number, table) in $schema.tables.iter().enumerate() {

@@ -1,15 +1,16 @@
-//! An image's frames: writing them into chunks, reading them back with every check.
+//! Writes an image's frames into chunks, and reads them back with full validation.
 //!
 //! ```text
 //! HFIMAGE\0, version (2), zeros (6)
 //! frame: kind (1), length (4), payload, checksum (8) of number, kind, length and payload
 //!   1  header    JSON
 //!   2  rows      table (2), columns (2), count (4), cells
-//!   3  counters  JSON: how far the database's own numbering is
-//!   4  end       JSON: rows a table; nothing may follow
+//!   3  counters  JSON: current values of the database's identity counters
+//!   4  end       JSON: number of rows per table; nothing may follow
 //! ```
 //!
-//! A frame's number, counted from 0, is in its checksum: none can be lost or change places.
+//! A frame's number, counted from 0, is part of its checksum, so a lost or reordered frame is
+//! detected.
 
 use std::io::{self, Read};
 
@@ -27,27 +28,27 @@ const HEADER: u8 = 1;
 const ROWS: u8 = 2;
 const COUNTERS: u8 = 3;
 const END: u8 = 4;
-/// A frame of rows is closed once it has so many bytes.
+/// A frame of rows is closed once it reaches this size.
 const FRAME_BYTES: usize = 256 << 10;
-/// The longest frame that is read: one row may be long, but no row is longer than this.
+/// Maximum size of a frame that is read. A single row may be long, but never longer than this.
 const MAX_FRAME_BYTES: u32 = 256 << 20;
 
 /// Which database an image was taken from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Source {
-    /// The embedded one.
+    /// The embedded database.
     Sqlite,
-    /// The cluster's.
+    /// The cluster's database.
     Postgresql,
 }
 
-/// What an image says of itself.
+/// An image's header.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Header {
     pub(crate) cluster: Option<ClusterId>,
-    /// The backup that it is, if it is one.
+    /// The backup's id, if the image is a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) backup: Option<Uuid>,
     pub(crate) taken_ms: u64,
@@ -74,49 +75,51 @@ struct End {
 /// Why an image can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    /// It is something else.
+    /// The input is not an image.
     #[error("it is not a Holdfast metadata image")]
     NotAnImage,
-    /// A newer Holdfast made it: use that.
+    /// A newer release wrote the image, and is needed to read it.
     #[error("it has format version {0}, and this program reads up to {VERSION}")]
     Newer(u16),
-    /// It is damaged, or cut short: use another.
+    /// The image is damaged or truncated, so another one must be used.
     #[error("it is damaged at byte {at}: {what}")]
     Damaged {
-        /// Where.
+        /// The byte offset of the damage.
         at: u64,
-        /// What does not hold.
+        /// A description of the damage.
         what: &'static str,
     },
-    /// It has other tables or columns than this program's schema.
+    /// The image's tables or columns differ from this program's schema.
     #[error("it has a different schema: {0}")]
     OtherSchema(String),
-    /// It can't be read.
+    /// The image can't be read.
     #[error("it can't be read: {0}")]
     Io(#[from] io::Error),
-    /// The database that it is read into or from said no.
+    /// The source or target database returned an error.
     #[error("the database failed: {0}")]
     Database(#[from] sqlx::Error),
 }
 
-/// What was found in an image that is whole.
+/// A summary of an intact image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageInfo {
-    /// The cluster, where the metadata knew it.
+    /// The cluster's id, if the metadata had one.
     pub cluster: Option<ClusterId>,
-    /// The backup that it is: `backups list` has it by this id.
+    /// The backup's id as `backups list` shows it, if the image is a backup.
     pub backup: Option<Uuid>,
-    /// When it was begun, in milliseconds since 1970: it has everything that was committed before.
+    /// When the image was started, in milliseconds since 1970. It has everything that was committed
+    /// before.
     pub taken_ms: u64,
-    /// From which database.
+    /// The kind of database that it was taken from.
     pub source: Source,
-    /// The metadata's epoch then.
+    /// The metadata's epoch at that time.
     pub epoch: u64,
     /// The schema's version.
     pub schema_version: u64,
-    /// Its length.
+    /// The image's length in bytes.
     pub bytes: u64,
-    /// Each table's name, rows, and a digest of them that does not depend on their order.
+    /// Each table's name, its number of rows, and a digest of the rows that does not depend on
+    /// their order.
     pub tables: Vec<(String, u64, u64)>,
 }
 
@@ -128,7 +131,7 @@ pub(crate) enum Frame {
     End,
 }
 
-/// Makes the bytes of an image, chunk by chunk.
+/// Encodes an image, chunk by chunk.
 pub(crate) struct ImageWriter {
     number: u64,
     rows: Vec<u64>,
@@ -202,12 +205,12 @@ impl ImageWriter {
         self.frame(ROWS, &payload);
     }
 
-    /// The bytes so far, if there are enough to be worth a write.
+    /// Takes the buffered bytes, if there are enough to be worth a write.
     pub(crate) fn chunk(&mut self) -> Option<Vec<u8>> {
         (self.out.len() >= FRAME_BYTES).then(|| std::mem::take(&mut self.out))
     }
 
-    /// Ends the image; its last bytes.
+    /// Ends the image and returns its last bytes.
     pub(crate) fn end(mut self, counters: Vec<(String, i64)>) -> Vec<u8> {
         self.close_rows();
         let counters = serde_json::to_vec(&Counters { counters }).expect("plain data");
@@ -219,7 +222,7 @@ impl ImageWriter {
     }
 }
 
-/// Reads an image, checking all of it on the way.
+/// Reads an image and validates it as it goes.
 pub struct ImageReader {
     source: Box<dyn Read + Send>,
     header: Header,
@@ -231,7 +234,7 @@ pub struct ImageReader {
 }
 
 impl ImageReader {
-    /// Reads its header.
+    /// Opens an image and reads its header.
     ///
     /// # Errors
     /// See [`ImageError`].
@@ -276,12 +279,12 @@ impl ImageReader {
         })
     }
 
-    /// What it says of itself.
+    /// Returns the image's header.
     pub(crate) const fn header(&self) -> &Header {
         &self.header
     }
 
-    /// The next frame; after the end, `None`.
+    /// Returns the next frame, or `None` after the end frame.
     pub(crate) fn next(&mut self) -> Result<Option<Frame>, ImageError> {
         if self.ended {
             return Ok(None);
@@ -343,7 +346,7 @@ impl ImageReader {
         Ok(Frame::Rows { table, rows })
     }
 
-    /// Reads what is left of it: whether it is whole, and what is in it.
+    /// Reads and validates the rest of the image, and returns its summary.
     ///
     /// # Errors
     /// See [`ImageError`].
@@ -352,7 +355,7 @@ impl ImageReader {
         Ok(self.info())
     }
 
-    /// What has been read so far; all of it after the end.
+    /// Summarises the frames read so far. After the end frame, this covers the whole image.
     pub(crate) fn info(&self) -> ImageInfo {
         let names = self.header.schema.tables.iter();
         ImageInfo {
@@ -464,7 +467,8 @@ mod tests {
         assert!(verify(&longer).is_err());
     }
 
-    /// Each frame is well by itself: only their numbers and the end say that they are all there.
+    /// Each frame is valid by itself. Only the frame numbers and the end frame show that all are
+    /// present and in order.
     #[test]
     fn no_frame_can_be_lost_repeated_or_change_places() {
         let image = image();

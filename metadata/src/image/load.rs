@@ -1,6 +1,6 @@
-//! Reading an image into a database whose tables are there and hold nothing that counts.
+//! Loads an image into a database whose tables exist. Their previous rows are deleted.
 //!
-//! All of it is one transaction: a load that fails leaves nothing.
+//! The load is one transaction, so a failed load changes nothing.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,23 +15,23 @@ use super::frames::{Frame, Header, ImageError, ImageInfo, ImageReader};
 use super::tables::{Schema, Table, schema_of_postgres, schema_of_sqlite};
 use crate::schema::own_tables;
 
-/// Where an image is read into.
+/// The database into which an image is loaded.
 pub(crate) enum Target<'c> {
     /// The embedded database.
     Sqlite(&'c mut SqliteConnection),
-    /// The cluster's.
+    /// The cluster's database.
     Postgres(&'c mut PgConnection),
 }
 
-/// Frames that wait to be loaded.
+/// Number of frames that are buffered between reading and loading.
 const FRAMES: usize = 4;
 
-/// Reads `image` into `target`, in the transaction that its connection is in.
+/// Loads `image` into `target`, within the connection's current transaction.
 pub(crate) async fn load(image: ImageReader, target: Target<'_>) -> Result<ImageInfo, ImageError> {
     load_counting(image, target, &AtomicU64::new(0)).await
 }
 
-/// The same; `loaded` is how many rows are in so far.
+/// Like `load`, and keeps the number of rows loaded so far in `loaded`.
 pub(crate) async fn load_counting(
     image: ImageReader,
     mut target: Target<'_>,
@@ -105,8 +105,9 @@ fn read(mut image: ImageReader, frames: &mpsc::Sender<Result<Frame, ImageError>>
     }
 }
 
-/// The tables of an image must be ours, column by column; an older one may lack a whole table. Release 0.4.0
-/// also copied the tables of other applications and the derived ones, which are left out.
+/// Checks that the image's tables match ours, column by column. An older image may lack a whole
+/// table. Release 0.4.0 also copied derived tables and the tables of other applications, which are
+/// skipped.
 fn check_schema(header: &Header, ours: &Schema) -> Result<(), ImageError> {
     let other = |what: String| Err(ImageError::OtherSchema(what));
     let (theirs, version) = (&header.schema, ours.version);
@@ -146,7 +147,7 @@ pub(crate) fn quoted_names(columns: &[String]) -> String {
 }
 
 impl Target<'_> {
-    /// Empties the derived tables, and has the placement index built again in the background.
+    /// Empties the derived tables, and schedules a background rebuild of the placement index.
     async fn reset_derived(&mut self, version: u64) -> Result<(), sqlx::Error> {
         let tables = own_tables::derived_as_of(version);
         if tables.is_empty() {
@@ -237,7 +238,7 @@ impl Target<'_> {
     }
 }
 
-/// Adds one row, as it is.
+/// Inserts one row unchanged.
 pub(crate) async fn insert_sqlite(
     connection: &mut SqliteConnection,
     table: &Table,

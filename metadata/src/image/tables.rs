@@ -1,5 +1,5 @@
-//! Which tables there are, with their columns in order and the columns of their keys: read out of
-//! the database itself, so that a new table is never forgotten.
+//! The list of tables, with their columns in order and their key columns. It is read from the
+//! database itself, so a new table cannot be missed.
 
 use serde::{Deserialize, Serialize};
 use sqlx::{PgConnection, Row as _, SqliteConnection};
@@ -16,11 +16,11 @@ pub(crate) struct Table {
     pub(crate) columns: Vec<String>,
     /// The columns of its primary key, in the key's order.
     pub(crate) key: Vec<String>,
-    /// The column that the database numbers itself, if there is one.
+    /// The identity (auto-increment) column, if there is one.
     pub(crate) identity: Option<String>,
 }
 
-/// All tables but the derived ones by name, and the version of the schema that they are of.
+/// The schema's version and all its tables except the derived ones, in name order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Schema {
@@ -40,12 +40,12 @@ impl Schema {
 }
 
 impl Table {
-    /// Where `column` is among the columns.
+    /// Returns the index of `column`.
     pub(crate) fn place(&self, column: &str) -> Option<usize> {
         self.columns.iter().position(|name| name == column)
     }
 
-    /// Where the key's columns are among the columns, in the key's order.
+    /// Returns the indexes of the key's columns, in the key's order.
     pub(crate) fn key_places(&self) -> Vec<usize> {
         self.key
             .iter()

@@ -1,9 +1,12 @@
-//! The source's versions that the last pass of an import compared. They are kept until the import is stopped.
+//! The source's versions that the last pass of an import compared. They are kept until the import
+//! is stopped.
 //!
-//! Clients may replace or delete their copies afterwards, and a source may give a new object an old date. So only this
-//! record tells a later write from an object that has arrived.
+//! Clients may replace or delete their copies afterwards, and a source may give a new object an old
+//! date. Only this record therefore distinguishes a later write at the source from an object that
+//! was already imported.
 //!
-//! Each version is a row of `import_seen`, whose key is [`PREFIX`] and a digest. No range of object keys includes it.
+//! Each version is a row of `import_seen`, whose key is [`PREFIX`] followed by a digest. No range
+//! of object keys includes such a key.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,8 @@
-//! The tags that an imported version had before. S3 gives tags no date, so only their return shows a rollback.
+//! The earlier tags of an imported version. S3 gives tags no date, so a rollback at the source
+//! shows only in the return of earlier tags.
 //!
-//! They have a row of their own in `import_seen`, because the version's row also means that clients have seen it.
+//! They have their own row in `import_seen`, because the version's row also means that clients have
+//! seen the version.
 
 use super::Seen;
 use super::seen::UPSERT;
@@ -9,9 +11,9 @@ use crate::error::Result;
 use crate::model::Version;
 use crate::sql::{Tx, values};
 
-/// Precedes the version's id in that row.
+/// The prefix of the version id in the row that holds earlier tags.
 pub(super) const ID_PREFIX: &str = "earlier tags of ";
-/// So many states of a version are recognised when they return.
+/// Number of a version's earlier states that are remembered.
 const MAX_EARLIER: usize = 16;
 const SELECT: &str =
     "SELECT seen FROM import_seen WHERE bucket_id = $1 AND key = $2 AND version_id = $3";
@@ -20,7 +22,7 @@ fn row_id(own: &Version) -> String {
     format!("{ID_PREFIX}{}", own.version_id.0)
 }
 
-/// The newest first. Those of an overwritten object are left out.
+/// Returns a version's earlier tags, newest first. Tags of an overwritten object are left out.
 pub(crate) async fn read(tx: &mut Tx<'_>, own: &Version) -> Result<Vec<Seen>> {
     let row = tx
         .fetch_one(SELECT, values![own.bucket.0, &own.key, &row_id(own)])
@@ -30,7 +32,8 @@ pub(crate) async fn read(tx: &mut Tx<'_>, own: &Version) -> Result<Vec<Seen>> {
     Ok(earlier)
 }
 
-/// Adds the tags of `own` and of its record, if the source now has others. The caller holds the key's lock.
+/// Records the tags of `own` and of its `import_seen` row, if the source now has different tags.
+/// The caller holds the key's lock.
 pub(super) async fn remember(tx: &mut Tx<'_>, own: &Version, at_source: &Seen) -> Result<()> {
     let row = tx
         .fetch_one(SELECT, values![own.bucket.0, &own.key, &own.version_id.0])

@@ -87,7 +87,7 @@ impl Apply for StartImport {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let mut bucket = buckets::lock_alone(tx, &self.bucket).await?;
-        // First, because it takes the lock that a new snapshot needs.
+        // This comes first, because it takes the lock that a new snapshot needs.
         safe_points::give_way(tx, bucket.id).await?;
         check_importable(tx, &bucket).await?;
         registry::hold(tx, &self.link).await?;
@@ -130,8 +130,9 @@ impl Apply for StartImport {
     }
 }
 
-/// Returns a sequence that every later change of the bucket exceeds. No imported version does, nor any change in the
-/// log, which may still have the deletes that emptied the bucket. The caller holds the bucket's exclusive lock.
+/// Raises the bucket's sequences, and returns a sequence that every later change of the bucket
+/// exceeds. No imported version exceeds it, and neither does any change in the log, which may still
+/// have the deletes that emptied the bucket. The caller holds the bucket's exclusive lock.
 async fn raise_sequences(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
     let sql = "SELECT COALESCE(MAX(sequence), 0) FROM changes WHERE bucket_id = $1";
     let logged = tx.fetch_one(sql, values![bucket.0]).await?;

@@ -1,13 +1,20 @@
-//! Buckets that are being imported from another S3 service. See `docs/internals/adr/0026-imports-are-overlays.md`.
+//! Buckets that are being imported from another S3 service. See
+//! `docs/internals/adr/0026-imports-are-overlays.md`.
 //!
-//! - **A key's versions arrive newest first,** at sequences below those of all writes here. So the versions that are
-//!   here are always the newest ones, and ordinary commands find the true current version.
-//! - **Removing or updating a version leaves an override,** which hides the source's and keeps it from being imported again.
-//! - **A key that a client has changed is decided here.** The gateway therefore imports all versions of a key before a
-//!   client may delete one by its id.
-//! - **Until the switch, the source decides all other keys,** deletes included.
-//! - **A change at the source that is later than a client's change here, or than the switch,** is recorded as a conflict.
-//! - **If MinIO runs on its volume again,** each earlier change here is a conflict too.
+//! The *switch* is the moment from which, according to the operator, no client writes to the source
+//! any more.
+//!
+//! - **A key's versions arrive newest first,** at sequences below those of all local writes. The
+//!   local versions are therefore always the newest ones, and ordinary commands find the true
+//!   current version.
+//! - **Removing or updating a version leaves an override,** which hides the source's version and
+//!   keeps it from being imported again.
+//! - **Once a client has changed a key, its local state is authoritative.** The gateway therefore
+//!   imports all versions of a key before a client may delete one by its id.
+//! - **Until the switch, the source is authoritative for all other keys,** including deletes.
+//! - **A change at the source after a client's local change, or after the switch,** is recorded as
+//!   a conflict.
+//! - **If MinIO runs on its volume again,** each earlier local change is a conflict too.
 
 pub(crate) mod at_finish;
 pub(crate) mod earlier_tags;

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::Seen;
 use crate::model::{BucketId, Version};
 
-/// The import of one bucket, from a bucket at a link.
+/// The import of one bucket from a bucket in a linked S3 service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Import {
     /// The bucket.
@@ -34,13 +34,14 @@ pub struct ImportJob {
     pub region: Region,
     /// Whether the source's versions are imported.
     pub is_versioned: bool,
-    /// Only current objects are, even if it has versioning.
+    /// Whether only current objects are imported, even if the source has versioning.
     pub is_current_only: bool,
-    /// Its listings are not in the order of their keys.
+    /// Whether the source's listings are not in key order.
     pub is_unsorted: bool,
-    /// A copy has ended without problems.
+    /// Whether a copy pass has ended without problems.
     pub was_copied: bool,
-    /// The operator has confirmed that the source was emptied on purpose. Reset after a pass at whose end it is not.
+    /// The operator has confirmed that the source was emptied on purpose. Reset after a pass that
+    /// ends with a source that is not empty.
     #[serde(default)]
     pub allows_empty: bool,
     /// A sample of the keys that the last complete pass listed and that may not have arrived.
@@ -52,7 +53,7 @@ pub struct ImportJob {
     pub source_began_ms: u64,
     /// The source's versions and delete markers at the last complete listing.
     pub total_versions: u64,
-    /// Their size.
+    /// The total size of those versions.
     pub total_bytes: u64,
     /// The running or last walk over the source.
     pub pass: Pass,
@@ -65,27 +66,29 @@ pub struct ImportJob {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SourceFacts {
-    /// The store's address at the last step.
+    /// The source's address at the last step.
     pub url: Option<String>,
-    /// The bucket's name there; `None` if it is the same.
+    /// The bucket's name at the source, or `None` if it equals the local name.
     pub bucket: Option<String>,
     /// The bucket's creation date, if the key may list buckets.
     pub created: Option<String>,
-    /// Whether the store serves keys that it does not list.
+    /// Whether the source serves keys that it does not list.
     pub hides_keys: bool,
     /// Settings that are not compared.
     pub skipped_settings: Vec<String>,
-    /// A sync after the clients' switch has ended, so reads trust the copies here.
+    /// Whether a sync has completed after the clients switched to this store. Reads then trust the
+    /// local copies.
     pub is_switched: bool,
-    /// When the last such sync was ordered, by the source's clock. It stays if the operator takes the switch back.
+    /// When the last such sync was requested, by the source's clock. It is kept if the operator
+    /// reverts the switch.
     pub switched_ms: Option<u64>,
     /// How far the source's clock is ahead of this store's. 0 unless a `Date` header has shown that they differ.
     pub clock_ahead_ms: i64,
-    /// Whether its listings round dates down to the second.
+    /// Whether the source's listings round dates down to the second.
     pub has_whole_seconds: bool,
     /// The last pass was refused because the source looks emptied, so reads do not follow its deletes.
     pub may_be_emptied: bool,
-    /// The source's versions up to this date were written before any loss that is still undecided.
+    /// The source's versions up to this date predate any unresolved data loss at the source.
     pub intact_until_ms: Option<u64>,
     /// Set if the source is the folders of a stopped MinIO.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -93,11 +96,12 @@ pub struct SourceFacts {
 }
 
 impl SourceFacts {
-    /// Among the skipped settings, it gives up the guard of KMS keys.
+    /// The entry in `skipped_settings` that waives the protection of KMS keys.
     pub const KMS: &str = "kms";
 
-    /// Whether an object with SSE-KMS may get SSE-S3 on the other side. MinIO demands no right to the key, so its users
-    /// must keep their objects. For other stores the operator chooses.
+    /// Returns whether an object with SSE-KMS may get SSE-S3 in the other store. MinIO requires no
+    /// permission on the KMS key, so its users must keep access to their objects. For other sources
+    /// the operator chooses.
     #[must_use]
     pub fn may_drop_kms(&self) -> bool {
         self.hides_keys
@@ -110,17 +114,19 @@ impl SourceFacts {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeFacts {
-    /// The traces of MinIO's work when the last copy was ordered. They change if it runs again.
+    /// A record of MinIO's activity on the volume when the last copy was requested. It changes if
+    /// MinIO runs again.
     pub activity: String,
-    /// There was space for the whole bucket, so its copy has begun.
+    /// Whether the whole bucket fitted into the free space, so that its copy has begun.
     pub has_fit: bool,
     /// The free space that the last copy lacked.
     pub missing_bytes: u64,
-    /// When the first release was ordered.
+    /// When the first release (a pass that deletes MinIO's files after copying them) was requested.
     pub released_ms: Option<u64>,
     /// When this store last noticed that MinIO had run again.
     pub returned_ms: Option<u64>,
-    /// As of the last copy, if a bucket of the volume did not fit then.
+    /// The space estimate for a release as of the last copy, if a bucket of the volume did not fit
+    /// then.
     pub release_space: Option<ReleaseSpace>,
 }
 
@@ -128,21 +134,22 @@ pub struct VolumeFacts {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReleaseSpace {
-    /// The copies that are still to be made.
+    /// The size of the copies that are still to be made.
     pub copy_bytes: u64,
-    /// By how much those that are larger than MinIO's files exceed them.
+    /// The total by which copies that are larger than MinIO's files exceed those files.
     pub growth_bytes: u64,
-    /// The most that one key needs beyond its growth, until its files are deleted.
+    /// The most temporary space that one key needs beyond its growth, until its MinIO files are
+    /// deleted.
     pub largest_bytes: u64,
-    /// MinIO's files of the keys that need no copy.
+    /// The size of MinIO's files for the keys that need no copy.
     pub spare_bytes: u64,
-    /// All of MinIO's files on the disk of each drive here, by the drive's id.
+    /// The size of all of MinIO's files on the disk of each local drive, by drive id.
     pub freed_bytes: BTreeMap<String, u64>,
 }
 
 impl SourceFacts {
-    /// The latest date at the source that is not after this time here. A write within the same whole second counts as
-    /// later, so a doubt causes a conflict and no loss.
+    /// Converts a local time to the latest source date that is not after it. A write within the
+    /// same whole second counts as later, so an ambiguous case causes a conflict and no loss.
     #[must_use]
     pub const fn source_time_ms(&self, own_ms: u64) -> u64 {
         let ms = own_ms.saturating_add_signed(self.clock_ahead_ms);
@@ -159,12 +166,12 @@ impl SourceFacts {
         before.min(self.switched_ms.unwrap_or(u64::MAX))
     }
 
-    /// Lets the source decide again, as before any switch.
+    /// Makes the source authoritative again, as before any switch.
     pub const fn forget_switch(&mut self) {
         (self.is_switched, self.switched_ms) = (false, None);
     }
 
-    /// Whether clients may have relied on a copy here without the source being asked.
+    /// Returns whether clients may have relied on a local copy without a check against the source.
     #[must_use]
     pub const fn has_ever_switched(&self) -> bool {
         self.is_switched || self.switched_ms.is_some()
@@ -195,20 +202,22 @@ pub struct Pass {
     /// Records each listed version, so that `import stop` recognises later ones. Releases up to 0.22 don't, and drop this field.
     #[serde(default)]
     pub is_recorded: bool,
-    /// When it was ordered. Releases up to 0.11.3 require it.
+    /// When the pass was requested. Releases up to 0.11.3 require this field.
     pub began_ms: u64,
-    /// A release's second walk, for the keys that did not fit before the others had freed their space.
+    /// Whether this is a release's second walk, for the keys that did not fit before the others had
+    /// freed their space.
     #[serde(default)]
     pub is_second_round: bool,
-    /// Where it resumes.
+    /// Where the pass resumes.
     pub cursor: PassCursor,
     /// The results up to the cursor.
     pub saved: Tally,
-    /// The results so far. While it runs, the bytes include those received of keys that are not counted yet.
+    /// The results so far. While the pass runs, the bytes include those already received for keys
+    /// that are not counted yet.
     pub tally: Tally,
-    /// An estimate, from its recent speed.
+    /// The estimated remaining time, based on the recent speed.
     pub left_seconds: Option<u64>,
-    /// Why it is waiting.
+    /// The error that the pass is waiting to clear.
     pub error: Option<String>,
 }
 
@@ -217,11 +226,11 @@ pub struct Pass {
 pub struct PassCursor {
     /// The source's key marker.
     pub marker: String,
-    /// Its continuation token or version id marker.
+    /// The source's continuation token or version id marker.
     pub token: Option<String>,
-    /// The greatest key of the pages before.
+    /// The greatest key of the preceding pages.
     pub after: String,
-    /// How far the keys that the source has deleted in this page's range are done.
+    /// The last processed key among those in this page's range that the source has deleted.
     pub deleted_after: Option<String>,
 }
 
@@ -239,15 +248,16 @@ pub struct Tally {
     /// Imported versions that were removed, because the source no longer has them.
     #[serde(default)]
     pub removed: u64,
-    /// Those of them that were moved to another bucket, because the source may have lost them.
+    /// The removed versions that were moved to another bucket, because the source may have lost
+    /// them.
     #[serde(default)]
     pub set_aside: u64,
-    /// The space for the versions that were not copied because it is not free.
+    /// The space needed by the versions that were not copied for lack of free space.
     #[serde(default)]
     pub unfit_bytes: u64,
     /// Keys that are missing or differ.
     pub problems: u64,
-    /// The first of those.
+    /// The first few of those keys.
     pub first_problems: Vec<ImportProblem>,
 }
 
@@ -263,13 +273,14 @@ pub struct ImportProblem {
 /// Everything that this store has of a key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyState {
-    /// The newest first.
+    /// The key's versions, newest first.
     pub versions: Vec<Version>,
     /// When each version id was overridden.
     pub overrides: BTreeMap<String, u64>,
     /// The uids of versions whose bytes are recorded as lost, or are only in regions that are declared down.
     pub lost: BTreeSet<Uuid>,
-    /// The source's versions as clients last saw them, by id. [`Self::ALL_VERSIONS`] if an operator has named the key.
+    /// The source's versions as clients last saw them, by id. Has the id [`Self::ALL_VERSIONS`] if
+    /// an operator has named the key.
     pub seen: BTreeMap<String, Seen>,
 }
 
@@ -277,7 +288,7 @@ impl KeyState {
     /// The id in an override of all versions.
     pub const ALL_VERSIONS: &str = "";
 
-    /// Whether the source has no say about this key any more.
+    /// Returns whether the source no longer affects this key.
     #[must_use]
     pub fn is_detached(&self) -> bool {
         self.overrides.contains_key(Self::ALL_VERSIONS)

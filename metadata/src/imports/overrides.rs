@@ -16,7 +16,7 @@ use crate::sql::{Column, ListSql, Statement, Tx, list, values};
 use crate::tables::heads;
 use crate::versions::write;
 
-/// The caller holds the key's lock.
+/// Returns the statement that records an override. The caller holds the key's lock.
 pub(crate) fn insert<'w>(
     bucket: BucketId,
     key: &'w [u8],
@@ -107,7 +107,8 @@ impl Apply for Readmit {
     }
 }
 
-/// The overrides are deleted after an import, so their absence means something only while it runs.
+/// Fails unless the import is still running. Overrides are deleted after an import, so their
+/// absence is meaningful only while it runs.
 pub(super) async fn require_attached(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     let sql = "SELECT 1 FROM imports WHERE bucket_id = $1 AND link IS NOT NULL";
     tx.fetch_one(sql, values![bucket.0])

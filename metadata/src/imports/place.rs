@@ -1,4 +1,4 @@
-//! The place of an imported version among those of its key.
+//! The position of an imported version among the versions of its key.
 
 use async_trait::async_trait;
 use holdfast_types::mutant::{self, Mutant};
@@ -19,7 +19,8 @@ use crate::versions::{KeyChange, Kind};
 
 /// Imported versions have lower sequences, and all other versions of their bucket higher ones.
 pub(crate) const RESERVED_SEQUENCES: u64 = 1 << 36;
-/// The room that the newest version of a listing leaves for the older ones that follow it.
+/// The range of sequences that the newest version of a listing leaves free for the older versions
+/// that follow it.
 const GAP: u64 = 1 << 24;
 
 pub(crate) async fn find(
@@ -142,7 +143,8 @@ pub(crate) async fn is_deferred(tx: &mut Tx<'_>, version: &Version) -> Result<bo
         .await
 }
 
-/// Removes an outdated copy. Its lock is the source's: a lock that a client sets here comes with an override.
+/// Removes an outdated copy, ignoring its object lock. That lock came from the source, because a
+/// lock that a client sets locally creates an override.
 async fn remove(tx: &mut Tx<'_>, writing: Writing<'_>, mut outdated: Existing) -> Result<()> {
     outdated.lock = Default::default();
     KeyChange::apply(tx, writing, Kind::Retract(&outdated)).await

@@ -81,14 +81,14 @@ pub struct VersionState {
     pub version: Option<Version>,
     /// Whether the version was changed or deleted here.
     pub is_overridden: bool,
-    /// Whether that concerns only the key as a whole, which the mirror has taken over.
+    /// Whether the only override is that of the whole key, which the mirror has taken over.
     is_only_detached: bool,
-    /// Its record.
+    /// The version's recorded state at the source.
     pub seen: Option<Seen>,
 }
 
 impl VersionState {
-    /// Whether a client has changed this very version.
+    /// Returns whether a client has changed this specific version.
     #[must_use]
     pub const fn is_changed(&self) -> bool {
         self.is_overridden && !self.is_only_detached
@@ -143,7 +143,7 @@ const INSERT: &str = "INSERT INTO import_seen (bucket_id, key, version_id, seen)
 pub(super) const UPSERT: &str = "INSERT INTO import_seen (bucket_id, key, version_id, seen) VALUES ($1, $2, $3, $4) \
                       ON CONFLICT (bucket_id, key, version_id) DO UPDATE SET seen = excluded.seen";
 
-/// Keeps an existing record as new as the copy that arrives.
+/// Updates an existing record to match a newly imported copy.
 pub(crate) async fn refresh(
     tx: &mut Tx<'_>,
     writing: &Writing<'_>,
@@ -227,7 +227,8 @@ impl Apply for NameKeys {
     }
 }
 
-/// Gives an imported version other tags or another lock, unless those of `own` have changed. It causes no event.
+/// Replaces an imported version's tags and lock, unless they have changed since `own` was read.
+/// This causes no event.
 pub(crate) struct Relabel {
     pub(crate) own: Version,
     pub(crate) wanted: Seen,
@@ -255,7 +256,8 @@ impl Apply for Relabel {
         if own.is_current {
             self.notify_mirror(tx, bucket).await?;
         } else if !overrides::exists(tx, bucket.id, key, &own.version_id.0).await? {
-            // A new record would say that clients have seen it, and end a conflict without a choice.
+            // A new record would imply that clients have seen the version, and would end a conflict
+            // without an operator's choice.
             return refresh(tx, &writing, &own.version_id, &self.at_source).await;
         }
         tx.execute(

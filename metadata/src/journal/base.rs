@@ -1,4 +1,4 @@
-//! Writing an image to several drives at once, while everything else goes on.
+//! Writes an image to several drives at once, in the background.
 
 use std::io;
 use std::sync::Arc;
@@ -15,35 +15,35 @@ use crate::engine::Snapshot;
 use crate::error::Result;
 use crate::image::{About, dump};
 
-/// Gives snapshots of the database that is journaled.
+/// A source of snapshots of the journaled database.
 pub(crate) type Snapshots = Arc<dyn Fn() -> BoxFuture<'static, Result<Snapshot>> + Send + Sync>;
 
-/// Chunks that wait for the slowest drive.
+/// Number of chunks that are buffered for the slowest drive.
 const CHUNKS: usize = 4;
-/// So much is written between syncs: a sync of more would hold up those of the records.
+/// Bytes written between syncs. A larger sync would delay the syncs of journal records.
 const SYNC_BYTES: u64 = 8 << 20;
-/// How long a drive may take for one step.
+/// The timeout for one operation on a drive.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
-/// The longest that one chunk is made to wait.
+/// The longest throttling pause after one chunk.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
-/// How fast.
+/// How fast an image is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pace {
-    /// Everybody waits for it.
+    /// At full speed, because commits are waiting for the image.
     Full,
-    /// Half the time, so that requests have the drives for the other half.
+    /// Half of the time, leaving the other half of the drives' time to requests.
     Half,
 }
 
-/// An image that is on some drives now.
+/// An image that was written to some drives.
 pub(super) struct Done {
     pub(super) name: String,
     pub(super) bytes: u64,
     pub(super) on: Vec<DriveId>,
 }
 
-/// Does `work`, which blocks on a disk, with a limit to how long it is waited for.
+/// Runs blocking disk I/O on the blocking pool, with a timeout.
 pub(super) async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -101,7 +101,7 @@ impl Target {
         let published = on_disk(move || {
             let mut target = self;
             match target.file.publish(&name) {
-                // The same moment of the same history: it is there already.
+                // An image of the same position in the same history already exists.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
                 other => other,
             }
@@ -121,7 +121,7 @@ fn dropped(shelf: &dyn Shelf, error: &io::Error) {
     tracing::warn!(drive = %shelf.drive(), %error, "can't write a metadata image");
 }
 
-/// Writes an image of the database as it is now to all of `shelves`; those that fail are left out.
+/// Writes an image of the current database to all `shelves`, skipping the drives that fail.
 pub(super) async fn write(
     snapshots: Snapshots,
     about: About,

@@ -1,8 +1,9 @@
-//! Which rows a group changes: temporary triggers on every table of the writer's own connection
-//! hand each row, as it is from then on, to a function that encodes it for the journal.
+//! Captures the rows that a group changes. Temporary triggers on every table of the writer's
+//! connection pass each changed row to a function that encodes it for the journal.
 //!
-//! SQLite does not take these notes back with a rollback: the writer does, at each savepoint that it returns to. No
-//! command goes on after a failed statement, since on PostgreSQL that ends the transaction.
+//! An SQLite rollback does not undo the captured changes, so the writer discards them itself
+//! whenever it rolls back to a savepoint. No command continues after a failed statement, because on
+//! PostgreSQL that aborts the transaction.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -15,13 +16,13 @@ use super::record::{DELETE, INSERT, UPDATE};
 use crate::image::{Schema, Table, put_value};
 use crate::sql::embedded::Embedded;
 
-/// The changes that were noted on a connection.
+/// The changes captured on a connection.
 pub(crate) struct Capture {
     schema: Schema,
     noted: Arc<Mutex<Captured>>,
 }
 
-/// How much was noted at some point; by default nothing.
+/// A position in the captured changes. The default is the start.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Savepoint {
     count: u32,
@@ -35,12 +36,12 @@ pub(crate) struct Captured {
     pub(crate) changes: Vec<u8>,
 }
 
-/// The most that a group may change in bytes: far above what 128 of the largest requests do, and
-/// what a record can hold.
+/// Maximum size of a group's changes. This is far more than 128 of the largest requests produce,
+/// and still fits into a record.
 const MAX_CHANGES_BYTES: usize = 512 << 20;
 
 impl Capture {
-    /// Begins to note changes on `connection`, whose tables are `schema`.
+    /// Starts capturing changes on `connection`, whose tables are `schema`.
     pub(crate) fn install(connection: &Embedded, schema: Schema) -> Result<Self, sqlx::Error> {
         let mut sql = "PRAGMA recursive_triggers = ON;".to_owned();
         for (number, table) in schema.tables.iter().enumerate() {
@@ -61,7 +62,7 @@ impl Capture {
         Ok(Self { schema, noted })
     }
 
-    /// The tables that changes are noted of.
+    /// Returns the tables whose changes are captured.
     pub(crate) const fn schema(&self) -> &Schema {
         &self.schema
     }
@@ -74,14 +75,14 @@ impl Capture {
         }
     }
 
-    /// Forgets what was noted since `savepoint`.
+    /// Discards the changes captured since `savepoint`.
     pub(crate) fn roll_back_to(&self, savepoint: Savepoint) {
         let mut noted = self.noted.lock();
         noted.count = savepoint.count;
         noted.changes.truncate(savepoint.len);
     }
 
-    /// What was noted since the last call.
+    /// Takes the changes captured since the last call.
     pub(crate) fn take(&self) -> Result<Captured, sqlx::Error> {
         let captured = std::mem::take(&mut *self.noted.lock());
         if captured.changes.len() > MAX_CHANGES_BYTES {
@@ -94,7 +95,7 @@ impl Capture {
 }
 
 impl Captured {
-    /// Takes a call of `journal_row(kind, table, cells...)`.
+    /// Handles a call of `journal_row(kind, table, cells...)`.
     fn note(&mut self, call: &Context<'_>) -> rusqlite::Result<()> {
         let (kind, table): (u8, u16) = (call.get(0)?, call.get(1)?);
         self.count += 1;

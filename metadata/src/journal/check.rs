@@ -1,5 +1,5 @@
-//! Reads what a drive has of the journal, to the last byte, so that what rotted is found while other
-//! drives still have it.
+//! Reads every byte of the journal's files on a drive, to find damage while other drives still have
+//! intact copies.
 
 use std::io;
 use std::sync::Arc;
@@ -12,26 +12,26 @@ use super::names::Name;
 use super::segment::Segment;
 use super::survey::{open_image_with, read_notice};
 
-/// The longest rest after a read.
+/// The longest pause after a read.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
-/// What a drive has of the journal.
+/// The result of checking the journal's files on a drive.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct JournalCheck {
-    /// Whether there is an image of the metadata that can be read to its end.
+    /// Whether the drive has an intact image of the metadata.
     pub has_image: bool,
-    /// Each file that is damaged, and how.
+    /// The name of each damaged file, with a description of the damage.
     pub damaged: Vec<String>,
 }
 
-/// How fast a drive is read, and whether still.
+/// The throttle and the cancellation flag of a check.
 #[derive(Debug, Clone, Default)]
 pub struct CheckPace {
     beside_requests: bool,
     stopped: Arc<AtomicBool>,
 }
 
-/// Ends the check that it belongs to when it is dropped: whoever stops would wait for it.
+/// Cancels its check when dropped, so that shutdown need not wait for the check.
 #[derive(Debug)]
 pub struct CheckGuard(Arc<AtomicBool>);
 
@@ -42,7 +42,8 @@ impl Drop for CheckGuard {
 }
 
 impl CheckPace {
-    /// At most half the time, so that requests have the drive for the other half.
+    /// Returns a throttle that reads at most half of the time, leaving the rest of the drive's time
+    /// to requests.
     #[must_use]
     pub fn beside_requests() -> (Self, CheckGuard) {
         let pace = Self {
@@ -53,10 +54,10 @@ impl CheckPace {
         (pace, guard)
     }
 
-    /// Rests after a read that began at `began`.
+    /// Pauses after a read that began at `began`.
     ///
     /// # Errors
-    /// Nobody wants to know any more.
+    /// The check was cancelled.
     pub(super) fn rest(&self, began: Instant) -> io::Result<()> {
         if self.beside_requests {
             std::thread::sleep(began.elapsed().min(MAX_PAUSE));
@@ -68,7 +69,8 @@ impl CheckPace {
     }
 }
 
-/// Reads all that `shelf` has. Blocks on the disk. Files may come, go and grow meanwhile.
+/// Reads and validates all journal files in `shelf`. Blocks on the disk. Files may be created,
+/// removed or extended meanwhile.
 ///
 /// # Errors
 /// The drive's folder can't be listed, or the check was stopped.
@@ -86,7 +88,7 @@ pub fn check(shelf: &dyn Shelf, pace: &CheckPace) -> io::Result<JournalCheck> {
             Some(Name::Segment { .. }) => check_records(shelf, &name),
         };
         pace.rest(began)?;
-        // A new image takes older files away.
+        // The file may have been removed after a new image was written.
         if let Err(what) = read
             && is_there(shelf, &name)
         {

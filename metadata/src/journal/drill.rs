@@ -37,7 +37,7 @@ struct Replay {
     start_group: u64,
     /// Copies of the image, until one was read to its end. The last is being read.
     images: Vec<ImageReader>,
-    /// The next one is last.
+    /// The marks of the remaining groups, in reverse order.
     marks: Vec<Uuid>,
 }
 
@@ -172,7 +172,7 @@ impl Replay {
         while let Some(image) = self.images.last_mut() {
             match image.next() {
                 Ok(Some(Frame::Rows { table, rows })) => {
-                    // Another copy may have given the row already.
+                    // The row may already have been read from another copy of the image.
                     let entry = |row| {
                         Ok(Replayed {
                             must_exist: None,

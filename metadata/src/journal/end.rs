@@ -1,8 +1,8 @@
-//! The end of the journal: the metadata has moved to a database that keeps none.
+//! Ends the journal after the metadata has moved to a database that does not use it.
 //!
-//! What the drives have of it is then older than that database, and must never be taken for the newest
-//! again, whatever else is lost: each drive is told so by a last notice of the new epoch, and its older
-//! files go.
+//! The journal's files are then older than that database, and must never again be taken for the
+//! newest state, whatever else is lost. Each drive therefore gets a final notice with the new
+//! epoch, and its older files are deleted.
 
 use std::sync::Arc;
 
@@ -14,8 +14,9 @@ use super::base::on_disk;
 use super::names::Name;
 use super::notice::{Notice, post};
 
-/// Ends the journal on `shelves`, if there ever was one: from `epoch` on the metadata is elsewhere. Why
-/// drives could not be told, one line a drive; they are to be told again.
+/// Ends the journal on `shelves`, if there ever was one, because the metadata is elsewhere from
+/// `epoch` on. Returns one error message for each drive that could not be notified. The caller must
+/// retry those drives.
 #[boxed]
 pub async fn end(shelves: Vec<Arc<dyn Shelf>>, cluster: ClusterId, epoch: u64) -> Vec<String> {
     let listed = shelves.iter().map(|shelf| {

@@ -1,4 +1,4 @@
-//! Which holder's files are read for rot, and when.
+//! Schedules the checks of the holders' files for damage.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,12 +8,13 @@ use tokio::task::JoinHandle;
 
 use super::check::{CheckGuard, CheckPace, check};
 
-/// See the module.
+/// The schedule of the checks, and the running check.
 pub(super) struct HolderChecks {
     every: Duration,
     next: Instant,
     last: Option<DriveId>,
-    /// Holders whose files are from before this start and were not read yet. They are read without pauses.
+    /// Holders whose files predate this process and have not been checked yet. They are checked
+    /// back to back.
     unread: Vec<DriveId>,
     running: Option<Running>,
 }
@@ -24,7 +25,7 @@ struct Running {
     _until_dropped: CheckGuard,
 }
 
-/// When the first holder is read after a start, which has enough to do with the drives.
+/// The delay of the first check after startup, which already keeps the drives busy.
 const FIRST: Duration = Duration::from_secs(3);
 
 impl HolderChecks {
@@ -44,7 +45,7 @@ impl HolderChecks {
         }
     }
 
-    /// Which of `holders` is to be read now, if any.
+    /// Returns the holder to check now, if any.
     pub(super) fn next(&mut self, holders: &[DriveId]) -> Option<DriveId> {
         if self.running.is_some() || Instant::now() < self.next {
             return None;
@@ -57,12 +58,12 @@ impl HolderChecks {
         after.or(holders.first()).copied()
     }
 
-    /// Begins to read what `shelf` has.
+    /// Starts checking the files in `shelf`.
     pub(super) fn begin(&mut self, shelf: Arc<dyn Shelf>) {
         let drive = shelf.drive();
         let (pace, guard) = CheckPace::beside_requests();
         let reading = tokio::task::spawn_blocking(move || {
-            // A drive that can't be listed is missed by others.
+            // A drive that can't be listed is detected elsewhere.
             let found = check(&*shelf, &pace).ok()?;
             let damaged = found.damaged.join("; ");
             (!damaged.is_empty()).then_some(damaged)
@@ -75,14 +76,14 @@ impl HolderChecks {
         });
     }
 
-    /// A holder whose files were found to be damaged, and how.
+    /// Returns the holder and a description of the damage, if a finished check has found any.
     pub(super) async fn result(&mut self) -> Option<(DriveId, String)> {
         let done = |running: &mut Running| running.reading.is_finished();
         let Running { drive, reading, .. } = self.running.take_if(done)?;
         if self.unread.is_empty() {
             self.next = Instant::now() + self.every;
         }
-        // One that panicked says nothing of the drive.
+        // A check that panicked says nothing about the drive.
         let damage = reading.await.ok().flatten()?;
         Some((drive, damage))
     }

@@ -1,13 +1,17 @@
-//! Keeps the journal on enough drives: appends each group's record before it is committed, drops a
-//! drive that fails, brings another in, and makes a new image when the records outgrow the old.
+//! Keeps the journal on enough drives. It appends each group's record before the group is
+//! committed, replaces drives that fail, and writes a new image when the records outgrow the old
+//! one.
 //!
-//! A drive *counts* as a holder once it has an image and every record after it. Each change of who
-//! counts is a new *term*: told to every drive that takes it, and to enough of them, before a group
-//! relies on it. In a term every group is on all holders; one that fails ends the term. So whoever
-//! reads a restorable journal knows from any one holder what was acknowledged, and from the notices
-//! on the other drives whether that was the last term.
+//! A drive *counts* as a holder once it has an image and every record after it. Each change of the
+//! holders starts a new *term*. The term is announced to every drive that accepts writes, and must
+//! reach enough drives before a group relies on it.
 //!
-//! All of it runs in the writer's task, between groups, but for images, which have their own.
+//! Within a term, every group is on all holders, and a failing holder ends the term. A recovery
+//! therefore learns from any one holder what was acknowledged, and from the notices on the other
+//! drives whether that was the last term.
+//!
+//! All of this runs in the writer's task, between groups. Only images are written in a separate
+//! task.
 
 mod hand_over;
 mod images;
@@ -39,33 +43,33 @@ use super::status::{JournalBoard, JournalState, JournalStatus};
 use super::{JournalConfig, Position};
 use crate::image::Schema;
 
-/// A drive that hangs delays all writes by a full timeout each time it is tried.
+/// The backoff for a failed drive. Each retry of a hung drive delays all writes by a full timeout.
 const FAILED_DRIVE: Backoff = Backoff::from_millis(60_000, 3_600_000);
-/// The pause for a failed drive without which no group can be committed.
+/// The shorter pause before retrying a failed drive without which no group can be committed.
 const NEEDED_DRIVE_PAUSE: Duration = Duration::from_secs(3);
-/// How long a group waits for drives to be brought in: shorter than its callers wait.
+/// How long a group waits for new holders to join. This is shorter than its callers' timeout.
 const RESCUE: Duration = Duration::from_secs(15);
 /// How long after a failed repair the next one begins.
 const REPAIR_RETRY: Duration = Duration::from_secs(60);
-/// How much longer the deliberately broken build takes to write a record after it was answered.
+/// How long the deliberately broken build delays a record after it has acknowledged the group.
 const MUTANT_DELAY: Duration = Duration::from_millis(300);
 
 /// A drive that gets every record.
 struct Seat {
     segment: Arc<Mutex<SegmentWriter>>,
     name: String,
-    /// It has an image too.
+    /// Whether the drive also has an image, and so counts as a holder.
     counts: bool,
-    /// Something was appended.
+    /// Whether a record was appended to the segment.
     used: bool,
 }
 
-/// See the module.
+/// The manager of the journal's holders, terms and images.
 pub(crate) struct Keeper {
     config: JournalConfig,
-    /// What each drive lends.
+    /// The file store of each drive.
     shelves: Vec<Arc<dyn Shelf>>,
-    /// The drives that there were when the term began.
+    /// The drives that existed when the term began.
     drives: BTreeSet<DriveId>,
     quorums: Quorums,
     /// Members that were removed, or that the operator has declared lost.
@@ -78,25 +82,27 @@ pub(crate) struct Keeper {
     position: Position,
     term: u64,
     seats: BTreeMap<DriveId, Seat>,
-    /// Drives that know of this term.
+    /// Drives that have this term's notice.
     noticed: BTreeSet<DriveId>,
     failed: Cooldowns<DriveId>,
     slow: SlowHolders,
     imaging: Option<Imaging>,
     checks: HolderChecks,
-    /// No image is begun for a repair before this, so that one that fails is not tried every second.
+    /// The earliest time for the next repair image, so that a failing repair is not retried every
+    /// second.
     next_repair: Instant,
     record_bytes: u64,
     image_bytes: u64,
     image_ms: Option<u64>,
     last_complaint: String,
     board: Arc<Mutex<JournalBoard>>,
-    /// The mutant's last append, for which its next one waits: records out of order would be a different fault.
+    /// The mutant's last append. The next append waits for it, because records out of order would
+    /// be a different fault.
     late_append: Option<std::thread::JoinHandle<()>>,
 }
 
 impl Keeper {
-    /// Where [`JournalStatus`] is kept up to date.
+    /// Returns the shared board on which [`JournalStatus`] is kept up to date.
     pub(crate) fn status(&self) -> Arc<Mutex<JournalBoard>> {
         Arc::clone(&self.board)
     }
@@ -127,7 +133,7 @@ impl Keeper {
             return Err(postponed.reason.clone());
         }
         self.check_quorum(&self.noticed).map_err(|reason| {
-            // The error of an offline drive is in its own state.
+            // The error of an offline drive is reported in that drive's own state.
             match self.writable().is_subset(&self.noticed) {
                 true => reason,
                 false => reason + &self.because(),
@@ -150,8 +156,8 @@ impl Keeper {
         }
     }
 
-    /// Makes `record` durable on every holder. `Err`: it must not be committed, though some drive
-    /// may have it.
+    /// Makes `record` durable on every holder. After an error the group must not be committed,
+    /// although some drive may have its record.
     pub(crate) async fn append(&mut self, record: &Record) -> Result<(), String> {
         if mutant::active(Mutant::AckBeforeJournal) {
             self.append_later(record.clone());
@@ -191,8 +197,8 @@ impl Keeper {
         let done = self.check_ready();
         match &done {
             Ok(()) => self.position = record.position,
-            // Some drive may have it. The next group has the same number: what comes of that must
-            // be newer than this.
+            // Some drive may have the record. The next group reuses its number, so it needs a newer
+            // term to supersede this record.
             Err(_) if self.term == record.term => self.new_term().await,
             Err(_) => {}
         }
@@ -200,14 +206,15 @@ impl Keeper {
         done
     }
 
-    /// Too few drives have `record`: brings others in, which get it too, while its group waits.
+    /// Adds holders because too few drives have `record`. The new holders get the record too, while
+    /// its group waits.
     async fn rescue(&mut self, record: &Arc<Record>) {
         self.failed
             .unblock_older(NEEDED_DRIVE_PAUSE, Instant::now());
-        // Drives that are being brought in already have it.
+        // Drives that are already joining have the record.
         let mut changed = self.finish_imaging(RESCUE).await;
         while self.imaging.is_none() && self.holders().len() < self.holders_needed() {
-            // The image lacks the record, and must not be taken for newer than it.
+            // The image lacks the record, so it must not appear to be newer than the record.
             if !self.join(Pace::Full, record.term).await {
                 break;
             }
@@ -237,7 +244,7 @@ impl Keeper {
         }
     }
 
-    /// Does what can be done at once so that a group may be committed.
+    /// Tries to restore enough holders at once, so that a group may be committed.
     pub(crate) async fn make_ready(&mut self) -> Result<(), String> {
         if self.check_ready().is_ok() {
             return Ok(());
@@ -269,7 +276,7 @@ impl Keeper {
         }));
     }
 
-    /// A drive that failed is a holder no more. Whether it counted.
+    /// Removes a failed drive from the journal. Returns whether it counted as a holder.
     fn fail(&mut self, drive: DriveId, error: &io::Error) -> bool {
         tracing::error!(%drive, %error, "a drive no longer holds the metadata journal");
         let (name, error) = (format!("drive {drive}"), error.to_string());
@@ -283,7 +290,7 @@ impl Keeper {
         self.seats.remove(&drive).is_some_and(|seat| seat.counts)
     }
 
-    /// Looks after the journal: to be called between groups, every second or so.
+    /// Runs the journal's maintenance. Call this between groups, about once a second.
     pub(crate) async fn tend(&mut self) {
         self.refresh_shelves();
         if self.postponed.is_some() {
@@ -332,14 +339,14 @@ impl Keeper {
         self.confirm_departure();
     }
 
-    /// Reads the holders' files, one holder after the other and in the background.
+    /// Checks the holders' files in the background, one holder at a time.
     async fn check_holders(&mut self) {
         if let Some((drive, damage)) = self.checks.result().await {
             self.board
                 .lock()
                 .note_damage(drive, damage, self.clock.now_ms());
         }
-        // While an image is made there are drives enough that read and write.
+        // Start no check while an image is being written, because that already loads the drives.
         if self.imaging.is_none()
             && let Some(drive) = self.checks.next(&self.holders())
             && let Some(shelf) = self.shelf(drive)
@@ -348,8 +355,8 @@ impl Keeper {
         }
     }
 
-    /// Replaces damaged files. Their drive stops being a holder if enough intact ones are left; otherwise all holders
-    /// get a new image. Whether a new term is needed.
+    /// Replaces damaged files. Their drive stops being a holder if enough intact holders remain.
+    /// Otherwise all holders get a new image. Returns whether a new term is needed.
     async fn repair(&mut self) -> bool {
         let (holders, damaged) = (self.holders(), self.board.lock().damaged.clone());
         let (on_holders, on_others): (Vec<_>, Vec<_>) =
@@ -371,7 +378,8 @@ impl Keeper {
             }
             return true;
         }
-        // They still take records, and without them nothing could be committed until others have an image.
+        // The damaged holders still accept records. Without them, nothing could be committed until
+        // other drives have an image.
         if Instant::now() < self.next_repair {
             return changed;
         }
@@ -379,7 +387,7 @@ impl Keeper {
         for (drive, damage) in &on_holders {
             tracing::error!(%drive, damage, "a drive's journal is damaged: writing a new image to the journal drives");
         }
-        // The term gives the new files other names.
+        // A new term gives the new files different names.
         self.new_term().await;
         self.seats.values_mut().for_each(|seat| seat.used = true);
         self.rebase().await;
@@ -389,7 +397,7 @@ impl Keeper {
         false
     }
 
-    /// Begins a new term with the holders that there are.
+    /// Begins a new term with the current holders.
     async fn new_term(&mut self) {
         loop {
             self.term += 1;
@@ -407,8 +415,8 @@ impl Keeper {
         );
     }
 
-    /// Tells the term to every drive that does not know it and takes it. Whether that lost a holder:
-    /// then what was told is not true any more.
+    /// Writes the term's notice to every writable drive that lacks it. Returns whether a holder
+    /// failed in the process, which makes the notice outdated.
     async fn notify(&mut self) -> bool {
         let notice = Notice {
             cluster: self.config.cluster,
@@ -426,7 +434,8 @@ impl Keeper {
             let ask = !self.noticed.contains(&drive)
                 && !self.failed.is_blocked(drive, now)
                 && shelf.is_writable();
-            // What a drive has from earlier terms is needed until enough others have newer.
+            // A drive's files from earlier terms are needed until enough other drives have newer
+            // ones.
             let stale = whole && !self.seats.contains_key(&drive);
             let (shelf, notice) = (Arc::clone(shelf), notice.clone());
             let tell = async move { (drive, on_disk(move || post(&*shelf, &notice, stale)).await) };
@@ -444,7 +453,7 @@ impl Keeper {
         lost_holder
     }
 
-    /// Gives drives a segment each, which gets every record from now on.
+    /// Creates a segment on each drive, to which every record is appended from now on.
     async fn open_segments(&mut self, drives: &[DriveId]) {
         let name = Name::segment(self.term, &self.position).to_string();
         let opened = drives.iter().filter_map(|drive| {
@@ -483,7 +492,7 @@ impl Keeper {
         }
     }
 
-    /// Brings the status up to date, and says loudly what has become worse or better.
+    /// Updates the status, and logs each change of the journal's state.
     fn tell(&self) {
         let postponed = self.postponed.as_ref();
         let holders = postponed.map_or_else(|| self.holders(), |it| it.holders.clone());

@@ -1,5 +1,5 @@
-//! How a database and the drives' journal of it are related: which of them has more, and whether one
-//! follows on the other.
+//! Compares a database with its journal on the drives: which of the two is ahead, and whether one
+//! continues the other's history.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,22 +9,24 @@ use super::Position;
 use super::survey::Survey;
 use super::terms::start_of;
 
-/// Where a database stands that is of the same epoch as the journal.
+/// The relation of a database to a journal of the same epoch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It has all that the drives know of.
+    /// The database has every group that is on the drives.
     Current,
-    /// The drives have records that follow on it, with these marks, in order.
+    /// The drives have further records that continue the database's history. These are their marks,
+    /// in order.
     Behind(Vec<Uuid>),
-    /// The drives have this, which does not follow on it.
+    /// The drives are at this position, which does not continue the database's history.
     Apart(Position),
 }
 
 impl Survey {
-    /// Where the database at `ours` stands, which was started `starts` times (0: nobody counted).
+    /// Compares the journal with a database at position `ours` that was started `starts` times (0
+    /// if starts were not counted).
     ///
-    /// What the drives have of earlier groups says nothing against it, whatever its term: such are
-    /// drives that were away.
+    /// Records of earlier groups do not contradict the database, whatever their term. They come
+    /// from drives that were offline.
     pub(super) fn standing(&self, ours: &Position, starts: u64) -> Standing {
         let following = self.following(ours.mark);
         let ends = self.ends().into_iter().filter(|(_, end)| {
@@ -36,7 +38,8 @@ impl Survey {
                 Some(marks) => Standing::Behind(marks),
                 None => Standing::Apart(newest),
             },
-            // A later start went on from elsewhere: from a database that was made anew.
+            // The drives show a later start than this database has counted, so the store was served
+            // from a rebuilt database since.
             None if starts > 0 && start_of(self.newest_term(ours.epoch)) > starts => {
                 self.end().map_or(Standing::Current, Standing::Apart)
             }
@@ -44,8 +47,8 @@ impl Survey {
         }
     }
 
-    /// Whether a start that the database has not counted may have committed on drives that are missing. The database is then
-    /// an old copy, whatever records the other drives have.
+    /// Returns whether a start that the database has not counted may have committed on drives that
+    /// are missing. The database is then an old copy, whatever records the other drives have.
     pub(super) fn may_hide_later_start(&self, epoch: u64, starts: u64) -> bool {
         let notice = self.newest_notice().filter(|it| it.epoch == epoch);
         starts > 0
@@ -53,7 +56,7 @@ impl Survey {
             && self.prove_newest().is_err()
     }
 
-    /// The marks of all records that follow on `mark`, at whatever distance.
+    /// Returns the marks of all records that descend from `mark`, directly or indirectly.
     fn following(&self, mark: Uuid) -> HashSet<Uuid> {
         let mut after: HashMap<Uuid, Vec<Uuid>> = HashMap::new();
         for (mark, before) in self.links() {
@@ -69,8 +72,8 @@ impl Survey {
         found
     }
 
-    /// The marks of the records that lead from `from` to `to`, in order; `None` if `from` is not on
-    /// the way, or a record is missing.
+    /// Returns the marks of the records that lead from `from` to `to`, in order. Returns `None` if
+    /// `from` is not an ancestor of `to`, or a record is missing.
     fn way(&self, from: Uuid, to: Uuid) -> Option<Vec<Uuid>> {
         let mut marks = Vec::new();
         let mut mark = to;

@@ -1,20 +1,20 @@
-//! The names of the journal's files on a drive, which sort by what they are and how new.
+//! The names of the journal's files on a drive. They sort by kind and then by age.
 
 use super::Position;
 
 /// A file of the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Name {
-    /// Who holds the journal since this term.
+    /// The notice that lists the holders of this term.
     Notice { epoch: u64, term: u64 },
     /// An image as of a group.
     Base { epoch: u64, term: u64, group: u64 },
-    /// Records from after a group on.
+    /// The records that follow a group.
     Segment { epoch: u64, term: u64, group: u64 },
 }
 
 impl Name {
-    /// The image at `position`, made in `term`.
+    /// Returns the name of the image at `position`, written in `term`.
     pub(super) const fn base(term: u64, position: &Position) -> Self {
         Self::Base {
             epoch: position.epoch,
@@ -23,7 +23,7 @@ impl Name {
         }
     }
 
-    /// The records after `position`, begun in `term`.
+    /// Returns the name of the segment that follows `position`, begun in `term`.
     pub(super) const fn segment(term: u64, position: &Position) -> Self {
         Self::Segment {
             epoch: position.epoch,
@@ -32,7 +32,7 @@ impl Name {
         }
     }
 
-    /// The epoch and the term in which it was begun.
+    /// Returns the epoch and the term in which the file was begun.
     pub(super) const fn begun_in(self) -> (u64, u64) {
         match self {
             Self::Notice { epoch, term }
@@ -41,7 +41,7 @@ impl Name {
         }
     }
 
-    /// What a file's name says; `None` for files that are nobody's.
+    /// Parses a file name. Returns `None` for a file that does not belong to the journal.
     pub(super) fn parse(name: &str) -> Option<Self> {
         let mut fields = name.split('-');
         let kind = fields.next()?;

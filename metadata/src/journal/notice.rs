@@ -1,8 +1,9 @@
-//! A notice: which drives hold the journal since which term. Every drive that can take it has one.
+//! A notice is a file that lists the drives that hold the journal in a term. Every writable drive
+//! has one.
 //!
-//! It is what tells a drive that was away from one that is current, and an old database from the
-//! present one: whoever finds a notice of a later epoch or term than its own is behind. Text, one
-//! field a line, like a drive's identity.
+//! Notices distinguish a drive that was offline from a current one, and an old database from the
+//! current one. A drive or database is outdated if a notice has a later epoch or term than its own.
+//! The format is text with one field per line, like a drive's identity file.
 
 use std::fmt::Write as _;
 use std::io;
@@ -15,27 +16,28 @@ use crate::image::checksum;
 
 const MAGIC: &str = "holdfast-journal";
 const VERSION: u32 = 1;
-/// Longer ones are not read: 64 bytes for each of a thousand drives.
+/// Maximum size of a notice that is read: 64 bytes for each of a thousand drives.
 pub(super) const MAX_LEN: usize = 64 << 10;
 
-/// See the module.
+/// The contents of a notice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Notice {
     pub(super) cluster: ClusterId,
     pub(super) epoch: u64,
     pub(super) term: u64,
-    /// Drives that the cluster is able to lose.
+    /// Number of drives that the cluster can lose.
     pub(super) may_lose: usize,
-    /// Drives that must have had this before it counted.
+    /// Number of drives that must have this notice before its term takes effect.
     pub(super) needed: usize,
     /// All drives of the cluster.
     pub(super) drives: Vec<DriveId>,
-    /// Those that every group of this term is on.
+    /// The drives that have every group of this term.
     pub(super) holders: Vec<DriveId>,
 }
 
 impl Notice {
-    /// The notice that ends the journal: from `epoch` on the metadata is in a database that has none.
+    /// Returns the notice that ends the journal. From `epoch` on, the metadata is in a database
+    /// that does not use it.
     pub(super) const fn of_end(cluster: ClusterId, epoch: u64, drives: Vec<DriveId>) -> Self {
         Self {
             cluster,
@@ -48,12 +50,12 @@ impl Notice {
         }
     }
 
-    /// Whether it is such a notice: every other one is needed somewhere.
+    /// Returns whether this notice ends the journal. Every other notice needs at least one drive.
     pub(super) const fn is_end(&self) -> bool {
         self.needed == 0 && self.holders.is_empty()
     }
 
-    /// Its bytes.
+    /// Encodes the notice as text.
     pub(super) fn encode(&self) -> String {
         let mut text = format!(
             "{MAGIC}\nversion {VERSION}\ncluster {}\nepoch {}\nterm {}\nmay-lose {}\nneeded {}\n",
@@ -70,7 +72,7 @@ impl Notice {
         text
     }
 
-    /// What `bytes` say; else what is wrong with them.
+    /// Parses a notice, or describes what is wrong with it.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let text = std::str::from_utf8(bytes).map_err(|_| "it is not text")?;
         let (body, sum) = text.rsplit_once("checksum ").ok_or("it has no checksum")?;
@@ -122,8 +124,8 @@ impl Notice {
     }
 }
 
-/// Puts `notice` on a drive, unless it knows a newer one, and takes older ones down. Where `stale`,
-/// so is everything else that the drive has of the journal.
+/// Writes `notice` to a drive and removes older notices. Fails if the drive has a newer notice. If
+/// `stale` is set, also removes the drive's images and segments.
 pub(super) fn post(shelf: &dyn Shelf, notice: &Notice, stale: bool) -> io::Result<()> {
     let ours = Name::Notice {
         epoch: notice.epoch,
@@ -194,7 +196,7 @@ mod tests {
         }
     }
 
-    /// What version 1 writes must stay what it is.
+    /// The encoding of version 1 must never change.
     #[test]
     fn version_1_is_frozen() {
         let notice = Notice {

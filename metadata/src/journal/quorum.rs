@@ -1,15 +1,17 @@
 //! How many drives hold the journal, and how many a commit needs.
 //!
-//! A term commits only when at least half of the members know of it, and a start needs more than half. So every start meets
-//! the newest term, even if its database is missing or an old copy, and two halves never both commit.
+//! A term commits only when at least half of the members have its notice, and a start needs more
+//! than half. Every start therefore sees the newest term, even if its database is missing or an old
+//! copy, and two halves never both commit.
 //!
-//! A notice names the members and a number of them, `needed`. It claims that every later term reaches that many before it
-//! commits. Notices of 0.22 and earlier may claim fewer than half.
+//! A notice lists the members and a number, `needed`. It guarantees that every later term reaches
+//! that many members before it commits. Notices of 0.22 and earlier may guarantee fewer than half.
 //!
-//! So a quorum changes by joint consensus (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm",
-//! section 6). One commit records both quorums in the database. Only then do notices name the new one, and each term must
-//! meet both. A second commit forgets the old one. A crash at any point leaves a database that enforces every claim that
-//! may still be the newest on some drive.
+//! A quorum therefore changes by joint consensus (Ongaro and Ousterhout, "In Search of an
+//! Understandable Consensus Algorithm", section 6). One commit records both quorums in the
+//! database. Only then do notices name the new quorum, and each term must meet both. A second
+//! commit removes the old quorum. After a crash at any point, the database enforces the guarantee
+//! of every notice that may still be the newest on some drive.
 
 use std::collections::BTreeSet;
 
@@ -22,12 +24,14 @@ use super::notice::Notice;
 use crate::commands::{Apply, json};
 use crate::sql::{Tx, values};
 
-/// What the policies, the stored data and the operator require of the journal.
+/// The journal's size as required by the policies, the stored data and the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JournalSize {
-    /// The default layout. No other one affects the quorum: a stronger one would stop writes that need fewer drives.
+    /// The default layout. No other layout affects the quorum, because a stronger one would stop
+    /// writes that need fewer drives.
     pub layout: Layout,
-    /// The most drives whose loss any layout survives. The journal is on one more.
+    /// The largest number of lost drives that any layout survives. The journal is kept on one drive
+    /// more.
     pub may_lose: usize,
     /// Drives that are being emptied. One that goes offline leaves the quorum, and does not return to it.
     pub draining: BTreeSet<DriveId>,
@@ -36,7 +40,7 @@ pub struct JournalSize {
 }
 
 impl JournalSize {
-    /// For a store with only this layout.
+    /// Returns the size for a store that has only this layout.
     #[must_use]
     pub fn of(layout: Layout) -> Self {
         Self {
@@ -70,8 +74,8 @@ impl JournalSize {
         }
     }
 
-    /// The quorum of a database that has recorded none: that of its newest notice, as far as those drives are still
-    /// `registered`.
+    /// Returns the quorum for a database that has recorded none: the quorum of its newest notice,
+    /// limited to the drives that are still `registered`.
     pub(super) fn inherited(
         &self,
         registered: BTreeSet<DriveId>,
@@ -91,7 +95,7 @@ impl JournalSize {
     }
 }
 
-/// The drives without which nothing is committed.
+/// The drives that a commit needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Quorum {
     /// The members, online or not.
@@ -103,9 +107,11 @@ pub(super) struct Quorum {
 }
 
 impl Quorum {
-    /// Whether the `notified` drives may commit. With `needs_majority`, half of the members are not enough.
+    /// Checks whether the `notified` drives may commit. With `needs_majority`, half of the members
+    /// are not enough.
     ///
-    /// A `lost` member can't commit elsewhere, so it does not count. A notified drive that is no member yet takes its place.
+    /// A `lost` member can't commit elsewhere, so it does not count. A notified drive that is not a
+    /// member yet takes its place.
     pub(super) fn check(
         &self,
         notified: &BTreeSet<DriveId>,
@@ -133,11 +139,12 @@ impl Quorum {
 /// The row `journal_quorum` of `meta`, and the command that writes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Quorums {
-    /// A restored or moved database begins a new journal, and ignores the row that it brought along.
+    /// The epoch of these quorums. A restored or migrated database begins a new journal, and
+    /// ignores a row from another epoch.
     pub(super) epoch: u64,
     /// The quorum that notices name.
     pub(super) current: Quorum,
-    /// The one before it, until enough of its members have such a notice.
+    /// The previous quorum, until enough of its members have a notice that names the current one.
     pub(super) previous: Option<Quorum>,
 }
 
@@ -217,7 +224,8 @@ mod tests {
                 let (running, lost) = (drives(running), &drives(lost) - &drives(running));
                 let others = &(&all - &running) - &lost;
                 if quorum.check(&running, &lost, false).is_ok() {
-                    // Their database may be from before the lost drives left the quorum, or from afterwards.
+                    // The other drives' database may date from before or after the lost drives left
+                    // the quorum.
                     let smaller = JournalSize::of(layout.parse().unwrap()).quorum(&all - &lost);
                     for theirs in [&quorum, &smaller] {
                         let start = theirs.check(&others, &BTreeSet::new(), true);

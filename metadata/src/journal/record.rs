@@ -1,4 +1,5 @@
-//! A record: what one group of commands changed, row by row, and where in the history it belongs.
+//! A record holds the row changes of one group of commands, and the group's position in the
+//! history.
 //!
 //! ```text
 //!  0  4  HFJR                         56  8  group
@@ -13,19 +14,19 @@
 //! change: kind (1: 1 insert, 2 update, 3 delete), table (2), cells (2), the cells
 //! ```
 //!
-//! An insert or update carries all columns of the row as it is from then on, a delete those of the
-//! key. A record in another place than it was written to does not verify.
+//! An insert or update carries the new values of all columns, and a delete carries the key columns.
+//! A record fails verification if it is found anywhere other than where it was written.
 
 use uuid::Uuid;
 
 use super::Position;
 use crate::image::{Cell, CellReader, Malformed, checksum};
 
-/// What disks write at once: a record begins on such a boundary, so that what was synced is never
-/// written again.
+/// The unit in which disks write. A record begins on a page boundary, so synced data is never
+/// rewritten.
 pub(super) const PAGE: usize = 4096;
 const MAGIC: &[u8; 4] = b"HFJR";
-/// The bytes of a record before its changes.
+/// The length of a record's header, which precedes its changes.
 pub(super) const HEAD_LEN: usize = 96;
 const SUM_LEN: usize = 8;
 
@@ -34,26 +35,26 @@ const SUM_LEN: usize = 8;
 pub(crate) enum Change {
     /// The row is new.
     Insert { table: usize, row: Vec<Cell> },
-    /// The row of this key is as given from now on.
+    /// The row with this key gets these values.
     Update { table: usize, row: Vec<Cell> },
-    /// The row of this key is gone.
+    /// The row with this key is deleted.
     Delete { table: usize, key: Vec<Cell> },
 }
 
-/// See the module.
+/// The changes of one commit group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) position: Position,
     pub(crate) term: u64,
-    /// The mark of the group before.
+    /// The mark of the previous group.
     pub(crate) before: Uuid,
     /// How many changes are in `changes`.
     pub(crate) count: u32,
-    /// Encoded.
+    /// The encoded changes.
     pub(crate) changes: Vec<u8>,
 }
 
-/// What a record's head says.
+/// A record's decoded header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) position: Position,
@@ -64,12 +65,12 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// Bytes of the whole record, padding left aside.
+    /// Returns the length of the whole record, without padding.
     pub(super) const fn record_len(&self) -> u64 {
         (HEAD_LEN + SUM_LEN) as u64 + self.len as u64
     }
 
-    /// What the first [`HEAD_LEN`] bytes of a page say, if a record of this segment begins here.
+    /// Decodes the first [`HEAD_LEN`] bytes of a page, if a record of this segment begins there.
     pub(super) fn decode(bytes: &[u8], segment: &Uuid, offset: u64) -> Option<Self> {
         let mut reader = CellReader(bytes);
         let fits = reader.take(4).ok()? == MAGIC && reader.u32().ok()? == 0;
@@ -113,7 +114,7 @@ impl Record {
         bytes
     }
 
-    /// The record whose bytes these are (without padding), if they are as they were written.
+    /// Decodes a record from its bytes without padding. Returns `None` if it fails verification.
     pub(super) fn decode(bytes: &[u8], segment: &Uuid, offset: u64) -> Option<Self> {
         let head = Head::decode(bytes, segment, offset)?;
         let (body, sum) = bytes.split_at_checked(HEAD_LEN + head.len as usize)?;
@@ -129,7 +130,7 @@ impl Record {
         })
     }
 
-    /// What it changed, in order.
+    /// Decodes the record's changes, in order.
     pub(crate) fn changes(&self) -> Result<Vec<Change>, Malformed> {
         let mut reader = CellReader(&self.changes);
         let changes = (0..self.count)

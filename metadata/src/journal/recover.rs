@@ -1,13 +1,15 @@
-//! What a start does with the database and what the drives have of it, before either is written.
+//! Startup recovery: compares the database with the journal on the drives, before either is
+//! written.
 //!
-//! - No database, a journal: the database is made anew from the drives.
-//! - Both, and the journal is one group ahead: that group is done again. So it is after each crash
-//!   between the record and its COMMIT.
-//! - The database is damaged, further behind (an old copy, or its log is gone) or of another
-//!   history: a person decides (`--restore-from-drives`).
+//! - If there is a journal but no database, the database is rebuilt from the drives.
+//! - If the journal is one group ahead of the database, that group is replayed. This is the state
+//!   after a crash between writing the record and its COMMIT.
+//! - If the database is damaged, further behind (an old copy, or its log is lost) or has a
+//!   different history, the operator decides (`--restore-from-drives`).
 //!
-//! Never is an empty database made where there was one, and never is an older state taken for the
-//! newest: unless the drives prove that nothing newer is elsewhere, a person decides too.
+//! Recovery never creates an empty database in place of a lost one, and never mistakes an older
+//! state for the newest. Unless the drives prove that no newer state exists elsewhere, the operator
+//! decides.
 
 use std::fs::File;
 use std::io;
@@ -32,70 +34,72 @@ use crate::error::OpenError;
 use crate::image::{ImageError, Target, load};
 use crate::schema;
 
-/// Groups that are done again in one transaction.
+/// Number of groups that are replayed in one transaction.
 const GROUPS_AT_ONCE: usize = 256;
 
-/// What a person allows.
+/// The recovery actions that the operator allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Permission {
-    /// Only what is certain to lose nothing.
+    /// Only actions that are certain to lose nothing.
     Careful,
-    /// The newest that the drives that are there have, whatever the database is like; it is set
-    /// aside.
+    /// Restore the newest state on the available drives, whatever the state of the database. The
+    /// existing database is set aside.
     RestoreFromDrives,
 }
 
-/// What to look at.
+/// The inputs of a recovery.
 pub struct Recovery {
     /// The embedded database's file.
     pub database: PathBuf,
-    /// The drives that are there.
+    /// The available drives.
     pub shelves: Vec<Arc<dyn Shelf>>,
-    /// What may be done.
+    /// The allowed actions.
     pub permission: Permission,
 }
 
-/// What was done.
+/// The result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Recovered {
-    /// Nothing: there is neither a database nor a journal.
+    /// Nothing was done, because there is neither a database nor a journal.
     New,
-    /// Nothing: the database is where the journal is, or there is no journal yet.
+    /// Nothing was done, because the database is at the journal's position or there is no journal
+    /// yet.
     Kept,
-    /// The database lacked the journal's last group, and has it now.
+    /// The journal's last group was missing from the database, and was replayed.
     RolledForward {
-        /// Where it is now.
+        /// The database's new position.
         to: Position,
     },
-    /// The database was made anew.
+    /// The database was rebuilt.
     Restored {
-        /// Where it is now.
+        /// The database's new position.
         to: Position,
-        /// Rows of the image, over all tables.
+        /// Number of rows in the image, over all tables.
         rows: u64,
-        /// Groups after the image.
+        /// Number of groups that were replayed after the image.
         groups: usize,
-        /// Where what was there before is now.
+        /// The path to which the previous database was moved, if there was one.
         set_aside: Option<PathBuf>,
     },
 }
 
-/// Why a start must not go on.
+/// Why startup must not continue.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// The database can't be used: a person decides.
+    /// The database is damaged. The operator must decide.
     #[error(
         "{database} is damaged ({what}). The drives hold a copy: start with \
          --restore-from-drives to rebuild it from them. The damaged file is set aside, not \
          deleted"
     )]
     Damaged {
-        /// The file.
+        /// The database file.
         database: String,
-        /// What is wrong with it.
+        /// A description of the damage.
         what: String,
     },
-    /// The same, and the drives that are there may not have the newest of it: bring others first.
+    /// The database is damaged, and the available drives may not have the newest state. Other
+    /// drives must be brought back first.
     #[error(
         "{database} is damaged ({what}), and the available drives may not hold the newest copy \
          of it. First bring back enough of these drives: {}. Then start with \
@@ -104,14 +108,14 @@ pub enum RecoverError {
         missing.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
     DamagedUnproven {
-        /// The file.
+        /// The database file.
         database: String,
-        /// What is wrong with it.
+        /// A description of the damage.
         what: String,
-        /// Drives that may have newer.
+        /// Drives that may have a newer state.
         missing: Vec<DriveId>,
     },
-    /// The database is behind what the drives have, or of another history: a person decides.
+    /// The database is behind the journal, or has a different history. The operator must decide.
     #[error(
         "{database} is at commit group {ours}, but the journal on the drives is at commit group \
          {theirs}: the file is an old copy, has lost its log ({database}-wal), or belongs to \
@@ -120,47 +124,49 @@ pub enum RecoverError {
          that only this file has. The file is set aside, not deleted"
     )]
     OtherHistory {
-        /// The file.
+        /// The database file.
         database: String,
-        /// Its group.
+        /// The database's last group.
         ours: u64,
-        /// The journal's.
+        /// The journal's last group.
         theirs: u64,
     },
-    /// The drives know of a later start, and those that hold its journal are missing: a person decides.
+    /// The drives record a later start, and the drives that hold its journal are missing. The
+    /// operator must decide.
     #[error(
         "{database} is an old copy: the drives have been served since. Put the right file back. Only if that is lost, \
          connect and list all drives, and start with --restore-from-drives"
     )]
     OldCopy {
-        /// The file.
+        /// The database file.
         database: String,
     },
-    /// The database is from before a restore: a person decides.
+    /// The database predates a restore. The operator must decide.
     #[error(
         "{database} is at epoch {ours}, but the drives are at epoch {theirs}: it predates a \
          restore. Put the restored database back. Only if that is lost, connect all drives and \
          start with --restore-from-drives"
     )]
     Superseded {
-        /// The file.
+        /// The database file.
         database: String,
-        /// Its epoch.
+        /// The database's epoch.
         ours: u64,
-        /// The drives'.
+        /// The epoch on the drives.
         theirs: u64,
     },
-    /// The metadata is in PostgreSQL by now: name that database.
+    /// The metadata has moved to PostgreSQL, so the configuration must name that database.
     #[error(
         "the metadata of this store has moved to PostgreSQL (epoch {epoch}), and the local copy \
          is outdated: set HOLDFAST_METADATA_URL or [metadata] url to that database. If it is \
          lost, restore a backup of it"
     )]
     Moved {
-        /// Since when.
+        /// The epoch in which it moved.
         epoch: u64,
     },
-    /// The drives that are missing may know of something newer: bring them, or decide.
+    /// The missing drives may have a newer state. The operator must bring them back or accept the
+    /// loss.
     #[error(
         "the metadata database is missing, and the available drives may not hold the newest copy \
          of it, because the store could have continued on the others. Bring back enough of \
@@ -170,10 +176,11 @@ pub enum RecoverError {
         missing.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
     NotProven {
-        /// Drives that are not there, or hold nothing that can be read.
+        /// Drives that are missing, or hold nothing readable.
         missing: Vec<DriveId>,
     },
-    /// What is newest may be in files that can't be read: bring drives that had the same, or decide.
+    /// The newest changes may be in unreadable files. The operator must bring back a drive with
+    /// copies, or accept the loss.
     #[error(
         "the metadata database is missing, and its newest changes may be in unreadable files: \
          {}. Bring back one of the drives that hold copies of them: {}. Only if all are lost, \
@@ -183,12 +190,12 @@ pub enum RecoverError {
         others.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
     Unread {
-        /// The files, each with its drive.
+        /// The unreadable files, each with its drive.
         files: Vec<String>,
-        /// Drives that had the same.
+        /// Drives that had copies of those files.
         others: Vec<DriveId>,
     },
-    /// The drives do not have a whole one.
+    /// The drives do not have a complete copy of the metadata.
     #[error("the metadata can't be restored from the drives: {0}")]
     Impossible(String),
     /// An image can't be used.
@@ -214,11 +221,12 @@ impl From<RedoError> for RecoverError {
     }
 }
 
-/// Looks at the database and the drives, and makes the database what it must be. To be called with
-/// nobody else at either, before the metadata is opened.
+/// Compares the database with the drives, and rolls it forward or rebuilds it if needed. Call this
+/// before the metadata is opened, while no other process uses the database or the drives.
 ///
 /// # Errors
-/// See [`RecoverError`]; then nothing has been changed but that a reserve may have been given up.
+/// See [`RecoverError`]. After an error nothing has changed, except that the disk reserve may have
+/// been released.
 pub fn recover(recovery: Recovery) -> BoxFuture<'static, Result<Recovered, RecoverError>> {
     Box::pin(recover_now(recovery))
 }
@@ -258,8 +266,8 @@ async fn recover_now(recovery: Recovery) -> Result<Recovered, RecoverError> {
     }
 }
 
-/// On a full disk a sound database can neither be opened nor rolled forward: that is no damage, and
-/// another database in its place would have no room either.
+/// Reports a full disk instead of damage. On a full disk an intact database can be neither opened
+/// nor rolled forward, and a replacement would have no space either.
 async fn or_no_room<T>(
     result: Result<T, RecoverError>,
     database: &Path,
@@ -286,7 +294,7 @@ async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverErr
     let name = || database.display().to_string();
     let (connection, ours, starts) = match inspect(database).await {
         Ok(found) => found,
-        // Without a journal nobody can do better than to say what SQLite says.
+        // Without a journal there is nothing to recover from, so report SQLite's error.
         Err(error) if survey.is_empty() => return Err(error.into()),
         Err(error) => {
             let (database, what) = (name(), error.to_string());
@@ -349,8 +357,8 @@ async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverErr
     }
 }
 
-/// Opens the database and looks where it is; all of it, if it was not closed in good order.
-/// And how often it was started.
+/// Opens the database, and returns its position and its number of starts. Checks the whole database
+/// if it was not closed cleanly.
 async fn inspect(database: &Path) -> Result<(SqliteConnection, Position, u64), sqlx::Error> {
     let log = beside(database, "-wal");
     let unclean = std::fs::metadata(log).is_ok_and(|found| found.len() > 0);
@@ -371,15 +379,15 @@ async fn inspect(database: &Path) -> Result<(SqliteConnection, Position, u64), s
     let position = if has_meta(&mut connection).await? {
         Position::of_sqlite(&mut connection).await?
     } else {
-        // A first start that was cut: it is nowhere yet.
+        // The first start was interrupted, so the database has no position yet.
         Position::of_nothing()
     };
     let starts = terms::starts(&mut connection).await?;
     Ok((connection, position, starts))
 }
 
-/// A setting in an embedded database that nobody has open; `None` where it has none, or none that
-/// can be read.
+/// Reads a setting from an embedded database that no process has open. Returns `None` if the
+/// setting is missing or unreadable.
 #[boxed]
 pub async fn setting_of(database: &Path, name: &str) -> Option<String> {
     let read = async {
@@ -417,8 +425,8 @@ async fn roll_forward(
     Ok(Recovered::RolledForward { to })
 }
 
-/// Does the groups of `marks` again, and the steps of the schema that were taken between them, and
-/// says where that led.
+/// Replays the groups of `marks`, together with the schema migrations between them. Returns the
+/// resulting position.
 pub(super) async fn redo_all(
     survey: &Survey,
     connection: &mut SqliteConnection,
@@ -492,16 +500,16 @@ async fn restore(
     })
 }
 
-/// A database that was made.
+/// A rebuilt database.
 struct Made {
     to: Position,
-    /// Rows of the image.
+    /// Number of rows in the image.
     rows: u64,
-    /// Groups after it.
+    /// Number of groups replayed after the image.
     groups: usize,
 }
 
-/// Makes a database at `fresh` of the chain.
+/// Builds a database at `fresh` from the chain.
 async fn make(survey: &Survey, chain: &Chain, fresh: &Path) -> Result<Made, RecoverError> {
     let mut last = RecoverError::Impossible("there is no metadata image".to_owned());
     for (base, groups) in &chain.bases {
@@ -542,7 +550,7 @@ fn beside(database: &Path, ending: &str) -> PathBuf {
     name.into()
 }
 
-/// What SQLite keeps beside a database, and the database.
+/// The suffixes of SQLite's auxiliary files, and of the database itself.
 const FILES: [&str; 4] = ["-wal", "-shm", "-journal", ""];
 
 /// Creates a database that is durable only after [`put_in_place`].
@@ -557,7 +565,7 @@ pub(crate) async fn create_unsynced(fresh: &Path) -> sqlx::Result<SqliteConnecti
         .await
 }
 
-/// Removes a database and what SQLite keeps beside it.
+/// Removes a database and its auxiliary files.
 pub(crate) fn remove_database(database: &Path) -> io::Result<()> {
     for ending in FILES {
         durable::remove_if_exists(&beside(database, ending))?;
@@ -565,7 +573,7 @@ pub(crate) fn remove_database(database: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Sets aside what is at `database` and puts `fresh` there, durably.
+/// Sets aside any existing file at `database`, and durably renames `fresh` to that path.
 pub(crate) fn put_in_place(fresh: &Path, database: &Path) -> io::Result<Option<PathBuf>> {
     File::open(fresh)?.sync_all()?;
     let aside = set_aside(database)?;
@@ -574,11 +582,11 @@ pub(crate) fn put_in_place(fresh: &Path, database: &Path) -> io::Result<Option<P
     Ok(aside)
 }
 
-/// Gives what is at `database` another name, durably, and its log first of all: a log that another
-/// database finds beside it would be done to it. The new name, if there was something.
+/// Durably renames the database at `database`, and returns the new name if it existed. The log is
+/// renamed first, because SQLite would apply a leftover log to the next database at that path.
 ///
 /// # Errors
-/// What the disk says.
+/// The error from the file system.
 pub fn set_aside(database: &Path) -> io::Result<Option<PathBuf>> {
     let aside = beside(database, &format!(".set-aside-{}", Uuid::now_v7().simple()));
     let mut set_aside = None;

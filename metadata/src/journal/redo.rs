@@ -1,25 +1,25 @@
-//! Doing again what a record says, on a database that is exactly where the group before it ended.
+//! Replays a record on a database that is exactly at the end of the previous group.
 //!
-//! Each change must fit: an insert finds no such row, an update or delete finds one. What does not
-//! fit is another history, and is refused.
+//! Each change must apply cleanly: an insert must find no existing row, and an update or delete
+//! must find one. A record that does not apply belongs to a different history, and is refused.
 
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use super::record::{Change, Record};
 use crate::image::{Cell, Schema, Table, arguments, insert_sqlite};
 
-/// Why a record can't be done again.
+/// Why a record can't be replayed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RedoError {
-    /// It does not follow on what is there.
+    /// The record does not apply to the database's current state.
     #[error("commit group {group} does not apply to the database: {what}")]
     DoesNotFit { group: u64, what: String },
-    /// The database said no.
+    /// The database returned an error.
     #[error("the database failed: {0}")]
     Database(#[from] sqlx::Error),
 }
 
-/// Does `record` again, whose tables are `theirs`, in the transaction that `connection` is in.
+/// Replays `record`, whose tables are `theirs`, within the current transaction of `connection`.
 pub(crate) async fn redo(
     connection: &mut SqliteConnection,
     theirs: &Schema,

@@ -1,6 +1,7 @@
-//! Backups and journals that are older than the schema: the steps since change their rows too.
+//! Tests of backups and journals that are older than the schema. Later migrations must also apply
+//! to their rows.
 //!
-//! The tests' build of this library has one step more than a release.
+//! The test build of this library has one more migration than a release.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -112,7 +113,7 @@ async fn connect(database: &Path) -> SqliteConnection {
     SqliteConnection::connect_with(&options).await.unwrap()
 }
 
-/// Puts an image of the database on the drive; its name.
+/// Writes an image of the database to the drive, and returns its name.
 async fn put_image(database: &Path, drive: &Arc<Drive>) -> String {
     let options = SqliteConnectOptions::new().filename(database);
     let pool = SqlitePoolOptions::new().connect_lazy_with(options);
@@ -132,7 +133,7 @@ async fn put_image(database: &Path, drive: &Arc<Drive>) -> String {
     done.map(|done| done.name).unwrap()
 }
 
-/// Does `sql` as a group, and journals it as a server does that was just started.
+/// Runs `sql` as a group, and journals it as a newly started server would.
 async fn journaled(database: &Path, drive: &Drive, sql: &'static str) {
     let mut connection = connect(database).await;
     let writer = Embedded::new(embedded::open(database, "").unwrap(), RunOn::Caller);
@@ -170,7 +171,7 @@ async fn journaled(database: &Path, drive: &Drive, sql: &'static str) {
     segment.append(&record).unwrap();
 }
 
-/// Name, value and what the step made of it.
+/// A setting's name, its value, and the column that the extra migration derives from it.
 type Setting = (String, String, Option<String>);
 
 const SETTINGS: &str = "SELECT name, value, stepped FROM settings ORDER BY name";
@@ -298,7 +299,7 @@ fn an_old_backup_becomes_a_database_of_today_on_postgres() {
     });
 }
 
-/// Takes the last step back.
+/// Undoes the last migration.
 const WITHOUT_LAST: &str = "DROP TABLE added; UPDATE meta SET value = CAST(value AS BIGINT) - 1 WHERE name = 'schema_version'";
 
 #[tokio::test]
@@ -310,7 +311,7 @@ async fn a_step_that_only_adds_is_made_below_those_who_run() {
     let mut running = PgConnection::connect(&url).await.unwrap();
     let mut newer = PgConnection::connect(&url).await.unwrap();
     schema::migrate_postgres(&mut newer).await.unwrap();
-    // What each process of a cluster holds.
+    // The lock that each process of a cluster holds.
     let together = "SELECT pg_advisory_lock_shared(7525352680829580148)";
     let registered = r#"INSERT INTO processes (id, detail, seen_ms)
         VALUES ('', '{"version":"99.0.0"}', date_part('epoch', now()) * 1000)"#;

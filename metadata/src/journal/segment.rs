@@ -1,4 +1,4 @@
-//! A segment: a file on a drive that records are appended to, for as long as its writer lives.
+//! A segment is a file on a drive to which one writer appends records for as long as it lives.
 //!
 //! ```text
 //!  0  8  HFJOURNL                     48 16  id of the segment, random
@@ -9,9 +9,9 @@
 //!                                         8  checksum of all before; zeros to the next page
 //! ```
 //!
-//! Records follow, each on a page boundary. What does not verify is skipped page by page: at the
-//! end of a segment that is a record that was torn, elsewhere it is damage, and the same record is
-//! on other drives. On a hard disk, zeros may follow the last record.
+//! Records follow, each on a page boundary. Data that fails verification is skipped page by page.
+//! At the end of a segment, such data is a torn record. Elsewhere it is damage, and other drives
+//! have the same record. On a hard disk, zeros may follow the last record.
 
 use std::io;
 use std::sync::Arc;
@@ -27,10 +27,11 @@ const VERSION: u16 = 1;
 const FIXED_LEN: usize = 84;
 /// A schema is a few thousand bytes.
 const MAX_SCHEMA_BYTES: usize = 1 << 20;
-/// The longest record that is read: requests bound what a group can change.
+/// Maximum size of a record that is read. The limits on requests bound the size of a group's
+/// changes.
 const MAX_RECORD_BYTES: u64 = 1 << 30;
 
-/// Who a segment belongs to.
+/// The fields of a segment's header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct About {
     pub(super) cluster: ClusterId,
@@ -48,7 +49,7 @@ pub(super) struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// Makes a segment under `name`, durably.
+    /// Creates a segment under `name`, durably.
     pub(super) fn create(
         mut file: Box<dyn ShelfFile>,
         name: &str,
@@ -94,7 +95,7 @@ fn encode_head(about: &About, id: &Uuid) -> Vec<u8> {
     bytes
 }
 
-/// A segment that is read.
+/// A segment that is open for reading.
 #[derive(Clone)]
 pub(super) struct Segment {
     pub(super) file: Arc<dyn ShelfRead>,
@@ -103,7 +104,7 @@ pub(super) struct Segment {
     first: u64,
 }
 
-/// Where a record lies.
+/// A record's header and its offset in the segment.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place {
     pub(super) head: Head,
@@ -111,7 +112,7 @@ pub(super) struct Place {
 }
 
 impl Segment {
-    /// Reads a segment's head; else says what is wrong with it.
+    /// Reads a segment's header, or describes what is wrong with it.
     pub(super) fn open(file: Box<dyn ShelfRead>) -> Result<Self, String> {
         let failed = |error: io::Error| error.to_string();
         let mut bytes = vec![0; FIXED_LEN];
@@ -160,14 +161,16 @@ impl Segment {
         })
     }
 
-    /// All records that verify, in order, and how many pages between them do not.
+    /// Returns all records that pass verification, in order, and the number of damaged pages
+    /// between them.
     pub(super) fn scan(&self) -> io::Result<(Vec<Place>, u64)> {
         let (mut places, mut damaged, mut doubtful) = (Vec::new(), 0, 0);
         let len = self.file.len_bytes()?;
         let (mut offset, mut written_to) = (self.first, 0);
         while offset < len {
             match self.record_at(offset)? {
-                // The writer may have overwritten those zeros since they were read. Now it is past them.
+                // The writer may have overwritten those zeros since they were read. It has now
+                // passed them, so read them again.
                 Some(_) if doubtful > 0 && offset > written_to => {
                     written_to = offset;
                     offset -= std::mem::take(&mut doubtful) * PAGE as u64;
@@ -199,7 +202,7 @@ impl Segment {
         let Some(head) = Head::decode(&bytes, &self.id, offset) else {
             return Ok(None);
         };
-        // A damaged length must not make us ask for memory that nobody has.
+        // A damaged length must not cause a huge allocation.
         let room = self.file.len_bytes()?.saturating_sub(offset);
         if head.record_len() > room.min(MAX_RECORD_BYTES) {
             return Ok(None);

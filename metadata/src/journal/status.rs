@@ -6,65 +6,68 @@ use holdfast_types::DriveId;
 
 use super::Position;
 
-/// How the journal is.
+/// The health of the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JournalState {
-    /// On as many drives as it should be.
+    /// The journal is on as many drives as it should be.
     Whole,
-    /// On fewer, or damaged on one of them: losing drives and the database may lose what was acknowledged.
+    /// The journal is on fewer drives, or is damaged on one of them. Losing drives and the database
+    /// may lose acknowledged writes.
     Degraded,
-    /// On too few: nothing is committed.
+    /// The journal is on too few drives, so nothing is committed.
     Stopped,
 }
 
-/// What can be said of the journal.
+/// The status of the journal.
 #[derive(Debug, Clone)]
 pub struct JournalStatus {
-    /// How it is.
+    /// The journal's health.
     pub state: JournalState,
-    /// Why it is not whole.
+    /// Why the journal is degraded or stopped.
     pub reason: String,
     /// Whether a drive that returned after the start has shown the database to be an old copy.
     pub is_outdated: bool,
-    /// Drives that it is on.
+    /// The drives that hold the journal.
     pub holders: Vec<DriveId>,
-    /// How many it should be on.
+    /// Number of drives that should hold it.
     pub holders_wanted: usize,
-    /// The loss of drives that it is sized for.
+    /// Number of lost drives that the journal is sized to survive.
     pub may_lose: usize,
     /// Members of its quorum that lack the term's notice, and were not declared lost.
     pub missing: Vec<DriveId>,
     /// Online members whose removal would leave too few for a start.
     pub indispensable: Vec<DriveId>,
-    /// Rises with every change of holders.
+    /// The current term, which increases with every change of holders.
     pub term: u64,
-    /// Where the history is.
+    /// The position of the last journaled group.
     pub position: Position,
     /// Bytes of records since the last image.
     pub record_bytes: u64,
     /// Bytes of the last image.
     pub image_bytes: u64,
-    /// When the last image was begun, in milliseconds since 1970: a start reads it and the records
-    /// since. `None`: this process knows of none yet.
+    /// When the last image was begun, in milliseconds since 1970. A start reads that image and the
+    /// records after it. `None` if this process knows of no image yet.
     pub image_ms: Option<u64>,
-    /// Since when it is not whole; `None` while it is.
+    /// Since when the journal has been degraded or stopped. `None` while it is healthy.
     pub not_whole_since_ms: Option<u64>,
 }
 
-/// Shared by the keeper, by those who ask for the status, and by those who find damage.
+/// The state that the journal's manager shares with readers of the status and with reporters of
+/// damage.
 #[derive(Debug)]
 pub(crate) struct JournalBoard {
     pub(crate) status: JournalStatus,
     /// Drives whose damaged files are not replaced yet, each with a description of the damage.
     pub(super) damaged: BTreeMap<DriveId, String>,
-    /// A holder that is about to be removed, until the keeper has moved the journal off it or has no drive to move it to.
+    /// A holder that is about to be removed. Cleared once the journal has moved off it, or if there
+    /// is no drive to move to.
     pub(crate) leaving: Option<DriveId>,
-    /// A drill needs an image with the current schema.
+    /// Set when a drill needs an image with the current schema.
     pub(crate) wants_image: bool,
 }
 
 impl JournalBoard {
-    /// Records damage, which the keeper repairs when it next tends the journal.
+    /// Records damage, which the journal's next maintenance repairs.
     pub(crate) fn note_damage(&mut self, drive: DriveId, damage: String, now_ms: u64) {
         self.damaged.insert(drive, damage);
         if self.status.state == JournalState::Whole

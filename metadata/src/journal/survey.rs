@@ -1,5 +1,5 @@
-//! What the drives have of the journal, put together: the newest history that they tell, and
-//! whether a newer one could be on drives that are not there.
+//! Combines the journal files of all available drives. It finds the newest history on them, and
+//! determines whether a missing drive could have a newer one.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -26,58 +26,59 @@ pub(super) struct Base {
     pub(super) name: String,
     pub(super) position: Position,
     pub(super) term: u64,
-    /// When it was begun.
+    /// When the image was begun.
     pub(super) taken_ms: u64,
 }
 
 /// A record on a drive.
 struct Found {
-    /// Shared: there may be a million records, and a segment has its schema with it.
+    /// The segment is shared, because there may be a million records and each segment carries its
+    /// schema.
     segment: Arc<Segment>,
     place: Place,
 }
 
-/// See the module.
+/// The journal files found on the available drives.
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) cluster: Option<ClusterId>,
-    /// Drives that were read and have a notice: of one without we know nothing.
+    /// Drives that were read and have a notice. A drive without a notice proves nothing.
     pub(super) present: BTreeSet<DriveId>,
     /// Drives whose files could not be listed.
     pub(super) unlisted: BTreeSet<DriveId>,
-    /// What each drive was told last.
+    /// The newest notice on each drive.
     notices: BTreeMap<DriveId, Notice>,
-    /// Epochs and terms that names of files speak of, whatever is in the files.
+    /// The epochs and terms that appear in file names, whatever the files contain.
     named: BTreeSet<(u64, u64)>,
     bases: Vec<Base>,
     /// Every copy of every record, by its mark.
     records: HashMap<Uuid, Vec<Found>>,
-    /// Which drives have which marks, in records.
+    /// The marks of the records on each drive.
     on_drive: BTreeMap<DriveId, BTreeSet<Uuid>>,
-    /// Records that can't be read, by the drive and the name of their file.
+    /// Unreadable segments, by drive and file name.
     unread: Vec<(DriveId, Name)>,
-    /// The newest file of records on each drive that can be read.
+    /// The newest readable segment on each drive.
     newest_read: BTreeMap<DriveId, Name>,
-    /// What could not be read.
+    /// Messages about the drives and files that could not be read.
     pub(super) complaints: Vec<String>,
 }
 
-/// Why it is not sure that what was found is the newest that there is.
+/// Why the state that was found may not be the newest.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Doubt {
-    /// These drives may know of something newer, and are not there.
+    /// These drives are missing, and may have a newer state.
     Missing(Vec<DriveId>),
-    /// What is newest may be in files that are there and can't be read; other drives had it too.
+    /// The newest changes may be in unreadable files, of which other drives had copies.
     Unread {
-        /// The files, each with its drive.
+        /// The unreadable files, each with its drive.
         files: Vec<String>,
-        /// Drives that had the same.
+        /// Drives that had copies of those files.
         others: Vec<DriveId>,
     },
 }
 
 impl Doubt {
-    /// The drives that may help.
+    /// Returns the drives whose return could resolve the doubt.
     pub(super) fn drives(self) -> Vec<DriveId> {
         match self {
             Self::Missing(drives) | Self::Unread { others: drives, .. } => drives,
@@ -85,17 +86,17 @@ impl Doubt {
     }
 }
 
-/// How new something is.
+/// The sort key of a position: epoch, term and group.
 type Newness = (u64, u64, u64);
 
-/// The ways from images to the end of the history.
+/// The images and records that lead to the end of the history.
 pub(super) struct Chain {
-    /// Images on the way, the nearest first, each with how many of the records are after it. One
-    /// may turn out to be damaged: the next is as good and only takes longer.
+    /// The images on the chain, newest first, each with the number of records after it. If one is
+    /// damaged, the next gives the same result and only takes longer.
     pub(super) bases: Vec<(Base, usize)>,
-    /// Marks of the records after the farthest of them, in order.
+    /// The marks of the records after the oldest image, in order.
     marks: Vec<Uuid>,
-    /// Where it ends.
+    /// The position at which the chain ends.
     pub(super) end: Position,
 }
 
@@ -116,7 +117,8 @@ impl Survey {
             .max()
     }
 
-    /// Reads what `shelves` have. Blocks on the disks; a shelf that can't be read is a complaint.
+    /// Reads the journal files in `shelves`. Blocks on the disks. An unreadable drive is recorded
+    /// in `complaints`.
     pub(super) fn take(shelves: &[Arc<dyn Shelf>]) -> Self {
         let mut survey = Self::default();
         for shelf in shelves {
@@ -227,13 +229,13 @@ impl Survey {
         Ok(())
     }
 
-    /// Whether there is anything of a journal.
+    /// Returns whether no notice, image or record was found.
     pub(super) fn is_empty(&self) -> bool {
         self.notices.is_empty() && self.bases.is_empty() && self.records.is_empty()
     }
 
-    /// The epoch from which on the metadata is in a database without a journal, if that is the newest that
-    /// the drives know.
+    /// Returns the epoch in which the journal ended, if the end is the newest event that the drives
+    /// record.
     pub(super) fn ended(&self) -> Option<u64> {
         let newest = self.newest_notice()?;
         (newest.is_end() && newest.epoch == self.newest().0).then_some(newest.epoch)
@@ -244,7 +246,7 @@ impl Survey {
         notices.max_by_key(|notice| (notice.epoch, notice.term))
     }
 
-    /// The newest epoch and term that any of it speaks of.
+    /// Returns the newest epoch and term of any notice, image or record.
     pub(super) fn newest(&self) -> (u64, u64) {
         let notices = self.notices.values();
         let notices = notices.map(|notice| (notice.epoch, notice.term));
@@ -263,29 +265,29 @@ impl Survey {
             .unwrap_or_default()
     }
 
-    /// The newest term of `epoch` in which anything was begun, be it a file with nothing in it yet:
-    /// its name must not be wanted again.
+    /// Returns the newest term of `epoch` in which any file was created. An empty file counts too,
+    /// because its name must not be reused.
     pub(super) fn newest_term(&self, epoch: u64) -> u64 {
         let named = self.named.range((epoch, 0)..=(epoch, u64::MAX));
         let (_, told) = self.newest();
         named.map(|(_, term)| *term).max().unwrap_or(0).max(told)
     }
 
-    /// The newest end of a history that there is a word of.
+    /// Returns the newest position of any image or record.
     fn newest_end(&self) -> Option<(Newness, Position)> {
         let ends = self.ends();
         let newest = ends.iter().max_by_key(|(newness, _)| *newness);
         newest.map(|newest| *further(&ends, newest).unwrap_or(newest))
     }
 
-    /// Whether the newest term is of older groups than an earlier one: see [`further`].
+    /// Returns whether the newest term has older groups than an earlier term. See [`further`].
     fn went_back(&self) -> bool {
         let ends = self.ends();
         let newest = ends.iter().max_by_key(|(newness, _)| *newness);
         newest.is_some_and(|newest| further(&ends, newest).is_some())
     }
 
-    /// All positions that there is a word of.
+    /// Returns the positions of all images and records.
     pub(super) fn ends(&self) -> Vec<(Newness, Position)> {
         let of = |position: Position, term| ((position.epoch, term, position.group), position);
         let bases = self.bases.iter().map(|base| of(base.position, base.term));
@@ -296,7 +298,7 @@ impl Survey {
         bases.chain(records).collect()
     }
 
-    /// The way to the newest end, from the nearest image that is on it.
+    /// Returns the chain from the nearest image to the newest position.
     pub(super) fn chain(&self) -> Result<Chain, String> {
         let Some((_, end)) = self.newest_end() else {
             return Err("the drives hold no copy of the metadata".to_owned());
@@ -304,7 +306,7 @@ impl Survey {
         self.chain_to(end)
     }
 
-    /// The way to the newest end that there is a way to.
+    /// Returns the chain to the newest position that has a complete chain.
     pub(super) fn best_chain(&self) -> Option<Chain> {
         let mut ends = self.ends();
         ends.sort_by_key(|(newness, _)| std::cmp::Reverse(*newness));
@@ -336,24 +338,24 @@ impl Survey {
         Ok(Chain { bases, marks, end })
     }
 
-    /// The marks of all records, each with the mark of the group before.
+    /// Returns the marks of all records, each with the mark of the previous group.
     pub(super) fn links(&self) -> impl Iterator<Item = (Uuid, Uuid)> {
         let records = self.records.iter();
         records.filter_map(|(mark, found)| Some((*mark, found.first()?.place.head.before)))
     }
 
-    /// The mark of the group before the one of `mark`, if its record is there.
+    /// Returns the mark of the group before `mark`, if the record of `mark` was found.
     pub(super) fn before(&self, mark: Uuid) -> Option<Uuid> {
         let found = self.records.get(&mark)?.first()?;
         Some(found.place.head.before)
     }
 
-    /// Where the newest end is.
+    /// Returns the newest position.
     pub(super) fn end(&self) -> Option<Position> {
         self.newest_end().map(|(_, end)| end)
     }
 
-    /// Reads a record, from any drive that still can.
+    /// Reads a record from any drive on which it is readable.
     pub(super) fn record(&self, mark: Uuid) -> Result<(Record, Schema), String> {
         for found in self.records.get(&mark).into_iter().flatten() {
             if let Ok(Some(record)) = found.segment.read(&found.place) {
@@ -382,7 +384,7 @@ impl Survey {
         }
     }
 
-    /// Whether it is sure that nothing newer is elsewhere.
+    /// Checks that no newer state can exist on other drives.
     pub(super) fn prove_newest(&self) -> Result<(), Doubt> {
         let Some(newest) = self.newest_notice() else {
             return Ok(());
@@ -393,23 +395,25 @@ impl Survey {
             .filter(|drive| !self.present.contains(drive))
             .copied()
             .collect();
-        // The operator may have declared the present drives dead, and continued on the others: they are no majority, or no
-        // more than the store can lose.
+        // The operator may have declared the present drives lost and continued on the others. That
+        // is possible if the present drives are not a majority, or are no more than the store can
+        // lose.
         let present = newest.drives.len() - missing.len();
         if !missing.is_empty() && present <= missing.len().max(newest.may_lose) {
             return Err(Doubt::Missing(missing));
         }
         let end = self.end();
-        // A group that only drives have that were still to become holders was never answered: what
-        // is before it is all that there was to know.
+        // A group that is only on drives that were still joining was never acknowledged. A drive
+        // that has everything before that group is therefore complete.
         let has_all = |drive: &DriveId| {
             end.is_some_and(|end| {
                 let mut marks = iter::once(end.mark).chain(self.before(end.mark));
                 marks.any(|mark| self.has_all(*drive, mark))
             })
         };
-        // Where terms went back the newest notice is of the wrong holders, and where all holders
-        // failed it is of none. Then what counts may be on any drive: all must be there.
+        // If the terms went back, the newest notice names the wrong holders. If all holders failed,
+        // it names none. In both cases the newest state may be on any drive, so all drives must be
+        // present.
         if self.went_back() || newest.holders.is_empty() {
             let whole = |drive: &DriveId| has_all(drive) && self.unread_on(*drive).is_empty();
             let is_read = |drive: &DriveId| self.unread_on(*drive).is_empty();
@@ -419,8 +423,8 @@ impl Survey {
             }
             return Err(Doubt::Missing(missing_or(missing, newest)));
         }
-        // A later change of holders is known to `needed` drives, of which one is here; and one of
-        // the holders that are known must be here with all that it was given.
+        // A later change of holders would be recorded on `needed` drives, so at least one of them
+        // must be present. One of the known holders must also be present with all its records.
         let here: Vec<&DriveId> = newest.holders.iter().filter(|d| has_all(d)).collect();
         let is_whole = here.iter().any(|drive| self.unread_on(**drive).is_empty());
         if missing.len() < newest.needed && is_whole {
@@ -439,7 +443,8 @@ impl Survey {
         Err(Doubt::Missing(missing_or(missing, newest)))
     }
 
-    /// Files on `drive` that can't be read and may hold its newest records: no later one is there.
+    /// Returns the unreadable files on `drive` that may hold its newest records, because no later
+    /// segment is readable.
     fn unread_on(&self, drive: DriveId) -> Vec<String> {
         if mutant::active(Mutant::IgnoreUnread) {
             return Vec::new();
@@ -453,7 +458,8 @@ impl Survey {
     }
 }
 
-/// The drives that are missing; if none is, those that should have had the newest and have not.
+/// Returns the missing drives or, if none is missing, the drives that should have the newest state
+/// but lack it.
 fn missing_or(missing: Vec<DriveId>, newest: &Notice) -> Vec<DriveId> {
     match (missing.is_empty(), newest.holders.is_empty()) {
         (false, _) => missing,
@@ -462,11 +468,13 @@ fn missing_or(missing: Vec<DriveId>, newest: &Notice) -> Vec<DriveId> {
     }
 }
 
-/// The end that is the newest although its term is older than that of `newest`.
+/// Returns the position that is really the newest, although its term is older than that of
+/// `newest`.
 ///
-/// A term begins where the one before it ended, or one group earlier if that group was refused. In
-/// terms that began before starts were counted (see `terms`), drives that had been away could get a
-/// higher term than those that had gone on without them: then more groups are newer.
+/// A term begins where the previous term ended, or one group earlier if that group was refused. In
+/// terms that began before starts were counted (see `terms`), drives that had been offline could
+/// get a higher term than the drives that had continued without them. In that case the history with
+/// more groups is the newer one.
 fn further<'a>(
     ends: &'a [(Newness, Position)],
     newest: &(Newness, Position),

@@ -1,7 +1,8 @@
-//! Moves the journal off a slow holder, because every commit waits for all holders, and off one that is being drained.
+//! Moves the journal off a holder that is being drained, or that is slow. A slow holder matters
+//! because every commit waits for all holders.
 //!
-//! A further drive joins first, as it does after a failure. The old one leaves in the term in which the new one begins
-//! to count, so the journal never has fewer holders than it should.
+//! A new drive joins first, as it does after a failure. The old drive leaves in the term in which
+//! the new one begins to count, so the journal never has fewer holders than it should.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,14 +11,15 @@ use holdfast_types::DriveId;
 
 use super::{FAILED_DRIVE, Keeper, Pace};
 
-/// Which holders append much later than the others.
+/// Tracks which holders take much longer to append than the others.
 #[derive(Debug, Default)]
 pub(super) struct SlowHolders {
     /// For drives whose last append was late: the delays of their consecutive late appends, added up.
     delays: BTreeMap<DriveId, Duration>,
-    /// The holder that the last hand-over began for.
+    /// The holder that the last hand-over is replacing.
     leaving: Option<DriveId>,
-    /// When the journal left a drive. Without this, two slow drives would take turns.
+    /// When the journal left each drive. Without this, the journal would alternate between two slow
+    /// drives.
     left: BTreeMap<DriveId, Instant>,
 }
 
@@ -43,7 +45,7 @@ impl SlowHolders {
 }
 
 impl Keeper {
-    /// Brings in a further drive if a holder is leaving or slow. No image may be in progress.
+    /// Adds a new drive if a holder is leaving or slow. No image may be in progress.
     pub(super) async fn begin_hand_over(&mut self) {
         let leaving = self.board.lock().leaving;
         let leaving = leaving.or_else(|| self.draining_holder());
@@ -85,7 +87,8 @@ impl Keeper {
         self.board.lock().leaving.take_if(is_done);
     }
 
-    /// Releases the old holder if there are enough without it. Whether a new term is needed.
+    /// Releases the old holder if there are enough without it. Returns whether a new term is
+    /// needed.
     pub(super) fn finish_hand_over(&mut self) -> bool {
         let has_surplus = self.holders().len() > self.holders_wanted();
         let Some(slow) = self.slow.leaving.take().filter(|_| has_surplus) else {
@@ -107,7 +110,8 @@ const LATE_FACTOR: u32 = 4;
 const LATE_MIN: Duration = Duration::from_millis(100);
 /// A hand-over costs an image of the database, so it waits until commits have lost this much time.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
-/// One long pause does not make a drive slow.
+/// The most that one append adds to a drive's delay, so that one long pause does not make the drive
+/// slow.
 const COUNTED_MAX: Duration = Duration::from_millis(500);
 const AVOIDED_FOR: Duration = Duration::from_secs(3600);
 

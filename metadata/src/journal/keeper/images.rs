@@ -1,4 +1,5 @@
-//! Writes images of the database: to drives that join the journal, and to the holders so that old records can go.
+//! Writes images of the database: to drives that join the journal, and to the holders so that old
+//! records can be deleted.
 
 use std::io;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use crate::image;
 use crate::journal::base::{self, Done, Pace, on_disk};
 use crate::journal::names::Name;
 
-/// An image that is being made: no longer when it is dropped, because it keeps the database from
-/// being closed.
+/// An image that is being written. Dropping this aborts the task, which would otherwise keep the
+/// database from closing.
 pub(super) struct Imaging {
     pub(super) task: JoinHandle<io::Result<Done>>,
     begun_ms: u64,
@@ -29,8 +30,8 @@ impl Drop for Imaging {
 }
 
 impl Keeper {
-    /// Brings drives in until there are enough: each gets every record from now on, and an image.
-    /// The image is made as one of `term`. Whether there was one to bring in.
+    /// Adds drives until there are enough holders. Each gets every record from now on, and an image
+    /// that is labelled with `term`. Returns whether there was any drive to add.
     pub(super) async fn join(&mut self, pace: Pace, term: u64) -> bool {
         let wanted = self.holders_wanted().saturating_sub(self.seats.len());
         let chosen: Vec<DriveId> = self.candidates().take(wanted).collect();
@@ -62,7 +63,7 @@ impl Keeper {
         }
     }
 
-    /// Gives all holders a new image, so that the records before it can go.
+    /// Writes a new image to all holders, so that the earlier records can be deleted.
     pub(super) async fn rebase(&mut self) {
         let stale: Vec<DriveId> = self
             .seats
@@ -106,8 +107,9 @@ impl Keeper {
         });
     }
 
-    /// Waits so long for the image and lets the drives that have it count. Whether that asks for a
-    /// new term: holders have changed, or drives that were to be have no image.
+    /// Waits up to `limit` for the image, and makes the drives that have it holders. Returns
+    /// whether a new term is needed, because the holders have changed or a joining drive got no
+    /// image.
     pub(super) async fn finish_imaging(&mut self, limit: Duration) -> bool {
         let Some(mut imaging) = self.imaging.take() else {
             return false;
@@ -131,10 +133,10 @@ impl Keeper {
             changed |= !seat.counts;
             seat.counts = true;
             self.failed.forget(*drive);
-            // Since the image was begun there were records in this segment only.
+            // All records since the start of the image are in this segment.
             let keep = [done.name.clone(), seat.name.clone()];
             if let Some(shelf) = self.shelf(*drive) {
-                // What can't be removed now is removed with the next image.
+                // Files that can't be removed now are removed after the next image.
                 let tidied = on_disk(move || tidy(&*shelf, &keep)).await;
                 if let Err(error) = tidied {
                     tracing::warn!(%drive, %error, "can't remove old journal files");
@@ -158,12 +160,12 @@ impl Keeper {
         changed
     }
 
-    /// Ends the image that is being made, because the database must be closed. Those that it was for
-    /// are brought in anew.
+    /// Aborts the running image, because the database must be closed. The drives that were joining
+    /// start again later.
     pub(crate) fn give_up_image(&mut self) {
         if self.imaging.take().is_some() {
             self.seats.retain(|_, seat| seat.counts);
-            // Their next segments get other names, which take a new term.
+            // Their next segments need different names, which requires a new term.
             self.noticed.clear();
         }
     }
@@ -173,8 +175,8 @@ impl Keeper {
         without.map(|(drive, _)| *drive).collect()
     }
 
-    /// Lets the drives go that the image was for. Whether there were any: a new term then gives
-    /// their next segments other names.
+    /// Drops the joining drives after their image has failed. Returns whether there were any. A new
+    /// term must then give their next segments different names.
     fn image_failed(&mut self, reason: &str, joining: bool) -> bool {
         tracing::error!(reason, "can't create a metadata image");
         self.last_complaint = reason.to_owned();
@@ -183,7 +185,7 @@ impl Keeper {
         }
         let without = self.without_image();
         for drive in &without {
-            // Not asked again at once: whoever waits for drives would ask for ever.
+            // Back off from this drive, or a caller that waits for holders would retry it forever.
             self.seats.remove(drive);
             self.failed
                 .record_failure(*drive, FAILED_DRIVE, Instant::now());
@@ -192,7 +194,7 @@ impl Keeper {
     }
 }
 
-/// Removes all images and segments but those in `keep`.
+/// Removes all images and segments except those in `keep`.
 fn tidy(shelf: &dyn Shelf, keep: &[String]) -> io::Result<()> {
     for name in shelf.list()? {
         let ours = matches!(

@@ -1,8 +1,9 @@
-//! Keeps the journal's copies and quorum in line with the drives and the layouts; see [`crate::journal::quorum`].
+//! Adjusts the journal's number of holders and its quorum to the drives and the layouts. See
+//! [`crate::journal::quorum`].
 //!
-//! A quorum changes only while the old one is met, and only to one that is met. A member that is merely offline stays in it.
-//! Below the quorum only the operator can help, by declaring members lost. Those do not count, and the next quorum leaves
-//! them out.
+//! A quorum changes only while the old quorum is met, and only to a quorum that is also met. A
+//! member that is merely offline stays in it. Below the quorum, only the operator can help, by
+//! declaring members lost. Lost members do not count, and the next quorum leaves them out.
 
 use std::collections::BTreeSet;
 
@@ -16,18 +17,19 @@ impl Keeper {
         self.config.size = size;
     }
 
-    /// Takes the operator's word that `drive` will not return. Only needed below the quorum.
+    /// Records the operator's declaration that `drive` will not return. This is needed only below
+    /// the quorum.
     pub(crate) fn declare_lost(&mut self, drive: DriveId) {
         if self.check_ready().is_err() {
             self.lost.insert(drive);
         }
     }
 
-    /// Reads the list of drives. Members that are not on it were removed.
+    /// Reloads the list of drives. Members that are missing from the list were removed.
     pub(super) fn refresh_shelves(&mut self) {
         self.shelves = (self.config.shelves)();
         let (registered, mut working) = (self.registered(), self.writable());
-        // A full or hanging drive seems writable, but takes no notice.
+        // A full or hung drive appears writable, but fails to store the term's notice.
         working.retain(|it| self.postponed.is_some() || self.noticed.contains(it));
         let members = self.quorums.all().flat_map(|it| &it.drives);
         let removed = members.filter(|it| !registered.contains(it));
@@ -65,7 +67,7 @@ impl Keeper {
         !is_expelled && !size.removed.contains(&drive) && !self.lost.contains(&drive)
     }
 
-    /// The number of holders when all is well.
+    /// Returns the number of holders in a healthy journal.
     pub(super) fn holders_wanted(&self) -> usize {
         let eligible = self
             .shelves
@@ -74,20 +76,21 @@ impl Keeper {
         eligible.count().clamp(1, self.config.size.may_lose + 1)
     }
 
-    /// The number of holders without which nothing is committed.
+    /// Returns the minimum number of holders for a commit.
     pub(super) fn holders_needed(&self) -> usize {
         let needed = self.quorums.all().map(|it| it.holders).max().unwrap_or(1);
         let needed = needed.min(self.holders_wanted());
         if self.lost.is_empty() {
             return needed;
         }
-        // A replacement gets its image before the first commit. Without one, the remaining drives must do.
+        // A replacement drive gets its image before the first commit. If there is no replacement,
+        // the remaining drives must suffice.
         let mut usable = self.writable();
         usable.retain(|it| self.is_eligible(*it));
         needed.min(usable.len()).max(1)
     }
 
-    /// Whether a term that the `notified` drives know of may commit.
+    /// Checks whether a term may commit when the `notified` drives have its notice.
     pub(super) fn check_quorum(&self, notified: &BTreeSet<DriveId>) -> Result<(), String> {
         self.check_quorums(notified, &self.lost, false)
     }
@@ -114,7 +117,8 @@ impl Keeper {
         online.iter().copied().filter(is_needed).collect()
     }
 
-    /// Whether a new process could begin a term on the drives that know of this one.
+    /// Returns whether a new process could begin a term on the drives that have the current term's
+    /// notice.
     pub(super) fn survives_restart(&self) -> bool {
         self.check_start_quorum(&self.noticed).is_ok()
     }
@@ -130,7 +134,7 @@ impl Keeper {
         (self.quorums.all()).try_for_each(|it| it.check(&notified, lost, needs_majority))
     }
 
-    /// Releases holders that are not eligible or not needed. Whether there were any.
+    /// Releases holders that are not eligible or not needed. Returns whether there were any.
     pub(super) fn release_surplus(&mut self) -> bool {
         let mut kept: Vec<DriveId> = self.seats.keys().copied().collect();
         kept.retain(|it| self.is_eligible(*it));
@@ -168,11 +172,12 @@ impl Keeper {
     /// The wanted quorum, as far as the online drives meet it.
     fn reachable_quorum(&self) -> Option<Quorum> {
         let stays = |it: &DriveId| self.quorums.has(*it) && !self.config.size.draining.contains(it);
-        // The change begins a term, which only these drives will know of.
+        // The change begins a new term, whose notice only these drives will get.
         let online = &self.noticed & &self.writable();
         let mut members = self.registered();
         members.retain(|it| self.is_eligible(*it) && (online.contains(it) || stays(it)));
-        // A drained drive may be pulled before it is removed, so it leaves as soon as the others can start without it.
+        // A drained drive may be unplugged before it is removed, so it leaves the quorum as soon as
+        // the others can start without it.
         let mut lasting = members.clone();
         lasting.retain(|it| !self.config.size.draining.contains(it) || self.seats.contains_key(it));
         if lasting.intersection(&online).count() * 2 > lasting.len() {

@@ -1,5 +1,6 @@
-//! The first term of a process. With too few drives it is put off: the store is read-only, and writes nothing to the journal
-//! until drives return or the operator declares some lost.
+//! Starts the first term of a process. With too few drives the start is postponed. The store is
+//! then read-only, and writes nothing to the journal until drives return or the operator declares
+//! some lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,24 +23,27 @@ use crate::journal::status::{JournalBoard, JournalState, JournalStatus};
 use crate::journal::survey::Survey;
 use crate::journal::{JournalConfig, Position, terms};
 
-/// A start that was put off.
+/// A postponed start.
 pub(super) struct Postponed {
     pub(super) reason: String,
     /// See [`JournalStatus::is_outdated`].
     pub(super) is_outdated: bool,
     /// The drives that have the database's state.
     pub(super) holders: Vec<DriveId>,
-    /// The writable and the lost drives at that attempt. Another reads the whole journal, so it waits for a change.
+    /// The writable and the lost drives at the last attempt. Each attempt reads the whole journal,
+    /// so the next one waits until these sets change.
     tried_with: [BTreeSet<DriveId>; 2],
-    /// Set if the attempt failed for a cause that may end while those drives stay the same.
+    /// The time of the next attempt, if the last one failed for a cause that may clear without a
+    /// change of drives.
     retry_at: Option<Instant>,
 }
 
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 impl Keeper {
-    /// Begins to journal the database of `connection`, which is at `position`. Drives that are exactly there continue, and
-    /// others get an image. The journal may be stopped afterwards, as its status says.
+    /// Starts journaling the database of `connection`, which is at `position`. Drives that are at
+    /// exactly that position continue as holders, and new holders get an image. The journal may be
+    /// stopped afterwards, which its status shows.
     pub(crate) async fn begin(
         config: JournalConfig,
         clock: Arc<dyn Clock>,
@@ -103,7 +107,8 @@ impl Keeper {
         Ok(keeper)
     }
 
-    /// Whether the start was put off, and the drives have changed since.
+    /// Returns whether a postponed start should be retried, because the drives have changed or its
+    /// retry time has come.
     pub(crate) fn may_start(&mut self) -> bool {
         if self.postponed.is_none() {
             return false;
@@ -115,7 +120,7 @@ impl Keeper {
         })
     }
 
-    /// Repeats a start that was put off.
+    /// Retries a postponed start.
     pub(crate) async fn start_again(&mut self, connection: &mut SqliteConnection) {
         let tried_with = [self.writable(), self.lost.clone()];
         if let Err(reason) = self.start(connection).await
@@ -182,8 +187,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Replays the group that a crash kept between its record and its COMMIT. `recover` does the same, but has not seen the
-    /// drives that were mounted since.
+    /// Replays a group whose record was written but whose COMMIT a crash prevented. `recover` does
+    /// the same, but has not seen the drives that were mounted since.
     async fn roll_forward(
         &mut self,
         survey: &Survey,
@@ -233,7 +238,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// The drives that a quorum may have. A restored backup also knows drives that have left the journal since.
+    /// Returns the drives that a quorum may include. A restored backup also lists drives that have
+    /// left the journal since.
     fn members(&self, survey: &Survey) -> BTreeSet<DriveId> {
         let (mut members, writable) = (self.registered(), self.writable());
         if let Some(last) = survey.newest_notice()
@@ -257,8 +263,8 @@ impl Keeper {
             .collect()
     }
 
-    /// Refuses to write over a journal that is newer than the database. `recover` has not seen the drives that returned
-    /// since, nor those that only the database knows.
+    /// Refuses to write over a journal that is newer than the database. `recover` has not seen the
+    /// drives that returned since, nor those that only the database lists.
     fn check_database(&self, survey: &Survey, starts: u64) -> Result<(), String> {
         let (ours, (theirs, _)) = (self.position.epoch, survey.newest());
         if theirs > ours {
@@ -274,7 +280,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// A start needs one of the last holders: only they would show that the database is a copy from the middle of a term.
+    /// Requires one of the last term's holders for a start. Only they would reveal that the
+    /// database is a copy from the middle of that term.
     fn check_holders_confirm(&self, survey: &Survey) -> Result<(), String> {
         let notice = survey.newest_notice();
         let notice = notice.filter(|it| it.epoch == self.position.epoch);
