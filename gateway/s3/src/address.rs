@@ -1,7 +1,8 @@
-//! Which bucket and key a request names: path style, or virtual-host style for configured domains,
-//! and for buckets that are there below `localhost`.
+//! Determines the bucket and key that a request addresses.
 //!
-//! The path is split at its first slash and each half decoded once. Only a setting changes a key: it drops leading slashes.
+//! Path style always works. Virtual-host style works for the configured domains, and for existing
+//! buckets under `localhost`. The path is split at its first slash, and each half is decoded once.
+//! The key is not normalized, except that an optional setting drops its leading slashes.
 
 use std::net::IpAddr;
 
@@ -13,7 +14,8 @@ use super::error::{ErrorCode, S3Error};
 use super::header;
 use super::name::{BucketName, ObjectKey};
 
-/// Where virtual-host style requests come in: none by default.
+/// Addressing settings, including the domains for virtual-host style requests. There are none by
+/// default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Addressing {
     domains: Vec<String>,
@@ -21,7 +23,8 @@ pub struct Addressing {
 }
 
 impl Addressing {
-    /// `domains`: with `s3.example.com`, a request to `b.s3.example.com` names bucket `b`.
+    /// Creates the settings. With the domain `s3.example.com`, a request to `b.s3.example.com`
+    /// addresses bucket `b`.
     #[must_use]
     pub fn new(domains: impl IntoIterator<Item = String>) -> Self {
         Self {
@@ -33,25 +36,26 @@ impl Addressing {
         }
     }
 
-    /// Whether the key `/a` means `a`, as in MinIO.
+    /// Sets whether the key `/a` means `a`, as in MinIO.
     #[must_use]
     pub const fn dropping_leading_slashes(mut self, drops: bool) -> Self {
         self.drops_leading_slashes = drops;
         self
     }
 
-    /// Whether keys lose their leading slashes.
+    /// Returns whether leading slashes are dropped from keys.
     #[must_use]
     pub const fn drops_leading_slashes(&self) -> bool {
         self.drops_leading_slashes
     }
 
-    /// Whether the host is one of the domains, or lies below one.
+    /// Returns whether the host is one of the domains or a subdomain of one.
     fn covers(&self, host: &str) -> bool {
         lowest_domain(host, &self.domains).is_some()
     }
 
-    /// The bucket that a request names if [`LOCALHOST`] is a domain, which nobody said.
+    /// Returns the bucket that the request would address if [`LOCALHOST`] were a configured domain.
+    /// Returns `None` for hosts within a configured domain.
     #[must_use]
     pub fn below_localhost(&self, head: &Parts) -> Option<BucketName> {
         let host = plain(host(head)?);
@@ -62,7 +66,7 @@ impl Addressing {
         BucketName::parse_addressed(bucket).ok()
     }
 
-    /// The same, with [`LOCALHOST`] as a domain.
+    /// Returns a copy of the settings with [`LOCALHOST`] added as a domain.
     #[must_use]
     pub fn with_localhost(&self) -> Self {
         let mut domains = self.domains.clone();
@@ -70,7 +74,8 @@ impl Addressing {
         Self { domains, ..*self }
     }
 
-    /// The host of a request outside all domains, and the buckets that its name may begin with.
+    /// Returns the request's host and, if it is outside all configured domains, the bucket names
+    /// that it could begin with.
     #[must_use]
     pub fn possible_buckets(&self, head: &Parts) -> (String, Vec<BucketName>) {
         let host = plain(host(head).unwrap_or_default());
@@ -83,14 +88,14 @@ impl Addressing {
         (host, buckets)
     }
 
-    /// The bucket that the request's host names, if it is in virtual-host style.
+    /// Returns the bucket that the request's host names, if the request uses virtual-host style.
     #[must_use]
     pub fn bucket_in_host(&self, head: &Parts) -> Option<String> {
         self.bucket_of(host(head)?)
     }
 
-    /// The bucket whose website the request's host is, below one of `website_domains`. Where a website
-    /// domain and an S3 domain lie below one another, the host belongs to the lower one.
+    /// Returns the bucket whose website the request's host names under one of `website_domains`. If
+    /// a website domain and an S3 domain are nested, the host belongs to the more specific one.
     #[must_use]
     pub fn website_in_host(&self, head: &Parts, website_domains: &[String]) -> Option<String> {
         let host = plain(host(head)?);
@@ -101,8 +106,8 @@ impl Addressing {
         Some(host.strip_suffix(domain)?.strip_suffix('.')?.to_owned())
     }
 
-    /// The bucket that the host names, if it names one. Where one domain lies below another, a host
-    /// belongs to the lower one; and no domain is a bucket of another.
+    /// Returns the bucket that the host names, if any. Of nested domains, the more specific one
+    /// applies. A configured domain is never treated as a bucket of another domain.
     fn bucket_of(&self, host: &str) -> Option<String> {
         let host = plain(host);
         if self.domains.contains(&host) {
@@ -117,14 +122,15 @@ impl Addressing {
     }
 }
 
-/// Names below it are this machine (RFC 6761), and SDKs put a bucket there if they are told nothing.
+/// Subdomains of this name resolve to the local machine (RFC 6761). SDKs put the bucket there by
+/// default.
 const LOCALHOST: &str = "localhost";
-/// Where AWS's S3 Control API is, whose hosts begin with an account's number.
+/// The path prefix of AWS's S3 Control API, whose host names begin with an account number.
 const CONTROL: &str = "/v20180820/";
-/// Buckets that are looked for in one host's name.
+/// Maximum number of candidate buckets taken from one host name.
 const MAX_POSSIBLE: usize = 8;
 
-/// The longest of `domains` that `host` is or lies below.
+/// Returns the longest of `domains` that equals `host` or is a parent domain of it.
 fn lowest_domain<'d>(host: &str, domains: &'d [String]) -> Option<&'d str> {
     let covers = |domain: &&str| {
         host.strip_suffix(*domain)
@@ -137,13 +143,13 @@ fn lowest_domain<'d>(host: &str, domains: &'d [String]) -> Option<&'d str> {
         .max_by_key(|domain| domain.len())
 }
 
-/// A host without port and final dot, in lower case.
+/// Normalizes a host: removes the port and a final dot, and converts it to lower case.
 fn plain(host: &str) -> String {
     let host = without_port(host);
     host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase()
 }
 
-/// The name or address in a `Host` header.
+/// Returns the name or address in a `Host` header, without the port.
 #[must_use]
 pub fn without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
@@ -152,23 +158,23 @@ pub fn without_port(host: &str) -> &str {
     }
 }
 
-/// What a request is about.
+/// The resource that a request addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
     /// The service: `/`.
     Service,
     /// A bucket.
     Bucket(BucketName),
-    /// An object, there or not.
+    /// An object, which need not exist.
     Object(BucketName, ObjectKey),
 }
 
 impl Target {
-    /// Reads it from a request's head.
+    /// Parses the target from a request's head.
     ///
     /// # Errors
-    /// `InvalidURI`, `InvalidBucketName`, `KeyTooLongError`; `MethodNotAllowed` for the requests of
-    /// another API, whose clients then use this one.
+    /// `InvalidURI`, `InvalidBucketName`, `KeyTooLongError`. `MethodNotAllowed` for requests to the
+    /// S3 Control API, whose clients then fall back to S3.
     pub fn of(head: &Parts, addressing: &Addressing) -> Result<Self, S3Error> {
         let path = head.uri.path();
         if path.starts_with(CONTROL) && head.headers.contains_key(header::ACCOUNT_ID) {
@@ -194,7 +200,7 @@ impl Target {
         Ok(Self::Object(bucket, key))
     }
 
-    /// The bucket, if it names one.
+    /// Returns the bucket, if the target has one.
     #[must_use]
     pub const fn bucket(&self) -> Option<&BucketName> {
         match self {
@@ -203,7 +209,7 @@ impl Target {
         }
     }
 
-    /// The key, if it names one.
+    /// Returns the key, if the target has one.
     #[must_use]
     pub const fn key(&self) -> Option<&ObjectKey> {
         match self {
@@ -213,7 +219,7 @@ impl Target {
     }
 }
 
-/// The host that a request was sent to.
+/// Returns the host that a request was sent to.
 #[must_use]
 pub fn host(head: &Parts) -> Option<&str> {
     head.uri

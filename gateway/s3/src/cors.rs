@@ -1,9 +1,9 @@
-//! Cross-origin requests: a browser's preflight, and the headers by which it lets a page's script
-//! read an answer.
+//! Cross-origin resource sharing (CORS): preflight requests, and the headers that let a page's
+//! script read a response.
 //!
-//! A preflight is not signed, so its answer says only whether a rule fits: a bucket that is not
-//! there looks like one without rules. Credentials (cookies) are allowed to origins that a rule
-//! names in full, never to one that a pattern happened to fit.
+//! A preflight is not signed, so its response reveals only whether a rule matches. A nonexistent
+//! bucket looks like one without rules. Credentials (cookies) are allowed for origins that a rule
+//! names exactly, and never for those that match only a pattern.
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
@@ -17,10 +17,10 @@ use super::error::{ErrorCode, S3Error};
 use super::op::{CorsConfiguration, CorsMethod, CorsRule, OriginMatch};
 use super::response::{self, ResponseBody};
 
-/// The most headers that a preflight may ask for: a request has no more.
+/// Maximum number of headers that a preflight may ask for. A request can't have more.
 const MAX_REQUESTED_HEADERS: usize = 100;
 
-/// What a browser asks before a script's request.
+/// The preflight request that a browser sends before a script's request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Preflight {
     origin: HeaderValue,
@@ -29,10 +29,11 @@ pub struct Preflight {
 }
 
 impl Preflight {
-    /// Reads it from the headers of an OPTIONS request.
+    /// Parses the headers of an OPTIONS request.
     ///
     /// # Errors
-    /// `BadRequest` without an origin or a method; `AccessForbidden` for headers that none can have.
+    /// `BadRequest` if the origin or method is missing. `AccessForbidden` if the requested headers
+    /// are invalid or too many.
     pub fn of(headers: &HeaderMap, target: &Target) -> Result<Self, S3Error> {
         let origin = origin(headers).ok_or_else(|| {
             let message = "Insufficient information. Origin request header needed.";
@@ -53,10 +54,10 @@ impl Preflight {
         })
     }
 
-    /// The answer under a bucket's rules.
+    /// Returns the response according to a bucket's rules.
     ///
     /// # Errors
-    /// `AccessForbidden` if there are none, or none fits.
+    /// `AccessForbidden` if there are no rules, or none matches.
     pub fn answer(
         &self,
         configuration: Option<&CorsConfiguration>,
@@ -75,13 +76,13 @@ impl Preflight {
         Ok(response)
     }
 
-    /// Whether it precedes a call of STS, which is a POST that names no bucket.
+    /// Returns whether the preflight is for an STS call, which is a POST without a bucket.
     #[must_use]
     pub fn is_for_sts(&self, target: &Target) -> bool {
         self.method == CorsMethod::Post && *target == Target::Service
     }
 
-    /// The response that allows the request whatever its origin is.
+    /// Returns a response that allows the request from any origin.
     #[must_use]
     pub fn allow_any_origin(&self, cookies: Cookies) -> Response<ResponseBody> {
         let mut response = self.allow_headers();
@@ -108,9 +109,9 @@ impl Preflight {
 /// Whether a page may send its request with the browser's credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cookies {
-    /// As at MinIO. They grant no right here.
+    /// Credentials are allowed, as in MinIO. Cookies grant no permissions here.
     Allowed,
-    /// As at AWS.
+    /// Credentials are refused, as at AWS.
     Refused,
 }
 
@@ -138,14 +139,14 @@ fn allow_origin(headers: &mut HeaderMap, origin: &HeaderValue, cookies: Cookies)
     vary(headers);
 }
 
-/// Which method and origin a request has, if a page's script may have sent it.
+/// Returns a request's method and origin, if a page's script may have sent it.
 #[must_use]
 pub fn asked_by(method: &Method, headers: &HeaderMap) -> Option<(CorsMethod, HeaderValue)> {
     let method = CorsMethod::parse(method.as_str())?;
     origin(headers).map(|origin| (method, origin.clone()))
 }
 
-/// Adds to an answer what lets the browser show it to the script that asked, if a rule fits.
+/// Adds the headers that let the requesting script read the response, if a rule matches.
 pub fn let_read(
     response: &mut Response<ResponseBody>,
     configuration: &CorsConfiguration,
@@ -155,7 +156,7 @@ pub fn let_read(
     let text = origin.to_str().unwrap_or_default();
     match configuration.find(text, method, &[]) {
         Some((rule, matched)) => allow(response.headers_mut(), rule, matched, origin),
-        // Another origin may get another answer: a cache must know.
+        // Caches must know that another origin may get a different response.
         None => vary(response.headers_mut()),
     }
 }
@@ -182,7 +183,8 @@ fn allow(headers: &mut HeaderMap, rule: &CorsRule, matched: OriginMatch, origin:
     vary(headers);
 }
 
-/// Tells caches that the response depends on the request's origin, and on the state that it reads.
+/// Tells caches that the response depends on the request's origin and on the past state that it
+/// selects.
 pub fn vary(headers: &mut HeaderMap) {
     let names =
         "Origin, Access-Control-Request-Headers, Access-Control-Request-Method, x-holdfast-as-of";
@@ -191,7 +193,7 @@ pub fn vary(headers: &mut HeaderMap) {
     }
 }
 
-/// A list. Its names were checked when the rule was put.
+/// Sets a header to a list of names, which were validated when the rule was stored.
 fn put<'n>(headers: &mut HeaderMap, header: HeaderName, names: impl Iterator<Item = &'n str>) {
     let list: Vec<&str> = names.collect();
     if let Ok(value) = HeaderValue::from_bytes(list.join(", ").as_bytes()) {
@@ -199,7 +201,7 @@ fn put<'n>(headers: &mut HeaderMap, header: HeaderName, names: impl Iterator<Ite
     }
 }
 
-/// The one origin of a request, if it is text.
+/// Returns a request's `Origin` header, if there is exactly one and it is text.
 fn origin(headers: &HeaderMap) -> Option<&HeaderValue> {
     let mut values = headers.get_all(ORIGIN).iter();
     match (values.next(), values.next()) {
@@ -208,7 +210,8 @@ fn origin(headers: &HeaderMap) -> Option<&HeaderValue> {
     }
 }
 
-/// The headers that a preflight asks for; `None` if one could be no header, or they are too many.
+/// Returns the headers that a preflight asks for, or `None` if a name is invalid or there are too
+/// many.
 fn requested(headers: &HeaderMap) -> Option<Vec<HeaderName>> {
     let mut names = Vec::new();
     for value in headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
@@ -231,7 +234,7 @@ fn not_allowed(method: CorsMethod, target: &Target) -> S3Error {
     forbidden(message, method, target)
 }
 
-/// `method` is the one that was asked about.
+/// Builds the refusal of a preflight. `method` is the method that the preflight asked for.
 fn forbidden(message: &'static str, method: CorsMethod, target: &Target) -> S3Error {
     let resource = match target {
         Target::Service => "SERVICE",

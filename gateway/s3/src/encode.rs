@@ -1,4 +1,4 @@
-//! Text in and out of URLs: decoding a path once, encoding names for listings, tokens.
+//! URL encoding: decodes paths, encodes names for listings, and converts continuation tokens.
 
 use std::fmt::Write;
 
@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use super::error::{ErrorCode, S3Error};
 use super::op::ListPosition;
 
-/// Decodes `%XX` exactly once. `+` is a plus: a path is no form.
+/// Decodes `%XX` exactly once. Unlike in a form, `+` stays a plus.
 ///
 /// # Errors
 /// `InvalidURI` for a `%` without two hex digits, or bytes that are not UTF-8.
@@ -38,8 +38,9 @@ fn hex_digit(byte: u8) -> Option<u8> {
         .and_then(|digit| u8::try_from(digit).ok())
 }
 
-/// Encodes a name for a listing with `encoding-type=url`, so that every decoder in use reads the
-/// same: a slash stays, a space is `%20` (AWS writes `+`, which a decoder of paths would keep).
+/// Encodes a name for a listing with `encoding-type=url`, in a form that all common decoders read
+/// alike. A slash is kept, and a space becomes `%20`. AWS writes `+`, which a path decoder would
+/// not convert.
 #[must_use]
 pub fn encode_name(name: &str) -> String {
     let mut encoded = String::with_capacity(name.len() + 16);
@@ -57,7 +58,7 @@ pub fn encode_name(name: &str) -> String {
     encoded
 }
 
-/// Whether XML 1.0 has no way to write this character, not even as a reference.
+/// Returns whether XML 1.0 can't represent this character, even as a character reference.
 #[must_use]
 pub const fn is_forbidden_in_xml(character: char) -> bool {
     !matches!(character,
@@ -65,7 +66,7 @@ pub const fn is_forbidden_in_xml(character: char) -> bool {
         | '\u{10000}'..='\u{10FFFF}')
 }
 
-/// Whether XML 1.0 can carry this text.
+/// Returns whether XML 1.0 can represent this text.
 #[must_use]
 pub fn fits_xml(text: &str) -> bool {
     // No early exit, so that the loop is vectorised.
@@ -73,12 +74,13 @@ pub fn fits_xml(text: &str) -> bool {
     text.bytes().fold(true, is_plain) || !text.chars().any(is_forbidden_in_xml)
 }
 
-/// The first byte of a token, so that a later form can be told apart.
+/// The first byte of a token, which distinguishes it from later formats.
 const TOKEN_VERSION: u8 = 1;
-/// The longest token that is looked at: a position is a key (1024 bytes) and a little more.
+/// Maximum accepted length of a token. A position is a key (1024 bytes) and a little more.
 const MAX_TOKEN_LEN: usize = 4096;
 
-/// The continuation token for a position. Opaque to clients; nothing in it is trusted.
+/// Returns the continuation token for a position. It is opaque to clients, and its content is not
+/// trusted when it comes back.
 #[must_use]
 pub fn token(position: &[u8]) -> String {
     let mut bytes = Vec::with_capacity(1 + position.len());
@@ -87,10 +89,10 @@ pub fn token(position: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// The position that a continuation token stands for.
+/// Decodes a continuation token into a position.
 ///
 /// # Errors
-/// `InvalidArgument` for a text that is no token of ours.
+/// `InvalidArgument` if the text is not a valid token.
 pub fn position(token: &str) -> Result<ListPosition, S3Error> {
     let decoded = (token.len() <= MAX_TOKEN_LEN)
         .then(|| URL_SAFE_NO_PAD.decode(token).ok())

@@ -1,9 +1,9 @@
-//! What a request that fails is told: AWS's code, status and words.
+//! S3 error responses, with AWS's codes, statuses and messages.
 //!
-//! One enum holds every code that is used, with its status and AWS's message. An [`S3Error`] adds
-//! the elements that AWS puts beside the message (`BucketName`, `Condition`, `MinSizeAllowed`, ...)
-//! and headers that belong to the answer (`Content-Range` of a 416, `Allow` of a 405). It is written
-//! as XML in `xml::write_error`. The cause inside the store is for the log only and is never sent.
+//! One enum lists every code in use, with its status and AWS's message. An [`S3Error`] adds the
+//! extra elements that AWS puts next to the message (`BucketName`, `Condition`, `MinSizeAllowed`,
+//! ...) and response headers (`Content-Range` for a 416, `Allow` for a 405). `xml::write_error`
+//! writes it as XML. The internal cause is only logged and is never sent.
 
 use std::borrow::Cow;
 use std::error::Error as StdError;
@@ -29,10 +29,10 @@ macro_rules! codes {
         }
 
         impl ErrorCode {
-            /// Every code.
+            /// All error codes.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// The code as AWS writes it.
+            /// Returns the code as AWS writes it.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
@@ -40,7 +40,7 @@ macro_rules! codes {
                 }
             }
 
-            /// Its HTTP status.
+            /// Returns the HTTP status.
             #[must_use]
             pub const fn status(self) -> u16 {
                 match self {
@@ -48,7 +48,7 @@ macro_rules! codes {
                 }
             }
 
-            /// AWS's message for it.
+            /// Returns AWS's default message.
             #[must_use]
             pub const fn message(self) -> &'static str {
                 match self {
@@ -164,9 +164,9 @@ impl fmt::Display for ErrorCode {
     }
 }
 
-/// Why a request failed, in AWS's terms.
+/// The reason why a request failed, in AWS's terms.
 ///
-/// Cheap to pass around: what is rarely there sits behind one pointer.
+/// It is cheap to move, because the rarely used details are boxed.
 #[derive(Debug, Clone)]
 pub struct S3Error {
     code: ErrorCode,
@@ -185,7 +185,7 @@ struct Detail {
 }
 
 impl S3Error {
-    /// An error with AWS's own message for its code.
+    /// Creates an error with AWS's default message for the code.
     #[must_use]
     pub const fn new(code: ErrorCode) -> Self {
         Self {
@@ -195,7 +195,7 @@ impl S3Error {
         }
     }
 
-    /// An error with a message of its own.
+    /// Creates an error with a custom message.
     #[must_use]
     pub fn message(code: ErrorCode, message: impl Into<Cow<'static, str>>) -> Self {
         Self {
@@ -205,36 +205,37 @@ impl S3Error {
         }
     }
 
-    /// Adds an element beside the message. The client reads it: no path, no internal name.
+    /// Adds an extra element to the error document. The client sees it, so it must contain no path
+    /// or internal name.
     #[must_use]
     pub fn with(mut self, element: &'static str, text: impl Into<String>) -> Self {
         self.detail().extras.push((element, text.into()));
         self
     }
 
-    /// Adds a header to the answer.
+    /// Adds a response header.
     #[must_use]
     pub fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.detail().headers.push((name, value));
         self
     }
 
-    /// Adds what went wrong inside, for the log. It is never sent.
+    /// Adds the internal cause, for the log. It is never sent.
     #[must_use]
     pub fn because(mut self, cause: impl StdError + Send + Sync + 'static) -> Self {
         self.detail().cause = Some(Arc::new(cause));
         self
     }
 
-    /// Says that the connection can't be used after this answer: what is left of the request's body
-    /// is unread or unreadable.
+    /// Marks that the connection must be closed after this response, because the rest of the
+    /// request body is unread or unreadable.
     #[must_use]
     pub fn closing(mut self) -> Self {
         self.detail().must_close = true;
         self
     }
 
-    /// Marks it as the response to a request for the S3 Control API, whose error document differs.
+    /// Marks the error as a response to the S3 Control API, whose error document differs.
     #[must_use]
     pub(crate) fn for_control_api(mut self) -> Self {
         self.detail().is_for_control_api = true;
@@ -249,25 +250,25 @@ impl S3Error {
         self.detail.get_or_insert_default()
     }
 
-    /// AWS's code.
+    /// Returns the error code.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
         self.code
     }
 
-    /// The answer's status.
+    /// Returns the HTTP status.
     #[must_use]
     pub fn status(&self) -> StatusCode {
         StatusCode::from_u16(self.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    /// The message.
+    /// Returns the message.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.message
     }
 
-    /// The elements beside the message, in order.
+    /// Returns the extra elements, in order.
     pub fn extras(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.detail
             .iter()
@@ -275,7 +276,7 @@ impl S3Error {
             .map(|(name, text)| (*name, &**text))
     }
 
-    /// One element beside the message.
+    /// Returns the text of one extra element.
     #[must_use]
     pub fn extra(&self, element: &str) -> Option<&str> {
         self.extras()
@@ -283,12 +284,12 @@ impl S3Error {
             .map(|(_, text)| text)
     }
 
-    /// The headers that the answer carries.
+    /// Returns the response headers.
     pub fn headers(&self) -> impl Iterator<Item = &(HeaderName, HeaderValue)> {
         self.detail.iter().flat_map(|detail| &detail.headers)
     }
 
-    /// What went wrong inside, for the log.
+    /// Returns the internal cause, for the log.
     #[must_use]
     pub fn cause(&self) -> Option<&(dyn StdError + Send + Sync)> {
         self.detail
@@ -296,8 +297,8 @@ impl S3Error {
             .and_then(|detail| detail.cause.as_deref())
     }
 
-    /// Why the request was refused, if the client may repeat it as it is. A `SlowDown` that names no reason is the
-    /// memory budget's.
+    /// Returns why the request was refused, if the client may retry it unchanged. A `SlowDown`
+    /// without an explicit reason is attributed to the memory budget.
     #[must_use]
     pub fn abort_reason(&self) -> Option<AbortReason> {
         let named = self.detail.as_ref().and_then(|detail| detail.abort_reason);
@@ -308,14 +309,14 @@ impl S3Error {
         })
     }
 
-    /// Whether the connection must be closed after the answer.
+    /// Returns whether the connection must be closed after the response.
     #[must_use]
     pub fn must_close(&self) -> bool {
         self.detail.as_ref().is_some_and(|detail| detail.must_close)
     }
 }
 
-/// The errors that are built in many places.
+/// Constructors for common errors.
 impl S3Error {
     /// `InvalidArgument`, naming the argument and its value.
     #[must_use]
@@ -335,7 +336,7 @@ impl S3Error {
         Self::message(ErrorCode::InvalidRequest, message)
     }
 
-    /// `NotImplemented` for a header whose feature is not built.
+    /// `NotImplemented` for a header of an unsupported feature.
     #[must_use]
     pub fn header_not_implemented(header: &str, value: &str) -> Self {
         Self::new(ErrorCode::NotImplemented)
@@ -343,7 +344,7 @@ impl S3Error {
             .with("Value", value)
     }
 
-    /// `NotImplemented` for an operation, a sub-resource or a feature that is not built.
+    /// `NotImplemented` for an unsupported operation, sub-resource or feature.
     #[must_use]
     pub fn not_implemented(what: impl Into<Cow<'static, str>>) -> Self {
         Self::message(ErrorCode::NotImplemented, what)
@@ -361,13 +362,13 @@ impl S3Error {
         Self::new(ErrorCode::NoSuchKey).with("Key", key.as_str())
     }
 
-    /// `NoSuchKey` where the current version is a delete marker.
+    /// `NoSuchKey` for a key whose current version is a delete marker.
     #[must_use]
     pub fn deleted(key: &ObjectKey, marker: &VersionId) -> Self {
         Self::no_such_key(key).with_delete_marker(marker)
     }
 
-    /// `MethodNotAllowed` where the version that was named is a delete marker.
+    /// `MethodNotAllowed` for a requested version that is a delete marker.
     #[must_use]
     pub fn version_is_delete_marker(marker: &VersionId, last_modified: Timestamp) -> Self {
         Self::new(ErrorCode::MethodNotAllowed)
@@ -398,7 +399,7 @@ impl S3Error {
         Self::new(ErrorCode::PreconditionFailed).with("Condition", condition)
     }
 
-    /// `NotModified`: 304, with the headers by which a cache knows what it has.
+    /// `NotModified` (304), with the `ETag` and `Last-Modified` headers that a cache needs.
     #[must_use]
     pub fn not_modified(etag: &ETag, last_modified: Timestamp) -> Self {
         Self::new(ErrorCode::NotModified)
@@ -406,7 +407,7 @@ impl S3Error {
             .with_text_header(LAST_MODIFIED, &last_modified.http_date())
     }
 
-    /// `InvalidRange`, saying how long the object is.
+    /// `InvalidRange`, with the object's length.
     #[must_use]
     pub fn invalid_range(requested: &str, object_len: u64) -> Self {
         Self::new(ErrorCode::InvalidRange)
@@ -422,7 +423,8 @@ impl S3Error {
         Self::message(code, format!("{}: {path} {problem}.", code.message())).with("Element", path)
     }
 
-    /// `SlowDown` for a while. `reason` is for the log and the metrics, `explanation` for the client.
+    /// `SlowDown` with a `Retry-After` header. `reason` is for the log and the metrics, and
+    /// `explanation` is for the client.
     #[must_use]
     pub fn slow_down(reason: AbortReason, explanation: &str, retry_after_seconds: u64) -> Self {
         let message = format!("Please reduce your request rate: {explanation}.");
@@ -442,7 +444,7 @@ impl S3Error {
             .with_text_header(header::VERSION_ID, marker.as_str())
     }
 
-    /// Adds a header if its text can be one. What can't be one is left out, not garbled.
+    /// Adds a response header, or omits it if `text` is not a valid header value.
     #[must_use]
     pub fn with_text_header(self, name: HeaderName, text: &str) -> Self {
         match HeaderValue::from_bytes(text.as_bytes()) {

@@ -1,8 +1,9 @@
-//! A request's headers as the operations see them, and the features that are refused.
+//! A request's headers as the operations see them, and the rejection of unsupported features.
 //!
-//! A presigner may put headers into the query, where they are signed too: they count as headers
-//! here. A header whose feature is not built is answered 501 before anything is done: an
-//! object that the client believes encrypted or locked must not be stored as if it were.
+//! A presigner may move (*hoist*) headers into the query, where they are signed too. Such
+//! parameters count as headers here. A header of an unsupported feature gets 501 before any work is
+//! done, so that an object that the client believes to be encrypted or locked is never stored
+//! without that protection.
 
 use holdfast_model::timestamp::Timestamp;
 use http::header::Entry;
@@ -15,16 +16,17 @@ use super::header;
 use super::op::ChecksumAlgorithm;
 use super::query::Query;
 
-/// A request's headers, those hoisted into its query included.
+/// A request's headers, including those hoisted into its query.
 #[derive(Debug, Clone)]
 pub struct Headers {
     map: HeaderMap,
-    /// The [`bit_of`] each name. An operation asks for dozens of absent headers, and most need no hashing.
+    /// A filter with the [`bit_of`] each name set. An operation looks up dozens of absent headers,
+    /// and the filter rejects most without hashing.
     names: u128,
 }
 
 impl Headers {
-    /// Takes the headers of a request, and refuses those whose feature is not built.
+    /// Collects the headers of a request, and rejects those of unsupported features.
     ///
     /// # Errors
     /// `NotImplemented` or `InvalidArgument`.
@@ -34,10 +36,11 @@ impl Headers {
         Ok(headers)
     }
 
-    /// Takes the headers of a request for authorization, which precedes [`Self::check_features`].
+    /// Collects the headers of a request for authorization, which precedes
+    /// [`Self::check_features`].
     ///
     /// # Errors
-    /// `InvalidArgument` if a query parameter stands for a header and is not a valid one.
+    /// `InvalidArgument` if a hoisted query parameter is not a valid header.
     pub fn of_unchecked(head: &Parts, query: &Query) -> Result<Self, S3Error> {
         let mut headers = head.headers.clone();
         let is_presigned = query.is_presigned();
@@ -48,14 +51,15 @@ impl Headers {
             if !counts {
                 continue;
             }
-            // What describes the object is the client's to say: browsers add to what was signed.
+            // For content headers, a real header overrides the query, because browsers extend the
+            // signed value.
             if DESCRIBING.contains(&name.as_str()) && head.headers.contains_key(&name) {
                 continue;
             }
             let invalid = || S3Error::invalid_argument("Invalid header", &name, value);
             let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
             let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
-            // A client may send what it signed in the query as a header too.
+            // A client may send a value both in the signed query and as a header.
             if !headers.get_all(&name).iter().any(|sent| *sent == value) {
                 headers.append(name, value);
             }
@@ -71,7 +75,8 @@ impl Headers {
         Self { map: fields, names }
     }
 
-    /// Makes a `+` in the copy source a plus, as at MinIO, for the operation and for the conditions of policies.
+    /// Makes a `+` in the copy source a literal plus, as in MinIO. This affects both the operation
+    /// and policy conditions.
     pub fn keep_plus_in_copy_source(&mut self) {
         let Entry::Occupied(mut source) = self.map.entry(header::COPY_SOURCE) else {
             return;
@@ -91,7 +96,7 @@ impl Headers {
         self.may_have(name) && self.map.contains_key(name)
     }
 
-    /// Takes the headers that a form's fields are, and refuses those whose feature is not built.
+    /// Treats a form's fields as headers, and rejects those of unsupported features.
     ///
     /// # Errors
     /// As [`Self::of`].
@@ -101,10 +106,10 @@ impl Headers {
         Ok(headers)
     }
 
-    /// The one value of a header, as text without outer spaces.
+    /// Returns the single value of a header as trimmed text.
     ///
     /// # Errors
-    /// `InvalidArgument` if it has several values that differ, or one that is not UTF-8.
+    /// `InvalidArgument` if the header has several different values, or a value that is not UTF-8.
     pub fn get(&self, name: &HeaderName) -> Result<Option<&str>, S3Error> {
         if !self.may_have(name) {
             return Ok(None);
@@ -120,10 +125,10 @@ impl Headers {
         text(name, first).map(Some)
     }
 
-    /// All values of a header that may be a list, joined with a comma.
+    /// Returns all values of a list header, joined with commas.
     ///
     /// # Errors
-    /// `InvalidArgument` if one is not UTF-8.
+    /// `InvalidArgument` if a value is not UTF-8.
     pub fn joined(&self, name: &HeaderName) -> Result<Option<String>, S3Error> {
         if !self.may_have(name) {
             return Ok(None);
@@ -135,7 +140,8 @@ impl Headers {
         Ok((!values.is_empty()).then(|| values.join(",")))
     }
 
-    /// A header's date. An invalid date or a list of dates is ignored, as RFC 9110 (13.1.3) requires.
+    /// Parses a header as a date. An invalid date or a list of dates is ignored, as RFC 9110
+    /// (13.1.3) requires.
     ///
     /// # Errors
     /// `InvalidArgument` as [`Self::joined`].
@@ -144,10 +150,11 @@ impl Headers {
         Ok(text.as_deref().and_then(Timestamp::from_http_date))
     }
 
-    /// A header's date on which it depends whether something is done.
+    /// Parses a header as a date that decides whether an operation is performed, so an invalid date
+    /// is an error.
     ///
     /// # Errors
-    /// `InvalidArgument` as [`Self::get`], and for what is no date.
+    /// `InvalidArgument` as [`Self::get`], and for an invalid date.
     pub fn deciding_date(&self, name: &HeaderName) -> Result<Option<Timestamp>, S3Error> {
         let Some(text) = self.get(name)? else {
             return Ok(None);
@@ -157,7 +164,7 @@ impl Headers {
             .ok_or_else(|| S3Error::invalid_argument("The date can't be read", name.as_str(), text))
     }
 
-    /// Names (without the prefix) and values of all headers that begin so.
+    /// Returns the names (without the prefix) and values of all headers that begin with `prefix`.
     ///
     /// # Errors
     /// `InvalidArgument` if a value is not UTF-8.
@@ -171,7 +178,7 @@ impl Headers {
         Ok(found)
     }
 
-    /// Whether the name of any header begins with `prefix`.
+    /// Returns whether the name of any header begins with `prefix`.
     #[must_use]
     pub fn has_prefix(&self, prefix: &str) -> bool {
         self.map
@@ -179,7 +186,8 @@ impl Headers {
             .any(|name| name.as_str().starts_with(prefix))
     }
 
-    /// Whether there is a customer's key among them, which must not be sent where others can read.
+    /// Returns whether the headers contain a customer key (SSE-C), which must not be sent over an
+    /// unencrypted connection.
     #[must_use]
     pub fn carry_customer_key(&self) -> bool {
         let names = [
@@ -193,7 +201,8 @@ impl Headers {
         names.iter().any(|name| self.has(name))
     }
 
-    /// Combinations of encryption that contradict themselves, before single headers are looked at.
+    /// Rejects contradictory combinations of encryption headers. This precedes the checks of single
+    /// headers.
     fn check_encryption(&self) -> Result<(), S3Error> {
         let name = header::ENCRYPTION;
         let method = self.get(&name)?.unwrap_or_default();
@@ -212,7 +221,7 @@ impl Headers {
         Err(S3Error::invalid_argument(message, name.as_str(), method))
     }
 
-    /// Refuses headers whose feature is not built.
+    /// Rejects headers of unsupported features.
     ///
     /// # Errors
     /// `NotImplemented` or `InvalidArgument`.
@@ -228,7 +237,7 @@ impl Headers {
     }
 }
 
-/// One of 128 bits, by the name's length and last letter.
+/// Maps a header name to one of 128 bits, by its length and last letter.
 fn bit_of(name: &HeaderName) -> u128 {
     let name = name.as_str().as_bytes();
     let last = name.last().copied().map_or(0, usize::from);
@@ -241,7 +250,7 @@ fn text<'v>(name: &HeaderName, value: &'v HeaderValue) -> Result<&'v str, S3Erro
         .map_err(|_| S3Error::invalid_argument("The header is not UTF-8", name.as_str(), ""))
 }
 
-/// What is stored with an object and read with it, in lower case.
+/// The content headers that are stored with an object and returned with it, in lower case.
 const DESCRIBING: [&str; 6] = [
     "cache-control",
     "content-disposition",
@@ -251,8 +260,8 @@ const DESCRIBING: [&str; 6] = [
     "expires",
 ];
 
-/// Headers of HTTP's that presigners put into the query, in lower case: what decides whether
-/// something is done, and what is stored with an object.
+/// Returns whether presigners put this standard HTTP header into the query. That applies to
+/// conditions and to headers stored with an object. `name` must be in lower case.
 #[must_use]
 pub fn is_hoisted(name: &str) -> bool {
     const HOISTED: [&str; 13] = [
@@ -273,8 +282,9 @@ pub fn is_hoisted(name: &str) -> bool {
     HOISTED.contains(&name)
 }
 
-/// The parameters of the signature, and the checksum of an empty body with its announcement: presigners that have no
-/// body at hand add these to every link.
+/// Returns whether an `x-amz-` query parameter is not treated as a header. That applies to the
+/// signature's parameters, and to the checksum of an empty body and its algorithm, which presigners
+/// add to every URL because they have no body.
 fn is_not_hoisted(name: &str, value: &str) -> bool {
     const OF_THE_SIGNATURE: [&str; 8] = [
         "x-amz-algorithm",
@@ -292,21 +302,22 @@ fn is_not_hoisted(name: &str, value: &str) -> bool {
         || name == header::SDK_CHECKSUM_ALGORITHM.as_str()
 }
 
-/// What is done about a header of AWS's.
+/// How an `x-amz-` header is handled.
 #[derive(Debug, Clone, Copy)]
 enum Rule {
-    /// Its feature is not built.
+    /// The header's feature is not implemented.
     Refuse,
-    /// These values are; other values of AWS's are not built, and any other value is invalid.
+    /// The values in `built` are implemented. Those in `known` exist at AWS but are not
+    /// implemented. Any other value is invalid.
     Canned {
         built: &'static [&'static str],
         known: &'static [&'static str],
     },
-    /// The operations that have a use for it read it.
+    /// The operations that use the header parse it.
     Parsed,
 }
 
-/// By whole name.
+/// Rules by exact header name.
 const BY_NAME: &[(&str, Rule)] = &[
     (
         "x-amz-bucket-object-lock-enabled",
@@ -342,7 +353,7 @@ const BY_NAME: &[(&str, Rule)] = &[
         Rule::Parsed,
     ),
     ("x-amz-mfa", Rule::Refuse),
-    // No object has annotations: both are true of a copy.
+    // No object has annotations, so both directives are satisfied by any copy.
     (
         "x-amz-object-annotation-directive",
         Rule::Canned {
@@ -383,7 +394,7 @@ const BY_NAME: &[(&str, Rule)] = &[
     ("x-amz-write-offset-bytes", Rule::Refuse),
 ];
 
-/// By how the name begins.
+/// Rules by header name prefix.
 const BY_PREFIX: &[(&str, Rule)] = &[
     ("x-amz-annotation", Rule::Refuse),
     ("x-amz-copy-source-server-side-encryption", Rule::Refuse),
@@ -414,7 +425,8 @@ fn check(name: &str, value: &str) -> Result<(), S3Error> {
     }
 }
 
-/// A checksum by an algorithm that is not built would be stored unverified.
+/// Rejects checksum headers of unsupported algorithms, because the object would be stored
+/// unverified.
 fn check_checksum_name(name: &str, value: &str) -> Result<(), S3Error> {
     match name.strip_prefix("x-amz-checksum-") {
         None | Some("algorithm" | "mode" | "type") => Ok(()),

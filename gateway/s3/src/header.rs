@@ -1,4 +1,4 @@
-//! The names of AWS's own headers and of ours, in one place.
+//! The names of AWS's and Holdfast's custom headers.
 
 use http::HeaderName;
 
@@ -26,7 +26,8 @@ headers! {
     AS_OF "x-holdfast-as-of"
     COMMIT "x-holdfast-commit"
     GROUP "x-holdfast-group"
-    // Not `x-holdfast-`: an older release, as the source, would refuse it.
+    // Not prefixed with `x-holdfast-`, because a source that runs an older release would reject
+    // that.
     IMPORTER "x-importing-cluster"
     REPLICA "x-amz-holdfast-replica"
     CONTENT_MD5 "content-md5"
@@ -95,5 +96,5 @@ headers! {
     WEBSITE_REDIRECT_LOCATION "x-amz-website-redirect-location"
 }
 
-/// What user metadata's headers begin with.
+/// The prefix of user metadata headers.
 pub const USER_METADATA_PREFIX: &str = "x-amz-meta-";

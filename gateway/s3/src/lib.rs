@@ -1,8 +1,9 @@
-//! The S3 protocol, and no store: what comes in is parsed into typed operations, what they answer is
-//! written as AWS writes it.
+//! The S3 protocol, without any storage. Requests are parsed into typed operations, and results are
+//! serialized as AWS does.
 //!
-//! The gateway's pipeline calls [`route`], then [`sigv4`], then [`parse`] (with [`body`] and [`xml`]) to get an
-//! [`op::Operation`], and [`response`] for its result. Names, codes and statuses are AWS's.
+//! The gateway's pipeline calls [`route`], then [`sigv4`], then [`parse`] (with [`body`] and
+//! [`xml`]) to get an [`op::Operation`], and [`response`] for its result. Names, codes and statuses
+//! are AWS's.
 
 pub mod address;
 pub mod body;

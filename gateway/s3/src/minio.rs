@@ -1,5 +1,6 @@
-//! MinIO's extensions of S3. Listings with metadata work. The others look like ordinary requests, so they are refused
-//! by name: ignoring them would report success for something else than the client asked for.
+//! MinIO's extensions of S3. Listings with metadata are supported. The other extensions look like
+//! ordinary requests, so they are rejected explicitly. Ignoring them would report success for a
+//! different operation than the client requested.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +13,8 @@ use crate::route::Route;
 use crate::sigv4::encode_query_component;
 use crate::xml::XmlWriter;
 
-/// Refuses an extension that is not built. Call it before authentication: `mc watch` signs its repeated parameters
-/// in an order that S3 does not accept.
+/// Rejects unsupported extensions. Call this before authentication, because `mc watch` signs its
+/// repeated parameters in an order that S3 does not accept.
 ///
 /// # Errors
 /// `NotImplemented`.
@@ -43,7 +44,7 @@ pub fn refuse_extensions(route: &Route, headers: &HeaderMap) -> Result<(), S3Err
     Err(unsupported(name, advice))
 }
 
-/// The refusal of the extension `name`.
+/// Returns the error for the unsupported extension `name`.
 #[must_use]
 pub fn unsupported(name: &str, advice: &str) -> S3Error {
     S3Error::not_implemented(format!(
@@ -74,7 +75,7 @@ impl ListedMetadata {
             .map(|(name, value)| (user_header(name), value));
         xml.element("UserMetadata", |xml| {
             for (name, value) in headers.chain(user) {
-                // A header's name may have characters that an element's name must not.
+                // A header name may contain characters that are invalid in an XML element name.
                 let is_element = name
                     .bytes()
                     .all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it));
@@ -94,7 +95,8 @@ impl ListedMetadata {
     }
 }
 
-/// Go's spelling, such as `X-Amz-Meta-Mc-Attrs`, which MinIO's clients look up.
+/// Returns the header name in Go's capitalization, such as `X-Amz-Meta-Mc-Attrs`, which MinIO's
+/// clients look up.
 fn user_header(name: &str) -> String {
     let mut header = "X-Amz-Meta-".to_owned();
     for letter in name.chars() {

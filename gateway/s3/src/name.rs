@@ -1,9 +1,9 @@
-//! The names that a request carries: bucket, key, version, upload and part number.
+//! The identifiers in a request: bucket, key, version, upload and part number.
 //!
-//! Each is parsed once, at the edge, and needs no check after that. A key is any UTF-8 of 1 to 1024
-//! bytes: it is never a path, so `../`, a leading slash, `//`, control characters and emoji are
-//! bytes like all others. Bucket names follow AWS's rules for general purpose buckets, reserved
-//! prefixes and suffixes included, so that a bucket made here can be made there.
+//! Each is validated once, when the request is parsed. A key is any UTF-8 of 1 to 1024 bytes. It is
+//! never interpreted as a path, so `../`, a leading slash, `//`, control characters and emoji have
+//! no special meaning. Bucket names follow AWS's rules for general purpose buckets, including
+//! reserved prefixes and suffixes, so that any bucket created here could also be created at AWS.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -14,17 +14,18 @@ use holdfast_model::point::Point;
 
 use super::error::{ErrorCode, S3Error};
 
-/// A bucket's name: 3 to 63 of `a-z`, `0-9`, `.` and `-`, by AWS's rules.
+/// A bucket name: 3 to 63 characters from `a-z`, `0-9`, `.` and `-`, by AWS's rules.
 ///
-/// In a request it can also name a past state of the bucket. It then differs from the plain name, and
-/// [`Self::as_str`] is still the name of the real bucket. `Display` writes it as the client did.
+/// In a request, it can also select a past state of the bucket. It then compares unequal to the
+/// plain name, but [`Self::as_str`] still returns the name of the real bucket. `Display` writes it
+/// as the client did.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketName {
     name: Arc<str>,
     past: Option<Arc<Past>>,
 }
 
-/// A past state, by how the request named it.
+/// A past state, and whether the request selected it by an alias or by a header.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Past {
     Alias(Point),
@@ -32,10 +33,10 @@ enum Past {
 }
 
 impl BucketName {
-    /// Reads a bucket's name.
+    /// Parses a bucket name.
     ///
     /// # Errors
-    /// `InvalidBucketName`, with the name, if it breaks a rule.
+    /// `InvalidBucketName`, with the name, if it violates a rule.
     pub fn parse(text: &str) -> Result<Self, S3Error> {
         if is_bucket_name(text) {
             Ok(Self {
@@ -47,7 +48,7 @@ impl BucketName {
         }
     }
 
-    /// Reads a bucket's name, or the alias of a past state such as `films--v1-s3alias`.
+    /// Parses a bucket name, or the alias of a past state such as `films--v1-s3alias`.
     ///
     /// # Errors
     /// `InvalidBucketName`.
@@ -56,7 +57,7 @@ impl BucketName {
         let Some((name, point)) = alias.and_then(|it| it.rsplit_once("--")) else {
             return Self::parse(text);
         };
-        // `Point::parse` also accepts spaces and RFC 3339, which no bucket name has.
+        // `Point::parse` also accepts spaces and RFC 3339, which can't occur in a bucket name.
         let point = Point::parse_fixed(point)
             .ok()
             .filter(|it| it.to_string().eq_ignore_ascii_case(point));
@@ -74,31 +75,31 @@ impl BucketName {
         }
     }
 
-    /// Makes it name the state that `x-holdfast-as-of` asks for.
+    /// Selects the past state that `x-holdfast-as-of` requests.
     pub(crate) fn set_as_of(&mut self, point: Point) {
         self.past = Some(Arc::new(Past::Header(point)));
     }
 
-    /// The past state that it names; `None` for the present.
+    /// Returns the selected past state, or `None` for the current state.
     #[must_use]
     pub fn point(&self) -> Option<&Point> {
         let (Past::Alias(point) | Past::Header(point)) = self.past.as_deref()?;
         Some(point)
     }
 
-    /// The name of the real bucket.
+    /// Returns the name of the real bucket.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.name
     }
 
-    /// The bytes of that name.
+    /// Returns the name of the real bucket as bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         self.name.as_bytes()
     }
 
-    /// The name as the request gave it: the alias, if it used one.
+    /// Returns the name as the request gave it, which may be an alias.
     #[must_use]
     pub fn addressed(&self) -> Cow<'_, str> {
         match self.past.as_deref() {
@@ -122,15 +123,15 @@ impl fmt::Debug for BucketName {
     }
 }
 
-/// An object's key: UTF-8 of 1 to 1024 bytes, and nothing but bytes.
+/// An object key: 1 to 1024 bytes of UTF-8, without any further structure.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey(Arc<str>);
 
 impl ObjectKey {
-    /// The longest key, in bytes of UTF-8.
+    /// Maximum length of a key, in bytes of UTF-8.
     pub const MAX_LEN: usize = 1024;
 
-    /// Takes a key that is already decoded.
+    /// Validates a key that is already URL-decoded.
     ///
     /// # Errors
     /// `KeyTooLongError` beyond [`Self::MAX_LEN`] bytes, `InvalidArgument` if it is empty.
@@ -150,13 +151,14 @@ impl ObjectKey {
         Ok(Self(text.into()))
     }
 
-    /// The key.
+    /// Returns the key as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// A key that has only slashes stays as it is, because an empty one would name the bucket.
+    /// Removes leading slashes. A key of only slashes is left unchanged, because an empty key would
+    /// address the bucket.
     pub fn drop_leading_slashes(&mut self) {
         let rest = self.0.trim_start_matches('/');
         if (1..self.0.len()).contains(&rest.len()) {
@@ -164,26 +166,26 @@ impl ObjectKey {
         }
     }
 
-    /// The key's bytes: their order is the order of listings.
+    /// Returns the key's bytes, by which listings are sorted.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 }
 
-/// A version's id as it is written at the edge: `null`, or a text that the store gave out.
+/// A version id in its protocol form: `null`, or a string that the store issued.
 ///
-/// The edge only bounds it: a text that names no version is the store's to refuse.
+/// Parsing checks only its length and characters. The store rejects an id that names no version.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VersionId(Arc<str>);
 
 impl VersionId {
     /// The id of a version written while its bucket was not versioned.
     pub const NULL: &'static str = "null";
-    /// The longest id that is looked at, in bytes. AWS's own are at most 1024.
+    /// Maximum accepted length in bytes, the same as at AWS.
     pub const MAX_LEN: usize = 1024;
 
-    /// Takes a version's id.
+    /// Parses a version id.
     ///
     /// # Errors
     /// `InvalidArgument` if it is empty, too long, or not printable ASCII.
@@ -198,43 +200,44 @@ impl VersionId {
         Ok(Self(text.into()))
     }
 
-    /// What a store answers for an id that it never gave out.
+    /// Returns the error for an id that the store can't have issued.
     #[must_use]
     pub fn invalid(text: &str) -> S3Error {
         S3Error::invalid_argument("Invalid version id specified", "versionId", text)
     }
 
-    /// The null version's id.
+    /// Returns the id of the null version.
     #[must_use]
     pub fn null() -> Self {
         Self(Self::NULL.into())
     }
 
-    /// Whether it names the null version.
+    /// Returns whether this is the id of the null version.
     #[must_use]
     pub fn is_null(&self) -> bool {
         &*self.0 == Self::NULL
     }
 
-    /// The id.
+    /// Returns the id as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-/// A multipart upload's id, opaque at the edge.
+/// The id of a multipart upload, which is opaque to the protocol layer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UploadId(Arc<str>);
 
 impl UploadId {
-    /// The longest id that is looked at, in bytes.
+    /// Maximum accepted length in bytes.
     pub const MAX_LEN: usize = 1024;
 
-    /// Takes an upload's id.
+    /// Parses an upload id.
     ///
     /// # Errors
-    /// `NoSuchUpload` if it is empty, too long or not printable ASCII: no upload has such an id.
+    /// `NoSuchUpload` if it is empty, too long or not printable ASCII, because no upload has such
+    /// an id.
     pub fn parse(text: &str) -> Result<Self, S3Error> {
         let plain = text.bytes().all(|b| b.is_ascii_graphic());
         if text.is_empty() || text.len() > Self::MAX_LEN || !plain {
@@ -243,7 +246,7 @@ impl UploadId {
         Ok(Self(text.into()))
     }
 
-    /// The id.
+    /// Returns the id as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -270,15 +273,15 @@ macro_rules! show {
 
 show!(ObjectKey VersionId UploadId);
 
-/// A part's number: 1 to 10,000.
+/// A part number, from 1 to 10,000.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartNumber(u16);
 
 impl PartNumber {
-    /// The highest number, which also bounds how many parts an upload has.
+    /// The highest part number, which is also the maximum number of parts in an upload.
     pub const MAX: u16 = 10_000;
 
-    /// A part's number, if it is one.
+    /// Returns the part number, or `None` if `number` is out of range.
     #[must_use]
     pub const fn new(number: u32) -> Option<Self> {
         if number >= 1 && number <= Self::MAX as u32 {
@@ -288,10 +291,10 @@ impl PartNumber {
         }
     }
 
-    /// Reads the number from `partNumber=`.
+    /// Parses the value of `partNumber`.
     ///
     /// # Errors
-    /// `InvalidArgument` if it is no number from 1 to 10,000.
+    /// `InvalidArgument` unless it is a number from 1 to 10,000.
     pub fn parse(text: &str) -> Result<Self, S3Error> {
         text.parse::<u32>().ok().and_then(Self::new).ok_or_else(|| {
             let message = "Part number must be an integer between 1 and 10000, inclusive";
@@ -299,7 +302,7 @@ impl PartNumber {
         })
     }
 
-    /// The number.
+    /// Returns the number.
     #[must_use]
     pub const fn get(self) -> u16 {
         self.0

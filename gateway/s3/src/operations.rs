@@ -1,26 +1,27 @@
-//! The S3 operations that are built: the one list of them.
+//! The single list of implemented S3 operations.
 //!
-//! It generates `op/kind.rs` and the match in `parse`, and in the gateway `s3/service.rs`, `s3/dispatch.rs` and
-//! `ops/service.rs`. An entry says:
+//! It generates `op/kind.rs` and the match in `parse`, and in the gateway `s3/service.rs`,
+//! `s3/dispatch.rs` and `ops/service.rs`. An entry consists of:
 //!
-//! - `read` or `write`: a read ends when its client leaves, a write is rolled back unless its commit has begun;
-//! - AWS's name of the operation, the type of what it is asked, `body` if the request brings an
-//!   object's bytes, and the type of what it answers, if anything;
-//! - `method`: its name in `S3Service`, and of the `Handler`'s method that
-//!   does the work;
-//! - `answer`: what writes the HTTP response, in the scope of `dispatch.rs`. A write's gets the
-//!   output; a read's gets the input too. Where it is left out, a function of `dispatch.rs` that is
-//!   called like the method asks the store and writes the response.
+//! - `read` or `write`. When the client disconnects, a read is cancelled, and a write is rolled
+//!   back unless its commit has begun.
+//! - AWS's name of the operation, its input type, `body` if the request carries an object's bytes,
+//!   and its output type, if any.
+//! - `method`: the operation's name in `S3Service`, and the name of the `Handler` method that
+//!   implements it.
+//! - `answer`: the function that builds the HTTP response, in the scope of `dispatch.rs`. For a
+//!   write it receives the output, and for a read also the input. If it is omitted, the function in
+//!   `dispatch.rs` with the method's name calls the store and builds the response.
 //!
-//! The operations below `dispatch` have no method of their own in a store: their `answer` is a
-//! function of `dispatch.rs`.
+//! The operations under `dispatch` have no method of their own in a store. Their `answer` is a
+//! function in `dispatch.rs`.
 
-/// Hands the list to the macro of this name.
+/// Passes the list of operations to the given macro.
 #[macro_export]
 macro_rules! operations {
     ($make:ident) => { $make! {
         store {
-            /// Makes a bucket.
+            /// Creates a bucket.
             write CreateBucket(CreateBucketInput) -> CreateBucketOutput {
                 method: create_bucket,
                 answer: response::create_bucket,
@@ -32,7 +33,7 @@ macro_rules! operations {
                 answer: no_content,
             }
 
-            /// Says whether a bucket is there.
+            /// Checks whether a bucket exists.
             read HeadBucket(HeadBucketInput) -> HeadBucketOutput {
                 method: head_bucket,
             }
@@ -43,19 +44,19 @@ macro_rules! operations {
                 answer: |asked, page| document(xml::list_buckets(asked, &page)),
             }
 
-            /// Says where a bucket is.
+            /// Returns a bucket's region.
             read GetBucketLocation(GetBucketLocationInput) -> GetBucketLocationOutput {
                 method: get_bucket_location,
                 answer: |_, location| document(xml::get_bucket_location(&location)),
             }
 
-            /// Switches versioning.
+            /// Enables or suspends versioning.
             write PutBucketVersioning(PutBucketVersioningInput) -> PutBucketVersioningOutput {
                 method: put_bucket_versioning,
                 answer: ok,
             }
 
-            /// Says whether a bucket keeps versions.
+            /// Returns a bucket's versioning status.
             read GetBucketVersioning(GetBucketVersioningInput) -> GetBucketVersioningOutput {
                 method: get_bucket_versioning,
                 answer: |_, versioning| document(xml::get_bucket_versioning(&versioning)),
@@ -132,7 +133,7 @@ macro_rules! operations {
                 answer: |asked, page| document(xml::list_object_versions(asked, &page)),
             }
 
-            /// Begins an upload of parts.
+            /// Begins a multipart upload.
             write CreateMultipartUpload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput {
                 method: create_multipart_upload,
                 answer: response::create_multipart_upload,
@@ -144,7 +145,7 @@ macro_rules! operations {
                 answer: response::upload_part,
             }
 
-            /// Makes a part of another object's bytes.
+            /// Creates a part from another object's bytes.
             write UploadPartCopy(UploadPartCopyInput) -> UploadPartCopyOutput {
                 method: upload_part_copy,
                 answer: response::upload_part_copy,
@@ -162,25 +163,25 @@ macro_rules! operations {
                 answer: |asked, page| document(xml::list_multipart_uploads(asked, &page)),
             }
 
-            /// Makes an object of parts.
+            /// Assembles an object from its parts.
             write CompleteMultipartUpload(CompleteMultipartUploadInput)
                 -> CompleteMultipartUploadOutput {
                 method: complete_multipart_upload,
             }
 
-            /// Drops an upload and its parts.
+            /// Discards an upload and its parts.
             write AbortMultipartUpload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput {
                 method: abort_multipart_upload,
                 answer: no_content,
             }
 
-            /// Says what is known of an object.
+            /// Returns an object's attributes.
             read GetObjectAttributes(GetObjectAttributesInput) -> GetObjectAttributesOutput {
                 method: get_object_attributes,
                 answer: |asked, object| response::get_object_attributes(asked, &object),
             }
 
-            /// Gives an object's version other tags.
+            /// Replaces the tags of an object's version.
             write PutObjectTagging(PutObjectTaggingInput) -> ObjectTaggingOutput {
                 method: put_object_tagging,
             }
@@ -190,13 +191,13 @@ macro_rules! operations {
                 method: get_object_tagging,
             }
 
-            /// Gives a bucket other tags.
+            /// Replaces a bucket's tags.
             write PutBucketTagging(PutBucketTaggingInput) {
                 method: put_bucket_tagging,
                 answer: no_content,
             }
 
-            /// Reads a bucket's tags; `NoSuchTagSet` if it was given none.
+            /// Reads a bucket's tags; `NoSuchTagSet` if it has none.
             read GetBucketTagging(BucketInput) -> TagSet {
                 method: get_bucket_tagging,
                 answer: |_, tags| document(xml::tags::tagging_document(&tags)),
@@ -208,13 +209,13 @@ macro_rules! operations {
                 answer: no_content,
             }
 
-            /// Gives a bucket other cross-origin rules.
+            /// Replaces a bucket's cross-origin rules.
             write PutBucketCors(PutBucketCorsInput) {
                 method: put_bucket_cors,
                 answer: ok,
             }
 
-            /// Reads a bucket's cross-origin rules; `NoSuchCORSConfiguration` if it was given none.
+            /// Reads a bucket's cross-origin rules; `NoSuchCORSConfiguration` if it has none.
             read GetBucketCors(BucketInput) -> CorsConfiguration {
                 method: get_bucket_cors,
                 answer: |_, rules| document(xml::cors::cors_document(&rules)),
@@ -226,14 +227,14 @@ macro_rules! operations {
                 answer: no_content,
             }
 
-            /// Sets how objects are encrypted whose writer does not say.
+            /// Sets a bucket's default encryption.
             write PutBucketEncryption(PutBucketEncryptionInput) {
                 method: put_bucket_encryption,
                 answer: ok,
             }
 
-            /// Reads how objects are encrypted whose writer does not say;
-            /// `ServerSideEncryptionConfigurationNotFoundError` if nothing was set.
+            /// Reads a bucket's default encryption;
+            /// `ServerSideEncryptionConfigurationNotFoundError` if none was set.
             read GetBucketEncryption(BucketInput) -> BucketEncryption {
                 method: get_bucket_encryption,
                 answer: |_, encryption| document(xml::encryption::encryption_document(&encryption)),
@@ -245,37 +246,37 @@ macro_rules! operations {
                 answer: no_content,
             }
 
-            /// Lets a bucket's versions be locked, and says what new ones get.
+            /// Enables object lock on a bucket, and sets the default retention of new versions.
             write PutObjectLockConfiguration(PutObjectLockConfigurationInput) {
                 method: put_object_lock_configuration,
                 answer: ok,
             }
 
-            /// Reads how a bucket locks its versions; `ObjectLockConfigurationNotFoundError` where
-            /// they can't be locked.
+            /// Reads a bucket's object lock configuration; `ObjectLockConfigurationNotFoundError`
+            /// if object lock is not enabled.
             read GetObjectLockConfiguration(BucketInput) -> ObjectLockConfiguration {
                 method: get_object_lock_configuration,
                 answer: |_, lock| document(xml::object_lock::object_lock_document(&lock)),
             }
 
-            /// Keeps a version until a time.
+            /// Sets the retention of a version.
             write PutObjectRetention(PutObjectRetentionInput) {
                 method: put_object_retention,
                 answer: ok,
             }
 
-            /// Keeps a version until somebody says otherwise.
+            /// Sets or removes the legal hold of a version.
             write PutObjectLegalHold(PutObjectLegalHoldInput) {
                 method: put_object_legal_hold,
                 answer: ok,
             }
 
-            /// Gives a bucket other lifecycle rules.
+            /// Replaces a bucket's lifecycle rules.
             write PutBucketLifecycleConfiguration(PutBucketLifecycleInput) {
                 method: put_bucket_lifecycle,
             }
 
-            /// Reads a bucket's lifecycle rules; `NoSuchLifecycleConfiguration` if it was given none.
+            /// Reads a bucket's lifecycle rules; `NoSuchLifecycleConfiguration` if it has none.
             read GetBucketLifecycleConfiguration(BucketInput) -> LifecycleConfiguration {
                 method: get_bucket_lifecycle,
                 answer: |_, rules| response::get_lifecycle(&rules),
@@ -287,14 +288,14 @@ macro_rules! operations {
                 answer: no_content,
             }
 
-            /// Gives a bucket other rules of who is told of what happens in it. A target that is not
-            /// there is `InvalidArgument`.
+            /// Replaces a bucket's notification rules; `InvalidArgument` if a target does not
+            /// exist.
             write PutBucketNotificationConfiguration(PutBucketNotificationConfigurationInput) -> PolicyWarnings {
                 method: put_bucket_notification_configuration,
                 answer: response::ok_with_warnings,
             }
 
-            /// Reads who is told of what happens in a bucket; that may be nobody.
+            /// Reads a bucket's notification rules, which may be empty.
             read GetBucketNotificationConfiguration(BucketInput) -> NotificationConfiguration {
                 method: get_bucket_notification_configuration,
                 answer: |_, rules| document(xml::notification::notification_document(&rules)),
@@ -312,7 +313,7 @@ macro_rules! operations {
                 answer: |_, rules| document(rules.0),
             }
 
-            /// Deletes a bucket's replication rules. Copies that were made stay.
+            /// Deletes a bucket's replication rules. Existing copies are kept.
             write DeleteBucketReplication(BucketInput) {
                 method: delete_bucket_replication,
                 answer: no_content,
@@ -324,7 +325,7 @@ macro_rules! operations {
                 answer: |group| document(xml::group::group_document(group)),
             }
 
-            /// Lists a group's writes, and the regions that have all their bytes.
+            /// Lists a group's writes, and the regions that have all their data.
             read GetGroup(GroupInput) -> GroupOutput {
                 method: get_group,
                 answer: |_, group| document(xml::group::group_document(&group)),
@@ -336,7 +337,7 @@ macro_rules! operations {
                 answer: |group| document(xml::group::group_document(group)),
             }
 
-            /// Drops a group and its writes.
+            /// Discards a group and its writes.
             write AbortGroup(GroupInput) {
                 method: abort_group,
                 answer: no_content,
@@ -366,7 +367,7 @@ macro_rules! operations {
                 answer: |asked, page| document(xml::snapshot::list_changes(asked, &page)),
             }
 
-            /// Brings a prefix to a region and keeps it there, or renews that.
+            /// Creates or renews a pin, which copies a prefix to a region and keeps it there.
             write CreatePin(PinInput) -> PinStatus {
                 method: create_pin,
                 answer: |pin| document(xml::pin::create_pin(pin)),
@@ -497,27 +498,27 @@ macro_rules! operations {
                 answer: delete_object_tagging(),
             }
 
-            /// Reads until when a version is kept.
+            /// Reads the retention of a version.
             GetObjectRetention(ObjectLockInput) {
                 answer: get_object_lock(response::get_object_retention),
             }
 
-            /// Reads whether a version is kept until somebody says otherwise.
+            /// Reads the legal hold of a version.
             GetObjectLegalHold(ObjectLockInput) {
                 answer: get_object_lock(response::get_object_legal_hold),
             }
 
-            /// There is no logging.
+            /// Always reports that logging is off.
             GetBucketLogging(BucketInput) {
                 answer: not_configured(OperationKind::GetBucketLogging),
             }
 
-            /// The owner pays.
+            /// Always reports that the bucket's owner pays.
             GetBucketRequestPayment(BucketInput) {
                 answer: not_configured(OperationKind::GetBucketRequestPayment),
             }
 
-            /// There is no acceleration.
+            /// Always reports that acceleration is not configured.
             GetBucketAccelerateConfiguration(BucketInput) {
                 answer: not_configured(OperationKind::GetBucketAccelerateConfiguration),
             }

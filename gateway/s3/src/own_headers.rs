@@ -1,5 +1,5 @@
-//! Headers of Holdfast's own, which begin with `x-holdfast-`. One that this release does not know may be a promise
-//! that the client counts on, so it is refused and not ignored.
+//! Holdfast's own headers, which begin with `x-holdfast-`. An unknown one may request a guarantee
+//! that the client relies on, so it is rejected and not ignored.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -13,14 +13,14 @@ use crate::header;
 
 const PREFIX: &str = "x-holdfast-";
 
-/// In a request the read mode that it asks for; in a response the one that it got.
+/// The requested read mode in a request, and the mode that was used in a response.
 pub const READ: HeaderName = HeaderName::from_static("x-holdfast-read");
 /// The session token, in requests and responses.
 pub const SESSION: HeaderName = HeaderName::from_static("x-holdfast-session");
-/// How stale a read may have been, in milliseconds.
+/// The maximum staleness of a read, in milliseconds.
 pub const STALENESS: HeaderName = HeaderName::from_static("x-holdfast-staleness-ms");
 
-/// How fresh a request wants its read to be.
+/// The consistency that a request asks of its read.
 pub struct ReadHeaders {
     /// From [`READ`].
     pub mode: Option<ReadMode>,
@@ -29,6 +29,8 @@ pub struct ReadHeaders {
 }
 
 impl ReadHeaders {
+    /// Parses the read mode and the session token.
+    ///
     /// # Errors
     /// `InvalidArgument`.
     pub fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
@@ -39,7 +41,7 @@ impl ReadHeaders {
     }
 }
 
-/// A header that is sent several times counts as one with commas between its values.
+/// Parses a header. Repeated values are first joined with commas.
 fn parsed<T: FromStr<Err: Display>>(
     headers: &HeaderMap,
     name: &HeaderName,
@@ -61,23 +63,25 @@ fn parsed<T: FromStr<Err: Display>>(
     })
 }
 
-/// Which other regions must have the bytes of a write before it is answered, beyond what the policy says.
+/// The other regions that must have a write's data before it is acknowledged, in addition to the
+/// policy's requirement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum CommitWish {
-    /// As the policy says.
+    /// Only the regions that the policy requires.
     #[default]
     Policy,
-    /// At least so many.
+    /// At least this many other regions.
     AtLeast(u8),
-    /// All that the policy names.
+    /// All regions that the policy names.
     All,
 }
 
 impl CommitWish {
-    /// What a request asks for.
+    /// Parses the request's `x-holdfast-commit` header.
     ///
     /// # Errors
-    /// `InvalidArgument` for a value that there is not, `NotImplemented` for another header of this kind.
+    /// `InvalidArgument` for an invalid value. `NotImplemented` for an unknown `x-holdfast-`
+    /// header.
     pub fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
         let mut wish = Self::Policy;
         for (name, value) in headers {

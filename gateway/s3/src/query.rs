@@ -1,14 +1,14 @@
-//! A request's query: names and values, decoded as the signature's check decodes them.
+//! A request's query parameters, decoded in the same way as for signature verification.
 
 use super::error::{ErrorCode, S3Error};
 use super::sigv4::decode_query;
 
-/// Names and values in the order in which they came.
+/// Names and values, in request order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Reads the part of the URI after `?`.
+    /// Parses the part of the URI after `?`.
     ///
     /// # Errors
     /// `InvalidURI` if a name or a value is not UTF-8.
@@ -23,16 +23,16 @@ impl Query {
             .map(Self)
     }
 
-    /// Whether a parameter of this name is there.
+    /// Returns whether a parameter with this name is present.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.iter().any(|(known, _)| known == name)
     }
 
-    /// The one value of a parameter.
+    /// Returns the single value of a parameter.
     ///
     /// # Errors
-    /// `InvalidArgument` if there are several: they could be read two ways.
+    /// `InvalidArgument` if there are several values, which would be ambiguous.
     pub fn get(&self, name: &str) -> Result<Option<&str>, S3Error> {
         let mut values = self
             .iter()
@@ -49,14 +49,14 @@ impl Query {
         Ok(first)
     }
 
-    /// Whether the request is signed in its query.
+    /// Returns whether the request is signed in its query.
     #[must_use]
     pub fn is_presigned(&self) -> bool {
         let mut names = self.iter().map(|(name, _)| name);
         names.any(|name| name.eq_ignore_ascii_case("x-amz-signature"))
     }
 
-    /// Names and values.
+    /// Iterates over the names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (&**name, &**value))
     }

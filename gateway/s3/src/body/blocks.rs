@@ -1,26 +1,27 @@
 //! Copies a long body into pooled blocks as it arrives.
 //!
-//! The bytes must be copied once, into memory that can be written directly. Done first, the socket's read buffer is free
-//! again while it is still in the processor's cache, and digests, parity and drives all share the one copy.
+//! The bytes must be copied once, into memory that can be written to drives directly. Copying first
+//! frees the socket's read buffer while it is still in the CPU cache. Digests, parity and drive
+//! writes then all share that one copy.
 
 use bytes::{Buf as _, Bytes};
 use holdfast_types::{Buffer, Layout};
 
-/// `erasure` takes blocks of this length as they are.
+/// The block length that the `erasure` crate uses without another copy.
 const BLOCK_LEN: usize = Layout::DEFAULT_BLOCK_LEN as usize;
 
-/// See the module.
+/// Assembles the pieces of a body into blocks.
 pub(super) struct Blocks {
-    /// Whole blocks that the body has still to fill. What follows them is passed on as it comes.
+    /// Number of full blocks still to fill. The bytes after them are passed through unchanged.
     left: u64,
-    /// What was pushed and not yet taken.
+    /// Bytes that were pushed and not yet consumed.
     piece: Bytes,
     block: Option<Buffer>,
     filled: usize,
 }
 
 impl Blocks {
-    /// For a body of `len` bytes.
+    /// Creates the assembler for a body of `len` bytes.
     pub(super) const fn new(len: u64) -> Self {
         Self {
             left: len / BLOCK_LEN as u64,
@@ -30,15 +31,16 @@ impl Blocks {
         }
     }
 
-    /// Takes the body's next bytes, after [`Blocks::pop`] has returned `None`.
+    /// Adds the body's next bytes. Call this only after [`Blocks::pop`] has returned `None`.
     pub(super) fn push(&mut self, piece: Bytes) {
         assert!(self.piece.is_empty(), "bytes would be lost");
         self.piece = piece;
     }
 
-    /// The next block, or piece of the body's end; `None` if it takes more bytes.
+    /// Returns the next block, or the next piece after the last full block. Returns `None` if more
+    /// input is needed.
     pub(super) fn pop(&mut self) -> Option<Bytes> {
-        // Taken, since even an empty rest would keep the read buffer from being reused.
+        // Take the piece, because even an empty remainder would prevent reuse of the read buffer.
         let mut piece = Some(std::mem::take(&mut self.piece)).filter(|it| !it.is_empty())?;
         if self.left == 0 {
             return Some(piece);

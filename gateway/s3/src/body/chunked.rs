@@ -1,8 +1,8 @@
-//! `aws-chunked`: `SIZE[;chunk-signature=HEX]CRLF DATA CRLF ... 0[;..]CRLF TRAILER`.
+//! Decodes `aws-chunked`: `SIZE[;chunk-signature=HEX]CRLF DATA CRLF ... 0[;..]CRLF TRAILER`.
 //!
-//! A state machine that is given input in pieces of any size and gives back slices of it, never a
-//! copy. Data of a signed chunk is hashed as it passes; its signature is checked when its last byte
-//! has passed. Only a chunk head and the tail are ever kept, both bounded.
+//! The decoder is a state machine that accepts input in pieces of any size and returns slices of it
+//! without copying. The data of a signed chunk is hashed as it passes, and the signature is checked
+//! after its last byte. Only a chunk header and the trailer are buffered, and both are bounded.
 
 use bytes::{Buf, Bytes};
 use sha2::{Digest, Sha256};
@@ -16,21 +16,22 @@ use crate::sigv4::ChunkSigner;
 pub(super) struct ChunkedDecoder {
     state: State,
     signer: Option<ChunkSigner>,
-    /// Decoded bytes that may still come.
+    /// Number of decoded bytes still expected.
     remaining: u64,
-    /// Whether the last chunk was smaller than all but the last may be.
+    /// Whether the previous chunk was below the minimum size, which only the last data chunk may
+    /// be.
     saw_short_chunk: bool,
 }
 
 #[derive(Debug)]
 enum State {
-    /// In a chunk's head: what of it has come.
+    /// In a chunk header, with its bytes so far.
     Head(Vec<u8>),
     /// In a chunk's data.
     Data(Chunk),
-    /// In the line end behind a chunk's data: how much of it has come.
+    /// In the CRLF after a chunk's data, with the number of bytes matched so far.
     DataEnd(usize),
-    /// Behind the last chunk: what has come.
+    /// After the last chunk, with the trailer's bytes so far.
     Tail(Vec<u8>),
 }
 
@@ -47,7 +48,8 @@ struct SignedChunk {
 }
 
 impl ChunkedDecoder {
-    /// Decodes a body of `decoded_len` bytes. With a signer every chunk must be signed.
+    /// Creates a decoder for a body of `decoded_len` bytes. With a signer, every chunk must be
+    /// signed.
     pub(super) fn new(decoded_len: u64, signer: Option<ChunkSigner>) -> Self {
         let state = State::Head(Vec::new());
         Self {
@@ -58,7 +60,7 @@ impl ChunkedDecoder {
         }
     }
 
-    /// Takes input from the front of `input` until there is data to give or nothing is left.
+    /// Consumes `input` until decoded data can be returned or the input is empty.
     pub(super) fn decode(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, S3Error> {
         while !input.is_empty() {
             match &mut self.state {
@@ -96,7 +98,7 @@ impl ChunkedDecoder {
         Ok(None)
     }
 
-    /// What followed the last chunk, and who checks its signature. To be called at the end of the
+    /// Returns the trailer and the signer that verifies its signature. Call this at the end of the
     /// input.
     pub(super) fn finish(self) -> Result<(Tail, Option<ChunkSigner>), S3Error> {
         match self.state {
@@ -168,7 +170,7 @@ impl Chunk {
     }
 }
 
-/// `SIZE[;NAME=VALUE]..`, without its line end.
+/// A chunk header, `SIZE[;NAME=VALUE]..`, without its CRLF.
 #[derive(Debug, PartialEq, Eq)]
 struct ChunkHead {
     size: u64,
@@ -199,7 +201,8 @@ impl ChunkHead {
     }
 }
 
-/// Moves a line from `input` to `line`. Gives it, without its CRLF, once it is whole.
+/// Moves bytes from `input` to `line` up to the end of the line. Returns the line without its CRLF
+/// once it is complete.
 fn take_line(line: &mut Vec<u8>, input: &mut Bytes) -> Result<Option<Vec<u8>>, S3Error> {
     let end = input.iter().position(|&byte| byte == b'\n');
     let here = end.map_or(input.len(), |end| end + 1);
@@ -220,13 +223,13 @@ fn malformed(what: &'static str) -> S3Error {
     S3Error::invalid_request(format!("The aws-chunked body is malformed: {what}."))
 }
 
-/// 2^60 bytes and more are no chunk; a longer number would not fit its type.
+/// Limits a chunk to less than 2^60 bytes, so that its size can't overflow.
 const MAX_SIZE_DIGITS: usize = 15;
-/// Extensions of a chunk are no place to send data in.
+/// Limits chunk extensions, so that they can't carry bulk data.
 const MAX_EXTENSION_BYTES: usize = 4 << 10;
 const MAX_HEAD_BYTES: usize = MAX_SIZE_DIGITS + MAX_EXTENSION_BYTES + 2;
-/// AWS's: all chunks but the last have at least this many bytes. A signature for each byte would
-/// cost us more than it costs the client.
+/// AWS's minimum size of every signed chunk but the last. Tiny chunks would cost the server more in
+/// signature checks than they cost the client.
 const MIN_SIGNED_CHUNK_BYTES: u64 = 8 << 10;
 
 #[cfg(test)]

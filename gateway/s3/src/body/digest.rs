@@ -1,4 +1,4 @@
-//! All digests of a body in one pass, and their comparison with what the client claimed.
+//! Computes all digests of a body in one pass, and compares them with the client's values.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,12 +21,13 @@ pub struct BodyHasher {
     len: u64,
     md5: Md5Stream,
     checksum: ChecksumHasher,
-    /// Only where the whole body's hash is signed: it costs as much as all others but MD5.
+    /// Computed only if the request signs the body's hash, because it costs as much as all other
+    /// digests except MD5.
     sha256: Option<(Sha256, [u8; 32])>,
 }
 
 impl BodyHasher {
-    /// Computes what is claimed, and what is always kept.
+    /// Creates a hasher for the digests that the client declared and those that are always stored.
     pub fn new(claims: BodyClaims, payload: PayloadMode) -> Self {
         let algorithm = claims.checksum.algorithm().unwrap_or(DEFAULT_ALGORITHM);
         let sha256 = match payload {
@@ -42,7 +43,8 @@ impl BodyHasher {
         }
     }
 
-    /// Takes the next bytes. Other bodies' MD5 may be computed meanwhile, and this one's later.
+    /// Adds the next bytes. MD5 is batched across bodies, so this call may compute other bodies'
+    /// MD5 and defer its own.
     pub async fn update(&mut self, piece: &Bytes) {
         self.len += piece.len() as u64;
         self.checksum.update_shared(piece);
@@ -52,8 +54,8 @@ impl BodyHasher {
         self.md5.update(piece.clone()).await;
     }
 
-    /// The digests, if they are what was claimed in the head and in the trailer. An MD5 that was not claimed is finished
-    /// only when they are awaited.
+    /// Verifies the digests against the values in the headers and the trailer, and returns a future
+    /// for them. If the client sent no MD5, the MD5 is finished only when that future is awaited.
     pub async fn finish(
         self,
         in_trailer: Option<Checksum>,
@@ -73,7 +75,7 @@ impl BodyHasher {
             ChecksumClaim::None => (Claimed::Default, None),
             ChecksumClaim::Algorithm(_) => (Claimed::ByClient, None),
             ChecksumClaim::Value(expected) => (Claimed::ByClient, Some(expected)),
-            // Without its value a trailer would have been refused before.
+            // A trailer without the value has already been rejected.
             ChecksumClaim::Trailer(_) => (Claimed::ByClient, in_trailer),
         };
         if expected.is_some_and(|expected| expected != checksum) {
@@ -113,5 +115,5 @@ fn compare_md5(calculated: [u8; 16], expected: [u8; 16]) -> Result<(), S3Error> 
         .with("CalculatedDigest", STANDARD.encode(calculated)))
 }
 
-/// As AWS does where the client names none.
+/// The algorithm used if the client names none, as at AWS.
 const DEFAULT_ALGORITHM: ChecksumAlgorithm = ChecksumAlgorithm::Crc64Nvme;

@@ -1,4 +1,4 @@
-//! How a body is framed and how long it is, from the request's head.
+//! Determines a body's framing and length from the request headers.
 
 use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
@@ -8,17 +8,17 @@ use crate::op::body::ChecksumClaim;
 use crate::op::checksum::ChecksumAlgorithm;
 use crate::sigv4::PayloadMode;
 
-/// How a body is framed.
+/// The framing of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Framing {
-    /// Bytes of the object in it.
+    /// Length of the decoded content in bytes.
     pub(super) decoded_len: u64,
-    /// The checksum that the head announced for the trailer.
+    /// The algorithm of the trailing checksum that the headers announce.
     pub(super) trailer: Option<ChecksumAlgorithm>,
 }
 
 impl Framing {
-    /// Reads it. `claim` is what was read of the same head about its checksum.
+    /// Parses the framing. `claim` is the checksum declaration from the same headers.
     pub(super) fn of(
         headers: &HeaderMap,
         payload: PayloadMode,
@@ -48,7 +48,7 @@ impl Framing {
     }
 }
 
-/// A length header. Digits only: no sign, no list.
+/// Parses a length header. Accepts only digits, without a sign or a list.
 pub(super) fn length(headers: &HeaderMap, name: &str) -> Result<Option<u64>, S3Error> {
     let mut values = headers.get_all(name).iter();
     let Some(value) = values.next() else {
@@ -66,8 +66,8 @@ pub(super) fn length(headers: &HeaderMap, name: &str) -> Result<Option<u64>, S3E
     }
 }
 
-/// The checksum that the trailer must hold. Whoever announces a trailer must send one, and be in a
-/// mode that has one.
+/// Returns the algorithm of the checksum that the trailer must contain. `x-amz-trailer` and a
+/// payload mode with a trailer each require the other.
 fn announced_trailer(
     payload: PayloadMode,
     claim: &ChecksumClaim,

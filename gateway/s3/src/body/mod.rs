@@ -1,12 +1,13 @@
-//! From the bytes on the wire to the bytes of an object, verified.
+//! Decodes and verifies request bodies.
 //!
-//! A body comes plain, in signed chunks, or in chunks with a trailer, and may be claimed to hash to
-//! this or that. The stream that [`object_body`] returns gives the decoded bytes while they arrive,
-//! whatever the size of the client's chunks, so memory is bounded by one piece of input. It follows
-//! that bytes are seen before the signature that covers them: a consumer may stage them, and must
-//! not publish them before the stream has ended without an `Err`. As a second line of defence the
-//! last piece is held back until everything has been verified, so that not even a consumer that
-//! counts bytes and forgets to wait for the end gets them all.
+//! A body is sent plain, in signed chunks, or in chunks with a trailer, and the client may declare
+//! digests for it. The stream that [`object_body`] returns yields decoded bytes as they arrive,
+//! whatever the size of the client's chunks. Memory is therefore bounded by one piece of input.
+//!
+//! As a result, bytes are yielded before the signature that covers them is verified. A consumer may
+//! stage them, but must not publish them until the stream has ended without an `Err`. As a second
+//! line of defence, the last piece is withheld until everything has been verified. Even a consumer
+//! that only counts bytes therefore never receives a complete unverified body.
 
 mod blocks;
 mod chunked;

@@ -1,4 +1,4 @@
-//! Reads a body: input, decoder and digests joined into one stream.
+//! Combines a body's input, decoder and digests into one stream.
 
 use std::pin::Pin;
 
@@ -20,11 +20,11 @@ use crate::op::checksum::{Checksum, ChecksumAlgorithm};
 use crate::op::object::MAX_SINGLE_BODY_LEN;
 use crate::sigv4::{AuthError, ChunkSigner, Payload, PayloadMode};
 
-/// The body of a PutObject or an UploadPart, verified while it is read.
+/// Returns the body of a PutObject or an UploadPart as a stream that verifies it while it is read.
 ///
 /// # Errors
-/// What the head alone tells: no length (411), more than [`MAX_SINGLE_BODY_LEN`], a trailer that is not
-/// announced or not known. Everything else ends the stream.
+/// Errors visible in the headers: no length (411), a length above [`MAX_SINGLE_BODY_LEN`], or an
+/// unannounced or unknown trailer. All other errors are reported by the stream.
 pub fn object_body<B>(
     headers: &HeaderMap,
     payload: impl Into<Payload>,
@@ -41,12 +41,14 @@ where
     Ok(reader.into_body(framing.decoded_len))
 }
 
-/// The body of a PutObject that has no length. The result's `len` is only an upper bound.
+/// Returns the body of a PutObject that declares no length. The result's `len` is only an upper
+/// bound.
 ///
-/// `raw` must end in an error unless its client has marked the end, as HTTP/1.1's chunked encoding does.
+/// `raw` must end in an error unless the client has marked the end, as HTTP/1.1's chunked encoding
+/// does.
 ///
 /// # Errors
-/// As [`object_body`]. AWS's own chunks still need their length.
+/// As [`object_body`]. An `aws-chunked` body still needs a declared length.
 pub fn streamed_body<B>(
     headers: &HeaderMap,
     payload: Payload,
@@ -77,11 +79,11 @@ where
     Ok(reader.into_body(MAX_SINGLE_BODY_LEN))
 }
 
-/// A whole body of at most `limit` bytes, verified: an XML document. A request without a body gives
-/// no bytes.
+/// Reads and verifies a whole body of at most `limit` bytes, such as an XML document. Returns no
+/// bytes for a request without a body.
 ///
 /// # Errors
-/// As [`object_body`]; `MaxMessageLengthExceeded` if it is longer than `limit`.
+/// As [`object_body`], and `MaxMessageLengthExceeded` if the body is longer than `limit`.
 pub async fn read_small<B>(
     headers: &HeaderMap,
     payload: impl Into<Payload>,
@@ -94,7 +96,7 @@ where
 {
     let payload = payload.into();
     let framing = match Framing::of(headers, payload.mode, &claims.checksum) {
-        // Many clients send no length where they send no body.
+        // Many clients omit the length when they send no body.
         Err(error) if error.code() == ErrorCode::MissingContentLength && raw.is_end_stream() => {
             Framing {
                 decoded_len: 0,
@@ -119,16 +121,16 @@ struct BodyReader {
     raw: Pin<Box<dyn Body<Data = Bytes, Error = BodyError> + Send>>,
     /// Input that is not decoded yet.
     input: Bytes,
-    /// Bytes of the body that were not decoded yet.
+    /// Number of body bytes not yet decoded.
     left: u64,
-    /// The body's last piece; given when the end has been verified.
+    /// The body's last piece, which is withheld until the end has been verified.
     held: Option<Bytes>,
     slot: DigestSlot,
     /// `None` once the end has been verified.
     work: Option<Work>,
 }
 
-/// What is used up at the end.
+/// The state that the final verification consumes.
 struct Work {
     decoder: Decoder,
     blocks: Blocks,
@@ -194,12 +196,12 @@ impl BodyReader {
         }
     }
 
-    /// The next piece; `None` after the last, when all has been verified.
+    /// Returns the next piece, or `None` after the last piece once everything has been verified.
     async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
         while let Some(work) = &mut self.work {
             if let Some(piece) = work.blocks.pop() {
                 work.hasher.update(&piece).await;
-                // The decoder gives no more than the announced length.
+                // The decoder never returns more than the declared length.
                 self.left -= piece.len() as u64;
                 if self.left > 0 {
                     return Ok(Some(piece));
@@ -214,7 +216,7 @@ impl BodyReader {
             // Frees the read buffer for the next read.
             self.input = Bytes::new();
             match self.raw.frame().await {
-                // HTTP's own trailers carry nothing that we use.
+                // HTTP trailers are ignored.
                 Some(frame) => {
                     self.input = frame.map_err(broken)?.into_data().unwrap_or_default();
                 }

@@ -1,4 +1,4 @@
-//! Bodies as clients send them, and as nobody may.
+//! Tests of valid and invalid request bodies.
 
 mod chunks;
 mod plain;
@@ -44,7 +44,7 @@ fn signing() -> SigningContext {
     }
 }
 
-/// Input that comes in pieces, counted as they are taken.
+/// Input in pieces, with a count of the pieces consumed.
 struct Pieces {
     pieces: VecDeque<Bytes>,
     taken: Arc<AtomicUsize>,
@@ -82,7 +82,7 @@ impl Body for Pieces {
     }
 }
 
-/// A request's body, and all that its head says of it.
+/// A request body and the headers that describe it.
 #[derive(Clone)]
 struct Upload {
     payload: PayloadMode,
@@ -135,8 +135,8 @@ impl Upload {
         }
     }
 
-    /// What an operation sees of it: all bytes and the digests, or how many bytes came before the
-    /// error.
+    /// Reads the body as an operation would. Returns all bytes and the digests, or the number of
+    /// bytes received before the error.
     async fn read(&self, piece_len: usize) -> Result<(Vec<u8>, BodyDigests), (usize, S3Error)> {
         let raw = Pieces::of(&self.wire, piece_len);
         let mut body = object_body(
@@ -173,7 +173,8 @@ impl Upload {
         ))
     }
 
-    /// The code that it is refused with, however it is cut into pieces; `ok` if it is taken.
+    /// Returns the error code, or `ok` if the body is accepted. The result must not depend on how
+    /// the input is split.
     async fn verdict(&self) -> String {
         let mut verdicts = Vec::new();
         for piece_len in [usize::MAX, 4096, 7] {
@@ -201,12 +202,12 @@ impl Upload {
     }
 }
 
-/// `len` bytes in which no run repeats soon.
+/// Returns `len` bytes of test data without short repetitions.
 fn data(len: usize) -> Vec<u8> {
     (0..len).map(|n| (n * 131 % 251) as u8).collect()
 }
 
-/// A client's side of signed chunks: each chunk as it goes over the wire.
+/// Signs chunks as a client does, and returns the wire form of each.
 fn signed_chunks(chunks: &[&[u8]]) -> Vec<Vec<u8>> {
     let mut previous = SEED.to_owned();
     let last: &[u8] = b"";
@@ -240,7 +241,7 @@ fn signed_upload(chunks: &[&[u8]]) -> Upload {
     )
 }
 
-/// A client's side of signed chunks with a trailer.
+/// Builds an upload of signed chunks with a trailer, as a client does.
 fn signed_trailer_upload(chunks: &[&[u8]], trailer_line: &str) -> Upload {
     let len = chunks.iter().map(|chunk| chunk.len()).sum();
     let mut wire = signed_chunks(chunks);

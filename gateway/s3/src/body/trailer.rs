@@ -1,20 +1,20 @@
-//! What follows the last chunk: the announced trailer, no more and no less.
+//! Parses the trailer after the last chunk, which must contain exactly the announced fields.
 //!
-//! AWS's documents and clients end their lines in different ways (CRLF, or LF and then CRLF; some
-//! leave out the last one), so everything up to the end of the body is taken and empty lines are
-//! skipped. Every other line must be one that was announced, so nothing can be appended.
+//! AWS's documentation and clients differ in their line endings: CRLF, or LF followed by CRLF, and
+//! some omit the last one. The parser therefore reads up to the end of the body and skips empty
+//! lines. Every other line must have been announced, so that nothing can be appended.
 
 use crate::error::{ErrorCode, S3Error};
 use crate::op::checksum::{Checksum, ChecksumAlgorithm};
 use crate::sigv4::ChunkSigner;
 
-/// Bounds what is kept of a tail; the largest real one has about 200 bytes.
+/// Maximum size of a trailer. The largest real one has about 200 bytes.
 pub(super) const MAX_TAIL_BYTES: usize = 4 << 10;
 
-/// The lines behind the last chunk.
+/// The lines after the last chunk.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Tail {
-    /// Names in lower case, values without outer spaces.
+    /// Lower-case names and trimmed values.
     fields: Vec<(String, String)>,
 }
 
@@ -36,8 +36,8 @@ impl Tail {
         Ok(Self { fields })
     }
 
-    /// Checks that there is nothing but the announced checksum, and its signature where chunks are
-    /// signed. Gives the checksum.
+    /// Checks that the trailer contains only the announced checksum, plus its signature if the
+    /// chunks are signed. Returns the checksum.
     pub(super) fn verify(
         self,
         announced: Option<ChecksumAlgorithm>,

@@ -1,4 +1,4 @@
-//! The checksum of an object that was uploaded in parts, from the checksums of the parts.
+//! Computes the checksum of a multipart object from the checksums of its parts.
 
 use holdfast_digest::Polynomial;
 
@@ -8,27 +8,27 @@ use crate::op::checksum::{Checksum, ChecksumAlgorithm};
 /// A part's checksum and length.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartChecksum {
-    /// Of the part's bytes.
+    /// The checksum of the part's bytes.
     pub checksum: Checksum,
-    /// How many bytes.
+    /// The part's length in bytes.
     pub len_bytes: u64,
 }
 
-/// The caller asked for what has no answer.
+/// The reason why the parts' checksums can't be combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CombineError {
     /// There are no parts.
     #[error("there are no parts to combine")]
     NoParts,
-    /// A part's checksum is by another algorithm.
+    /// A part's checksum uses a different algorithm.
     #[error("a part's checksum uses a different algorithm")]
     AnotherAlgorithm,
-    /// Only CRCs can be combined into one over the bytes.
+    /// Only CRCs can be combined into a full-object checksum.
     #[error("a full-object {} can't be computed from the parts' checksums", .0.as_str())]
     NotACrc(ChecksumAlgorithm),
 }
 
-/// The checksum of the parts' checksums, in order. A client sees it as `BASE64-N`.
+/// Returns the checksum of the concatenated checksums of the parts. A client sees it as `BASE64-N`.
 ///
 /// # Errors
 /// `NoParts`, `AnotherAlgorithm`.
@@ -44,9 +44,9 @@ pub fn composite(
     Ok(hasher.finish())
 }
 
-/// The checksum that the parts' bytes have when joined, without reading them.
+/// Returns the checksum of the concatenated parts, without reading their bytes.
 ///
-/// Cost: O(log length) a part.
+/// Cost: O(log length) per part.
 ///
 /// # Errors
 /// `NotACrc`, `NoParts`, `AnotherAlgorithm`.

@@ -2,7 +2,8 @@
 
 use md5::{Digest, Md5};
 
-/// The MD5 of the parts' MD5s, in order, and the number of parts: `HEX-N`, without quotes.
+/// Returns the MD5 of the parts' concatenated MD5s and the number of parts as `HEX-N`, without
+/// quotes.
 #[must_use]
 pub fn multipart_etag<'a>(part_md5s: impl IntoIterator<Item = &'a [u8; 16]>) -> String {
     let mut digest = Md5::new();

@@ -1,4 +1,4 @@
-//! Computing a checksum over a stream.
+//! Computes a checksum over a stream.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub struct ChecksumHasher {
 }
 
 impl ChecksumHasher {
-    /// Starts with no bytes.
+    /// Creates a hasher for `algorithm`.
     #[must_use]
     pub fn new(algorithm: ChecksumAlgorithm) -> Self {
         let state =
@@ -23,17 +23,18 @@ impl ChecksumHasher {
         Self { algorithm, state }
     }
 
-    /// Takes the next bytes.
+    /// Adds the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.state.update(bytes);
     }
 
-    /// The same for bytes that are also a block on a drive: see [`Hasher::update_shared`].
+    /// Like `update`, for bytes that are also stored as a block on a drive. See
+    /// [`Hasher::update_shared`].
     pub fn update_shared(&mut self, bytes: &Bytes) {
         self.state.update_shared(bytes);
     }
 
-    /// The checksum of all bytes.
+    /// Returns the checksum of all bytes added.
     #[must_use]
     pub fn finish(self) -> Checksum {
         Checksum {
@@ -42,7 +43,7 @@ impl ChecksumHasher {
         }
     }
 
-    /// The checksum of `bytes`.
+    /// Returns the checksum of `bytes`.
     #[must_use]
     pub fn checksum(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Checksum {
         let mut hasher = Self::new(algorithm);
@@ -57,7 +58,7 @@ impl fmt::Debug for ChecksumHasher {
     }
 }
 
-/// A CRC's number as a checksum: big-endian, as many bytes as the algorithm has.
+/// Converts a CRC value to a big-endian checksum of the algorithm's length.
 pub(super) fn from_crc(algorithm: ChecksumAlgorithm, crc: u64) -> Checksum {
     let bytes = crc.to_be_bytes();
     let digest = Bytes::copy_from_slice(&bytes[bytes.len() - algorithm.digest_len()..]);
@@ -68,7 +69,8 @@ pub(super) fn from_crc(algorithm: ChecksumAlgorithm, crc: u64) -> Checksum {
 mod tests {
     use super::*;
 
-    /// Check values of the CRC catalogue ("123456789") and, for the others, of Python's hashlib and AWS's CRT.
+    /// The CRC values come from the CRC catalogue ("123456789"), and the others from Python's
+    /// hashlib and AWS's CRT.
     #[test]
     fn published_check_values_hold() {
         for (algorithm, hex_value) in [

@@ -1,9 +1,9 @@
-//! Computing S3's checksums: over a stream, and over an object from those of its parts.
+//! Computes S3's checksums, over a stream or from the checksums of an object's parts.
 //!
-//! What a checksum *is* (algorithms, values, their words in headers and XML) is in
-//! [`op::checksum`](crate::op::checksum). Every body gets one: by the client's algorithm, or by
-//! CRC-64/NVME, which AWS too adds where the client names none and which costs next to nothing
-//! (70 GB/s a core). Here too: the MD5 of MD5s that is a multipart object's ETag.
+//! The types of checksums and their forms in headers and XML are in
+//! [`op::checksum`](crate::op::checksum). Every body gets a checksum. If the client names no
+//! algorithm, it is CRC-64/NVME, as at AWS, which is nearly free (70 GB/s per core). This module
+//! also computes the ETag of a multipart object.
 
 mod combine;
 mod etag;

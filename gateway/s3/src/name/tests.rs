@@ -1,4 +1,4 @@
-//! Which names are taken and which are refused.
+//! Tests of which names are accepted and rejected.
 
 use super::*;
 

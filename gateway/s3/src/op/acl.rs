@@ -1,4 +1,4 @@
-//! Access control lists as requests state them and responses show them.
+//! Access control lists in requests and responses.
 //!
 //! A request names an account by its canonical id. The store resolves the id, and applies the
 //! bucket's ownership controls and public access block.
@@ -8,7 +8,7 @@ use holdfast_identity::{CannedAcl, Permission};
 use super::attributes::Owner;
 use crate::name::{BucketName, ObjectKey, VersionId};
 
-/// The most grants in one ACL, as at AWS.
+/// Maximum number of grants in one ACL, as at AWS.
 pub const MAX_GRANTS: usize = holdfast_identity::limits::ACL_GRANTS;
 
 /// The ACL that a request asks for.
@@ -21,7 +21,8 @@ pub enum AclRequest {
 }
 
 impl AclRequest {
-    /// Whether it may give access to anyone but the writer and the bucket's owner.
+    /// Returns whether the ACL may grant access to anyone other than the writer and the bucket's
+    /// owner.
     #[must_use]
     pub const fn grants_to_others(&self) -> bool {
         !matches!(
@@ -76,7 +77,7 @@ pub struct ObjectAclInput {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// A version, or the current one.
+    /// The version, or `None` for the current one.
     pub version_id: Option<VersionId>,
 }
 
@@ -92,7 +93,7 @@ pub struct PutObjectAclInput {
 /// The response of PutObjectAcl.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PutObjectAclOutput {
-    /// The version that was changed, if the bucket has versions.
+    /// The version that was changed, if the bucket is versioned.
     pub version_id: Option<VersionId>,
 }
 
@@ -103,7 +104,7 @@ pub struct AccessControlPolicy {
     pub owner: Owner,
     /// The grants: groups first, then accounts.
     pub grants: Vec<ListedGrant>,
-    /// The object's version, if the bucket has versions.
+    /// The object's version, if the bucket is versioned.
     pub version_id: Option<VersionId>,
 }
 

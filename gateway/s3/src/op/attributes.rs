@@ -1,4 +1,4 @@
-//! What an object carries besides its bytes: content headers, user metadata, storage class, owner.
+//! An object's attributes: content headers, user metadata, storage class and owner.
 
 use std::borrow::Cow;
 
@@ -9,10 +9,10 @@ use holdfast_model::timestamp::Timestamp;
 use super::tags::TagSet;
 use crate::error::{ErrorCode, S3Error};
 
-/// The headers that are stored with an object and sent back with it.
+/// The headers that are stored with an object and returned with it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ContentHeaders {
-    /// Content-Type. Absent: `binary/octet-stream` is sent.
+    /// Content-Type. If absent, responses use `binary/octet-stream`.
     pub content_type: Option<String>,
     /// Cache-Control.
     pub cache_control: Option<String>,
@@ -29,19 +29,19 @@ pub struct ContentHeaders {
 }
 
 impl ContentHeaders {
-    /// What is sent for an object that was stored without a Content-Type.
+    /// The Content-Type returned for an object that was stored without one.
     pub const DEFAULT_CONTENT_TYPE: &'static str = "binary/octet-stream";
 }
 
-/// User metadata: names (lower case, without `x-amz-meta-`) and values, in the order of names.
+/// User metadata: names (lower case, without `x-amz-meta-`) and values, sorted by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UserMetadata(Vec<(String, String)>);
 
 impl UserMetadata {
-    /// The most bytes that all names and values together may have.
+    /// Maximum total length of all names and values in bytes.
     pub const MAX_LEN: usize = 2048;
 
-    /// Takes names and values. Values of one name are joined with a comma, as AWS does.
+    /// Validates names and values. Values of the same name are joined with a comma, as at AWS.
     ///
     /// # Errors
     /// `MetadataTooLarge` beyond [`Self::MAX_LEN`] bytes.
@@ -59,7 +59,8 @@ impl UserMetadata {
         Ok(metadata)
     }
 
-    /// The metadata of an existing object, here or in another store. The limit applies only to uploads.
+    /// Creates the metadata of an existing object, from this or another store. The size limit
+    /// applies only to uploads.
     pub fn unchecked(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         let mut joined: Vec<(String, String)> = Vec::new();
         for (name, value) in pairs {
@@ -75,46 +76,48 @@ impl UserMetadata {
         Self(joined)
     }
 
-    /// Names and values.
+    /// Iterates over the names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (&**name, &**value))
     }
 
-    /// Whether there is none.
+    /// Returns whether there is no metadata.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// All that a client says of an object besides its key and bytes.
+/// The attributes that a client sets on an object, apart from its key and content.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObjectAttributes {
-    /// The headers that are sent back with it.
+    /// The headers that are returned with the object.
     pub content: ContentHeaders,
-    /// The client's own metadata.
+    /// The user metadata.
     pub metadata: UserMetadata,
-    /// Its tags. They may be changed later, unlike the rest.
+    /// The object's tags. Unlike the other attributes, they can be changed later.
     pub tags: TagSet,
 }
 
-/// A storage class as the client wrote it: one of AWS's, or a policy's name, which the store knows.
+/// A storage class as the client wrote it: one of AWS's classes, or the name of a storage policy,
+/// which the store resolves.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct StorageClass(Cow<'static, str>);
 
 impl StorageClass {
-    /// The class that means: the bucket's policy.
+    /// The class that selects the bucket's storage policy.
     pub const STANDARD: &'static str = "STANDARD";
-    /// The longest name that is looked at, in bytes.
+    /// Maximum accepted length of a name in bytes.
     pub const MAX_LEN: usize = 64;
 
-    /// The start of 2100. Some clients require an expiry date, and a later one overflows the time types of others.
+    /// The reported expiry of a restored object: the start of 2100. Some clients require an expiry
+    /// date, and a later one overflows the time types of others.
     pub const RESTORED_UNTIL: Timestamp = Timestamp::from_ms(4_102_444_800_000);
 
-    /// Takes a class's name.
+    /// Parses the name of a class.
     ///
     /// # Errors
-    /// `InvalidStorageClass` if it can be the name of nothing.
+    /// `InvalidStorageClass` if it is empty, too long, or not printable ASCII.
     pub fn parse(text: &str) -> Result<Self, S3Error> {
         let plain = text.bytes().all(|b| b.is_ascii_graphic());
         if text.is_empty() || text.len() > Self::MAX_LEN || !plain {
@@ -123,7 +126,7 @@ impl StorageClass {
         Ok(Self(text.to_owned().into()))
     }
 
-    /// What a store answers for a name that is no policy.
+    /// Returns the error for a name that is neither a known class nor a storage policy.
     #[must_use]
     pub fn invalid(text: &str) -> S3Error {
         let message = format!(
@@ -134,28 +137,28 @@ impl StorageClass {
             .with("StorageClassRequested", text)
     }
 
-    /// `STANDARD`.
+    /// Returns the class `STANDARD`.
     #[must_use]
     pub const fn standard() -> Self {
         Self(Cow::Borrowed(Self::STANDARD))
     }
 
-    /// Whether it is `STANDARD`.
+    /// Returns whether this is `STANDARD`.
     #[must_use]
     pub fn is_standard(&self) -> bool {
         self.0 == Self::STANDARD
     }
 
-    /// Whether clients expect that objects of this class must be restored before a read. Here they never must, so
-    /// they are reported as restored until [`Self::RESTORED_UNTIL`].
+    /// Returns whether clients expect objects of this class to need a restore before a read. In
+    /// Holdfast they never do, so they are reported as restored until [`Self::RESTORED_UNTIL`].
     #[must_use]
     pub fn is_archive(&self) -> bool {
-        // Without allocating: a listing asks for each entry.
+        // Avoid allocating, because a listing calls this for each entry.
         let names = ["GLACIER", "DEEP_ARCHIVE", "DEEP-ARCHIVE"];
         names.iter().any(|name| name.eq_ignore_ascii_case(&self.0))
     }
 
-    /// The name.
+    /// Returns the name of the class.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -173,7 +176,7 @@ impl Default for StorageClass {
 pub struct Owner {
     /// An account's canonical id (64 hex digits), or the ARN of a user who began an upload.
     pub id: String,
-    /// A name to show.
+    /// The display name.
     pub display_name: String,
 }
 

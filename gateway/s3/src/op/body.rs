@@ -1,12 +1,12 @@
-//! The bytes of a request, as an operation gets them, and the bytes of an answer.
+//! Request and response bodies as operations see them.
 //!
-//! Everything that the client claims about a body (its length, Content-MD5, x-amz-content-sha256,
-//! chunk signatures, x-amz-checksum-* in a header or a trailer) is verified *inside* the stream:
-//! where something does not hold, the stream's last item is an `Err`. A stream that ended with
-//! `None` after its last `Ok` gave exactly `len` bytes, all of them right. So an operation publishes
-//! only after it has seen the end, and never after an `Err`.
+//! The stream itself verifies everything that the client declares about a body: its length,
+//! Content-MD5, x-amz-content-sha256, chunk signatures, and x-amz-checksum-* in a header or a
+//! trailer. If a check fails, the stream's last item is an `Err`. A stream that ends without an
+//! `Err` has yielded exactly `len` verified bytes. An operation must therefore publish only after
+//! it has seen the end, and never after an `Err`.
 //!
-//! The producing side is in `s3::body`; it fills the [`DigestSlot`] before the stream ends.
+//! The producer is in `s3::body`. It fills the [`DigestSlot`] before the stream ends.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,17 +19,17 @@ use parking_lot::Mutex;
 use super::checksum::{Checksum, ChecksumAlgorithm};
 use crate::error::S3Error;
 
-/// Bytes in order, in pieces of any size. After an `Err` it is over.
+/// A stream of bytes in pieces of any size. It ends after the first `Err`.
 pub type ByteStream = BoxStream<'static, Result<Bytes, S3Error>>;
 
 /// The decoded body of a PutObject or an UploadPart.
 pub struct ObjectBody {
-    /// How many bytes the client says that there are (decoded: without chunk framing). The stream
-    /// gives exactly as many, or ends in an `Err`.
+    /// The declared length of the decoded body, without chunk framing. The stream yields exactly
+    /// this many bytes, or ends in an `Err`.
     pub len: u64,
     /// The bytes.
     pub stream: ByteStream,
-    /// What was computed over them: there once the stream has ended without an `Err`.
+    /// The body's digests, available once the stream has ended without an `Err`.
     pub digests: DigestSlot,
 }
 
@@ -41,55 +41,57 @@ impl fmt::Debug for ObjectBody {
     }
 }
 
-/// What was computed over a body while it was read, all verified against what the client claimed.
+/// The digests computed while a body was read, verified against any values that the client
+/// declared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BodyDigests {
-    /// The MD5: the ETag of a plain object or a part.
+    /// The MD5, which is the ETag of a single-part object or of a part.
     pub md5: [u8; 16],
-    /// How many of the stream's bytes, from its first on, they are over: all, or all but the zeros
-    /// behind the file of a form.
+    /// Number of leading bytes of the stream that the digests cover. That is all of them, except
+    /// for the zero padding after the file of a form upload.
     pub object_len: u64,
-    /// By the client's algorithm, or by CRC64NVME where it named none.
+    /// The checksum by the client's algorithm, or by CRC64NVME if the client named none.
     pub checksum: Checksum,
-    /// Whether the client named the algorithm. An upload of parts that was created with an
-    /// algorithm takes only parts that name the same.
+    /// Whether the client named the algorithm. A multipart upload that was created with an
+    /// algorithm accepts only parts that name the same one.
     pub claimed: Claimed,
 }
 
 /// Who chose the algorithm of a body's checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claimed {
-    /// The client, and the value was compared with its own if it sent one.
+    /// The client chose it. If the client also sent a value, that was verified.
     ByClient,
-    /// Nobody: CRC64NVME was computed by default.
+    /// The client named none, so CRC64NVME was computed by default.
     Default,
 }
 
-/// A place for the digests that the reader of the body fills and the operation reads.
+/// A slot through which the body's reader passes the digests to the operation.
 #[derive(Clone, Default)]
 pub struct DigestSlot(Arc<Mutex<Option<BoxFuture<'static, BodyDigests>>>>);
 
 impl DigestSlot {
-    /// An empty slot.
+    /// Creates an empty slot.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Fills the slot. What no claim depends on may be left to compute.
+    /// Fills the slot. The future may still have to compute digests that need no verification.
     pub fn fill(&self, digests: impl Future<Output = BodyDigests> + Send + 'static) {
         *self.0.lock() = Some(Box::pin(digests));
     }
 
-    /// The digests, once the stream has ended without an `Err`. The later this is called, the more bodies share the
-    /// work of their MD5.
+    /// Returns the digests, once the stream has ended without an `Err`. Calling this later lets
+    /// more bodies share a batch of MD5 computation.
     pub async fn take(self) -> Option<BodyDigests> {
         let filled = self.0.lock().take();
         Some(filled?.await)
     }
 }
 
-/// What a request's head claims about its body's checksum, for the reader to compute and compare.
+/// The digests that a request's headers declare for its body, which the reader computes and
+/// verifies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BodyClaims {
     /// Content-MD5.
@@ -98,22 +100,22 @@ pub struct BodyClaims {
     pub checksum: ChecksumClaim,
 }
 
-/// A body's flexible checksum, as the head announces it.
+/// A body's flexible checksum, as declared in the headers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum ChecksumClaim {
-    /// Nothing is claimed: CRC64NVME is computed and kept.
+    /// Nothing is declared. CRC64NVME is computed and stored.
     #[default]
     None,
-    /// Computed and kept; the client names the algorithm and sends no value.
+    /// The client names an algorithm but sends no value. The checksum is computed and stored.
     Algorithm(ChecksumAlgorithm),
     /// The value is in a header.
     Value(Checksum),
-    /// The value follows in the trailer that the head announced.
+    /// The value follows in the announced trailer.
     Trailer(ChecksumAlgorithm),
 }
 
 impl ChecksumClaim {
-    /// The algorithm that the client named.
+    /// Returns the algorithm that the client named.
     #[must_use]
     pub const fn algorithm(&self) -> Option<ChecksumAlgorithm> {
         match self {

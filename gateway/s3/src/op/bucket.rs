@@ -1,4 +1,4 @@
-//! Operations on buckets: what they are asked and what they answer.
+//! Inputs and outputs of the operations on buckets.
 
 use holdfast_identity::ObjectOwnership;
 use holdfast_model::timestamp::Timestamp;
@@ -13,36 +13,38 @@ use crate::name::BucketName;
 pub struct CreateBucketInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// The LocationConstraint of the body: our region, or a policy's name. Else the store answers
-    /// `InvalidLocationConstraint`.
+    /// The body's LocationConstraint: this region or the name of a storage policy. The store
+    /// rejects other values with `InvalidLocationConstraint`.
     pub location_constraint: Option<String>,
-    /// Whether its versions can be locked, for ever; it then keeps versions from the start.
+    /// Whether object lock is enabled, which is permanent. The bucket is then versioned from the
+    /// start.
     pub object_lock: bool,
-    /// Its tags.
+    /// The bucket's tags.
     pub tags: TagSet,
     /// The ACL that the request asks for.
     pub acl: Option<AclRequest>,
-    /// `x-amz-object-ownership`. Absent: the server's default.
+    /// `x-amz-object-ownership`. If absent, the server's default applies.
     pub ownership: Option<ObjectOwnership>,
 }
 
-/// CreateBucket's answer: `Location: /<bucket>`. For a bucket that is there already, the store
-/// answers `BucketAlreadyOwnedByYou`; but not in us-east-1, where nothing else is asked for.
+/// The response to CreateBucket: `Location: /<bucket>`. If the caller already owns the bucket, the
+/// store returns `BucketAlreadyOwnedByYou`. In us-east-1, the request succeeds instead if the
+/// bucket already has the requested settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateBucketOutput {
     /// The bucket.
     pub bucket: BucketName,
 }
 
-/// DeleteBucket. `NoSuchBucket`, `BucketNotEmpty` (any version or marker counts; open uploads are
-/// aborted with the bucket).
+/// DeleteBucket. Fails with `NoSuchBucket`, or with `BucketNotEmpty` if any version or delete
+/// marker exists. Open uploads are aborted with the bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteBucketInput {
     /// The bucket.
     pub bucket: BucketName,
 }
 
-/// DeleteBucket's answer: 204.
+/// The response to DeleteBucket: 204.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeleteBucketOutput {}
 
@@ -53,7 +55,7 @@ pub struct HeadBucketInput {
     pub bucket: BucketName,
 }
 
-/// HeadBucket's answer.
+/// The response to HeadBucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeadBucketOutput {
     /// The bucket's region.
@@ -63,20 +65,21 @@ pub struct HeadBucketOutput {
 /// ListBuckets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListBucketsInput {
-    /// Only names that begin so.
+    /// Lists only names with this prefix.
     pub prefix: Option<String>,
-    /// Only buckets after this name: what the continuation token says.
+    /// Lists only buckets after this name, which comes from the continuation token.
     pub after: Option<String>,
-    /// At most so many: 1 to 10,000. Absent: all, of which the store may still make pages.
+    /// Maximum number of buckets, from 1 to 10,000. If absent, all are listed, but the store may
+    /// still paginate.
     pub max_buckets: Option<u32>,
-    /// Only buckets of this region.
+    /// Lists only buckets of this region.
     pub region: Option<String>,
 }
 
-/// ListBuckets' answer, in the order of names.
+/// The response to ListBuckets, sorted by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListBucketsOutput {
-    /// The owner of all of them.
+    /// The owner of the listed buckets.
     pub owner: Owner,
     /// The buckets.
     pub buckets: Vec<BucketEntry>,
@@ -87,11 +90,11 @@ pub struct ListBucketsOutput {
 /// A bucket in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BucketEntry {
-    /// Its name.
+    /// The bucket's name.
     pub name: BucketName,
-    /// When it was made.
+    /// The creation time.
     pub created: Timestamp,
-    /// Its region: shown only where the request pages or filters, as AWS does.
+    /// The bucket's region. As at AWS, it is shown only if the request paginates or filters.
     pub region: String,
 }
 
@@ -102,24 +105,24 @@ pub struct GetBucketLocationInput {
     pub bucket: BucketName,
 }
 
-/// GetBucketLocation's answer.
+/// The response to GetBucketLocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetBucketLocationOutput {
-    /// The bucket's region. `us-east-1` is written as AWS does: empty.
+    /// The bucket's region. As at AWS, `us-east-1` is written as an empty value.
     pub region: String,
 }
 
 /// Whether a bucket keeps versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum VersioningStatus {
-    /// Every write makes a version.
+    /// Every write creates a version.
     Enabled,
     /// Writes replace the null version; older versions stay.
     Suspended,
 }
 
 impl VersioningStatus {
-    /// As in XML.
+    /// Returns the status as written in XML.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -129,16 +132,16 @@ impl VersioningStatus {
     }
 }
 
-/// PutBucketVersioning. MFA delete is refused at the edge.
+/// PutBucketVersioning. MFA delete is rejected during parsing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutBucketVersioningInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// What it shall be.
+    /// The new versioning status.
     pub status: VersioningStatus,
 }
 
-/// PutBucketVersioning's answer.
+/// The response to PutBucketVersioning.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PutBucketVersioningOutput {}
 
@@ -149,9 +152,9 @@ pub struct GetBucketVersioningInput {
     pub bucket: BucketName,
 }
 
-/// GetBucketVersioning's answer.
+/// The response to GetBucketVersioning.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GetBucketVersioningOutput {
-    /// Absent: it was never switched on.
+    /// `None` if versioning was never configured.
     pub status: Option<VersioningStatus>,
 }

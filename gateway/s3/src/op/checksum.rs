@@ -1,8 +1,8 @@
-//! Checksums as values: which algorithm, over what, and what it came to.
+//! Checksum types: the algorithm, the data covered, and the value.
 //!
-//! A plain body has a checksum of its bytes. An object made of parts has either one over all its
-//! bytes (`FULL_OBJECT`, CRCs only) or one over its parts' checksums (`COMPOSITE`, written with
-//! `-<parts>` after it). How they are computed is in `s3::checksum`.
+//! A plain body has a checksum of its bytes. A multipart object has either a checksum of all its
+//! bytes (`FULL_OBJECT`, CRCs only) or a checksum of its parts' checksums (`COMPOSITE`, written
+//! with the suffix `-<parts>`). They are computed in `s3::checksum`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,14 +11,14 @@ use http::HeaderName;
 
 use crate::error::{ErrorCode, S3Error};
 
-/// The algorithms that S3 knows.
+/// S3's checksum algorithms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ChecksumAlgorithm {
     /// CRC-32 (ISO 3309).
     Crc32,
     /// CRC-32C (Castagnoli).
     Crc32c,
-    /// CRC-64/NVME. What is computed when the client asks for nothing.
+    /// CRC-64/NVME, the default if the client names no algorithm.
     Crc64Nvme,
     /// SHA-1.
     Sha1,
@@ -37,7 +37,7 @@ pub enum ChecksumAlgorithm {
 }
 
 impl ChecksumAlgorithm {
-    /// All of them.
+    /// All algorithms.
     pub const ALL: [Self; 10] = [
         Self::Crc32,
         Self::Crc32c,
@@ -51,7 +51,7 @@ impl ChecksumAlgorithm {
         Self::XxHash128,
     ];
 
-    /// As in `x-amz-checksum-algorithm`: `CRC32`, ...
+    /// Returns the name used in `x-amz-checksum-algorithm`, such as `CRC32`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -68,7 +68,7 @@ impl ChecksumAlgorithm {
         }
     }
 
-    /// The element of XML that holds its value: `ChecksumCRC32`, ...
+    /// Returns the XML element for the value, such as `ChecksumCRC32`.
     #[must_use]
     pub const fn element(self) -> &'static str {
         match self {
@@ -85,7 +85,7 @@ impl ChecksumAlgorithm {
         }
     }
 
-    /// The header that holds its value: `x-amz-checksum-crc32`, ...
+    /// Returns the header for the value, such as `x-amz-checksum-crc32`.
     #[must_use]
     pub const fn header(self) -> HeaderName {
         match self {
@@ -102,7 +102,7 @@ impl ChecksumAlgorithm {
         }
     }
 
-    /// Bytes of its value.
+    /// Returns the length of the value in bytes.
     #[must_use]
     pub const fn digest_len(self) -> usize {
         match self {
@@ -115,13 +115,14 @@ impl ChecksumAlgorithm {
         }
     }
 
-    /// True for the CRCs, which are cheap to compute, and computable from the CRCs of parts.
+    /// Returns whether this is a CRC. CRCs are cheap to compute, and can be combined from the CRCs
+    /// of parts.
     #[must_use]
     pub const fn is_crc(self) -> bool {
         matches!(self, Self::Crc32 | Self::Crc32c | Self::Crc64Nvme)
     }
 
-    /// The algorithm of this name, in any case.
+    /// Looks up an algorithm by name, ignoring case.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL
@@ -129,7 +130,7 @@ impl ChecksumAlgorithm {
             .find(|algorithm| algorithm.as_str().eq_ignore_ascii_case(name))
     }
 
-    /// The algorithm whose value this header (in any case) holds.
+    /// Looks up an algorithm by the name of its value header, ignoring case.
     #[must_use]
     pub fn from_header(name: &str) -> Option<Self> {
         Self::ALL
@@ -137,7 +138,7 @@ impl ChecksumAlgorithm {
             .find(|a| a.header().as_str().eq_ignore_ascii_case(name))
     }
 
-    /// What an upload of parts gets when it names the algorithm and no type: AWS's default.
+    /// Returns AWS's default checksum type for a multipart upload that names only the algorithm.
     #[must_use]
     pub const fn default_type(self) -> ChecksumType {
         match self {
@@ -146,7 +147,7 @@ impl ChecksumAlgorithm {
         }
     }
 
-    /// Whether an object of parts can have a checksum of this type by this algorithm.
+    /// Returns whether a multipart object can have a checksum of this type with this algorithm.
     #[must_use]
     pub const fn allows(self, kind: ChecksumType) -> bool {
         match self {
@@ -157,17 +158,17 @@ impl ChecksumAlgorithm {
     }
 }
 
-/// What an object's checksum is taken over.
+/// The data that an object's checksum covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ChecksumType {
-    /// All its bytes.
+    /// All bytes of the object.
     FullObject,
-    /// The checksums of its parts, one after another.
+    /// The concatenated checksums of the object's parts.
     Composite,
 }
 
 impl ChecksumType {
-    /// As in `x-amz-checksum-type`.
+    /// Returns the name used in `x-amz-checksum-type`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -176,7 +177,7 @@ impl ChecksumType {
         }
     }
 
-    /// The type of this name.
+    /// Looks up a type by name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::FullObject, Self::Composite]
@@ -185,20 +186,20 @@ impl ChecksumType {
     }
 }
 
-/// The checksum of a run of bytes: a body's or a part's.
+/// The checksum of a body or a part.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Checksum {
-    /// By which algorithm.
+    /// The algorithm.
     pub algorithm: ChecksumAlgorithm,
-    /// Its value, `algorithm.digest_len()` bytes, big-endian.
+    /// The value: `algorithm.digest_len()` bytes, big-endian.
     pub digest: Bytes,
 }
 
 impl Checksum {
-    /// Reads the base64 of a header or an element.
+    /// Parses the Base64 value of a header or an element.
     ///
     /// # Errors
-    /// `InvalidRequest`, in AWS's words, if it is no base64 of the right length.
+    /// `InvalidRequest`, with AWS's message, unless it is Base64 of the right length.
     pub fn parse(algorithm: ChecksumAlgorithm, text: &str) -> Result<Self, S3Error> {
         match STANDARD.decode(text.trim()) {
             Ok(digest) if digest.len() == algorithm.digest_len() => Ok(Self {
@@ -212,7 +213,7 @@ impl Checksum {
         }
     }
 
-    /// The base64 of it.
+    /// Returns the value in Base64.
     #[must_use]
     pub fn text(&self) -> String {
         STANDARD.encode(&self.digest)
@@ -224,14 +225,14 @@ impl Checksum {
 pub struct ObjectChecksum {
     /// The value.
     pub checksum: Checksum,
-    /// What it is taken over.
+    /// The data that the checksum covers.
     pub kind: ChecksumType,
-    /// How many parts a composite one is over.
+    /// The number of parts, for a composite checksum.
     pub parts: Option<u32>,
 }
 
 impl ObjectChecksum {
-    /// A checksum over all bytes.
+    /// Creates a checksum over all bytes.
     #[must_use]
     pub const fn full_object(checksum: Checksum) -> Self {
         Self {
@@ -241,7 +242,7 @@ impl ObjectChecksum {
         }
     }
 
-    /// A checksum over the checksums of `parts` parts.
+    /// Creates a checksum over the checksums of `parts` parts.
     #[must_use]
     pub const fn composite(checksum: Checksum, parts: u32) -> Self {
         Self {
@@ -251,7 +252,7 @@ impl ObjectChecksum {
         }
     }
 
-    /// As AWS writes it: base64, and `-<parts>` after a composite one.
+    /// Formats the checksum as AWS does: Base64, followed by `-<parts>` if it is composite.
     #[must_use]
     pub fn text(&self) -> String {
         match self.parts {
@@ -262,12 +263,12 @@ impl ObjectChecksum {
         }
     }
 
-    /// Reads what a client claims an object's checksum to be: base64, maybe with `-<parts>`.
+    /// Parses an object checksum that a client declares: Base64, optionally followed by `-<parts>`.
     ///
     /// # Errors
     /// `InvalidRequest` as [`Checksum::parse`].
     pub fn parse(algorithm: ChecksumAlgorithm, text: &str) -> Result<Self, S3Error> {
-        // Base64 has no `-`, so what follows one can only be the number of parts.
+        // Base64 contains no `-`, so any text after one must be the number of parts.
         let Some((value, parts)) = text.trim().split_once('-') else {
             return Checksum::parse(algorithm, text).map(Self::full_object);
         };

@@ -1,32 +1,31 @@
 //! Conditional reads and writes.
 //!
-//! The edge only parses; whether a condition holds is decided by the store, for a write inside its
-//! transaction. [`ReadConditions::check`] is the one place that knows the order in which RFC 9110
-//! (13.2.2) and AWS evaluate them.
+//! The protocol layer only parses conditions. The store evaluates them, and for a write it does so
+//! inside the transaction. [`ReadConditions::check`] is the only implementation of the evaluation
+//! order of RFC 9110 (13.2.2) and AWS.
 
 use holdfast_model::timestamp::Timestamp;
 
 use crate::error::S3Error;
 
-/// An entity tag, without its quotes: 32 hex digits, with `-<parts>` after them for a multipart
-/// object.
+/// An entity tag without its quotes: 32 hex digits, followed by `-<parts>` for a multipart object.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ETag(String);
 
 impl ETag {
-    /// The tag of a plain object or a part: its MD5.
+    /// Creates the ETag of a single-part object or a part from its MD5.
     #[must_use]
     pub fn from_md5(md5: &[u8; 16]) -> Self {
         Self(hex::encode(md5))
     }
 
-    /// A tag as it is stored: without quotes.
+    /// Creates an ETag from its stored form, which has no quotes.
     #[must_use]
     pub const fn from_stored(text: String) -> Self {
         Self(text)
     }
 
-    /// A tag that is already text, with or without quotes.
+    /// Creates an ETag from text with or without quotes.
     #[must_use]
     pub fn from_text(text: &str) -> Self {
         let text = text.trim();
@@ -36,30 +35,30 @@ impl ETag {
         Self(inner.unwrap_or(text).to_owned())
     }
 
-    /// The tag without quotes.
+    /// Returns the ETag without quotes.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The tag in quotes, as it is sent.
+    /// Returns the ETag in quotes, as it is sent.
     #[must_use]
     pub fn quoted(&self) -> String {
         format!("\"{}\"", self.0)
     }
 }
 
-/// What an If-Match or If-None-Match names.
+/// The value of an If-Match or If-None-Match header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ETagCondition {
-    /// `*`: any object at all.
+    /// `*`: any object.
     Any,
-    /// One of these.
+    /// Any of these ETags.
     OneOf(Vec<ETag>),
 }
 
 impl ETagCondition {
-    /// Whether it names the object of this tag.
+    /// Returns whether the condition matches an object with this ETag.
     #[must_use]
     pub fn names(&self, etag: &ETag) -> bool {
         match self {
@@ -72,35 +71,35 @@ impl ETagCondition {
 /// The conditions of a read, or of a copy on its source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReadConditions {
-    /// Go on only if the object is one of these.
+    /// Proceed only if the object's ETag matches.
     pub if_match: Option<ETagCondition>,
-    /// Go on only if the object is none of these.
+    /// Proceed only if the object's ETag does not match.
     pub if_none_match: Option<ETagCondition>,
-    /// Go on only if the object is newer.
+    /// Proceed only if the object was modified after this time.
     pub if_modified_since: Option<Timestamp>,
-    /// Go on only if the object is not newer.
+    /// Proceed only if the object was not modified after this time.
     pub if_unmodified_since: Option<Timestamp>,
-    /// Send the range only if the object is this one; otherwise send the whole object.
+    /// Send the range only if the object matches this validator. Otherwise send the whole object.
     pub if_range: Option<IfRange>,
 }
 
 /// The validator of an If-Range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IfRange {
-    /// Compared strongly.
+    /// An ETag, compared with strong comparison.
     ETag(ETag),
     /// Must equal Last-Modified; a later date does not match.
     Date(Timestamp),
 }
 
-/// What the conditions of a read come to.
+/// The result of evaluating the conditions of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// All hold.
+    /// All conditions hold.
     Proceed,
-    /// The client has it already: a read answers 304.
+    /// The client's copy is current. A read responds with 304.
     NotModified {
-        /// The condition's header, in lower case.
+        /// The name of the condition's header.
         condition: &'static str,
     },
     /// A condition does not hold: 412.
@@ -111,7 +110,7 @@ pub enum Verdict {
 }
 
 impl ReadConditions {
-    /// Whether a Range header applies to this object: RFC 9110 (13.1.5).
+    /// Returns whether a Range header applies to this object, according to RFC 9110 (13.1.5).
     #[must_use]
     pub fn allows_range(&self, etag: &ETag, last_modified: Timestamp) -> bool {
         match &self.if_range {
@@ -121,7 +120,8 @@ impl ReadConditions {
         }
     }
 
-    /// Without an If-Modified-Since in the future, which AWS ignores.
+    /// Returns the conditions without an If-Modified-Since that lies in the future, which AWS
+    /// ignores.
     #[must_use]
     pub fn at(&self, now: Timestamp) -> Self {
         Self {
@@ -130,8 +130,8 @@ impl ReadConditions {
         }
     }
 
-    /// Evaluates them in the order of RFC 9110: an If-Match that holds makes If-Unmodified-Since
-    /// void, an If-None-Match makes If-Modified-Since void.
+    /// Evaluates the conditions in the order of RFC 9110. If-Unmodified-Since is ignored if there
+    /// is an If-Match, and If-Modified-Since is ignored if there is an If-None-Match.
     #[must_use]
     pub fn check(&self, etag: &ETag, last_modified: Timestamp) -> Verdict {
         let modified = last_modified.as_seconds();
@@ -159,7 +159,7 @@ impl ReadConditions {
         }
     }
 
-    /// [`Self::check`] as a read answers it: 304 or 412.
+    /// Runs [`Self::check`] for a read, which fails with 304 or 412.
     ///
     /// # Errors
     /// `NotModified` or `PreconditionFailed`.
@@ -171,7 +171,7 @@ impl ReadConditions {
         }
     }
 
-    /// [`Self::check`] as a copy answers it for its source: always 412.
+    /// Runs [`Self::check`] for the source of a copy, which always fails with 412.
     ///
     /// # Errors
     /// `PreconditionFailed`.
@@ -189,16 +189,17 @@ impl ReadConditions {
 /// The condition of a write on the current version of its key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum WriteCondition {
-    /// None.
+    /// No condition.
     #[default]
     Always,
-    /// `If-None-Match: *`: there is no current object (a delete marker is none). Else 412 with
-    /// Condition `If-None-Match`.
+    /// `If-None-Match: *`: the key must have no current object (a delete marker counts as none).
+    /// Fails with 412 and the Condition `If-None-Match`.
     IfAbsent,
-    /// `If-Match: *`: there is a current object. Else 412, or `NoSuchKey` for a delete.
+    /// `If-Match: *`: the key must have a current object. Fails with 412, or with `NoSuchKey` for a
+    /// delete.
     IfPresent,
-    /// `If-Match: "..."`: the current object is this. Else 412 with `If-Match`, or `NoSuchKey`
-    /// where there is none.
+    /// `If-Match: "..."`: the current object must have this ETag. Fails with 412 and the Condition
+    /// `If-Match`, or with `NoSuchKey` if there is no object.
     IfETag(ETag),
     /// Any other combination of headers, evaluated as RFC 9110 (13.2.2) says.
     Other {
@@ -212,7 +213,7 @@ pub enum WriteCondition {
 }
 
 impl WriteCondition {
-    /// Whether the condition fails for a key without an object.
+    /// Returns whether the condition fails for a key without an object.
     #[must_use]
     pub const fn needs_object(&self) -> bool {
         match self {
@@ -292,7 +293,7 @@ mod tests {
                 },
                 Verdict::Proceed,
             ),
-            // The object's half second was never shown to the client: it does not count.
+            // Clients see whole seconds, so the object's extra half second is ignored.
             (
                 ReadConditions {
                     if_modified_since: at(1_000_000),

@@ -24,7 +24,7 @@ pub struct PutBucketPolicyInput {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketPolicyText(pub String);
 
-/// The parts of a stored policy or notification configuration that can never match.
+/// Warnings about the parts of a stored policy or notification configuration that can never match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyWarnings(pub Vec<String>);
 
@@ -53,7 +53,7 @@ pub struct OwnershipControls(pub ObjectOwnership);
 pub struct PutPublicAccessBlockInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// The four switches. One that the document omits is off.
+    /// The four settings. A setting that the document omits is off.
     pub block: PublicAccessBlock,
 }
 

@@ -1,7 +1,7 @@
-//! Cross-origin rules of a bucket: which pages' scripts may read its answers.
+//! A bucket's CORS rules, which decide which web pages' scripts may read its responses.
 //!
-//! Rules are checked when they are put, so that matching can't fail and nothing in them could break
-//! a header. The first rule that fits a request decides, as on AWS.
+//! Rules are validated when they are stored, so that matching can't fail and no value can produce
+//! an invalid header. The first rule that matches a request applies, as at AWS.
 
 use http::HeaderName;
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ pub enum CorsMethod {
 }
 
 impl CorsMethod {
-    /// Reads a method, in capitals.
+    /// Parses an upper-case method name.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         match text {
@@ -43,7 +43,7 @@ impl CorsMethod {
         }
     }
 
-    /// In capitals.
+    /// Returns the upper-case method name.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -56,20 +56,20 @@ impl CorsMethod {
     }
 }
 
-/// One rule.
+/// One CORS rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CorsRule {
-    /// Its name, in its maker's words.
+    /// An optional name chosen by the client.
     pub id: Option<String>,
-    /// Origins, each with at most one `*`: at least one.
+    /// The allowed origins, each with at most one `*`. Never empty.
     pub origins: Vec<String>,
-    /// At least one.
+    /// The allowed methods. Never empty.
     pub methods: Vec<CorsMethod>,
     /// Headers that a preflight may ask for, each with at most one `*`.
     pub headers: Vec<String>,
-    /// Headers of answers that a script may read.
+    /// Response headers that a script may read.
     pub expose: Vec<String>,
-    /// How long a browser may remember a preflight's answer.
+    /// How long a browser may cache the response to a preflight.
     pub max_age_seconds: Option<u32>,
 }
 
@@ -79,30 +79,30 @@ pub struct CorsConfiguration {
     rules: Vec<CorsRule>,
 }
 
-/// How a rule came to fit an origin, which says how much it trusts it.
+/// How a rule matched an origin, which determines how far the origin is trusted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OriginMatch {
-    /// By `*` alone: every page there is.
+    /// By `*` alone, which matches every origin.
     Any,
     /// By a pattern.
     Pattern,
-    /// By its very name.
+    /// By its exact name.
     Exact,
 }
 
 impl CorsConfiguration {
-    /// The most rules.
+    /// Maximum number of rules.
     pub const MAX_RULES: usize = 100;
-    /// The most bytes of the document.
+    /// Maximum size of the document in bytes.
     pub const MAX_DOCUMENT_LEN: usize = 64 << 10;
-    /// The longest id of a rule, in characters.
+    /// Maximum length of a rule's id in characters.
     pub const MAX_ID_CHARS: usize = 255;
 
-    /// Takes rules.
+    /// Validates the rules.
     ///
     /// # Errors
-    /// `MalformedXML` for none, or a rule without origins or methods; `InvalidRequest` for too many,
-    /// for more than one `*` in a pattern, and for what could be in no header.
+    /// `MalformedXML` if there are no rules, or a rule has no origins or methods. `InvalidRequest`
+    /// for too many rules, more than one `*` in a pattern, or a value that is invalid in a header.
     pub fn new(rules: Vec<CorsRule>) -> Result<Self, S3Error> {
         if rules.is_empty() {
             return Err(S3Error::malformed_element(
@@ -121,13 +121,14 @@ impl CorsConfiguration {
         Ok(Self { rules })
     }
 
-    /// The rules, in order.
+    /// Returns the rules, in order.
     #[must_use]
     pub fn rules(&self) -> &[CorsRule] {
         &self.rules
     }
 
-    /// The first rule that lets a page of this origin ask with this method and these headers.
+    /// Returns the first rule that allows a request from this origin with this method and these
+    /// headers.
     #[must_use]
     pub fn find(
         &self,
@@ -218,7 +219,7 @@ fn check_pattern(element: &str, pattern: &str) -> Result<(), S3Error> {
     Ok(())
 }
 
-/// Whether `text` is `pattern`, in which one `*` stands for any characters, even none.
+/// Returns whether `text` matches `pattern`, in which one `*` stands for zero or more characters.
 fn fits(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,
@@ -233,7 +234,7 @@ fn fits(pattern: &str, text: &str) -> bool {
 pub struct PutBucketCorsInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// All its rules from now on.
+    /// The rules that replace the bucket's current rules.
     pub configuration: CorsConfiguration,
 }
 

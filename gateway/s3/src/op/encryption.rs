@@ -1,4 +1,4 @@
-//! Server-side encryption as requests ask for it and answers show it.
+//! Server-side encryption settings in requests and responses.
 
 use std::collections::BTreeMap;
 
@@ -10,31 +10,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::name::BucketName;
 
-/// How an object that is written shall be encrypted.
+/// The encryption requested for a new object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum WriteEncryption {
-    /// The writer does not say: as its bucket says.
+    /// The request specifies none, so the bucket's default applies.
     #[default]
     BucketDefault,
-    /// `AES256`: by keys that the store has (SSE-S3).
+    /// `AES256`: encrypted with keys that the store manages (SSE-S3).
     ServerKey,
-    /// By this key, which the client sends again for every read (SSE-C).
+    /// Encrypted with this key, which the client must send again for every read (SSE-C).
     CustomerKey(CustomerKey),
-    /// `aws:kms`: by a key of the key service (SSE-KMS).
+    /// `aws:kms`: encrypted with a key from the key management service (SSE-KMS).
     Kms(KmsRequest),
 }
 
 /// The parameters of SSE-KMS.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KmsRequest {
-    /// As the client wrote it. `None` for the default key.
+    /// The key id as the client wrote it. `None` for the default key.
     pub key_id: Option<String>,
     /// The encryption context.
     pub context: BTreeMap<String, String>,
 }
 
 impl WriteEncryption {
-    /// The customer's key, where there is one.
+    /// Returns the customer's key, if there is one.
     #[must_use]
     pub const fn customer_key(&self) -> Option<&CustomerKey> {
         match self {
@@ -44,19 +44,19 @@ impl WriteEncryption {
     }
 }
 
-/// How an object is encrypted, as answers show it.
+/// An object's encryption, as reported in responses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AppliedEncryption {
-    /// By keys that the store has.
+    /// Encrypted with keys that the store manages (SSE-S3).
     ServerKey,
-    /// By the key that the request carried.
+    /// Encrypted with the key in the request (SSE-C).
     CustomerKey {
-        /// Its MD5, Base64: what the client sent beside it.
+        /// The key's MD5 in Base64, as the client sent it with the key.
         key_md5: String,
     },
-    /// By a key of the key service.
+    /// Encrypted with a key from the key management service (SSE-KMS).
     Kms {
-        /// As the writer or the bucket named it.
+        /// The key id, as the request or the bucket's default named it.
         key_id: String,
         /// The encryption context as Base64 of JSON, if there is one.
         context: Option<String>,
@@ -64,7 +64,7 @@ pub enum AppliedEncryption {
 }
 
 impl AppliedEncryption {
-    /// By this key.
+    /// Describes encryption with this customer key.
     #[must_use]
     pub fn by_customer(key: &CustomerKey) -> Self {
         Self::CustomerKey {
@@ -73,38 +73,39 @@ impl AppliedEncryption {
     }
 }
 
-/// What a bucket says about encryption.
+/// A bucket's encryption configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketEncryption {
-    /// What is written without a word about it is encrypted by keys that the store has.
+    /// Whether objects are encrypted on the server if their request specifies no encryption.
     pub by_default: bool,
     /// Set if that default is `aws:kms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kms: Option<KmsDefault>,
-    /// `BucketKeyEnabled`: kept and shown. Objects share keys of the key service whatever it says.
+    /// `BucketKeyEnabled`. It is stored and returned but has no effect, because objects always
+    /// share keys from the key management service.
     pub bucket_key: bool,
-    /// `BlockedEncryptionTypes`, as they were given: `None` where the element was not.
+    /// `BlockedEncryptionTypes` as given, or `None` if the element was absent.
     pub blocked: Option<BlockedEncryption>,
 }
 
-/// A bucket's default of SSE-KMS.
+/// A bucket's SSE-KMS default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KmsDefault {
     /// `KMSMasterKeyID`. `None` for the server's default key.
     pub key_id: Option<String>,
 }
 
-/// Which encryption a bucket refuses.
+/// The kind of encryption that a bucket refuses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlockedEncryption {
-    /// `NONE`: none.
+    /// `NONE`: no kind is refused.
     Nothing,
     /// `SSE-C`: writes with a customer's key.
     CustomerKeys,
 }
 
 impl BucketEncryption {
-    /// Whether writes with a customer's key are refused.
+    /// Returns whether writes with a customer's key are refused.
     #[must_use]
     pub fn blocks_customer_keys(&self) -> bool {
         self.blocked == Some(BlockedEncryption::CustomerKeys)
@@ -116,6 +117,6 @@ impl BucketEncryption {
 pub struct PutBucketEncryptionInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// What it says from now on.
+    /// The new configuration.
     pub encryption: BucketEncryption,
 }

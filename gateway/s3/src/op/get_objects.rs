@@ -16,12 +16,12 @@ use crate::name::{BucketName, ObjectKey};
 pub struct GetObjectsInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// What to read, in this order. The store authorizes each key.
+    /// The objects to read, in order. The store authorizes each key.
     pub objects: Arc<[ObjectToGet]>,
 }
 
 impl GetObjectsInput {
-    /// The most objects of one request.
+    /// Maximum number of objects per request.
     pub const MAX_OBJECTS: usize = 5000;
 }
 
@@ -30,11 +30,12 @@ impl GetObjectsInput {
 pub struct ObjectToGet {
     /// The key.
     pub key: ObjectKey,
-    /// Which bytes; all if absent.
+    /// The byte range, or `None` for the whole object.
     pub range: Option<ByteRange>,
 }
 
-/// GetObjects' result: one entry for each requested object, in order. An `Err` cuts the connection.
+/// The result of GetObjects: one entry for each requested object, in order. An `Err` aborts the
+/// connection.
 pub type GetObjectsOutput = BoxStream<'static, Result<ObjectsPiece, S3Error>>;
 
 /// The next entries of GetObjects.
@@ -42,14 +43,14 @@ pub type GetObjectsOutput = BoxStream<'static, Result<ObjectsPiece, S3Error>>;
 pub enum ObjectsPiece {
     /// Objects that were read into memory, or could not be read.
     Buffered(Vec<(ObjectKey, Result<BufferedObject, S3Error>)>),
-    /// One object that is too large for that.
+    /// One object that is too large to buffer.
     Streamed(ObjectKey, Box<GetObjectOutput>),
 }
 
 /// The requested bytes of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BufferedObject {
-    /// When it was written.
+    /// The object's modification time.
     pub last_modified: Timestamp,
     /// The bytes, in pieces.
     pub bytes: Vec<Bytes>,

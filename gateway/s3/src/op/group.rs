@@ -1,4 +1,5 @@
-//! Atomic groups, an extension of S3: writes that name a group become visible with its commit.
+//! Atomic groups, an extension of S3. Writes that name a group become visible together when it is
+//! committed.
 
 use http::HeaderMap;
 use uuid::Uuid;
@@ -28,43 +29,45 @@ pub struct GroupInput {
     pub id: GroupId,
 }
 
-/// What CreateGroup, GetGroup and CommitGroup answer.
+/// The response to CreateGroup, GetGroup and CommitGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupOutput {
     /// The group.
     pub id: GroupId,
-    /// Whether its writes are published.
+    /// Whether the group's writes are published.
     pub is_committed: bool,
-    /// Its writes, by key.
+    /// The group's writes, sorted by key.
     pub writes: Vec<GroupEntry>,
-    /// The regions that have all its bytes. Only GetGroup says it.
+    /// The regions that have all of the group's data. Set only by GetGroup.
     pub durable_in: Vec<String>,
 }
 
-/// A write of a group.
+/// One write in a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupEntry {
-    /// Its key.
+    /// The key.
     pub key: ObjectKey,
-    /// The id of its version or delete marker, where the bucket has versions.
+    /// The id of the version or delete marker, if the bucket is versioned.
     pub version_id: Option<VersionId>,
-    /// The object's tag and size; `None` for a delete.
+    /// The object's ETag and size, or `None` for a delete.
     pub object: Option<(ETag, u64)>,
 }
 
 impl GroupId {
+    /// Parses a group id.
+    ///
     /// # Errors
-    /// `NoSuchGroup` for what can't be an id.
+    /// `NoSuchGroup` if the text is not a valid id.
     pub fn parse(text: &str) -> Result<Self, S3Error> {
         let id = Uuid::try_parse(text.trim());
         id.map(Self)
             .map_err(|_| S3Error::new(ErrorCode::NoSuchGroup))
     }
 
-    /// The group that a request's write belongs to.
+    /// Returns the group that a request's write belongs to, if any.
     ///
     /// # Errors
-    /// `InvalidRequest` where the operation would take effect outside the group; `NoSuchGroup`.
+    /// `InvalidRequest` if the operation can't be part of a group. `NoSuchGroup` for an invalid id.
     pub fn of_write(kind: OperationKind, headers: &HeaderMap) -> Result<Option<Self>, S3Error> {
         let mut values = headers.get_all(header::GROUP).iter();
         let Some(value) = values.next() else {

@@ -2,7 +2,7 @@
 
 use crate::operations;
 
-/// Makes the enums of the list in `operations.rs`.
+/// Generates the enums from the list in `operations.rs`.
 macro_rules! declare {
     (
         store { $(
@@ -19,7 +19,7 @@ macro_rules! declare {
             }
         )* }
     ) => {
-        /// The operations that are built, by AWS's names.
+        /// The implemented operations, by AWS's names.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum OperationKind {
             $($(#[$doc])* $name,)*
@@ -27,10 +27,10 @@ macro_rules! declare {
         }
 
         impl OperationKind {
-            /// All of them.
+            /// All operations.
             pub const ALL: &'static [Self] = &[$(Self::$name,)* $(Self::$other,)*];
 
-            /// AWS's name: in logs and metrics.
+            /// Returns AWS's name of the operation, as used in logs and metrics.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -39,7 +39,7 @@ macro_rules! declare {
                 }
             }
 
-            /// The built operation of this name.
+            /// Looks up an implemented operation by name.
             #[must_use]
             pub const fn named(name: &str) -> Option<Self> {
                 let mut at = 0;
@@ -53,7 +53,7 @@ macro_rules! declare {
             }
         }
 
-        /// An operation with what it is asked.
+        /// An operation with its input.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub enum Operation {
             $($(#[$doc])* $name(super::$input),)*
@@ -61,7 +61,7 @@ macro_rules! declare {
         }
 
         impl Operation {
-            /// Which operation it is.
+            /// Returns the kind of the operation.
             #[must_use]
             pub const fn kind(&self) -> OperationKind {
                 match self {
@@ -75,7 +75,7 @@ macro_rules! declare {
 
 operations!(declare);
 
-/// `one == other`, which no `const fn` may say of texts.
+/// Compares two strings, because `==` on strings is not available in a `const fn`.
 const fn is_same(one: &str, other: &str) -> bool {
     let (one, other) = (one.as_bytes(), other.as_bytes());
     let mut at = 0;

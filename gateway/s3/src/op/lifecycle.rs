@@ -1,7 +1,7 @@
-//! Lifecycle rules of a bucket, as clients put and read them, and what answers say of them.
+//! A bucket's lifecycle rules, and the response headers that report their effect.
 //!
-//! A configuration is checked as a whole when it is put, in AWS's words, so that whoever follows
-//! the rules finds nothing in them that could be meant in two ways.
+//! A configuration is validated as a whole when it is stored, with AWS's error messages. The task
+//! that applies the rules therefore never meets an ambiguous rule.
 
 use std::collections::BTreeSet;
 
@@ -16,27 +16,27 @@ use crate::name::BucketName;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LifecycleConfiguration {
     rules: Vec<LifecycleRule>,
-    /// What `x-amz-transition-default-minimum-object-size` said.
+    /// The value of `x-amz-transition-default-minimum-object-size`.
     #[serde(default)]
     pub transition_minimum: TransitionMinimum,
 }
 
-/// One rule.
+/// One lifecycle rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LifecycleRule {
-    /// Its name within the bucket.
+    /// The rule's id, which is unique within the bucket.
     pub id: String,
-    /// Whether it is followed.
+    /// Whether the rule is enabled.
     pub status: LifecycleStatus,
-    /// Which objects it is about.
+    /// The objects that the rule applies to.
     pub scope: LifecycleScope,
-    /// What becomes of current versions.
+    /// The expiration of current versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiration: Option<LifecycleExpiration>,
-    /// What becomes of noncurrent versions.
+    /// The expiration of noncurrent versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub noncurrent: Option<NoncurrentVersionExpiration>,
-    /// After how many days an open upload is aborted.
+    /// Number of days after which an incomplete multipart upload is aborted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abort_days: Option<u32>,
     /// When current and noncurrent versions get another storage class.
@@ -49,7 +49,7 @@ pub struct LifecycleRule {
 pub struct LifecycleTransition {
     /// The class, as the client spelled it.
     pub storage_class: String,
-    /// Which versions, and when.
+    /// Which versions transition, and when.
     pub time: TransitionTime,
 }
 
@@ -57,21 +57,21 @@ pub struct LifecycleTransition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TransitionTime {
-    /// For current versions, so many days after they were written.
+    /// For current versions, this many days after they were written.
     Days(u32),
-    /// For current versions, from this midnight on: milliseconds since 1970.
+    /// For current versions, from this midnight on, in milliseconds since 1970.
     Date(u64),
     /// For noncurrent versions.
     Noncurrent {
         /// Days after they became noncurrent.
         days: u32,
-        /// How many of the newest keep their class nevertheless.
+        /// Number of the newest noncurrent versions that keep their class regardless of age.
         newer: Option<u32>,
     },
 }
 
 impl LifecycleTransition {
-    /// The name of its XML element.
+    /// Returns the name of the XML element.
     #[must_use]
     pub const fn element(&self) -> &'static str {
         match self.time {
@@ -81,22 +81,22 @@ impl LifecycleTransition {
     }
 }
 
-/// Whether a rule is followed.
+/// Whether a rule is enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LifecycleStatus {
-    /// It is.
+    /// The rule is applied.
     Enabled,
-    /// It is kept, and not followed.
+    /// The rule is stored but not applied.
     Disabled,
 }
 
-/// Which objects a rule is about, in the form in which the client said it.
+/// The objects that a rule applies to, in the form that the client used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LifecycleScope {
-    /// The form without a Filter.
+    /// A Prefix without a Filter element.
     Prefix(String),
-    /// A Filter that is empty.
+    /// An empty Filter.
     All,
     /// A Filter of one condition.
     One(LifecycleFilter),
@@ -107,22 +107,22 @@ pub enum LifecycleScope {
 /// The conditions of a filter.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LifecycleFilter {
-    /// What the key begins with.
+    /// The prefix that the key must have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
-    /// Tags that the object has: keys and values.
+    /// The tags that the object must have, as keys and values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<(String, String)>,
-    /// Fewer bytes than the object has.
+    /// The object must be larger than this many bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub larger_than: Option<u64>,
-    /// More bytes than the object has.
+    /// The object must be smaller than this many bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub smaller_than: Option<u64>,
 }
 
 impl LifecycleFilter {
-    /// How many conditions it has.
+    /// Returns the number of conditions.
     #[must_use]
     pub fn conditions(&self) -> usize {
         usize::from(self.prefix.is_some())
@@ -136,37 +136,37 @@ impl LifecycleFilter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LifecycleExpiration {
-    /// So many days after they were written.
+    /// This many days after they were written.
     Days(u32),
-    /// From this midnight on: milliseconds since 1970.
+    /// From this midnight on, in milliseconds since 1970.
     Date(u64),
-    /// Delete markers without other versions.
+    /// Only delete markers without other versions are removed.
     ExpiredObjectDeleteMarker,
 }
 
 /// When noncurrent versions are removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoncurrentVersionExpiration {
-    /// So many days after they became noncurrent.
+    /// Number of days after they became noncurrent.
     pub days: u32,
-    /// How many are kept nevertheless.
+    /// Number of the newest noncurrent versions that are kept regardless of age.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newer: Option<u32>,
 }
 
-/// Which objects keep their storage class, unless the rule has a size filter of its own.
+/// Which small objects are exempt from transitions, unless the rule has its own size filter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TransitionMinimum {
-    /// Those below 128 KiB.
+    /// Objects below 128 KiB are exempt.
     #[default]
     AllStorageClasses128K,
-    /// The same, except for transitions to `GLACIER` and `DEEP_ARCHIVE`.
+    /// Objects below 128 KiB are exempt, except from transitions to `GLACIER` and `DEEP_ARCHIVE`.
     VariesByStorageClass,
 }
 
 impl TransitionMinimum {
-    /// Reads the header's value.
+    /// Parses the header's value.
     ///
     /// # Errors
     /// `InvalidArgument`.
@@ -181,7 +181,7 @@ impl TransitionMinimum {
             })
     }
 
-    /// The header's value.
+    /// Returns the header's value.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -192,20 +192,20 @@ impl TransitionMinimum {
 }
 
 impl LifecycleConfiguration {
-    /// The most rules of a bucket.
+    /// Maximum number of rules per bucket.
     pub const MAX_RULES: usize = 1000;
-    /// The longest id, in characters.
+    /// Maximum length of an id in characters.
     pub const MAX_ID_CHARS: usize = 255;
-    /// The longest prefix, in bytes.
+    /// Maximum length of a prefix in bytes.
     pub const MAX_PREFIX_LEN: usize = 1024;
-    /// The most noncurrent versions that a rule keeps.
+    /// Maximum number of noncurrent versions that a rule can keep.
     pub const MAX_NEWER: u32 = 100;
 
-    /// Takes rules; one without an id is given one.
+    /// Validates the rules, and assigns an id to each rule that has none.
     ///
     /// # Errors
-    /// `MalformedXML` for no rules; `InvalidArgument` for ids; `InvalidRequest` for what can't go
-    /// together.
+    /// `MalformedXML` if there are no rules. `InvalidArgument` for invalid or duplicate ids.
+    /// `InvalidRequest` for conflicting settings.
     pub fn new(
         mut rules: Vec<LifecycleRule>,
         transition_minimum: TransitionMinimum,
@@ -240,14 +240,14 @@ impl LifecycleConfiguration {
         })
     }
 
-    /// Keeps the rules, with the status `Disabled`.
+    /// Sets the status of all rules to `Disabled`.
     pub fn disable(&mut self) {
         for rule in &mut self.rules {
             rule.status = LifecycleStatus::Disabled;
         }
     }
 
-    /// The rules, in the order in which they were put.
+    /// Returns the rules in the order in which the client sent them.
     #[must_use]
     pub fn rules(&self) -> &[LifecycleRule] {
         &self.rules
@@ -255,7 +255,7 @@ impl LifecycleConfiguration {
 }
 
 impl LifecycleRule {
-    /// Its conditions, however they were said.
+    /// Returns the rule's conditions, whichever form the client used.
     #[must_use]
     pub fn filter(&self) -> LifecycleFilter {
         match &self.scope {
@@ -302,7 +302,8 @@ fn check(rule: &LifecycleRule) -> Result<(), S3Error> {
     check_transitions(rule)
 }
 
-/// AWS's `InvalidRequest` messages do not say which of up to 1,000 rules is wrong.
+/// Adds the rule's number, because AWS's `InvalidRequest` messages do not say which of up to 1,000
+/// rules is wrong.
 fn naming_rule(error: S3Error, number: usize) -> S3Error {
     match error.code() {
         ErrorCode::InvalidRequest => S3Error::invalid_request(format!(
@@ -366,21 +367,22 @@ fn check_filter(filter: &LifecycleFilter) -> Result<(), S3Error> {
 pub struct PutBucketLifecycleInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// All its rules from now on.
+    /// The rules that replace the bucket's current rules.
     pub configuration: LifecycleConfiguration,
 }
 
-/// When a rule will act on an object or an upload, and which: for the answer's headers.
+/// The rule that will act on an object or an upload, and when. Used for response headers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LifecycleNotice {
-    /// The earliest moment.
+    /// The earliest time of the action.
     pub at: Timestamp,
     /// The rule's id.
     pub rule_id: String,
 }
 
 impl LifecycleNotice {
-    /// The value of `x-amz-expiration`. The id is encoded so that nothing in it ends it.
+    /// Returns the value of `x-amz-expiration`. The id is URL-encoded so that it can't end the
+    /// quoted string.
     #[must_use]
     pub fn expiration(&self) -> String {
         format!(
@@ -390,7 +392,7 @@ impl LifecycleNotice {
         )
     }
 
-    /// The rule's id as headers have it: in ASCII.
+    /// Returns the rule's id, URL-encoded for use in a header.
     #[must_use]
     pub fn encoded_id(&self) -> String {
         crate::encode::encode_name(&self.rule_id)

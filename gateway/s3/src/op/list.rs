@@ -1,8 +1,8 @@
-//! Listings: what they are asked and what they answer.
+//! Inputs and outputs of the listing operations.
 //!
-//! All of them go through keys in the order of their bytes. With a delimiter, keys that share what
-//! comes up to the first delimiter after the prefix are one *common prefix*; an object and a common
-//! prefix each count as one of the page. Names are as stored: the edge encodes them.
+//! All listings return keys in byte order. With a delimiter, keys that are equal up to the first
+//! delimiter after the prefix are collapsed into one *common prefix*. An object and a common prefix
+//! each count as one entry of a page. Names here are not encoded; the protocol layer encodes them.
 
 use std::fmt;
 
@@ -14,34 +14,35 @@ use super::condition::ETag;
 use crate::minio::ListedMetadata;
 use crate::name::{BucketName, ObjectKey, UploadId, VersionId};
 
-/// The most entries of one page, and how many there are if the client names no number.
+/// The maximum and default number of entries per page.
 pub const MAX_KEYS: u32 = 1000;
 
-/// What all listings of keys are asked.
+/// The parameters shared by all listings of keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListFilter {
-    /// Only keys that begin so. Empty: all.
+    /// Lists only keys with this prefix. Empty for all keys.
     pub prefix: String,
-    /// What common prefixes end in. Absent (or empty at the edge): none are made.
+    /// The string that ends a common prefix. `None` if absent or empty in the request, which
+    /// disables common prefixes.
     pub delimiter: Option<String>,
-    /// At most so many entries: 0 to [`MAX_KEYS`].
+    /// Maximum number of entries, from 0 to [`MAX_KEYS`].
     pub max_keys: u32,
-    /// Whether names shall be url-encoded in the answer. Only the edge looks at it.
+    /// Whether names are URL-encoded in the response. Only the protocol layer uses this.
     pub encoding: Encoding,
 }
 
 /// How names are written in a listing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Encoding {
-    /// As XML text, where XML can carry them.
+    /// As XML text, if XML can represent them.
     #[default]
     Plain,
     /// `encoding-type=url`.
     Url,
 }
 
-/// Where a page ended, as the store says it and gets it back. Opaque to the edge, which turns it
-/// into a continuation token.
+/// The position at which a page ended, in the store's format. The protocol layer treats it as
+/// opaque and converts it to a continuation token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ListPosition(pub Vec<u8>);
 
@@ -54,23 +55,23 @@ impl fmt::Debug for ListPosition {
 /// An object in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectEntry {
-    /// Its key.
+    /// The key.
     pub key: ObjectKey,
-    /// When it was written.
+    /// The modification time.
     pub last_modified: Timestamp,
-    /// Its tag.
+    /// The ETag.
     pub etag: ETag,
-    /// Its length in bytes.
+    /// The length in bytes.
     pub size: u64,
-    /// Its storage class.
+    /// The storage class.
     pub storage_class: StorageClass,
     /// Whether the object has an archive class and is known to be readable.
     pub is_restored: bool,
-    /// Its checksum's algorithm and type.
+    /// The algorithm and type of the checksum.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
-    /// Its owner, if that is not the bucket's owner.
+    /// The owner, if different from the bucket's owner.
     pub owner: Option<Owner>,
-    /// Present if the client asked for it.
+    /// The object's metadata, if the client requested it.
     pub metadata: Option<Box<ListedMetadata>>,
 }
 
@@ -79,23 +80,23 @@ pub struct ObjectEntry {
 pub struct ListObjectsInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// Prefix, delimiter and page.
+    /// Prefix, delimiter and page size.
     pub filter: ListFilter,
-    /// Only entries after this one, which is a key or a common prefix. Empty: from the start.
+    /// Lists only entries after this key or common prefix. Empty for the first page.
     pub marker: String,
 }
 
-/// ListObjects' answer.
+/// The response to ListObjects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListObjectsOutput {
     /// The objects of the page.
     pub objects: Vec<ObjectEntry>,
     /// The common prefixes of the page.
     pub common_prefixes: Vec<String>,
-    /// The page's last entry (a key or a common prefix) if more follow. The edge shows it as
-    /// NextMarker where AWS does (with a delimiter).
+    /// The page's last entry (a key or a common prefix), if more follow. As at AWS, it is sent as
+    /// NextMarker only if the request has a delimiter.
     pub next_marker: Option<String>,
-    /// The owner of the entries that name none.
+    /// The owner of the entries whose `owner` is `None`.
     pub bucket_owner: Owner,
 }
 
@@ -104,28 +105,29 @@ pub struct ListObjectsOutput {
 pub struct ListObjectsV2Input {
     /// The bucket.
     pub bucket: BucketName,
-    /// Prefix, delimiter and page.
+    /// Prefix, delimiter and page size.
     pub filter: ListFilter,
-    /// Only keys after this one. Empty: from the start. Void where there is a continuation.
+    /// Lists only keys after this one. Empty to list from the start. Ignored if there is a
+    /// continuation.
     pub start_after: String,
-    /// Where the last page ended.
+    /// The position at which the previous page ended.
     pub continuation: Option<ListPosition>,
-    /// The token as the client sent it, to be echoed. Only the edge looks at it.
+    /// The token as the client sent it, to be echoed. Only the protocol layer uses this.
     pub continuation_token: Option<String>,
-    /// Whether each object shall name its owner. Only the edge looks at it.
+    /// Whether each entry includes its owner. Only the protocol layer uses this.
     pub fetch_owner: bool,
 }
 
-/// ListObjectsV2's answer.
+/// The response to ListObjectsV2.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListObjectsV2Output {
     /// The objects of the page.
     pub objects: Vec<ObjectEntry>,
     /// The common prefixes of the page.
     pub common_prefixes: Vec<String>,
-    /// Where the page ended, if more follow.
+    /// The position at which the page ended, if more entries follow.
     pub next: Option<ListPosition>,
-    /// The owner of the entries that name none.
+    /// The owner of the entries whose `owner` is `None`.
     pub bucket_owner: Owner,
 }
 
@@ -134,61 +136,61 @@ pub struct ListObjectsV2Output {
 pub struct ListObjectVersionsInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// Prefix, delimiter and page.
+    /// Prefix, delimiter and page size.
     pub filter: ListFilter,
-    /// Only entries after this key (or common prefix); with a version, from that version of the key
-    /// on. Empty: from the start.
+    /// Lists only entries after this key or common prefix. With `version_id_marker`, the listing
+    /// resumes within this key. Empty for the first page.
     pub key_marker: String,
-    /// Only versions of `key_marker` older than this one, then later keys.
+    /// Lists only the versions of `key_marker` that are older than this one, and then later keys.
     pub version_id_marker: Option<VersionId>,
 }
 
-/// ListObjectVersions' answer.
+/// The response to ListObjectVersions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListObjectVersionsOutput {
-    /// Versions and markers: by key, within it the newest first.
+    /// Versions and delete markers, sorted by key and then newest first.
     pub versions: Vec<VersionEntry>,
     /// The common prefixes of the page.
     pub common_prefixes: Vec<String>,
     /// The page's last entry, if more follow: its key (or common prefix) and its version.
     pub next: Option<(String, Option<VersionId>)>,
-    /// The owner of the entries that name none.
+    /// The owner of the entries whose `owner` is `None`.
     pub bucket_owner: Owner,
 }
 
 /// A version in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionEntry {
-    /// Its key.
+    /// The key.
     pub key: ObjectKey,
-    /// Its id (`null` for the null version).
+    /// The version id (`null` for the null version).
     pub version_id: VersionId,
-    /// Whether it is the key's newest.
+    /// Whether this is the key's newest version.
     pub is_latest: bool,
-    /// When it was written.
+    /// The modification time.
     pub last_modified: Timestamp,
-    /// What it is.
+    /// Whether this is an object or a delete marker.
     pub kind: VersionKind,
-    /// Its owner, if that is not the bucket's owner.
+    /// The owner, if different from the bucket's owner.
     pub owner: Option<Owner>,
-    /// Present if the client asked for it.
+    /// The version's metadata, if the client requested it.
     pub metadata: Option<Box<ListedMetadata>>,
 }
 
-/// What a version is.
+/// The kind of a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VersionKind {
     /// An object.
     Object {
-        /// Its tag.
+        /// The ETag.
         etag: ETag,
-        /// Its length in bytes.
+        /// The length in bytes.
         size: u64,
-        /// Its storage class.
+        /// The storage class.
         storage_class: StorageClass,
         /// Whether the object has an archive class and is known to be readable.
         is_restored: bool,
-        /// Its checksum's algorithm and type.
+        /// The algorithm and type of the checksum.
         checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
     },
     /// A delete marker.
@@ -200,18 +202,19 @@ pub enum VersionKind {
 pub struct ListMultipartUploadsInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// Prefix, delimiter and page (`max-uploads`).
+    /// Prefix, delimiter and page size (`max-uploads`).
     pub filter: ListFilter,
-    /// Only uploads of later keys. Empty: from the start.
+    /// Lists only uploads of keys after this one. Empty for the first page.
     pub key_marker: String,
-    /// With it, also uploads of `key_marker` whose id comes after this one. Void without a marker.
+    /// Also lists the uploads of `key_marker` that come after this upload id. Ignored without
+    /// `key_marker`.
     pub upload_id_marker: Option<UploadId>,
 }
 
-/// ListMultipartUploads' answer.
+/// The response to ListMultipartUploads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListMultipartUploadsOutput {
-    /// Open uploads: by key, within it by when they began (then by id).
+    /// The open uploads, sorted by key, then by start time, then by id.
     pub uploads: Vec<UploadEntry>,
     /// The common prefixes of the page.
     pub common_prefixes: Vec<String>,
@@ -222,18 +225,18 @@ pub struct ListMultipartUploadsOutput {
 /// An open upload in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UploadEntry {
-    /// Its key.
+    /// The key.
     pub key: ObjectKey,
-    /// Its id.
+    /// The upload id.
     pub upload_id: UploadId,
-    /// Who will own the object.
+    /// The owner of the future object.
     pub owner: Owner,
     /// The user or account that began the upload.
     pub initiator: Owner,
-    /// The storage class that was asked for.
+    /// The requested storage class.
     pub storage_class: StorageClass,
-    /// When it began.
+    /// The time at which the upload began.
     pub initiated: Timestamp,
-    /// The checksum that was asked for.
+    /// The requested checksum algorithm and type.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
 }

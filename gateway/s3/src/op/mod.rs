@@ -1,7 +1,7 @@
-//! The operations of S3 as types: their inputs and outputs.
+//! The input and output types of the S3 operations.
 //!
-//! An input is fully parsed and checked: what a store still has to refuse depends on what it holds.
-//! Names are AWS's.
+//! An input is fully parsed and validated. Any remaining reason to refuse it depends on the stored
+//! data. Names follow AWS's.
 
 pub mod acl;
 pub mod attributes;
@@ -32,7 +32,7 @@ pub mod snapshot;
 pub mod tags;
 pub mod website;
 
-// All of them are named from here.
+// Re-export all types, so that callers need not name the submodules.
 pub use acl::*;
 pub use attributes::*;
 pub use body::*;

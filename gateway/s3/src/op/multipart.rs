@@ -1,4 +1,4 @@
-//! Operations on multipart uploads: what they are asked and what they answer.
+//! Inputs and outputs of the operations on multipart uploads.
 
 use holdfast_model::timestamp::Timestamp;
 use holdfast_sealing::CustomerKey;
@@ -14,7 +14,7 @@ use super::object::CopySource;
 use super::object_lock::ObjectLock;
 use crate::name::{BucketName, ObjectKey, PartNumber, UploadId, VersionId};
 
-/// The shortest part that is not the last, in bytes: AWS's 5 MiB.
+/// Minimum length in bytes of every part but the last: 5 MiB, as at AWS.
 pub const MIN_PART_LEN: u64 = 5 << 20;
 
 /// CreateMultipartUpload.
@@ -24,22 +24,22 @@ pub struct CreateMultipartUploadInput {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// Content headers and user metadata of the object to be.
+    /// Content headers and user metadata of the future object.
     pub attributes: ObjectAttributes,
-    /// Absent or `STANDARD`: the bucket's policy.
+    /// The storage class. `None` or `STANDARD` selects the bucket's storage policy.
     pub storage_class: Option<StorageClass>,
-    /// The checksum that parts must have and the object will have. Absent: CRC64NVME over all
-    /// bytes, without the parts having to name it.
+    /// The checksum that the parts must have and the object will have. If absent, the object gets a
+    /// full-object CRC64NVME, and the parts need not declare one.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
-    /// How its parts shall be encrypted.
+    /// The requested encryption of the parts.
     pub encryption: WriteEncryption,
-    /// What it is asked to be locked with.
+    /// The requested retention and legal hold.
     pub lock: ObjectLock,
     /// The ACL that the request asks for.
     pub acl: Option<AclRequest>,
 }
 
-/// CreateMultipartUpload's answer.
+/// The response to CreateMultipartUpload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateMultipartUploadOutput {
     /// The bucket.
@@ -48,15 +48,15 @@ pub struct CreateMultipartUploadOutput {
     pub key: ObjectKey,
     /// The upload.
     pub upload_id: UploadId,
-    /// The checksum that was asked for.
+    /// The requested checksum algorithm and type.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
-    /// How its parts are encrypted.
+    /// The encryption of the parts.
     pub encryption: Option<AppliedEncryption>,
-    /// When a lifecycle rule aborts it.
+    /// When a lifecycle rule will abort the upload.
     pub abort: Option<LifecycleNotice>,
 }
 
-/// UploadPart. Its body comes beside it.
+/// UploadPart. The body is passed separately.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UploadPartInput {
     /// The bucket.
@@ -67,31 +67,31 @@ pub struct UploadPartInput {
     pub upload_id: UploadId,
     /// The part.
     pub part_number: PartNumber,
-    /// What the head claims about the body; the body's stream has verified it at its end.
+    /// The digests that the headers declare. The body's stream verifies them at its end.
     pub claims: BodyClaims,
-    /// The key that the upload was begun with, if it was a customer's.
+    /// The customer key with which the upload was created, if it uses SSE-C.
     pub customer_key: Option<CustomerKey>,
 }
 
-/// UploadPart's answer.
+/// The response to UploadPart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UploadPartOutput {
-    /// The part's tag.
+    /// The part's ETag.
     pub etag: ETag,
     /// The part's checksum.
     pub checksum: Option<Checksum>,
-    /// How it was encrypted.
+    /// The part's encryption.
     pub encryption: Option<AppliedEncryption>,
 }
 
-/// UploadPartCopy: a part of bytes that another object has.
+/// UploadPartCopy, which creates a part from the bytes of another object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UploadPartCopyInput {
-    /// Where from.
+    /// The source object.
     pub source: CopySource,
-    /// On the source; [`ReadConditions::check_copy_source`] gives the answer.
+    /// The conditions on the source, evaluated by [`ReadConditions::check_copy_source`].
     pub source_conditions: ReadConditions,
-    /// Which of its bytes: first and last, which must both be there. Absent: all.
+    /// The first and last byte to copy, which must both exist in the source. `None` for all bytes.
     pub source_range: Option<(u64, u64)>,
     /// The bucket.
     pub bucket: BucketName,
@@ -101,24 +101,24 @@ pub struct UploadPartCopyInput {
     pub upload_id: UploadId,
     /// The part.
     pub part_number: PartNumber,
-    /// The key that the source was written with, if it was a customer's.
+    /// The source's customer key, if the source uses SSE-C.
     pub source_key: Option<CustomerKey>,
-    /// The key that the upload was begun with, if it was a customer's.
+    /// The customer key with which the upload was created, if it uses SSE-C.
     pub customer_key: Option<CustomerKey>,
 }
 
-/// UploadPartCopy's answer.
+/// The response to UploadPartCopy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UploadPartCopyOutput {
-    /// The part's tag.
+    /// The part's ETag.
     pub etag: ETag,
-    /// When it was made.
+    /// The time at which the part was created.
     pub last_modified: Timestamp,
-    /// Its checksum.
+    /// The part's checksum.
     pub checksum: Option<Checksum>,
-    /// The version that was copied, where its bucket has versions.
+    /// The version that was copied, if the source bucket is versioned.
     pub source_version_id: Option<VersionId>,
-    /// How it was encrypted.
+    /// The part's encryption.
     pub encryption: Option<AppliedEncryption>,
 }
 
@@ -131,43 +131,43 @@ pub struct ListPartsInput {
     pub key: ObjectKey,
     /// The upload.
     pub upload_id: UploadId,
-    /// At most so many: 0 to 1000.
+    /// Maximum number of parts, from 0 to 1000.
     pub max_parts: u32,
-    /// Only parts of a higher number; 0: from the first.
+    /// Lists only parts with a higher number. 0 lists from the first part.
     pub part_number_marker: u32,
 }
 
-/// ListParts' answer.
+/// The response to ListParts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListPartsOutput {
-    /// The parts, by number.
+    /// The parts, sorted by number.
     pub parts: Vec<PartEntry>,
     /// The page's last part, if more follow.
     pub next_part_number_marker: Option<u32>,
-    /// The storage class that was asked for.
+    /// The requested storage class.
     pub storage_class: StorageClass,
-    /// Who will own the object.
+    /// The owner of the future object.
     pub owner: Owner,
     /// The user or account that began the upload.
     pub initiator: Owner,
-    /// The checksum that was asked for.
+    /// The requested checksum algorithm and type.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
-    /// When a lifecycle rule aborts it.
+    /// When a lifecycle rule will abort the upload.
     pub abort: Option<LifecycleNotice>,
 }
 
 /// A part in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartEntry {
-    /// Its number.
+    /// The part number.
     pub part_number: PartNumber,
-    /// When it was written.
+    /// The time at which the part was written.
     pub last_modified: Timestamp,
-    /// Its tag.
+    /// The ETag.
     pub etag: ETag,
-    /// Its length in bytes.
+    /// The length in bytes.
     pub size: u64,
-    /// Its checksum.
+    /// The checksum.
     pub checksum: Option<Checksum>,
 }
 
@@ -180,48 +180,48 @@ pub struct CompleteMultipartUploadInput {
     pub key: ObjectKey,
     /// The upload.
     pub upload_id: UploadId,
-    /// The object's parts: 1 to 10,000, numbers rising. Others that were uploaded are dropped.
+    /// The object's 1 to 10,000 parts, in ascending order. Other uploaded parts are discarded.
     pub parts: Vec<CompletedPart>,
-    /// Decided by the store, in the transaction that publishes.
+    /// The condition, which the store evaluates in the transaction that publishes the object.
     pub condition: WriteCondition,
-    /// What the client says the object's checksum is; `BadDigest` if it is not.
+    /// The object's declared checksum. A mismatch fails with `BadDigest`.
     pub checksum: Option<ObjectChecksum>,
-    /// What the client says the upload's checksum type is; `InvalidRequest` if it is not.
+    /// The upload's declared checksum type. A mismatch fails with `InvalidRequest`.
     pub checksum_type: Option<ChecksumType>,
-    /// What the client says the object's length is; `InvalidRequest` if it is not.
+    /// The object's declared length. A mismatch fails with `InvalidRequest`.
     pub object_len: Option<u64>,
-    /// The key that the upload was begun with, if it was a customer's.
+    /// The customer key with which the upload was created, if it uses SSE-C.
     pub customer_key: Option<CustomerKey>,
 }
 
-/// A part that a Complete names.
+/// A part listed in CompleteMultipartUpload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompletedPart {
-    /// Its number.
+    /// The part number.
     pub part_number: PartNumber,
-    /// Its tag; `InvalidPart` if the part has another.
+    /// The part's ETag. A mismatch fails with `InvalidPart`.
     pub etag: ETag,
-    /// Its checksum, if it is given; `InvalidPart` if the part has another. An upload created with
-    /// a composite checksum needs it.
+    /// The part's checksum, if given. A mismatch fails with `InvalidPart`. It is required if the
+    /// upload was created with a composite checksum.
     pub checksum: Option<Checksum>,
 }
 
-/// CompleteMultipartUpload's answer.
+/// The response to CompleteMultipartUpload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompleteMultipartUploadOutput {
     /// The bucket.
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// The object's tag.
+    /// The object's ETag.
     pub etag: ETag,
-    /// Its version, where the bucket has versions.
+    /// The object's version, if the bucket is versioned.
     pub version_id: Option<VersionId>,
-    /// Its checksum.
+    /// The object's checksum.
     pub checksum: Option<ObjectChecksum>,
-    /// How it is encrypted.
+    /// The object's encryption.
     pub encryption: Option<AppliedEncryption>,
-    /// When a lifecycle rule removes it.
+    /// When a lifecycle rule will expire the object.
     pub expiration: Option<LifecycleNotice>,
 }
 
@@ -236,6 +236,6 @@ pub struct AbortMultipartUploadInput {
     pub upload_id: UploadId,
 }
 
-/// AbortMultipartUpload's answer: 204.
+/// The response to AbortMultipartUpload: 204.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AbortMultipartUploadOutput {}

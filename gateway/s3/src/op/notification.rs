@@ -1,7 +1,7 @@
-//! Who is told of what happens in a bucket: rules that name events, keys and a target.
+//! A bucket's event notification rules, each with events, a key filter and a target.
 //!
-//! Rules are checked when they are put, as AWS checks them: whatever an event's name and key are,
-//! at most one rule fits. That a target is there is the store's to find out.
+//! Rules are validated when they are stored, as at AWS, so that at most one rule matches any event
+//! and key. The store checks that the targets exist.
 
 use holdfast_model::notification::decode_filter;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::S3Error;
 use crate::name::BucketName;
 
-/// What kind of AWS's targets a rule's target is written as. All are webhooks.
+/// The AWS target type that a rule's target is written as. In Holdfast, all targets are webhooks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TargetKind {
@@ -22,10 +22,10 @@ pub enum TargetKind {
 }
 
 impl TargetKind {
-    /// All of them, in the order of AWS's documents.
+    /// All kinds, in the order of AWS's documents.
     pub const ALL: [Self; 3] = [Self::Topic, Self::Queue, Self::Function];
 
-    /// The service in its ARN.
+    /// Returns the service field of the target's ARN.
     #[must_use]
     pub const fn service(self) -> &'static str {
         match self {
@@ -35,7 +35,7 @@ impl TargetKind {
         }
     }
 
-    /// In AWS's words.
+    /// Returns AWS's name for this kind of target.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -45,31 +45,31 @@ impl TargetKind {
         }
     }
 
-    /// From [`Self::service`].
+    /// The inverse of [`Self::service`].
     #[must_use]
     pub fn of_service(service: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.service() == service)
     }
 }
 
-/// The webhook that an ARN names, and the region in it.
+/// A parsed target ARN, which names a webhook and a region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TargetArn {
-    /// As it was written.
+    /// The ARN as the client wrote it.
     pub text: String,
-    /// The region; empty for ours.
+    /// The region, or empty for this store's region.
     pub region: String,
     /// The webhook's name.
     pub webhook: String,
 }
 
 impl TargetArn {
-    /// The longest ARN.
+    /// Maximum length of an ARN.
     const MAX_LEN: usize = 2048;
 
-    /// Reads `arn:holdfast:SERVICE:REGION:NAME:webhook` (`minio` for `holdfast` is taken too), or
-    /// what tools that know only AWS let through: `arn:aws:sqs:REGION:ACCOUNT:NAME`,
-    /// `arn:aws:sns:REGION:ACCOUNT:NAME`, `arn:aws:lambda:REGION:ACCOUNT:function:NAME`.
+    /// Parses `arn:holdfast:SERVICE:REGION:NAME:webhook`, also with `minio` in place of `holdfast`.
+    /// For tools that allow only AWS's forms, it also accepts `arn:aws:sqs:REGION:ACCOUNT:NAME`,
+    /// `arn:aws:sns:REGION:ACCOUNT:NAME` and `arn:aws:lambda:REGION:ACCOUNT:function:NAME`.
     #[must_use]
     pub fn parse(text: &str, kind: TargetKind) -> Option<Self> {
         let fields: Vec<&str> = text.split(':').collect();
@@ -108,43 +108,43 @@ fn is_account(text: &str) -> bool {
     text.len() == 12 && text.bytes().all(|b| b.is_ascii_digit())
 }
 
-/// One rule.
+/// One notification rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NotificationRule {
-    /// Its name: the client's, or one that the store makes.
+    /// The rule's id. The store generates one if the client gives none.
     pub id: Option<String>,
-    /// What kind of target it is written as.
+    /// The AWS target type that the rule is written as.
     pub kind: TargetKind,
-    /// The target, as it was written.
+    /// The target's ARN as the client wrote it.
     pub arn: String,
-    /// At least one, each of [`EVENTS`] or one of their wildcards.
+    /// One or more names from [`EVENTS`], or wildcards for them.
     pub events: Vec<String>,
-    /// Only keys that begin so. URL-encoded, as the client wrote it.
+    /// The prefix that keys must have. URL-encoded, as the client wrote it.
     pub prefix: Option<String>,
-    /// Only keys that end so.
+    /// The suffix that keys must have.
     pub suffix: Option<String>,
 }
 
-/// A bucket's rules: none to [`NotificationConfiguration::MAX_RULES`].
+/// A bucket's rules, from 0 to [`NotificationConfiguration::MAX_RULES`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NotificationConfiguration {
     rules: Vec<NotificationRule>,
 }
 
 impl NotificationConfiguration {
-    /// The most rules: AWS's.
+    /// Maximum number of rules, as at AWS.
     pub const MAX_RULES: usize = 100;
-    /// The longest id of a rule, in characters.
+    /// Maximum length of a rule's id in characters.
     pub const MAX_ID_CHARS: usize = 255;
-    /// The longest prefix or suffix, in bytes: a key's.
+    /// Maximum length of a prefix or suffix in bytes, the same as for a key.
     pub const MAX_FILTER_LEN: usize = 1024;
 
-    /// Takes rules.
+    /// Validates the rules.
     ///
     /// # Errors
-    /// `MalformedXML` for a rule without events; `InvalidArgument` for too many rules, an event that
-    /// there is not, ids that are too long or not unique, filters that are too long, and two rules
-    /// that one event could fit.
+    /// `MalformedXML` for a rule without events. `InvalidArgument` for too many rules, an unknown
+    /// event, ids that are too long or not unique, filters that are too long, and two rules that
+    /// could match the same event.
     pub fn new(rules: Vec<NotificationRule>) -> Result<Self, S3Error> {
         if rules.len() > Self::MAX_RULES {
             return Err(invalid(
@@ -169,14 +169,14 @@ impl NotificationConfiguration {
         Ok(Self { rules })
     }
 
-    /// Takes rules that were validated when they were stored. Releases before 0.5.0 did not decode
-    /// filters, so their rules may overlap now.
+    /// Wraps rules that were validated when they were stored. Rules stored by releases before 0.5.0
+    /// may overlap, because those releases did not decode filters.
     #[must_use]
     pub const fn from_stored(rules: Vec<NotificationRule>) -> Self {
         Self { rules }
     }
 
-    /// The rules, in order.
+    /// Returns the rules, in order.
     #[must_use]
     pub fn rules(&self) -> &[NotificationRule] {
         &self.rules
@@ -215,7 +215,7 @@ impl NotificationRule {
         Ok(())
     }
 
-    /// Whether one event could fit both.
+    /// Returns whether one event could match both rules.
     fn overlaps(&self, other: &Self) -> bool {
         let text =
             |filter: &'_ Option<String>| decode_filter(filter.as_deref().unwrap_or_default());
@@ -242,10 +242,11 @@ fn invalid(message: &'static str) -> S3Error {
     S3Error::message(crate::error::ErrorCode::InvalidArgument, message)
 }
 
-/// The events that a name in a rule stands for: itself, or all that a wildcard covers.
+/// Returns the events that a name in a rule covers: the event itself, or all events that match a
+/// wildcard.
 fn covered(name: &str) -> impl Iterator<Item = &'static str> {
     let exact = EVENTS.iter().copied().filter(move |event| *event == name);
-    // `s3:ObjectCreated:*`, not `s3:*` nor `s3:Obj*`.
+    // Accept `s3:ObjectCreated:*`, but not `s3:*` or `s3:Obj*`.
     let group = name
         .strip_suffix('*')
         .filter(|group| group.matches(':').count() == 2 && group.ends_with(':'));
@@ -258,7 +259,7 @@ fn covered(name: &str) -> impl Iterator<Item = &'static str> {
     )
 }
 
-/// Whether a rule names this event or group in vain, because no such event is ever sent.
+/// Returns whether Holdfast never sends this event or group of events.
 #[must_use]
 pub fn is_never_sent(name: &str) -> bool {
     let sent = [
@@ -270,7 +271,7 @@ pub fn is_never_sent(name: &str) -> bool {
     !sent.iter().any(|group| name.starts_with(group))
 }
 
-/// AWS's events. Those of features that are not built are taken and never happen.
+/// AWS's event names. Those of unsupported features are accepted but never sent.
 pub const EVENTS: [&str; 23] = [
     "s3:ObjectCreated:Put",
     "s3:ObjectCreated:Post",
@@ -302,9 +303,9 @@ pub const EVENTS: [&str; 23] = [
 pub struct PutBucketNotificationConfigurationInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// All its rules from now on.
+    /// The rules that replace the bucket's current rules.
     pub configuration: NotificationConfiguration,
-    /// Without a message to each target that says so.
+    /// Whether to skip the test message to each target.
     pub skip_destination_validation: bool,
 }
 

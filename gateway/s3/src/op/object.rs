@@ -1,4 +1,4 @@
-//! Operations on objects: what they are asked and what they answer.
+//! Inputs and outputs of the operations on objects.
 
 use std::fmt;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use super::tags::TaggingDirective;
 use crate::error::S3Error;
 use crate::name::{BucketName, ObjectKey, PartNumber, VersionId};
 
-/// PutObject. Its body comes beside it.
+/// PutObject. The body is passed separately.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutObjectInput {
     /// The bucket.
@@ -28,56 +28,56 @@ pub struct PutObjectInput {
     pub key: ObjectKey,
     /// Content headers and user metadata.
     pub attributes: ObjectAttributes,
-    /// Absent or `STANDARD`: the bucket's policy.
+    /// The storage class. `None` or `STANDARD` selects the bucket's storage policy.
     pub storage_class: Option<StorageClass>,
-    /// Decided by the store, in the transaction that publishes.
+    /// The condition, which the store evaluates in the transaction that publishes the object.
     pub condition: WriteCondition,
-    /// What the head claims about the body; the body's stream has verified it at its end.
+    /// The digests that the headers declare. The body's stream verifies them at its end.
     pub claims: BodyClaims,
-    /// How it shall be encrypted.
+    /// The requested encryption.
     pub encryption: WriteEncryption,
-    /// What it is asked to be locked with.
+    /// The requested retention and legal hold.
     pub lock: ObjectLock,
     /// The ACL that the request asks for.
     pub acl: Option<AclRequest>,
 }
 
-/// The longest body of one PutObject, UploadPart or copy, in bytes: AWS's 5 GiB.
+/// Maximum length in bytes of one PutObject, UploadPart or copy: 5 GiB, as at AWS.
 pub const MAX_SINGLE_BODY_LEN: u64 = 5 << 30;
 
-/// PutObject's answer.
+/// The response to PutObject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutObjectOutput {
-    /// The object's tag.
+    /// The object's ETag.
     pub etag: ETag,
-    /// Its version, where the bucket has versions.
+    /// The object's version, if the bucket is versioned.
     pub version_id: Option<VersionId>,
-    /// Its checksum.
+    /// The object's checksum.
     pub checksum: Option<ObjectChecksum>,
-    /// How it was encrypted.
+    /// The object's encryption.
     pub encryption: Option<AppliedEncryption>,
-    /// When a lifecycle rule lets it expire.
+    /// When a lifecycle rule will expire the object.
     pub expiration: Option<LifecycleNotice>,
 }
 
-/// GetObject, and HeadObject, which asks the same.
+/// The input of GetObject and HeadObject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetObjectInput {
     /// The bucket.
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// A version, or the current one.
+    /// The version, or `None` for the current one.
     pub version_id: Option<VersionId>,
-    /// Which part of it; at most one of the two selections is there.
+    /// The bytes to read. A request can't have both a range and a part number.
     pub select: Select,
-    /// On the version that is read; [`ReadConditions::check_read`] gives the answer.
+    /// The conditions on the version, evaluated by [`ReadConditions::check_read`].
     pub conditions: ReadConditions,
-    /// Headers of the answer that the client chose itself. The edge applies them.
+    /// Response headers that the client overrides. The protocol layer applies them.
     pub overrides: ResponseOverrides,
     /// Whether the client wants the checksum (`x-amz-checksum-mode: ENABLED`).
     pub checksum_mode: ChecksumMode,
-    /// The key that the object was written with, if it was a customer's.
+    /// The object's customer key, if it uses SSE-C.
     pub customer_key: Option<CustomerKey>,
 }
 
@@ -89,25 +89,26 @@ pub enum Select {
     All,
     /// `Range`.
     Range(ByteRange),
-    /// `partNumber`: one part of a multipart object; part 1 of a plain object is all of it, any
-    /// other is `InvalidPartNumber`.
+    /// `partNumber`: one part of a multipart object. For a single-part object, part 1 is the whole
+    /// object, and any other number fails with `InvalidPartNumber`.
     Part(PartNumber),
 }
 
 /// Whether a read asks for the object's checksum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ChecksumMode {
-    /// It does.
+    /// The response includes the checksum.
     Enabled,
-    /// It does not.
+    /// The response omits the checksum.
     #[default]
     Disabled,
 }
 
-/// `response-content-type` and its like: what the answer's headers shall say instead.
+/// The `response-content-type` and similar parameters, which override response headers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResponseOverrides {
-    /// Whether the link's holder may have chosen the type, so that the response must run no script.
+    /// Whether the holder of a link may have chosen the content type. The response must then not
+    /// run scripts.
     pub forbids_scripts: bool,
     /// Content-Type.
     pub content_type: Option<String>,
@@ -123,59 +124,61 @@ pub struct ResponseOverrides {
     pub expires: Option<String>,
 }
 
-/// HeadObject asks what GetObject asks.
+/// HeadObject has the same input as GetObject.
 pub type HeadObjectInput = GetObjectInput;
 
-/// What GetObject and HeadObject both say of an object.
+/// The object metadata that both GetObject and HeadObject return.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectHead {
-    /// Its tag.
+    /// The ETag.
     pub etag: ETag,
-    /// When it was written.
+    /// The modification time.
     pub last_modified: Timestamp,
-    /// Its whole length, whatever part of it was asked for.
+    /// The length of the whole object, regardless of the requested range.
     pub object_len: u64,
-    /// Its version, where the bucket has (or had) versions.
+    /// The version, if the bucket is or was versioned.
     pub version_id: Option<VersionId>,
     /// Content headers and user metadata.
     pub attributes: ObjectAttributes,
-    /// Its storage class; `STANDARD` is not sent.
+    /// The storage class. `STANDARD` is not sent.
     pub storage_class: StorageClass,
     /// The value of `x-amz-restore`.
     pub restore: Option<String>,
-    /// Its checksum. The edge sends it if asked for, and only where it covers what is sent.
+    /// The checksum. It is sent only if the client requested it and it covers exactly the returned
+    /// bytes.
     pub checksum: Option<ObjectChecksum>,
-    /// How many parts it was made of: for a read by `partNumber` of a multipart object.
+    /// The number of parts. Set for a read of a multipart object by `partNumber`.
     pub parts_count: Option<u32>,
-    /// How it is encrypted.
+    /// The object's encryption.
     pub encryption: Option<AppliedEncryption>,
-    /// What locks it.
+    /// The object's retention and legal hold.
     pub lock: ObjectLock,
-    /// When a lifecycle rule lets it expire.
+    /// When a lifecycle rule will expire the object.
     pub expiration: Option<LifecycleNotice>,
-    /// Whether all regions have it that are to get it.
+    /// Whether the object has reached all its replication destinations.
     pub replication: Option<ReplicationStatus>,
-    /// In a store of several regions, those that have all its bytes.
+    /// In a store with several regions, the regions that have all of the object's data.
     pub durable_in: Vec<String>,
-    /// In a store of several regions, the one that the first bytes of the body were read from.
+    /// In a store with several regions, the region from which the body's first bytes were read.
     pub served_from: Option<String>,
 }
 
-/// Whether an object is in all regions and buckets that are to get it.
+/// Whether an object has reached all its destination regions and buckets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicationStatus {
-    /// One lacks some of its bytes.
+    /// A destination still lacks some of the object's data.
     Pending,
-    /// All have them.
+    /// All destinations have the object.
     Completed,
-    /// Some were lost with a region, or a link has set it aside.
+    /// Some of the data was lost with a region, or replication over a link has set the object
+    /// aside.
     Failed,
-    /// It arrived over a link.
+    /// The object is a replica that arrived over a link.
     Replica,
 }
 
 impl ReplicationStatus {
-    /// Its name.
+    /// Returns the status as written in the header.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -187,27 +190,28 @@ impl ReplicationStatus {
     }
 }
 
-/// HeadObject's answer.
+/// The response to HeadObject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeadObjectOutput {
     /// The object.
     pub head: ObjectHead,
-    /// The bytes that a GET would send; `Some` makes it 206 with Content-Range.
+    /// The range that a GET would send. If set, the response is 206 with Content-Range.
     pub range: Option<Range<u64>>,
 }
 
-/// GetObject's answer.
+/// The response to GetObject.
 pub struct GetObjectOutput {
     /// The object.
     pub head: ObjectHead,
-    /// The bytes that the body holds if they are not all: 206 with Content-Range.
+    /// The range in the body. If set, the response is 206 with Content-Range.
     pub range: Option<Range<u64>>,
-    /// Exactly the bytes of `range`, or all. An `Err` in it cuts the connection: the status is out.
+    /// Exactly the bytes of `range`, or the whole object. An `Err` aborts the connection, because
+    /// the status has already been sent.
     pub body: ByteStream,
 }
 
 impl GetObjectOutput {
-    /// How many bytes the body has.
+    /// Returns the length of the body in bytes.
     #[must_use]
     pub fn body_len(&self) -> u64 {
         let range = self.range.as_ref();
@@ -231,18 +235,19 @@ pub struct DeleteObjectInput {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// A version, for good; or the current one, over which a versioned bucket lays a marker.
+    /// The version to delete permanently. `None` deletes the current object, which in a versioned
+    /// bucket adds a delete marker.
     pub version_id: Option<VersionId>,
-    /// Decided by the store, in the transaction that deletes.
+    /// The condition, which the store evaluates in the deleting transaction.
     pub condition: WriteCondition,
-    /// Whether governance is to be bypassed.
+    /// Whether to bypass governance retention.
     pub bypass: GovernanceBypass,
 }
 
-/// DeleteObject's answer: 204, for a key that isn't there too.
+/// The response to DeleteObject: 204, even if the key does not exist.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeleteObjectOutput {
-    /// The version that was deleted, or the marker that was laid.
+    /// The version that was deleted, or the delete marker that was created.
     pub version_id: Option<VersionId>,
     /// Whether that version is (or was) a delete marker.
     pub delete_marker: bool,
@@ -253,86 +258,87 @@ pub struct DeleteObjectOutput {
 pub struct DeleteObjectsInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// What to delete, in this order.
+    /// The objects to delete, in order.
     pub objects: Vec<ObjectToDelete>,
-    /// Whether the answer shall name the failures only. The edge drops the rest.
+    /// Whether the response lists only failures. The protocol layer drops the other results.
     pub quiet: bool,
-    /// Whether governance is to be bypassed.
+    /// Whether to bypass governance retention.
     pub bypass: GovernanceBypass,
 }
 
 impl DeleteObjectsInput {
-    /// The most objects of one request.
+    /// Maximum number of objects per request.
     pub const MAX_OBJECTS: usize = 1000;
 }
 
-/// One object of DeleteObjects. A version that the store never gave out is an error of its own in the
-/// answer, and spoils none of the others.
+/// One object of DeleteObjects. An invalid version id causes an error entry for this object only,
+/// and does not affect the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectToDelete {
     /// The key.
     pub key: ObjectKey,
-    /// A version, or the current one.
+    /// The version, or `None` for the current one.
     pub version_id: Option<VersionId>,
-    /// `ETag`, if it was given.
+    /// The condition from the `ETag` element, if given.
     pub condition: WriteCondition,
 }
 
-/// DeleteObjects' answer: one entry for each object, in the order asked.
+/// The response to DeleteObjects: one entry for each object, in request order.
 #[derive(Debug, Clone, Default)]
 pub struct DeleteObjectsOutput {
-    /// What became of each.
+    /// The result for each object.
     pub results: Vec<DeleteResult>,
 }
 
-/// What became of one object of DeleteObjects.
+/// The result for one object of DeleteObjects.
 #[derive(Debug, Clone)]
 pub struct DeleteResult {
-    /// Its key.
+    /// The key.
     pub key: ObjectKey,
-    /// The version that was asked for.
+    /// The requested version.
     pub version_id: Option<VersionId>,
-    /// What was done, or why not.
+    /// The result of the delete, or its error.
     pub outcome: Result<DeleteObjectOutput, S3Error>,
 }
 
-/// Where a copy comes from.
+/// The source of a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopySource {
     /// The bucket.
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// A version, or the current one.
+    /// The version, or `None` for the current one.
     pub version_id: Option<VersionId>,
 }
 
 /// CopyObject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyObjectInput {
-    /// Where from.
+    /// The source object.
     pub source: CopySource,
-    /// On the source; [`ReadConditions::check_copy_source`] gives the answer.
+    /// The conditions on the source, evaluated by [`ReadConditions::check_copy_source`].
     pub source_conditions: ReadConditions,
     /// The bucket to copy to.
     pub bucket: BucketName,
     /// The key to copy to.
     pub key: ObjectKey,
-    /// What the copy carries.
+    /// The copy's content headers and user metadata.
     pub metadata: MetadataDirective,
-    /// Which tags it carries.
+    /// The copy's tags.
     pub tagging: TaggingDirective,
-    /// Absent or `STANDARD`: the target bucket's policy.
+    /// The storage class. `None` or `STANDARD` selects the target bucket's storage policy.
     pub storage_class: Option<StorageClass>,
-    /// The algorithm that the copy's checksum shall have, if not the source's.
+    /// The copy's checksum algorithm. `None` keeps the source's.
     pub checksum_algorithm: Option<ChecksumAlgorithm>,
-    /// On the target; decided by the store, in the transaction that publishes.
+    /// The condition on the target, which the store evaluates in the transaction that publishes the
+    /// copy.
     pub condition: WriteCondition,
-    /// The key that the source was written with, if it was a customer's.
+    /// The source's customer key, if the source uses SSE-C.
     pub source_key: Option<CustomerKey>,
-    /// How the copy shall be encrypted.
+    /// The requested encryption of the copy.
     pub encryption: WriteEncryption,
-    /// What it is asked to be locked with.
+    /// The requested retention and legal hold.
     pub lock: ObjectLock,
     /// The ACL that the request asks for.
     pub acl: Option<AclRequest>,
@@ -341,7 +347,7 @@ pub struct CopyObjectInput {
 }
 
 impl CopyObjectInput {
-    /// Whether it copies an object onto itself and asks for no change.
+    /// Returns whether the request copies an object onto itself without any change.
     #[must_use]
     pub fn changes_nothing(&self) -> bool {
         self.source.bucket == self.bucket
@@ -355,30 +361,30 @@ impl CopyObjectInput {
     }
 }
 
-/// What a copy carries.
+/// Where a copy's content headers and user metadata come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MetadataDirective {
-    /// What the source carries.
+    /// They are copied from the source.
     Copy,
-    /// This; its tags do not count.
+    /// They are replaced by these attributes, whose tags are ignored.
     Replace(Box<ObjectAttributes>),
 }
 
-/// CopyObject's answer.
+/// The response to CopyObject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyObjectOutput {
-    /// The copy's tag.
+    /// The copy's ETag.
     pub etag: ETag,
     /// When the copy was made.
     pub last_modified: Timestamp,
-    /// The copy's version, where its bucket has versions.
+    /// The copy's version, if the target bucket is versioned.
     pub version_id: Option<VersionId>,
-    /// The version that was copied, where its bucket has versions.
+    /// The version that was copied, if the source bucket is versioned.
     pub source_version_id: Option<VersionId>,
     /// The copy's checksum.
     pub checksum: Option<ObjectChecksum>,
-    /// How it was encrypted.
+    /// The copy's encryption.
     pub encryption: Option<AppliedEncryption>,
-    /// When a lifecycle rule removes it.
+    /// When a lifecycle rule will expire the copy.
     pub expiration: Option<LifecycleNotice>,
 }

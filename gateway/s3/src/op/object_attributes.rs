@@ -1,4 +1,4 @@
-//! GetObjectAttributes: what is known of an object, without its bytes.
+//! GetObjectAttributes, which returns an object's metadata without its content.
 
 use holdfast_model::timestamp::Timestamp;
 use holdfast_sealing::CustomerKey;
@@ -8,23 +8,23 @@ use super::checksum::{Checksum, ObjectChecksum};
 use super::condition::ETag;
 use crate::name::{BucketName, ObjectKey, PartNumber, VersionId};
 
-/// What GetObjectAttributes may be asked for.
+/// An attribute that GetObjectAttributes can return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ObjectAttribute {
-    /// Its tag.
+    /// The ETag.
     ETag,
-    /// Its checksum.
+    /// The checksum.
     Checksum,
-    /// The parts it was made of.
+    /// The parts of a multipart object.
     ObjectParts,
-    /// Its storage class.
+    /// The storage class.
     StorageClass,
-    /// Its length.
+    /// The length.
     ObjectSize,
 }
 
 impl ObjectAttribute {
-    /// Reads a name as `x-amz-object-attributes` has it.
+    /// Parses a name from `x-amz-object-attributes`.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
@@ -45,51 +45,51 @@ pub struct GetObjectAttributesInput {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// A version, or the current one.
+    /// The version, or `None` for the current one.
     pub version_id: Option<VersionId>,
-    /// What is asked for: at least one thing.
+    /// The requested attributes. Never empty.
     pub wanted: Vec<ObjectAttribute>,
-    /// At most so many parts: 0 to 1000.
+    /// Maximum number of parts, from 0 to 1000.
     pub max_parts: u32,
-    /// Only parts of a higher number; 0: from the first.
+    /// Lists only parts with a higher number. 0 lists from the first part.
     pub part_number_marker: u32,
-    /// The key that the object was written with, if it was a customer's.
+    /// The object's customer key, if it uses SSE-C.
     pub customer_key: Option<CustomerKey>,
 }
 
 impl GetObjectAttributesInput {
-    /// Whether it asks for this.
+    /// Returns whether the attribute was requested.
     #[must_use]
     pub fn wants(&self, attribute: ObjectAttribute) -> bool {
         self.wanted.contains(&attribute)
     }
 }
 
-/// GetObjectAttributes' answer. The edge shows what was asked for.
+/// The response to GetObjectAttributes. The protocol layer sends only the requested attributes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetObjectAttributesOutput {
-    /// Its version, where the bucket has versions.
+    /// The version, if the bucket is versioned.
     pub version_id: Option<VersionId>,
-    /// When it was written.
+    /// The modification time.
     pub last_modified: Timestamp,
-    /// Its tag.
+    /// The ETag.
     pub etag: ETag,
-    /// Its checksum.
+    /// The checksum.
     pub checksum: Option<ObjectChecksum>,
-    /// Its storage class.
+    /// The storage class.
     pub storage_class: StorageClass,
-    /// Its length in bytes.
+    /// The length in bytes.
     pub object_len: u64,
-    /// The parts it was made of, if they were asked for and it was made of parts.
+    /// The parts, if they were requested and this is a multipart object.
     pub parts: Option<ObjectPartsPage>,
 }
 
 /// A page of an object's parts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObjectPartsPage {
-    /// How many parts the object has.
+    /// The object's total number of parts.
     pub total: u32,
-    /// Those of the page, by number.
+    /// The parts of this page, sorted by number.
     pub parts: Vec<ObjectPartEntry>,
     /// The page's last part, if more follow.
     pub next_part_number_marker: Option<u32>,
@@ -98,10 +98,10 @@ pub struct ObjectPartsPage {
 /// One part of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectPartEntry {
-    /// Its number.
+    /// The part number.
     pub part_number: PartNumber,
-    /// Its length in bytes.
+    /// The length in bytes.
     pub size: u64,
-    /// Its checksum.
+    /// The checksum.
     pub checksum: Option<Checksum>,
 }

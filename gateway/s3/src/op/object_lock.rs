@@ -1,4 +1,5 @@
-//! Object lock: what keeps a version from being removed, as a client says it and is told it.
+//! Object lock in requests and responses: the retention and legal hold that protect a version from
+//! deletion.
 
 use holdfast_model::timestamp::Timestamp;
 
@@ -7,14 +8,14 @@ use crate::name::{BucketName, ObjectKey, VersionId};
 /// How strict a retention is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetentionMode {
-    /// Whoever may bypass it can shorten it or remove the version.
+    /// A caller with the bypass permission can shorten the retention or delete the version.
     Governance,
-    /// It can only be made longer.
+    /// The retention can only be extended.
     Compliance,
 }
 
 impl RetentionMode {
-    /// AWS's name.
+    /// Returns AWS's name for the mode.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -23,7 +24,7 @@ impl RetentionMode {
         }
     }
 
-    /// From AWS's name.
+    /// Looks up a mode by AWS's name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Governance, Self::Compliance]
@@ -32,26 +33,26 @@ impl RetentionMode {
     }
 }
 
-/// Keeps a version until a time.
+/// Protects a version from deletion until a given time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// How strictly.
+    /// The retention mode.
     pub mode: RetentionMode,
-    /// Until when.
+    /// The end of the retention.
     pub until: Timestamp,
 }
 
-/// Whether a version is kept until somebody says otherwise.
+/// A legal hold, which protects a version until it is explicitly removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LegalHold {
-    /// It is.
+    /// The version is held.
     On,
-    /// It is not.
+    /// The version is not held.
     Off,
 }
 
 impl LegalHold {
-    /// AWS's name.
+    /// Returns AWS's name for the status.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -60,7 +61,7 @@ impl LegalHold {
         }
     }
 
-    /// From AWS's name.
+    /// Looks up a status by AWS's name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::On, Self::Off]
@@ -69,62 +70,63 @@ impl LegalHold {
     }
 }
 
-/// What locks a version, or is asked to lock a new one.
+/// The lock of an existing version, or the lock requested for a new one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ObjectLock {
-    /// Its retention.
+    /// The retention.
     pub retention: Option<Retention>,
-    /// Its legal hold, if one was ever spoken of.
+    /// The legal hold, if one was ever set.
     pub legal_hold: Option<LegalHold>,
 }
 
 impl ObjectLock {
-    /// Whether nothing is said.
+    /// Returns whether neither a retention nor a legal hold is set.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.retention.is_none() && self.legal_hold.is_none()
     }
 }
 
-/// Whether a request asks to go past governance (`x-amz-bypass-governance-retention: true`).
+/// Whether a request asks to bypass governance retention
+/// (`x-amz-bypass-governance-retention: true`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum GovernanceBypass {
-    /// It does.
+    /// The bypass is requested.
     Asked,
-    /// It does not.
+    /// The bypass is not requested.
     #[default]
     NotAsked,
 }
 
-/// For how long new versions are kept.
+/// The retention period of new versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetentionPeriod {
-    /// So many days.
+    /// A number of days.
     Days(u32),
-    /// So many years.
+    /// A number of years.
     Years(u32),
 }
 
 impl RetentionPeriod {
-    /// The most days: AWS's.
+    /// Maximum number of days, as at AWS.
     pub const MAX_DAYS: u32 = 36_500;
-    /// The most years: AWS's.
+    /// Maximum number of years, as at AWS.
     pub const MAX_YEARS: u32 = 100;
 }
 
-/// What a bucket gives to new versions that ask for no retention themselves.
+/// The retention that a bucket applies to new versions whose request specifies none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DefaultRetention {
-    /// How strictly.
+    /// The retention mode.
     pub mode: RetentionMode,
-    /// For how long.
+    /// The retention period.
     pub period: RetentionPeriod,
 }
 
-/// A bucket's object lock, which is on.
+/// The configuration of a bucket that has object lock enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObjectLockConfiguration {
-    /// What new versions get.
+    /// The default retention of new versions.
     pub default: Option<DefaultRetention>,
 }
 
@@ -133,7 +135,7 @@ pub struct ObjectLockConfiguration {
 pub struct PutObjectLockConfigurationInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// Its object lock from now on.
+    /// The new configuration.
     pub configuration: ObjectLockConfiguration,
 }
 
@@ -144,26 +146,26 @@ pub struct ObjectLockInput {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// A version, or the current one.
+    /// The version, or `None` for the current one.
     pub version_id: Option<VersionId>,
 }
 
 /// PutObjectRetention.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutObjectRetentionInput {
-    /// Which version.
+    /// The version to change.
     pub object: ObjectLockInput,
-    /// Its retention from now on; `None`: none.
+    /// The new retention. `None` removes it.
     pub retention: Option<Retention>,
-    /// Whether governance is to be bypassed.
+    /// Whether to bypass governance retention.
     pub bypass: GovernanceBypass,
 }
 
 /// PutObjectLegalHold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutObjectLegalHoldInput {
-    /// Which version.
+    /// The version to change.
     pub object: ObjectLockInput,
-    /// Its legal hold from now on.
+    /// The new legal hold status.
     pub hold: LegalHold,
 }

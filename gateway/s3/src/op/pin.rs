@@ -1,4 +1,4 @@
-//! Pins, an extension of S3: prefixes that are kept in a region.
+//! Pins, an extension of S3. A pin keeps the objects of a prefix cached in a region.
 
 pub use holdfast_model::regions::PinStatus;
 
@@ -24,6 +24,6 @@ pub struct PinInput {
 pub struct Pins {
     /// The region of the responding gateway.
     pub here: String,
-    /// The pins, by prefix, region and name.
+    /// The pins, sorted by prefix, region and name.
     pub pins: Vec<PinStatus>,
 }

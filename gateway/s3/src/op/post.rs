@@ -1,25 +1,25 @@
-//! PostObject: a PutObject whose every word came in a form.
+//! PostObject: an upload whose parameters all come from an HTML form.
 
 use super::object::PutObjectInput;
 
-/// What a form's sender is told in the end.
+/// The response to a successful form upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SuccessAction {
-    /// 303 to this page, which is told bucket, key and tag.
+    /// A 303 redirect to this URL, with the bucket, key and ETag appended.
     Redirect(String),
-    /// 200 without a document.
+    /// 200 without a body.
     Ok,
-    /// 201 with one.
+    /// 201 with an XML document.
     Created,
     /// 204.
     NoContent,
 }
 
-/// PostObject. The file comes beside it.
+/// PostObject. The file is passed separately.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PostObjectInput {
-    /// What is put.
+    /// The equivalent PutObject.
     pub put: PutObjectInput,
-    /// What is answered.
+    /// The response to send on success.
     pub success: SuccessAction,
 }

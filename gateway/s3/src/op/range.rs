@@ -1,8 +1,8 @@
-//! `Range: bytes=`, parsed and resolved against an object's length.
+//! Parses `Range: bytes=` and resolves it against an object's length.
 //!
-//! As AWS does it: what is no valid single range of bytes (another unit, several ranges, `b-a` with
-//! `b > a`) is ignored and the whole object is sent; a valid range that holds no byte of the object
-//! is 416.
+//! As at AWS, a header that is not a single valid byte range (another unit, several ranges, `b-a`
+//! with `b > a`) is ignored, and the whole object is sent. A valid range that contains no byte of
+//! the object fails with 416.
 
 use std::ops::Range;
 
@@ -25,13 +25,13 @@ pub enum ByteRange {
     },
     /// `bytes=-len`: the last `len` bytes.
     Last {
-        /// How many; more than there are means all.
+        /// The number of bytes. If it exceeds the object's length, the whole object is sent.
         len: u64,
     },
 }
 
 impl ByteRange {
-    /// Reads the header's value. `None`: to be ignored.
+    /// Parses the header's value. Returns `None` if the header must be ignored.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (unit, spec) = text.trim().split_once('=')?;
@@ -52,10 +52,10 @@ impl ByteRange {
         }
     }
 
-    /// The bytes of an object of `object_len` bytes that it names: never empty.
+    /// Returns the selected bytes of an object of `object_len` bytes. The range is never empty.
     ///
     /// # Errors
-    /// `InvalidRange` with `Content-Range: bytes */object_len` if it names none.
+    /// `InvalidRange` with `Content-Range: bytes */object_len` if no byte is selected.
     pub fn resolve(self, object_len: u64) -> Result<Range<u64>, S3Error> {
         let range = match self {
             Self::FromTo { first, last } => first..last.saturating_add(1).min(object_len),
@@ -68,7 +68,7 @@ impl ByteRange {
         Ok(range)
     }
 
-    /// As the client would write it.
+    /// Formats the range as a header value.
     #[must_use]
     pub fn text(self) -> String {
         match self {
@@ -79,7 +79,8 @@ impl ByteRange {
     }
 }
 
-/// Digits only: `parse` alone would take a `+`. A number past `u64` lies past every object's end.
+/// Parses digits only, because `parse` alone would accept a `+`. A number beyond `u64` saturates,
+/// since it is past every object's end.
 fn number(text: &str) -> Option<u64> {
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     digits.then(|| text.parse().unwrap_or(u64::MAX))

@@ -1,4 +1,5 @@
-//! Replication rules of a bucket. A destination is the bucket itself in a region, or another bucket.
+//! A bucket's replication rules. A destination is either the same bucket in another region, or
+//! another bucket.
 
 use std::collections::BTreeMap;
 
@@ -11,29 +12,29 @@ use crate::name::BucketName;
 pub struct PutBucketReplicationInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// The enabled rules that name a region, the highest priority first.
+    /// The enabled rules that name a region, highest priority first.
     pub rules: Vec<ReplicationRule>,
-    /// Those that name another bucket, by destination.
+    /// The enabled rules that name another bucket, grouped by destination.
     pub routes: Vec<RoutePlan>,
     /// The whole configuration.
     pub document: ReplicationDocument,
 }
 
-/// A checked configuration as XML. It keeps the elements that change nothing here, because tools such as Terraform
-/// compare what they read with what they wrote.
+/// A validated configuration as XML. It includes elements that have no effect in Holdfast, because
+/// tools such as Terraform compare what they read with what they wrote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicationDocument(pub String);
 
-/// What an enabled rule asks for.
+/// An enabled rule that replicates to a region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicationRule {
-    /// The region that gets the bytes; it may not exist.
+    /// The destination region, which is not yet known to exist.
     pub region: String,
-    /// Keys that begin with this.
+    /// The prefix that keys must have.
     pub prefix: String,
-    /// Objects that have all these tags.
+    /// The tags that objects must all have.
     pub tags: BTreeMap<String, String>,
-    /// `ReplicationTime`, where it is enabled.
+    /// The minutes of `ReplicationTime`, if it is enabled.
     pub minutes: Option<u32>,
     /// Whether objects from before the rule are copied too.
     pub existing_objects: bool,

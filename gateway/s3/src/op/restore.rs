@@ -9,6 +9,6 @@ pub struct RestoreObjectInput {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// The version; `None`: the current one.
+    /// The version, or `None` for the current one.
     pub version_id: Option<VersionId>,
 }

@@ -30,7 +30,7 @@ pub struct CreateSnapshotOutput {
 pub struct ListSnapshotsInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// The most snapshots of the page: 1 to 1,000.
+    /// Maximum number of snapshots per page, from 1 to 1,000.
     pub max_keys: u32,
     /// Where the previous page ended.
     pub continuation: Option<ListPosition>,
@@ -39,7 +39,7 @@ pub struct ListSnapshotsInput {
 /// A page of snapshots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListSnapshotsOutput {
-    /// The newest first.
+    /// The snapshots, newest first.
     pub snapshots: Vec<Snapshot>,
     /// Where the next page begins, if there is one.
     pub next: Option<ListPosition>,
@@ -52,9 +52,9 @@ pub struct ListChangesInput {
     pub bucket: BucketName,
     /// `None` starts at the oldest change of the feed.
     pub after: Option<FeedCursor>,
-    /// The most changes of the page: 1 to 1,000.
+    /// Maximum number of changes per page, from 1 to 1,000.
     pub max_keys: u32,
-    /// How keys are written.
+    /// The encoding of keys in the response.
     pub encoding: Encoding,
 }
 

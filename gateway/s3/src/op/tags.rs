@@ -1,13 +1,13 @@
-//! Tags: names and values that a client gives to an object or a bucket.
+//! Tags: key-value pairs that a client sets on an object or a bucket.
 //!
-//! The limits are AWS's, counted in characters. A set is kept in the order of its keys.
+//! The limits are AWS's, and lengths are counted in characters. A set is sorted by key.
 
 use std::collections::BTreeMap;
 
 use crate::error::{ErrorCode, S3Error};
 use crate::name::{BucketName, ObjectKey, VersionId};
 
-/// What a set of tags is given to.
+/// The kind of resource that a tag set belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tagged {
     /// An object: at most 10 tags.
@@ -21,20 +21,20 @@ pub enum Tagged {
 pub struct TagSet(BTreeMap<String, String>);
 
 impl TagSet {
-    /// The most tags of an object.
+    /// Maximum number of tags on an object.
     pub const MAX_OF_OBJECT: usize = 10;
-    /// The most tags of a bucket.
+    /// Maximum number of tags on a bucket.
     pub const MAX_OF_BUCKET: usize = 50;
-    /// The longest key, in characters.
+    /// Maximum length of a key in characters.
     pub const MAX_KEY_CHARS: usize = 128;
-    /// The longest value, in characters.
+    /// Maximum length of a value in characters.
     pub const MAX_VALUE_CHARS: usize = 256;
 
-    /// Takes keys and values.
+    /// Validates keys and values.
     ///
     /// # Errors
-    /// `InvalidTag` for a key or value that is too long or has a character that is not allowed, for
-    /// a key given twice, and for keys that are AWS's own; `BadRequest` for too many.
+    /// `InvalidTag` for a key or value that is too long or has a forbidden character, for a
+    /// duplicate key, and for keys with the reserved prefix `aws:`. `BadRequest` for too many tags.
     pub fn new(
         pairs: impl IntoIterator<Item = (String, String)>,
         of: Tagged,
@@ -60,23 +60,24 @@ impl TagSet {
         Ok(Self(tags))
     }
 
-    /// The tags of an existing object, here or in another store. The limits apply only to clients' requests.
+    /// Creates the tags of an existing object, from this or another store. The limits apply only to
+    /// clients' requests.
     pub fn unchecked(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         Self(pairs.into_iter().collect())
     }
 
-    /// Keys and values, in the order of keys.
+    /// Iterates over the keys and values, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(key, value)| (&**key, &**value))
     }
 
-    /// How many there are.
+    /// Returns the number of tags.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no tags.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -103,20 +104,20 @@ fn check(key: &str, value: &str) -> Result<(), S3Error> {
     Ok(())
 }
 
-/// Letters, digits and spaces of any script, and `+ - = . _ : / @`.
+/// Allows letters, digits and spaces of any script, and `+ - = . _ : / @`.
 fn is_allowed(character: char) -> bool {
     character.is_alphanumeric()
         || (character.is_whitespace() && !character.is_control())
         || "+-=._:/@".contains(character)
 }
 
-/// What a copy's tags are.
+/// Where a copy's tags come from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum TaggingDirective {
-    /// The source's.
+    /// They are copied from the source.
     #[default]
     Copy,
-    /// These.
+    /// They are replaced by these tags.
     Replace(TagSet),
 }
 
@@ -127,7 +128,7 @@ pub struct ObjectTaggingInput {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// A version, or the current one.
+    /// The version, or `None` for the current one.
     pub version_id: Option<VersionId>,
 }
 
@@ -136,16 +137,16 @@ pub struct ObjectTaggingInput {
 pub struct PutObjectTaggingInput {
     /// The object.
     pub object: ObjectTaggingInput,
-    /// All its tags from now on.
+    /// The tags that replace the object's current tags.
     pub tags: TagSet,
 }
 
-/// What GetObjectTagging, PutObjectTagging and DeleteObjectTagging answer.
+/// The response to GetObjectTagging, PutObjectTagging and DeleteObjectTagging.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectTaggingOutput {
-    /// The version, where the bucket has versions.
+    /// The version, if the bucket is versioned.
     pub version_id: Option<VersionId>,
-    /// Its tags now.
+    /// The version's tags after the operation.
     pub tags: TagSet,
 }
 
@@ -154,7 +155,7 @@ pub struct ObjectTaggingOutput {
 pub struct PutBucketTaggingInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// All its tags from now on.
+    /// The tags that replace the bucket's current tags.
     pub tags: TagSet,
 }
 

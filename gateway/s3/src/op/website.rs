@@ -14,7 +14,7 @@ pub struct PutBucketWebsiteInput {
     pub configuration: WebsiteConfiguration,
 }
 
-/// What the website endpoint does with the requests for a bucket.
+/// How the website endpoint handles requests for a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WebsiteConfiguration {
@@ -22,7 +22,7 @@ pub enum WebsiteConfiguration {
     RedirectAll {
         /// The other host.
         host: String,
-        /// `None`: that of the request.
+        /// The scheme of the redirect. `None` keeps the request's.
         protocol: Option<RedirectProtocol>,
     },
     /// Serves the bucket's objects.
@@ -32,7 +32,7 @@ pub enum WebsiteConfiguration {
 impl WebsiteConfiguration {
     /// The size limit of the XML document, as at AWS.
     pub const MAX_DOCUMENT_LEN: usize = 128 * 1024;
-    /// The most routing rules, as at AWS.
+    /// Maximum number of routing rules, as at AWS.
     pub const MAX_RULES: usize = 50;
 }
 
@@ -54,13 +54,13 @@ pub struct RoutingRule {
     pub key_prefix: Option<String>,
     /// Condition: reading the object fails with this status.
     pub error_status: Option<u16>,
-    /// `None`: that of the request.
+    /// The scheme of the redirect. `None` keeps the request's.
     pub protocol: Option<RedirectProtocol>,
-    /// `None`: that of the request.
+    /// The host of the redirect. `None` keeps the request's.
     pub host: Option<String>,
-    /// `None`: the key stays.
+    /// The change to the key. `None` keeps the key.
     pub replace: Option<KeyReplacement>,
-    /// `None`: 301.
+    /// The status of the redirect. `None` means 301.
     pub status: Option<u16>,
 }
 
@@ -85,7 +85,7 @@ pub enum RedirectProtocol {
 }
 
 impl RedirectProtocol {
-    /// The name in documents and URLs.
+    /// Returns the name used in documents and URLs.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

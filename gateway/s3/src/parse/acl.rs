@@ -1,4 +1,4 @@
-//! ACLs and object ownership in request headers, and the operations on ACLs.
+//! Parses ACLs and object ownership in request headers, and the operations on ACLs.
 
 use holdfast_identity::{CannedAcl, ObjectOwnership, Permission};
 use http::HeaderName;
@@ -48,7 +48,7 @@ impl FromRequest for PutObjectAclInput {
     }
 }
 
-/// The ACL is either in the headers or in the document.
+/// Parses the new ACL, which must be either in the headers or in the document.
 fn update(headers: &Headers, document: &[u8]) -> Result<AclUpdate, S3Error> {
     match (of_headers(headers)?, document.trim_ascii().is_empty()) {
         (Some(acl), true) => Ok(AclUpdate {
@@ -65,7 +65,7 @@ fn update(headers: &Headers, document: &[u8]) -> Result<AclUpdate, S3Error> {
     }
 }
 
-/// The ACL in `x-amz-acl` or `x-amz-grant-*`. Empty headers count as absent.
+/// Parses the ACL in `x-amz-acl` or `x-amz-grant-*`. Empty headers count as absent.
 pub(super) fn of_headers(headers: &Headers) -> Result<Option<AclRequest>, S3Error> {
     let canned = value(headers, &header::ACL, CannedAcl::parse)?;
     let grants = grants(headers)?;
@@ -78,13 +78,13 @@ pub(super) fn of_headers(headers: &Headers) -> Result<Option<AclRequest>, S3Erro
     }
 }
 
-/// `x-amz-object-ownership`.
+/// Parses `x-amz-object-ownership`.
 pub(super) fn ownership(headers: &Headers) -> Result<Option<ObjectOwnership>, S3Error> {
     value(headers, &header::OBJECT_OWNERSHIP, ObjectOwnership::parse)
 }
 
-/// Refuses an ACL or ownership that the operation would drop silently. Values that ask for nothing
-/// pass, because some clients send them with every request.
+/// Rejects an ACL or ownership header that the operation would silently ignore. Values without any
+/// effect are accepted, because some clients send them with every request.
 pub(super) fn refuse_unused_headers(kind: OperationKind, headers: &Headers) -> Result<(), S3Error> {
     if kind != OperationKind::CreateBucket
         && let Some(ownership) = ownership(headers)?
@@ -162,7 +162,8 @@ fn grants(headers: &Headers) -> Result<Vec<RequestedGrant>, S3Error> {
     Ok(grants)
 }
 
-/// Parses the value of a grant header, such as `id="1f2e", uri=http://...`. `None` if it is malformed.
+/// Parses the value of a grant header, such as `id="1f2e", uri=http://...`. Returns `None` if it is
+/// malformed.
 #[must_use]
 pub fn grantees(text: &str) -> Option<Vec<RequestedGrantee>> {
     let items = text.split(',').filter(|item| !item.trim().is_empty());

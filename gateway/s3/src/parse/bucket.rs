@@ -1,4 +1,4 @@
-//! Operations on buckets.
+//! Parses the operations on buckets.
 
 use super::{BodyUse, FromRequest, Request, acl};
 use crate::encode;
@@ -10,7 +10,7 @@ use crate::op::{
 };
 use crate::xml::request::{create_bucket_configuration, versioning_configuration};
 
-/// The most buckets of one page: AWS's.
+/// Maximum number of buckets per page, as at AWS.
 const MAX_BUCKETS: u32 = 10_000;
 
 impl FromRequest for ListBucketsInput {

@@ -1,4 +1,4 @@
-//! What a head claims about its body: Content-MD5 and the flexible checksums.
+//! Parses the digests that headers declare for a body: Content-MD5 and the flexible checksums.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use crate::head::Headers;
 use crate::header;
 use crate::op::{BodyClaims, Checksum, ChecksumAlgorithm, ChecksumClaim, OperationKind};
 
-/// Reads the claims, which the body's reader verifies.
+/// Parses the declared digests, which the body's reader later verifies.
 ///
 /// # Errors
 /// `InvalidDigest`, `InvalidRequest`.
@@ -19,8 +19,8 @@ pub fn body_claims(headers: &Headers) -> Result<BodyClaims, S3Error> {
     })
 }
 
-/// What the head claims about a body that is a document. A Complete's `x-amz-checksum-*` is that of
-/// the object to be, not of the list of its parts.
+/// Parses the digests declared for a body that is a document. In CompleteMultipartUpload,
+/// `x-amz-checksum-*` refers to the assembled object and not to the list of parts.
 ///
 /// # Errors
 /// As [`body_claims`].
@@ -74,7 +74,7 @@ fn checksum_claim(headers: &Headers) -> Result<ChecksumClaim, S3Error> {
     }
 }
 
-/// The one checksum that is in a header.
+/// Returns the checksum given in a header. More than one is an error.
 fn value(headers: &Headers) -> Result<Option<Checksum>, S3Error> {
     let mut found = None;
     for algorithm in ChecksumAlgorithm::ALL {
@@ -87,7 +87,8 @@ fn value(headers: &Headers) -> Result<Option<Checksum>, S3Error> {
     Ok(found)
 }
 
-/// The one checksum that is announced for the trailer. Its signature may be announced too.
+/// Returns the algorithm of the checksum announced for the trailer. The trailer's signature may be
+/// announced too.
 fn trailer(headers: &Headers) -> Result<Option<ChecksumAlgorithm>, S3Error> {
     let Some(names) = headers.joined(&header::TRAILER)? else {
         return Ok(None);
@@ -108,7 +109,7 @@ fn trailer(headers: &Headers) -> Result<Option<ChecksumAlgorithm>, S3Error> {
     Ok(found)
 }
 
-/// The algorithm that the client names, and in which header.
+/// Returns the algorithm that the client names, and the header that names it.
 fn named_algorithm(
     headers: &Headers,
 ) -> Result<Option<(&'static str, ChecksumAlgorithm)>, S3Error> {
@@ -129,7 +130,7 @@ fn named_algorithm(
     Ok(None)
 }
 
-/// The algorithm of this name.
+/// Looks up an algorithm by name.
 pub(super) fn algorithm(header: &str, text: &str) -> Result<ChecksumAlgorithm, S3Error> {
     ChecksumAlgorithm::from_name(text).ok_or_else(|| {
         let all = ChecksumAlgorithm::ALL.map(ChecksumAlgorithm::as_str).join(", ");

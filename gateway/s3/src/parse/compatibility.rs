@@ -1,9 +1,10 @@
-//! `docs/s3-compat.md` says of each query parameter and header what becomes of it, operation by
-//! operation: here each is tried on each, and nothing of AWS's may be missing.
+//! Tests `docs/s3-compat.md`, which states how each operation handles each query parameter and
+//! header.
 //!
-//! `model.txt` has a line for every parameter, request header and answer's header of AWS's model of
-//! S3 (2006-03-01) with the built operations that have it there: `kind name operation operation ...`.
-//! What a page's row says is compared with what a request is without the parameter and with it.
+//! `model.txt` has a line for every parameter, request header and response header in AWS's model of
+//! S3 (2006-03-01), with the implemented operations that have it:
+//! `kind name operation operation ...`. Every such name must be on the page. Each operation is
+//! parsed with and without each name, and the difference is compared with the page's row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,8 @@ use crate::route::{Entry, Level, OPERATIONS, Verb, WORDS};
 
 const MODEL: &str = include_str!("compatibility/model.txt");
 
-/// What became of a request: the operation with all that was read, and what is claimed of its body.
+/// The result of parsing a request: the operation with its input, and the digests declared for its
+/// body.
 type Outcome = Result<(Operation, Option<String>), S3Error>;
 
 struct Asked {
@@ -24,7 +26,8 @@ struct Asked {
     headers: Vec<(&'static str, &'static str)>,
 }
 
-/// Every built operation as a client asks for it. A form's fields count as PutObject's headers.
+/// Returns a minimal request for every implemented operation. PostObject is skipped, because a
+/// form's fields count as PutObject's headers.
 fn operations() -> Vec<Asked> {
     let built = OPERATIONS
         .iter()
@@ -57,13 +60,13 @@ fn base_query(entry: &'static Entry) -> Vec<(&'static str, &'static str)> {
         .map(|word| (*word, value(*word)))
         .collect();
     if ["ListMultipartUploads", "ListObjectVersions"].contains(&entry.name) {
-        // Without it the other marker means nothing.
+        // The second marker is ignored without this one.
         query.push(("key-marker", "k"));
     }
     query
 }
 
-/// Without them it is refused, or they decide whether others are looked at.
+/// Returns the headers that the operation requires, or that enable other headers.
 fn base_headers(kind: OperationKind) -> Vec<(&'static str, &'static str)> {
     match kind {
         OperationKind::CopyObject => vec![
@@ -198,7 +201,7 @@ impl Asked {
     }
 }
 
-/// What a parameter did to a request, in the page's words.
+/// Classifies the effect of a parameter, in the terms that the page uses.
 fn status(without: &Outcome, with: &Outcome) -> &'static str {
     match (without, with) {
         (_, Err(error)) if error.code() == ErrorCode::NotImplemented => "501",
@@ -208,7 +211,7 @@ fn status(without: &Outcome, with: &Outcome) -> &'static str {
     }
 }
 
-/// A value that asks for something: what is read makes a difference by it.
+/// Returns a non-default value, so that the parsed request differs if the parameter is read.
 fn sample_of_query(name: &str) -> &'static str {
     match name {
         "encoding-type" => "url",
@@ -260,7 +263,7 @@ fn sample_of_header(name: &str) -> &'static str {
     }
 }
 
-/// A row of the page's tables: names, where, what happens.
+/// A row of the page's tables: the names, the operations that it covers, and the status.
 struct Row {
     names: Vec<String>,
     place: String,
@@ -268,7 +271,7 @@ struct Row {
 }
 
 impl Row {
-    /// Whether the row says something of an operation.
+    /// Returns whether the row applies to an operation.
     fn is_about(&self, asked: &Asked) -> bool {
         match self.place.as_str() {
             "everywhere" => true,
@@ -282,7 +285,7 @@ impl Row {
     }
 }
 
-/// The rows of the tables below a heading.
+/// Returns the rows of the tables below a heading.
 fn rows(heading: &str) -> Vec<Row> {
     let path = "../../docs/s3-compat.md";
     let page = std::fs::read_to_string(path).unwrap();
@@ -305,7 +308,7 @@ fn rows(heading: &str) -> Vec<Row> {
         .collect()
 }
 
-/// name -> the operations that have it.
+/// Maps each name in AWS's model to the operations that have it.
 fn model(kind: &str) -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     let lines = MODEL.lines().filter_map(|line| line.strip_prefix(kind));
     lines
@@ -317,7 +320,8 @@ fn model(kind: &str) -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         .collect()
 }
 
-/// What the page says of `name` on an operation, and whether it says it of that operation.
+/// Returns the page's status for `name` on an operation, and whether a row covers that operation
+/// explicitly.
 fn says<'r>(rows: &'r [Row], name: &str, asked: &Asked) -> (&'r str, bool) {
     let about: Vec<&Row> = rows
         .iter()
@@ -327,7 +331,7 @@ fn says<'r>(rows: &'r [Row], name: &str, asked: &Asked) -> (&'r str, bool) {
                 .any(|known| known.eq_ignore_ascii_case(name))
         })
         .collect();
-    // The row that names the operation counts more than one for all that have a body.
+    // A row that names the operation takes precedence over one for all operations with a body.
     let named = about.iter().find(|row| row.names_it(asked));
     let own = named.or_else(|| about.iter().find(|row| row.is_about(asked)));
     if let Some(own) = own {
@@ -337,7 +341,7 @@ fn says<'r>(rows: &'r [Row], name: &str, asked: &Asked) -> (&'r str, bool) {
     (elsewhere.map_or("ignored", |row| &row.status), false)
 }
 
-/// Compares each name on each operation, and tells all that differs.
+/// Tests each name on each operation, and reports all differences from the page.
 fn compare(
     kind: &str,
     rows: &[Row],
@@ -361,7 +365,7 @@ fn compare(
                 .as_ref()
                 .is_ok_and(|(other, _)| other.kind() != asked.kind)
             {
-                // With it another operation is asked for, which has its own row.
+                // This name selects a different operation, which has its own row.
                 continue;
             }
             let (says, is_said) = says(rows, name, asked);
@@ -396,7 +400,7 @@ fn each_operation_is_understood_as_it_is_asked_for_here() {
         let found = asked.outcome(None, None);
         let kind = found.as_ref().map(|(operation, _)| operation.kind());
         assert_eq!(kind.ok(), Some(asked.kind), "{found:?}");
-        // What is no parameter of S3's is ignored where nothing can be lost by it.
+        // An unknown parameter is ignored on reads, where that can't lose data.
         let unknown = asked.outcome(Some(("unknown", "v")), None);
         match asked.entry.verb {
             Verb::Get | Verb::Head => assert_eq!(unknown.ok(), asked.outcome(None, None).ok()),
@@ -421,7 +425,7 @@ fn the_page_says_what_becomes_of_each_query_parameter() {
             headers: asked.headers.clone(),
         };
         let without = plain.outcome(None, None);
-        // One that the operation needs is given another value.
+        // If the operation already has this parameter, replace its value.
         plain.query.retain(|(own, _)| *own != name);
         let with = plain.outcome(Some((name, sample_of_query(name))), None);
         Some((without, with))

@@ -1,4 +1,4 @@
-//! The conditions of reads and writes.
+//! Parses the conditions of reads and writes.
 
 use holdfast_model::timestamp::Timestamp;
 use http::HeaderName;
@@ -9,29 +9,29 @@ use crate::head::Headers;
 use crate::header;
 use crate::op::{ETag, ETagCondition, IfRange, ReadConditions, WriteCondition};
 
-/// The most tags that one condition may list: a header has no room for many more.
+/// Maximum number of ETags in one condition. A header can't hold many more.
 const MAX_ETAGS: usize = 256;
 
-/// How tags are compared, by RFC 9110 (8.8.3.2).
+/// How ETags are compared, according to RFC 9110 (8.8.3.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparison {
-    /// For If-Match: ours are strong, so a weak tag equals none of them.
+    /// For If-Match. Holdfast's ETags are strong, so a weak ETag matches none of them.
     Strong,
-    /// For If-None-Match: the mark of a weak tag does not count.
+    /// For If-None-Match. The `W/` prefix of a weak ETag is ignored.
     Weak,
 }
 
-/// Reads `*` or a list of tags. Quotes may be left out, as clients of S3 do.
+/// Parses `*` or a list of ETags. Quotes are optional, because some S3 clients omit them.
 ///
 /// # Errors
-/// `InvalidArgument` for a list of too many.
+/// `InvalidArgument` if the list is too long.
 pub fn etag_condition(text: &str, comparison: Comparison) -> Result<ETagCondition, S3Error> {
     let text = text.trim();
     if text == "*" {
         return Ok(ETagCondition::Any);
     }
     let unmarked = |tag| match comparison {
-        // With its mark it stays a text that no tag of ours has.
+        // A weak ETag keeps its `W/` prefix, so it matches no stored ETag.
         Comparison::Strong => tag,
         Comparison::Weak => str::strip_prefix(tag, "W/").unwrap_or(tag),
     };
@@ -56,7 +56,7 @@ pub fn etag_condition(text: &str, comparison: Comparison) -> Result<ETagConditio
     Ok(ETagCondition::OneOf(tags))
 }
 
-/// The conditions of a read.
+/// Parses the conditions of a read.
 pub(super) fn read(headers: &Headers) -> Result<ReadConditions, S3Error> {
     // A weak tag keeps its `W/`, so it matches no object.
     let if_range = headers.joined(&IF_RANGE)?.map(|text| {
@@ -72,7 +72,7 @@ pub(super) fn read(headers: &Headers) -> Result<ReadConditions, S3Error> {
     })
 }
 
-/// The conditions of a copy on its source.
+/// Parses the conditions on the source of a copy.
 pub(super) fn copy_source(headers: &Headers) -> Result<ReadConditions, S3Error> {
     Ok(ReadConditions {
         if_match: tags(headers, &header::COPY_SOURCE_IF_MATCH, Comparison::Strong)?,
@@ -87,7 +87,7 @@ pub(super) fn copy_source(headers: &Headers) -> Result<ReadConditions, S3Error> 
     })
 }
 
-/// The condition of a write or a delete.
+/// Parses the condition of a write or a delete.
 pub(super) fn publish(headers: &Headers) -> Result<WriteCondition, S3Error> {
     let if_match = tags(headers, &IF_MATCH, Comparison::Strong)?;
     let if_none_match = tags(headers, &IF_NONE_MATCH, Comparison::Weak)?;

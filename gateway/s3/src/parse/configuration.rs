@@ -1,4 +1,5 @@
-//! A bucket's policy. The parsers of XML configurations are beside their documents, in `xml`.
+//! Parses bucket policy requests. The parsers of XML configurations are in `xml`, next to their
+//! writers.
 
 use holdfast_identity::limits::BUCKET_POLICY_BYTES;
 use holdfast_identity::{AccessPolicy, PolicyKind};

@@ -1,7 +1,7 @@
-//! The headers of server-side encryption, in AWS's order and words.
+//! Parses the server-side encryption headers, with AWS's order of checks and error messages.
 //!
-//! A customer's key is three headers or none: algorithm, key and the key's MD5. Nothing of a key
-//! gets into an error.
+//! A customer key needs three headers together: the algorithm, the key and the key's MD5. Errors
+//! never include any part of a key.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::head::Headers;
 use crate::header;
 use crate::op::{KmsRequest, OperationKind, WriteEncryption};
 
-/// Of a write that makes an object, or begins one.
+/// Parses the encryption of a write that creates an object or begins a multipart upload.
 pub(super) fn of_write(headers: &Headers) -> Result<WriteEncryption, S3Error> {
     match (by_server(headers)?, customer_key(headers)?) {
         (WriteEncryption::BucketDefault, Some(key)) => Ok(WriteEncryption::CustomerKey(key)),
@@ -54,7 +54,7 @@ fn by_server(headers: &Headers) -> Result<WriteEncryption, S3Error> {
     }
 }
 
-/// Each version stores its context.
+/// Limits the size of the encryption context, because each version stores it.
 const MAX_CONTEXT_LEN: usize = 4096;
 
 fn context(headers: &Headers) -> Result<BTreeMap<String, String>, S3Error> {
@@ -72,7 +72,7 @@ fn context(headers: &Headers) -> Result<BTreeMap<String, String>, S3Error> {
     })
 }
 
-/// It means something for AWS's key service only.
+/// Validates the bucket key header, which has an effect only with AWS's key service.
 fn check_bucket_key(headers: &Headers) -> Result<(), S3Error> {
     let name = header::ENCRYPTION_BUCKET_KEY;
     match headers.get(&name)? {
@@ -85,7 +85,7 @@ fn check_bucket_key(headers: &Headers) -> Result<(), S3Error> {
     }
 }
 
-/// The key of what is written or read.
+/// Parses the customer key of the object being written or read.
 pub(super) fn customer_key(headers: &Headers) -> Result<Option<CustomerKey>, S3Error> {
     key_of(
         headers,
@@ -97,7 +97,7 @@ pub(super) fn customer_key(headers: &Headers) -> Result<Option<CustomerKey>, S3E
     )
 }
 
-/// The key of what is copied.
+/// Parses the customer key of a copy's source.
 pub(super) fn source_key(headers: &Headers) -> Result<Option<CustomerKey>, S3Error> {
     key_of(
         headers,
@@ -153,7 +153,8 @@ fn missing(header: &HeaderName, what: &str) -> S3Error {
     S3Error::invalid_argument(message, header.as_str(), "null")
 }
 
-/// Refuses the wish for encryption where nothing is written, as AWS does. A part may repeat that of SSE-KMS.
+/// Rejects the encryption header on operations that create no object, as AWS does. A part upload
+/// may repeat `aws:kms`.
 pub(super) fn refuse_on_reads(kind: OperationKind, headers: &Headers) -> Result<(), S3Error> {
     let is_part = matches!(
         kind,

@@ -1,4 +1,5 @@
-//! Requests about atomic groups. The group's id is the value of the word that chooses the operation.
+//! Parses requests for atomic groups. The group's id is the value of the query parameter that
+//! selects the operation.
 
 use super::{FromRequest, Request};
 use crate::error::S3Error;
@@ -9,7 +10,7 @@ const WORD: &str = "x-holdfast-group";
 
 impl FromRequest for CreateGroupInput {
     fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
-        // A 200 would look like that of a commit.
+        // Reject an id here, because the client could mistake a 200 for a successful commit.
         if let Some(id) = request.parameter(WORD)? {
             let message = "To commit a group, POST ?x-holdfast-group-commit=ID.";
             return Err(S3Error::invalid_argument(message, WORD, id));

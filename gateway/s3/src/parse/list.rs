@@ -1,4 +1,4 @@
-//! Listings.
+//! Parses the listing operations.
 
 use super::{FromRequest, Request};
 use crate::encode;
@@ -82,7 +82,7 @@ impl FromRequest for ListObjectVersionsInput {
 impl FromRequest for ListMultipartUploadsInput {
     fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
         let key_marker = text(request, "key-marker")?;
-        // Without a key's marker AWS ignores it.
+        // AWS ignores the upload id marker without a key marker.
         let upload_id_marker = request
             .parameter("upload-id-marker")?
             .filter(|_| !key_marker.is_empty());

@@ -1,6 +1,6 @@
-//! From a routed request (its headers, its query and, where it has one, its XML) to an operation.
+//! Parses a routed request (its headers, query and any XML document) into an operation.
 //!
-//! Everything that can be refused without looking into the store is refused here, in AWS's words.
+//! Every error that can be detected without the stored data is reported here, with AWS's message.
 
 mod acl;
 mod bucket;
@@ -36,26 +36,26 @@ pub use claims::{body_claims, document_claims};
 pub use conditions::{Comparison, etag_condition};
 pub use object_lock::has_digest;
 
-/// What an operation's body is.
+/// How an operation uses the request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BodyUse {
-    /// Not looked at.
+    /// The body is ignored.
     None,
-    /// The bytes of an object or a part: streamed.
+    /// The body is the content of an object or a part, and is streamed.
     Object,
-    /// A document: read whole, at most so many bytes.
+    /// The body is a document, which is read completely.
     Document {
-        /// The most bytes.
+        /// Maximum length in bytes.
         max_len: usize,
     },
 }
 
 impl BodyUse {
-    /// A document that configures something.
+    /// A configuration document.
     pub const CONFIGURATION: Self = Self::Document {
         max_len: MAX_CONFIGURATION_LEN,
     };
-    /// A document of up to a thousand rules, with a KiB for each.
+    /// A document of up to a thousand rules, with 1 KiB for each.
     pub const RULES: Self = Self::Document { max_len: 1 << 20 };
     /// A document that lists keys or parts.
     pub const LIST: Self = Self::Document {
@@ -63,12 +63,13 @@ impl BodyUse {
     };
 }
 
-/// What an operation is asked, as its request says it. An operation is parsed by its input's type.
+/// An operation's input that can be parsed from a request. The input type determines how the
+/// operation is parsed.
 pub(super) trait FromRequest: Sized {
-    /// What the request's body is.
+    /// How the request body is used.
     const BODY: BodyUse = BodyUse::None;
-    /// Whether it may name a version. On all other operations the id would be dropped silently: a PUT
-    /// can't write one.
+    /// Whether the request may name a version. Other operations reject a version id, which they
+    /// would otherwise silently ignore. For example, a PUT can't write a given version.
     const TAKES_A_VERSION: bool = false;
 
     /// Parses the request.
@@ -80,7 +81,7 @@ pub(super) struct Request<'r> {
     target: &'r Target,
     query: &'r Query,
     pub(super) headers: &'r Headers,
-    /// The body, where [`FromRequest::BODY`] says that it is a document.
+    /// The body, if [`FromRequest::BODY`] declares it a document.
     pub(super) document: &'r [u8],
 }
 
@@ -97,7 +98,7 @@ macro_rules! parse {
             $other:ident($other_input:ident) { $($other_more:tt)* }
         )* }
     ) => {
-        /// What the body of an operation is.
+        /// Returns how an operation uses the request body.
         #[must_use]
         pub const fn body_use(kind: OperationKind) -> BodyUse {
             match kind {
@@ -124,10 +125,11 @@ macro_rules! parse {
 
 operations!(parse);
 
-/// Parses a routed request. `document`: the body where [`body_use`] says that it is one, else empty.
+/// Parses a routed request. `document` is the body if [`body_use`] declares it a document, and is
+/// otherwise empty.
 ///
 /// # Errors
-/// What is wrong with it, in AWS's codes.
+/// AWS's error for the first problem in the request.
 pub fn operation(route: &Route, headers: &Headers, document: &[u8]) -> Result<Operation, S3Error> {
     let request = Request {
         target: &route.target,
@@ -145,7 +147,7 @@ pub fn operation(route: &Route, headers: &Headers, document: &[u8]) -> Result<Op
     parse(route.kind, r)
 }
 
-/// A form is parsed in `post`: who gets here sent none.
+/// Forms are parsed in `post`, so a request that gets here has no form.
 impl FromRequest for PostObjectInput {
     fn from_request(_: &Request<'_>) -> Result<Self, S3Error> {
         Err(
@@ -155,7 +157,8 @@ impl FromRequest for PostObjectInput {
     }
 }
 
-/// Refuses headers whose feature only other operations have: what they ask for would not be done.
+/// Rejects headers that only other operations support, because this operation would silently ignore
+/// them.
 fn check_headers(kind: OperationKind, headers: &Headers) -> Result<(), S3Error> {
     let makes_an_object = matches!(
         kind,
@@ -192,10 +195,10 @@ fn check_headers(kind: OperationKind, headers: &Headers) -> Result<(), S3Error> 
     Ok(())
 }
 
-/// What a form puts, whose fields count as headers.
+/// Builds the PutObject input of a form upload, whose fields count as headers.
 ///
 /// # Errors
-/// What is wrong with them, in AWS's codes.
+/// AWS's error for the first invalid field.
 pub fn post_object(
     bucket: BucketName,
     key: ObjectKey,
@@ -204,7 +207,7 @@ pub fn post_object(
     object::of_form(bucket, key, fields)
 }
 
-/// The metadata and the lock in another store's response to a GET or HEAD.
+/// Parses the metadata and the lock from another store's response to a GET or HEAD.
 pub fn described_object(
     headers: &Headers,
 ) -> Result<(op::ObjectAttributes, op::ObjectLock), S3Error> {
@@ -230,12 +233,12 @@ impl Request<'_> {
             .transpose()
     }
 
-    /// A parameter that means nothing where it is empty.
+    /// Returns a query parameter, treating an empty value as absent.
     fn parameter(&self, name: &str) -> Result<Option<&str>, S3Error> {
         Ok(self.query.get(name)?.filter(|value| !value.is_empty()))
     }
 
-    /// A count of entries: absent or empty means `most`, and more than that means it too.
+    /// Parses a count of entries, capped at `most`. An absent or empty value means `most`.
     fn count(&self, name: &str, most: u32) -> Result<u32, S3Error> {
         let Some(text) = self.parameter(name)? else {
             return Ok(most);
@@ -244,7 +247,7 @@ impl Request<'_> {
     }
 }
 
-/// A count: 0 to 2,147,483,647.
+/// Parses a count from 0 to 2,147,483,647.
 fn count(name: &str, text: &str) -> Result<u32, S3Error> {
     let digits = text.bytes().all(|b| b.is_ascii_digit());
     let value = if digits {
@@ -265,7 +268,8 @@ fn count(name: &str, text: &str) -> Result<u32, S3Error> {
         })
 }
 
-/// The table routes no operation on a bucket or an object without one: this would be our mistake.
+/// An internal error, because the routing table never selects an operation without the bucket or
+/// key that it needs.
 fn no_such_resource() -> S3Error {
     S3Error::new(super::error::ErrorCode::InternalError)
 }

@@ -1,4 +1,4 @@
-//! Operations on multipart uploads.
+//! Parses the operations on multipart uploads.
 
 use super::claims::{algorithm, body_claims, several};
 use super::object::{copy_source, storage_class, tagged_attributes};
@@ -94,7 +94,8 @@ impl FromRequest for UploadPartCopyInput {
     }
 }
 
-/// Unlike the range of a read, one that can't be read is refused, and it needs both its ends.
+/// Parses the source range of a part copy. Unlike the range of a read, it must be valid and have
+/// both ends.
 fn source_range(request: &Request<'_>) -> Result<Option<(u64, u64)>, S3Error> {
     let name = header::COPY_SOURCE_RANGE;
     let Some(text) = request.headers.get(&name)?.filter(|text| !text.is_empty()) else {
@@ -145,7 +146,8 @@ impl FromRequest for CompleteMultipartUploadInput {
     }
 }
 
-/// The object's checksum: here `x-amz-checksum-*` is not that of the body, which is XML.
+/// Parses the checksum of the assembled object. Here `x-amz-checksum-*` does not refer to the XML
+/// body.
 fn object_checksum(request: &Request<'_>) -> Result<Option<ObjectChecksum>, S3Error> {
     let mut found = None;
     for algorithm in ChecksumAlgorithm::ALL {

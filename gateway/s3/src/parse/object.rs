@@ -1,4 +1,4 @@
-//! Operations on objects.
+//! Parses the operations on objects.
 
 use http::HeaderName;
 use http::header::{
@@ -39,7 +39,7 @@ impl FromRequest for PutObjectInput {
     }
 }
 
-/// What a form puts, whose fields count as headers.
+/// Builds the PutObject input of a form upload, whose fields count as headers.
 pub(super) fn of_form(
     bucket: BucketName,
     key: ObjectKey,
@@ -58,7 +58,7 @@ pub(super) fn of_form(
     })
 }
 
-/// Content headers, user metadata and tags.
+/// Parses content headers, user metadata and tags.
 pub(super) fn tagged_attributes(headers: &Headers) -> Result<ObjectAttributes, S3Error> {
     Ok(ObjectAttributes {
         tags: tags::of_headers(headers)?,
@@ -66,7 +66,7 @@ pub(super) fn tagged_attributes(headers: &Headers) -> Result<ObjectAttributes, S
     })
 }
 
-/// Content headers and user metadata.
+/// Parses content headers and user metadata.
 pub(super) fn attributes(headers: &Headers) -> Result<ObjectAttributes, S3Error> {
     Ok(ObjectAttributes {
         content: ContentHeaders {
@@ -78,7 +78,7 @@ pub(super) fn attributes(headers: &Headers) -> Result<ObjectAttributes, S3Error>
     })
 }
 
-/// [`attributes`] of an object that exists, without the limits of an upload.
+/// Like [`attributes`], for an existing object, to which the limits of an upload don't apply.
 pub(super) fn unchecked_attributes(headers: &Headers) -> Result<ObjectAttributes, S3Error> {
     Ok(ObjectAttributes {
         content: content_headers(headers)?,
@@ -108,7 +108,8 @@ fn redirect_location(headers: &Headers) -> Result<Option<String>, S3Error> {
     Ok(location.map(str::to_owned))
 }
 
-/// `aws-chunked` says how the body was sent, not what it is.
+/// Returns Content-Encoding without `aws-chunked`, which describes the transfer and not the
+/// content.
 fn content_encoding(headers: &Headers) -> Result<Option<String>, S3Error> {
     let Some(text) = headers.joined(&CONTENT_ENCODING)? else {
         return Ok(None);
@@ -174,7 +175,7 @@ fn overrides(request: &Request<'_>) -> Result<ResponseOverrides, S3Error> {
         let Some(text) = request.parameter(name)? else {
             return Ok(None);
         };
-        // A line's end in it would let whoever makes links write headers of their own.
+        // A line break would let the creator of a link inject response headers.
         if text
             .chars()
             .any(|character| character.is_control() && character != '\t')
@@ -263,9 +264,10 @@ fn directive(headers: &Headers) -> Result<MetadataDirective, S3Error> {
     }
 }
 
-/// `/bucket/key?versionId=id`, encoded, with or without the leading slash. Unlike in a path, a plus
-/// is a space: so AWS reads it, and so some clients write spaces here. What follows the last
-/// literal `?versionId=` is the version; an encoded `?` belongs to the key.
+/// Parses the URL-encoded `/bucket/key?versionId=id`, with or without the leading slash.
+///
+/// Unlike in a path, a plus means a space, as at AWS, and some clients encode spaces that way. The
+/// version follows the last literal `?versionId=`. An encoded `?` belongs to the key.
 pub(super) fn copy_source(headers: &Headers) -> Result<CopySource, S3Error> {
     let text = headers.get(&header::COPY_SOURCE)?.unwrap_or_default();
     let invalid = |message: &'static str| {
@@ -281,7 +283,7 @@ pub(super) fn copy_source(headers: &Headers) -> Result<CopySource, S3Error> {
         Some((path, version)) => (path, Some(decode_path(version)?)),
         None => (path, None),
     };
-    // Some clients encode the whole path, the slash between bucket and key too.
+    // Some clients encode the whole path, including the slash between bucket and key.
     let path = decode_path(&path.replace('+', " "))?;
     let (bucket, key) = path.split_once('/').unwrap_or((&path, ""));
     if bucket.is_empty() || key.is_empty() {

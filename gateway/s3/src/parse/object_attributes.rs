@@ -1,4 +1,4 @@
-//! GetObjectAttributes.
+//! Parses GetObjectAttributes.
 
 use super::{FromRequest, Request, count, encryption};
 use crate::error::S3Error;

@@ -1,4 +1,4 @@
-//! Object lock: headers of what makes an object, and the operations of its own.
+//! Parses the object lock headers of writes, and the object lock operations.
 
 use holdfast_model::timestamp::Timestamp;
 use http::HeaderName;
@@ -15,8 +15,8 @@ use crate::op::{
 };
 use crate::xml::object_lock as xml;
 
-/// What a new object is asked to be locked with. That its date lies ahead is for whoever has a clock
-/// to see.
+/// Parses the lock requested for a new object. The caller must check that the date is in the
+/// future, because the parser has no clock.
 pub(super) fn of_headers(headers: &Headers) -> Result<ObjectLock, S3Error> {
     let mode = text(headers, header::OBJECT_LOCK_MODE)?;
     let until = text(headers, header::OBJECT_LOCK_RETAIN_UNTIL_DATE)?;
@@ -57,12 +57,13 @@ pub(super) fn of_headers(headers: &Headers) -> Result<ObjectLock, S3Error> {
     })
 }
 
-/// A header that is empty is not there.
+/// Returns a header's text, treating an empty value as absent.
 fn text(headers: &Headers, name: HeaderName) -> Result<Option<&str>, S3Error> {
     Ok(headers.get(&name)?.filter(|text| !text.is_empty()))
 }
 
-/// Whether the request asks to go past governance. What is not `true` does not, as at AWS.
+/// Parses whether the request asks to bypass governance retention. As at AWS, any value other than
+/// `true` means no.
 pub(super) fn bypass(headers: &Headers) -> Result<GovernanceBypass, S3Error> {
     Ok(match headers.get(&header::BYPASS_GOVERNANCE)? {
         Some(text) if text.eq_ignore_ascii_case("true") => GovernanceBypass::Asked,
@@ -121,7 +122,7 @@ impl FromRequest for PutObjectLegalHoldInput {
     }
 }
 
-/// AWS takes no document about a lock that no digest covers.
+/// Requires a digest of the body, as AWS does for object lock documents.
 fn require_checksum(request: &Request<'_>) -> Result<(), S3Error> {
     if has_digest(&body_claims(request.headers)?) {
         return Ok(());
@@ -131,7 +132,7 @@ fn require_checksum(request: &Request<'_>) -> Result<(), S3Error> {
     ))
 }
 
-/// Whether a digest of the body comes with it.
+/// Returns whether the client supplies a digest of the body.
 pub fn has_digest(claims: &BodyClaims) -> bool {
     claims.md5.is_some()
         || matches!(

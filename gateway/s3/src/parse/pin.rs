@@ -1,4 +1,5 @@
-//! Requests for pins. The name is the value of the word that chooses the operation.
+//! Parses requests for pins. The pin's name is the value of the query parameter that selects the
+//! operation.
 
 use super::{FromRequest, Request};
 use crate::encode::fits_xml;

@@ -1,7 +1,7 @@
-//! RenameObject's request.
+//! Parses RenameObject.
 //!
-//! Clients write the source as `KEY` or as `BUCKET/KEY`, each with or without a leading slash. A value that begins
-//! with the request's bucket and a slash is always taken for the second form.
+//! Clients write the source as `KEY` or as `BUCKET/KEY`, each with or without a leading slash. A
+//! value that begins with the request's bucket and a slash is always read as the second form.
 
 use http::HeaderName;
 use http::header::{IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
@@ -49,7 +49,8 @@ impl FromRequest for RenameObjectInput {
     }
 }
 
-/// Other operations would ignore these headers: a PUT without `?renameObject` would empty the destination.
+/// Rejects rename headers on other operations, which would ignore them. A PUT without
+/// `?renameObject` would empty the destination.
 pub(super) fn refuse_headers(headers: &Headers) -> Result<(), S3Error> {
     for name in SOURCE_CONDITIONS.into_iter().chain([header::RENAME_SOURCE]) {
         if let Some(value) = headers.get(&name)? {
@@ -66,7 +67,8 @@ fn source(headers: &Headers, bucket: &BucketName) -> Result<ObjectKey, S3Error> 
     if text.contains("?versionId=") {
         return Err(invalid("Only the current version of a key can be renamed."));
     }
-    // `+` is no space: boto3 sends the source as it was given, and a key with a space may exist too.
+    // `+` is not decoded as a space, because boto3 sends the source unencoded, and a key with a
+    // space may exist too.
     let path = decode_path(text.strip_prefix('/').unwrap_or(text))?;
     let key = match path.split_once('/') {
         Some((first, key)) if first == bucket.as_str() => key,

@@ -1,4 +1,4 @@
-//! RestoreObject's request. Its document is checked, and has no effect.
+//! Parses RestoreObject. Its document is validated but has no effect.
 
 use super::{BodyUse, FromRequest, Request};
 use crate::error::S3Error;

@@ -1,4 +1,5 @@
-//! Requests for snapshots and the change feed. A name or cursor is the value of the word that chooses the operation.
+//! Parses requests for snapshots and the change feed. A name or cursor is the value of the query
+//! parameter that selects the operation.
 
 use holdfast_model::feed::FeedCursor;
 use holdfast_model::point::SnapshotName;
@@ -14,7 +15,7 @@ const CHANGES: &str = "x-holdfast-changes";
 
 impl FromRequest for SnapshotInput {
     fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
-        // The client would count on a copy in another region.
+        // Reject a commit mode, because the client would rely on a copy in another region.
         if let Some(mode) = request.headers.get(&header::COMMIT)? {
             return Err(S3Error::header_not_implemented(
                 header::COMMIT.as_str(),

@@ -1,4 +1,4 @@
-//! Tags: in `x-amz-tagging`, and in documents.
+//! Parses tags in `x-amz-tagging` and in documents.
 
 use super::{BodyUse, FromRequest, Request};
 use crate::error::{ErrorCode, S3Error};
@@ -11,7 +11,7 @@ use crate::op::{
 use crate::query::Query;
 use crate::xml::tags::tagging;
 
-/// The tags of `x-amz-tagging`, which are written like a query.
+/// Parses `x-amz-tagging`, which has the format of a URL query.
 pub(super) fn of_headers(headers: &Headers) -> Result<TagSet, S3Error> {
     let text = headers.get(&header::TAGGING)?.unwrap_or_default();
     let malformed = || {
@@ -38,8 +38,8 @@ pub(super) fn of_headers(headers: &Headers) -> Result<TagSet, S3Error> {
     TagSet::new(pairs, Tagged::Object)
 }
 
-/// Which tags a copy carries. With COPY, which is the default, `x-amz-tagging` means nothing, as at
-/// AWS.
+/// Parses the tagging directive of a copy. With COPY, the default, `x-amz-tagging` is ignored, as
+/// at AWS.
 pub(super) fn directive(headers: &Headers) -> Result<TaggingDirective, S3Error> {
     match headers.get(&header::TAGGING_DIRECTIVE)? {
         None | Some("COPY") => Ok(TaggingDirective::Copy),

@@ -1,4 +1,4 @@
-//! Requests as clients send them, and what operations they become.
+//! Tests that parse typical client requests into operations.
 
 use std::assert_matches;
 
@@ -314,7 +314,7 @@ fn a_copy_names_its_source_in_any_of_its_forms() {
         ("src/key", "src", "key", None),
         ("src%2Fkey", "src", "key", None),
         ("/src/a%20b/../c", "src", "a b/../c", None),
-        // In this header a plus is a space, whatever it is in a path.
+        // In this header a plus means a space, unlike in a path.
         ("/src/a+b", "src", "a b", None),
         ("/src/a%2Bb", "src", "a+b", None),
         ("/src//k", "src", "/k", None),

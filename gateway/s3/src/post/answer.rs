@@ -1,4 +1,4 @@
-//! What a form's sender is told.
+//! The response to a form upload.
 
 use http::header::{ETAG, LOCATION};
 use http::{HeaderValue, Response, StatusCode};
@@ -8,7 +8,7 @@ use crate::response::{ResponseBody, bare, document, put_object};
 use crate::sigv4::encode_query_component;
 use crate::xml::post_response;
 
-/// The answer. `location`: where the object is now.
+/// Builds the response of PostObject. `location` is the URL of the new object.
 #[must_use]
 pub fn post_object(
     input: &PostObjectInput,
@@ -42,7 +42,7 @@ pub fn post_object(
         _ => bare(status),
     };
     *response.status_mut() = status;
-    // Tag, version and checksum, as a PUT says them.
+    // Add the ETag, version and checksum headers of a PUT response.
     for (name, value) in put_object(output).headers() {
         response.headers_mut().insert(name.clone(), value.clone());
     }

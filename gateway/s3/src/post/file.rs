@@ -1,5 +1,5 @@
-//! A form's file as the body of a write: verified like any other, padded to a length that is known
-//! before it ends.
+//! Converts a form's file into the body of a write. It is verified like any other body, and padded
+//! to a length that is known in advance.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -13,14 +13,14 @@ use crate::error::S3Error;
 use crate::op::{BodyClaims, DigestSlot, ObjectBody};
 use crate::sigv4::PayloadMode;
 
-/// The bytes of one piece of padding.
+/// One piece of padding.
 static ZEROS: [u8; 4096] = [0; 4096];
 
-/// The file's bytes. Nothing of it is good before its stream has ended without an `Err`: the last
-/// piece is held back until the form's end, its claims and its length have been checked.
+/// Returns the file as a body. Its bytes are valid only once the stream has ended without an `Err`.
+/// The last piece is withheld until the form's end, the digests and the length have been checked.
 ///
 /// # Errors
-/// `MalformedPOSTRequest` for a body that is too short for a file and an end.
+/// `MalformedPOSTRequest` if the rest of the body is too short for the closing delimiter.
 pub fn file_body(
     reader: FormReader,
     claims: BodyClaims,

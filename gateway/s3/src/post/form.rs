@@ -1,4 +1,4 @@
-//! From a form's fields to what is put: the policy first, then the object.
+//! Checks a form's fields against its policy, and converts them into the object to write.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -19,29 +19,31 @@ use crate::parse;
 use crate::sigv4::PolicyClaim;
 use crate::xml::tags::tagging;
 
-/// A form's fields, names in lower case, none twice.
+/// A form's fields, with unique lower-case names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Form {
     fields: Vec<(String, String)>,
-    /// The policy still applies to the key as it was sent.
+    /// Whether leading slashes are dropped from the key. The policy still applies to the key as it
+    /// was sent.
     pub drops_leading_slashes: bool,
 }
 
-/// What a form puts, once its policy holds.
+/// A form upload that has passed its policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PostObject {
-    /// The object, and what is answered.
+    /// The object to write and the response to send.
     pub input: PostObjectInput,
-    /// How long the file may be.
+    /// The allowed length of the file.
     pub size: Option<SizeRange>,
 }
 
 impl Form {
-    /// Takes the fields, as they are sent to `bucket`: the path's, whatever the form says.
+    /// Collects the fields of a form sent to `bucket`. The bucket always comes from the URL, not
+    /// from the form.
     ///
     /// # Errors
-    /// `InvalidArgument` for a field given twice, and without a key; `AccessDenied` for a form that
-    /// names another bucket.
+    /// `InvalidArgument` for a duplicate field or a missing key. `AccessDenied` if the form names
+    /// another bucket.
     pub fn new(
         sent: Vec<(String, String)>,
         file: &FilePart,
@@ -80,7 +82,7 @@ impl Form {
                            please check the order of the fields.";
             return Err(S3Error::invalid_argument(message, "key", "").closing());
         };
-        // The policy is about the key that is written.
+        // Substitute first, because the policy applies to the key that is written.
         *key = key.replace("${filename}", &file.filename);
         Ok(Self {
             fields,
@@ -88,7 +90,7 @@ impl Form {
         })
     }
 
-    /// What is signed, and with what.
+    /// Returns the policy and the fields of its signature.
     #[must_use]
     pub fn claim(&self) -> PolicyClaim<'_> {
         PolicyClaim {
@@ -103,11 +105,11 @@ impl Form {
         }
     }
 
-    /// The object to write. A signed form must satisfy its policy, whose signature the caller has
-    /// verified; an anonymous form has no policy.
+    /// Returns the object to write. A signed form must satisfy its policy, whose signature the
+    /// caller has verified. An anonymous form has no policy.
     ///
     /// # Errors
-    /// `InvalidPolicyDocument`, `AccessDenied`, and what is wrong with the fields.
+    /// `InvalidPolicyDocument`, `AccessDenied`, or the error for an invalid field.
     pub fn put(&self, bucket: &BucketName, now: Timestamp) -> Result<PostObject, S3Error> {
         let size = if self.claim().is_signed() {
             self.check_policy(now)?
@@ -142,7 +144,7 @@ impl Form {
         Ok(policy.size())
     }
 
-    /// The key that the form writes.
+    /// Returns the key that the form writes.
     ///
     /// # Errors
     /// As [`ObjectKey::parse`].
@@ -154,7 +156,7 @@ impl Form {
         Ok(key)
     }
 
-    /// The value of a field, named in lower case.
+    /// Returns the value of a field. `name` must be in lower case.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.fields
@@ -163,14 +165,15 @@ impl Form {
             .map(|(_, value)| value.as_str())
     }
 
-    /// The fields that are headers of a PUT.
+    /// Returns the fields that correspond to headers of a PUT.
     ///
     /// # Errors
     /// `NotImplemented` for fields that a form can't have, `InvalidArgument` for an invalid value.
     pub fn headers(&self) -> Result<HeaderMap, S3Error> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.fields {
-            // Each may be a promise that the page counts on.
+            // Such a field may request a guarantee that the page relies on, so it must not be
+            // ignored.
             if name.starts_with("x-holdfast-") {
                 return Err(S3Error::header_not_implemented(name, value));
             }
@@ -203,7 +206,7 @@ impl Form {
     }
 }
 
-/// The header that a field is.
+/// Returns the header that corresponds to a field.
 fn header_of(field: &str) -> Option<HeaderName> {
     const OF_THE_SIGNATURE: [&str; 8] = [
         "x-amz-algorithm",
@@ -231,8 +234,8 @@ fn header_of(field: &str) -> Option<HeaderName> {
     }
 }
 
-/// Whether it is the address of a page that a browser can be sent to. What is none counts as not
-/// given, as at AWS.
+/// Returns whether the text is a URL to which a browser can be redirected. As at AWS, any other
+/// value is treated as absent.
 fn is_page(text: &str) -> bool {
     let is_web = |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https"));
     !text.contains('#')

@@ -1,13 +1,14 @@
-//! Browser uploads: a form of `multipart/form-data` whose policy is signed in its place.
+//! Browser uploads (PostObject): a `multipart/form-data` form that carries a signed policy in place
+//! of a request signature.
 //!
-//! The fields come first and are bounded; from them the policy's signature, its expiry and every
-//! one of its conditions are checked before a byte of the file is passed on. Then the file streams
-//! into the store in bounded memory. The bucket is that of the path, whatever the form says.
-//! A form without policy and signature is an anonymous request.
+//! The fields come first and have a size limit. The policy's signature, expiry and conditions are
+//! all checked before any byte of the file is passed on. The file is then streamed to the store in
+//! bounded memory. The bucket always comes from the URL, not from the form. A form without a policy
+//! and signature is an anonymous request.
 //!
-//! A form does not say how long its file is: that is known at its end. So the stream that the store
-//! gets is as long as the file can be at most, padded with zeros behind the file (some hundred
-//! bytes), and `BodyDigests::object_len` says how much of it the file was.
+//! A form does not declare the file's length, which is known only at its end. The store therefore
+//! gets a stream of the maximum possible length, in which the file is followed by zero padding (a
+//! few hundred bytes). `BodyDigests::object_len` gives the file's real length.
 
 mod answer;
 mod file;
@@ -23,7 +24,7 @@ pub use reader::{FilePart, FormReader};
 
 use super::error::{ErrorCode, S3Error};
 
-/// The body is no form, or no form that a browser sends.
+/// Returns the error for a body that is not a well-formed form.
 fn malformed() -> S3Error {
     S3Error::new(ErrorCode::MalformedPOSTRequest).closing()
 }

@@ -1,7 +1,8 @@
-//! The policy of a form: until when it is good, and what the form's fields may say.
+//! A form's policy: its expiry time, and the values that the form's fields may have.
 //!
-//! Every field must be covered by a condition that holds, so that whoever has a signed policy can
-//! send nothing that its signer did not foresee. Names are compared without case, as at AWS.
+//! Every field must be covered by a condition that holds, so that the holder of a signed policy
+//! can't send anything that the signer did not allow. Names are compared case-insensitively, as at
+//! AWS.
 
 use holdfast_model::timestamp::Timestamp;
 use serde::Deserialize;
@@ -9,17 +10,17 @@ use serde_json::Value;
 
 use crate::error::{ErrorCode, S3Error};
 
-/// How long the file may be, in bytes, both ends included.
+/// The allowed length of the file in bytes, inclusive at both ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SizeRange {
-    /// At least.
+    /// The minimum length.
     pub min: u64,
-    /// At most.
+    /// The maximum length.
     pub max: u64,
 }
 
 impl SizeRange {
-    /// What is said where the file is too long.
+    /// Returns the error for a file that is too long.
     #[must_use]
     pub fn too_large(self) -> S3Error {
         S3Error::new(ErrorCode::EntityTooLarge)
@@ -27,7 +28,7 @@ impl SizeRange {
             .closing()
     }
 
-    /// What is said where the file, of `len` bytes, is too short.
+    /// Returns the error for a file of `len` bytes that is too short.
     #[must_use]
     pub fn too_small(self, len: u64) -> S3Error {
         S3Error::new(ErrorCode::EntityTooSmall)
@@ -42,21 +43,22 @@ struct Condition {
     /// The field's name in lower case.
     field: String,
     test: Test,
-    /// As a client is told that it does not hold.
+    /// The condition as it is shown in an error message.
     text: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Test {
-    /// The field is this.
+    /// The field must equal this value.
     Equal(String),
-    /// The field begins so; of a list of content types each one does.
+    /// The field must have this prefix. In a list of content types, each one must.
     StartsWith(String),
-    /// The field is not named as one is (`$name`): AWS takes the policy and never finds it fulfilled.
+    /// The field's name lacks the `$` prefix. AWS accepts such a policy, but the condition never
+    /// holds.
     Impossible,
 }
 
-/// A policy that was read.
+/// A parsed policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
     expires: Timestamp,
@@ -71,7 +73,7 @@ struct Document {
 }
 
 impl Policy {
-    /// Reads a policy's JSON.
+    /// Parses a policy's JSON.
     ///
     /// # Errors
     /// `InvalidPolicyDocument`.
@@ -143,7 +145,7 @@ impl Policy {
                 min: 0,
                 max: u64::MAX,
             });
-            // Of two ranges both must hold.
+            // If there are two ranges, both must hold.
             self.size = Some(SizeRange {
                 min: min.max(former.min),
                 max: max.min(former.max),
@@ -173,17 +175,17 @@ impl Policy {
         Ok(())
     }
 
-    /// How long the file may be.
+    /// Returns the allowed length of the file.
     #[must_use]
     pub const fn size(&self) -> Option<SizeRange> {
         self.size
     }
 
-    /// Checks that the policy is still good, that each of its conditions holds, and that each field
-    /// (names in lower case) has one.
+    /// Checks that the policy has not expired, that all its conditions hold, and that each field is
+    /// covered by a condition. Field names must be in lower case.
     ///
     /// # Errors
-    /// `AccessDenied`, with what does not hold.
+    /// `AccessDenied`, naming the check that failed.
     pub fn check(&self, now: Timestamp, fields: &[(String, String)]) -> Result<(), S3Error> {
         if now > self.expires {
             return Err(denied("Policy expired.".to_owned()));
@@ -226,7 +228,8 @@ impl Condition {
     }
 }
 
-/// Fields that need no condition: those that carry the policy itself, and those that mean nothing.
+/// Returns whether a field needs no condition: the policy, its signature, the file, and `x-ignore-`
+/// fields.
 fn is_free(name: &str) -> bool {
     matches!(
         name,
@@ -234,7 +237,7 @@ fn is_free(name: &str) -> bool {
     ) || name.starts_with("x-ignore-")
 }
 
-/// A number, or one written as text.
+/// Parses a JSON number or a string of digits.
 fn number(value: &Value) -> Option<u64> {
     match value {
         Value::Number(number) => number.as_u64(),

@@ -1,7 +1,8 @@
-//! Reads `multipart/form-data` as it arrives: fields whole and bounded, the file as a stream.
+//! Reads `multipart/form-data` as it arrives. Fields are buffered up to a limit, and the file is
+//! streamed.
 //!
-//! The crate `multer` does not fit: it buffers all input that is ready, and hides the offset of the file, from which
-//! the upload's size is bounded before its first byte is stored.
+//! The crate `multer` is unsuitable. It buffers all available input, and it hides the file's
+//! offset, which is needed to bound the upload's size before the first byte is stored.
 
 use std::pin::Pin;
 
@@ -16,18 +17,18 @@ use super::malformed;
 use crate::body::broken;
 use crate::error::{ErrorCode, S3Error};
 
-/// The most bytes of a form before its file: AWS's 20 KiB of fields, and what frames them.
+/// Maximum bytes of a form before its file: AWS's 20 KiB of fields, plus their framing.
 pub(super) const MAX_BEFORE_FILE: usize = 64 << 10;
-/// The most bytes of all fields' names and values: AWS's.
+/// Maximum total length of all field names and values, as at AWS.
 pub(super) const MAX_FIELDS_LEN: usize = 20 << 10;
-/// The most fields.
+/// Maximum number of fields.
 pub(super) const MAX_FIELDS: usize = 100;
-/// The most bytes behind the file: a submit button, not another upload.
+/// Maximum bytes after the file. That allows a submit button, but not another upload.
 pub(super) const MAX_BEHIND_FILE: u64 = 64 << 10;
-/// The longest boundary: RFC 2046's.
+/// Maximum length of a boundary, from RFC 2046.
 const MAX_BOUNDARY: usize = 70;
 
-/// A form's body, as far as it has been read.
+/// An incremental reader of a form's body.
 pub struct FormReader {
     raw: Pin<Box<dyn Body<Data = Bytes, Error = BodyError> + Send>>,
     buffer: BytesMut,
@@ -45,14 +46,14 @@ impl std::fmt::Debug for FormReader {
     }
 }
 
-/// What a form says of its file before it sends it.
+/// The headers of a form's file part.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FilePart {
-    /// Its name on the client, without its folders.
+    /// The file's name on the client, without its directories.
     pub filename: String,
 }
 
-/// A part's head.
+/// The parsed headers of a part.
 #[derive(Debug, PartialEq, Eq)]
 struct PartHead {
     name: String,
@@ -60,11 +61,11 @@ struct PartHead {
 }
 
 impl FormReader {
-    /// Begins to read.
+    /// Creates a reader for the request's body.
     ///
     /// # Errors
-    /// `PreconditionFailed` for what is no form; `MalformedPOSTRequest` for one without a boundary;
-    /// `MissingContentLength`.
+    /// `PreconditionFailed` if the body is not a form. `MalformedPOSTRequest` if it has no
+    /// boundary. `MissingContentLength`.
     pub fn new<B>(head: &Parts, raw: B) -> Result<Self, S3Error>
     where
         B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
@@ -75,14 +76,14 @@ impl FormReader {
             .ok_or_else(|| S3Error::new(ErrorCode::MissingContentLength).closing())?;
         Ok(Self {
             raw: Box::pin(raw),
-            // The first delimiter has no line before it whose end could belong to it.
+            // A delimiter includes the preceding CRLF, which the first delimiter lacks.
             buffer: BytesMut::from(&b"\r\n"[..]),
             to_come,
             delimiter: [b"\r\n--", boundary.as_bytes()].concat(),
         })
     }
 
-    /// What is said of a POST to a bucket that is no form.
+    /// Returns the error for a POST to a bucket whose body is not a form.
     #[must_use]
     pub fn no_form() -> S3Error {
         S3Error::new(ErrorCode::PreconditionFailed)
@@ -93,21 +94,22 @@ impl FormReader {
             .closing()
     }
 
-    /// Whether a request's head says that its body is a form.
+    /// Returns whether a request's Content-Type declares a form.
     #[must_use]
     pub fn is_form(head: &Parts) -> bool {
         parameters(head).is_some()
     }
 
-    /// The fields before the file, in order, and what is said of the file.
+    /// Reads the fields before the file, in order, and the headers of the file part.
     ///
     /// # Errors
-    /// `MalformedPOSTRequest`; `MaxPostPreDataLengthExceeded`; `InvalidArgument` without a file.
+    /// `MalformedPOSTRequest`, `MaxPostPreDataLengthExceeded`, or `InvalidArgument` if there is no
+    /// file.
     pub async fn fields(&mut self) -> Result<(Vec<(String, String)>, FilePart), S3Error> {
         let mut read = 0;
         let mut fields = Vec::new();
         let mut fields_len = 0;
-        // Nothing stands before the first delimiter.
+        // No data may precede the first delimiter.
         if !self.until_delimiter(&mut read).await?.is_empty() {
             return Err(malformed());
         }
@@ -135,17 +137,19 @@ impl FormReader {
         .closing())
     }
 
-    /// The most bytes that the file can have: all that is to come but the shortest end.
+    /// Returns the maximum length of the file: the remaining bytes minus the closing delimiter.
     #[must_use]
     pub fn file_len_at_most(&self) -> Option<u64> {
         let left = self.buffer.len() as u64 + self.to_come;
         left.checked_sub(self.delimiter.len() as u64 + 2)
     }
 
-    /// The next bytes of the file; `None` at its end, once all behind it has been read too.
+    /// Returns the next bytes of the file. At its end, reads the rest of the form and returns
+    /// `None`.
     ///
     /// # Errors
-    /// `MalformedPOSTRequest` for an end that is none; `IncompleteBody`, `RequestTimeout`.
+    /// `MalformedPOSTRequest` if the form does not end correctly, `IncompleteBody`,
+    /// `RequestTimeout`.
     pub async fn file_piece(&mut self) -> Result<Option<Bytes>, S3Error> {
         loop {
             match find(&self.buffer, &self.delimiter) {
@@ -165,7 +169,7 @@ impl FormReader {
         }
     }
 
-    /// What stands behind the file: the form's end, and before it fields that do not count.
+    /// Reads the rest of the form after the file. Any further fields are ignored.
     async fn end(&mut self) -> Result<(), S3Error> {
         if self.buffer.len() as u64 + self.to_come > MAX_BEHIND_FILE {
             return Err(malformed());
@@ -181,7 +185,8 @@ impl FormReader {
         {
             return Err(malformed());
         }
-        // The last delimiter is followed by two dashes. Without one the form was cut.
+        // The last delimiter is followed by two dashes. If there is no such delimiter, the form was
+        // truncated.
         let mut closing = self.delimiter.clone();
         closing.extend_from_slice(b"--");
         let closes_at_once = self.buffer.starts_with(b"--");
@@ -192,12 +197,12 @@ impl FormReader {
         Err(malformed())
     }
 
-    /// The bytes before the next delimiter, which is taken too.
+    /// Returns the bytes before the next delimiter, and consumes the delimiter.
     async fn until_delimiter(&mut self, read: &mut usize) -> Result<Bytes, S3Error> {
         self.until(&self.delimiter.clone(), read).await
     }
 
-    /// The bytes before `end`, which is taken too.
+    /// Returns the bytes before `end`, and consumes `end`.
     async fn until(&mut self, end: &[u8], read: &mut usize) -> Result<Bytes, S3Error> {
         // Searching from the start after each small piece would take quadratic time.
         let mut searched = 0;
@@ -216,7 +221,8 @@ impl FormReader {
         }
     }
 
-    /// Whether a delimiter is followed by a part, or by the form's end.
+    /// Returns whether the last delimiter is followed by another part, as opposed to the form's
+    /// end.
     async fn another_part(&mut self, read: &mut usize) -> Result<bool, S3Error> {
         while self.buffer.len() < 2 {
             self.more_fields(*read).await?;
@@ -242,7 +248,7 @@ impl FormReader {
         Ok(())
     }
 
-    /// More of what stands before the file.
+    /// Reads more input before the file, within the size limit.
     async fn more_fields(&mut self, read: usize) -> Result<(), S3Error> {
         if read + self.buffer.len() > MAX_BEFORE_FILE {
             return Err(too_long());
@@ -276,7 +282,7 @@ fn content_length(head: &Parts) -> Option<u64> {
     text.parse().ok()
 }
 
-/// What stands behind the kind in a form's Content-Type; `None` for what is no form.
+/// Returns the parameters of a form's Content-Type, or `None` if the body is not a form.
 fn parameters(head: &Parts) -> Option<&str> {
     let text = head.headers.get(CONTENT_TYPE)?.to_str().ok()?;
     let (kind, parameters) = text.split_once(';').unwrap_or((text, ""));
@@ -293,7 +299,7 @@ fn boundary(parameters: &str) -> Option<String> {
         .filter(|value| !value.is_empty() && value.len() <= MAX_BOUNDARY)
 }
 
-/// The name, and the file's name, of a part.
+/// Parses the field name and the file name of a part.
 fn part_head(head: &[u8]) -> Option<PartHead> {
     let head = std::str::from_utf8(head).ok()?;
     let disposition = head.split("\r\n").find_map(|line| {
@@ -328,7 +334,7 @@ fn part_head(head: &[u8]) -> Option<PartHead> {
     })
 }
 
-/// A parameter's value, in quotes or not, and what stands behind it.
+/// Parses a quoted or unquoted parameter value. Also returns the remaining text.
 fn parameter_value(text: &str) -> Option<(String, &str)> {
     let text = text.trim_start();
     let Some(quoted) = text.strip_prefix('"') else {
@@ -340,7 +346,8 @@ fn parameter_value(text: &str) -> Option<(String, &str)> {
     while let Some((at, character)) = characters.next() {
         match character {
             '"' => return Some((value, &quoted[at + 1..])),
-            // Only these two are escaped: elsewhere it is a folder's mark.
+            // Only these two characters are escaped. Any other backslash is a Windows path
+            // separator.
             '\\' => match characters.next_if(|(_, next)| matches!(next, '"' | '\\')) {
                 Some((_, escaped)) => value.push(escaped),
                 None => value.push('\\'),
@@ -351,17 +358,17 @@ fn parameter_value(text: &str) -> Option<(String, &str)> {
     None
 }
 
-/// Where a pattern is.
+/// The result of searching for a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Found {
-    /// Whole.
+    /// The whole pattern is at this offset.
     At(usize),
-    /// Its beginning stands at the end of what there is.
+    /// The text ends with a prefix of the pattern, which begins at this offset.
     MayBeginAt(usize),
     Nowhere,
 }
 
-/// Patterns begin with a carriage return, which is rare in what is searched.
+/// Searches for a pattern that begins with a carriage return, which is rare in the text.
 fn find(text: &[u8], pattern: &[u8]) -> Found {
     let mut from = 0;
     while let Some(at) = text[from..].iter().position(|byte| *byte == b'\r') {

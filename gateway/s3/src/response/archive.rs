@@ -119,7 +119,7 @@ fn len_of(object: &BufferedObject) -> usize {
     object.bytes.iter().map(Bytes::len).sum()
 }
 
-/// The zeros that fill the last block of a member of `len` bytes.
+/// Returns the zeros that fill the last block of a member of `len` bytes.
 fn padding(len: u64) -> &'static [u8] {
     &ZEROS[..(len.next_multiple_of(BLOCK_LEN as u64) - len) as usize]
 }

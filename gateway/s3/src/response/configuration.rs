@@ -12,11 +12,12 @@ use crate::op::{
 use crate::xml::acl::access_control_policy_document;
 use crate::xml::configuration::{empty, request_payment};
 
-/// Together they stay below the 4 KiB that proxies allow a response's headers by default.
+/// These two limits keep the warnings below the 4 KiB that proxies allow for response headers by
+/// default.
 const MAX_HEADERS: usize = 5;
 const MAX_HEADER_CHARS: usize = 400;
 
-/// AWS's responses have no element for warnings, so the first few become headers.
+/// Adds the first few warnings as headers, because AWS's responses have no element for them.
 pub fn add_warning_headers(headers: &mut HeaderMap, warnings: &[String]) {
     for warning in warnings.iter().take(MAX_HEADERS) {
         let ascii = warning.chars().map(|c| if c.is_ascii() { c } else { '?' });
@@ -67,8 +68,8 @@ pub fn put_object_acl(output: &PutObjectAclOutput) -> Response<ResponseBody> {
     response
 }
 
-/// The response to reading a configuration that can't be set here: AWS's default for it. Terraform
-/// reads all three for every bucket.
+/// Returns AWS's default for a configuration that Holdfast does not support: logging, acceleration
+/// or request payment. Terraform reads all three for every bucket.
 ///
 /// # Errors
 /// `NotImplemented` for any other operation.

@@ -1,4 +1,4 @@
-//! Writing headers of answers.
+//! Helpers that write response headers.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,30 +8,31 @@ use crate::header;
 use crate::name::VersionId;
 use crate::op::{AppliedEncryption, LifecycleNotice, ObjectChecksum};
 
-/// What answers add to their headers.
+/// Methods that add S3's response headers to a header map.
 pub(super) trait HeadersExt {
-    /// Sets a header. A text that no header can hold (it came in through the query) is left out.
+    /// Sets a header, or omits it if `text` is not a valid header value. Such text can come from
+    /// the query.
     fn put(&mut self, name: HeaderName, text: &str);
 
-    /// Sets a header if there is a text for it.
+    /// Sets a header if `text` is present.
     fn put_if(&mut self, name: HeaderName, text: Option<&str>) {
         if let Some(text) = text {
             self.put(name, text);
         }
     }
 
-    /// `x-amz-version-id`.
+    /// Sets `x-amz-version-id`.
     fn put_version(&mut self, version: Option<&VersionId>) {
         self.put_if(header::VERSION_ID, version.map(VersionId::as_str));
     }
 
-    /// `x-amz-version-id` of an upload: the null version that a suspended bucket makes is not
-    /// named, as at AWS. CopyObject does name it.
+    /// Sets `x-amz-version-id` for an upload. As at AWS, the null version of a bucket with
+    /// suspended versioning is omitted, although CopyObject does report it.
     fn put_new_version(&mut self, version: Option<&VersionId>) {
         self.put_version(version.filter(|version| !version.is_null()));
     }
 
-    /// The headers that say how the object is encrypted.
+    /// Sets the headers that describe the object's encryption.
     fn put_encryption(&mut self, encryption: Option<&AppliedEncryption>) {
         match encryption {
             None => {}
@@ -48,14 +49,14 @@ pub(super) trait HeadersExt {
         }
     }
 
-    /// `x-amz-expiration`.
+    /// Sets `x-amz-expiration`.
     fn put_expiration(&mut self, expiration: Option<&LifecycleNotice>) {
         if let Some(expiration) = expiration {
             self.put(header::EXPIRATION, &expiration.expiration());
         }
     }
 
-    /// `x-amz-abort-date` and `x-amz-abort-rule-id`.
+    /// Sets `x-amz-abort-date` and `x-amz-abort-rule-id`.
     fn put_abort(&mut self, abort: Option<&LifecycleNotice>) {
         if let Some(abort) = abort {
             self.put(header::ABORT_DATE, &abort.at.http_date());
@@ -63,7 +64,7 @@ pub(super) trait HeadersExt {
         }
     }
 
-    /// The checksum's own header and `x-amz-checksum-type`.
+    /// Sets the checksum's value header and `x-amz-checksum-type`.
     fn put_object_checksum(&mut self, checksum: Option<&ObjectChecksum>) {
         if let Some(object) = checksum {
             self.put(object.checksum.algorithm.header(), &object.text());
@@ -80,8 +81,8 @@ impl HeadersExt for HeaderMap {
     }
 }
 
-/// A value of user metadata as a header has it: ASCII as it is, other text in RFC 2047's form, as
-/// AWS sends it. A client that stored that form gets it back unchanged.
+/// Encodes a user metadata value for a header. As at AWS, ASCII is unchanged and other text uses
+/// RFC 2047's encoding. A value that a client stored in that encoding is returned unchanged.
 pub(super) fn metadata_value(text: &str) -> Option<HeaderValue> {
     if text
         .bytes()

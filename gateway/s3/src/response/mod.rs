@@ -1,4 +1,4 @@
-//! From what an operation answers to the HTTP response.
+//! Converts the outputs of operations into HTTP responses.
 
 mod archive;
 mod configuration;
@@ -33,16 +33,16 @@ pub use configuration::{
 pub use object::{get_object, head_object};
 pub use object_lock::{get_object_legal_hold, get_object_retention};
 
-/// The body of an answer: bytes, a document, or nothing. An `Err` in it cuts the connection.
+/// A response body: object data, a document, or nothing. An `Err` in it aborts the connection.
 pub type ResponseBody = UnsyncBoxBody<Bytes, S3Error>;
 
-/// A body without bytes.
+/// Returns an empty body.
 #[must_use]
 pub fn empty() -> ResponseBody {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// A body of these bytes.
+/// Returns a body with these bytes.
 #[must_use]
 pub fn full(bytes: impl Into<Bytes>) -> ResponseBody {
     Full::new(bytes.into())
@@ -50,7 +50,7 @@ pub fn full(bytes: impl Into<Bytes>) -> ResponseBody {
         .boxed_unsync()
 }
 
-/// An answer without a body.
+/// Returns a response without a body.
 #[must_use]
 pub fn bare(status: StatusCode) -> Response<ResponseBody> {
     let mut response = Response::new(empty());
@@ -58,7 +58,7 @@ pub fn bare(status: StatusCode) -> Response<ResponseBody> {
     response
 }
 
-/// 200 with a document.
+/// Returns a 200 response with an XML document.
 #[must_use]
 pub fn document(text: String) -> Response<ResponseBody> {
     let mut response = Response::new(full(text));
@@ -262,7 +262,7 @@ pub fn get_lifecycle(configuration: &LifecycleConfiguration) -> Response<Respons
     response
 }
 
-/// An error's answer. A HEAD and a 304 have no body, whatever happened.
+/// Builds an error response. The response to a HEAD and a 304 response never have a body.
 #[must_use]
 pub fn error(
     error: &S3Error,
@@ -296,7 +296,7 @@ pub fn error(
     response
 }
 
-/// The text of AWS's status line, where it is not that of RFC 9110.
+/// Returns AWS's reason phrase, if it differs from that of RFC 9110.
 pub(crate) fn reason_phrase(error: &S3Error) -> Option<ReasonPhrase> {
     let text: &[u8] = match (error.status(), error.code()) {
         (StatusCode::RANGE_NOT_SATISFIABLE, _) => b"Requested Range Not Satisfiable",

@@ -1,4 +1,4 @@
-//! The answers of GetObject and HeadObject: an object's headers, and its bytes.
+//! The responses of GetObject and HeadObject: an object's headers and content.
 
 use std::ops::Range;
 
@@ -20,7 +20,7 @@ use crate::op::{
     ResponseOverrides, Select,
 };
 
-/// The answer of GetObject.
+/// The response of GetObject.
 #[must_use]
 pub fn get_object(input: &GetObjectInput, output: GetObjectOutput) -> Response<ResponseBody> {
     let mut response = head(input, &output.head, output.range.as_ref());
@@ -28,7 +28,7 @@ pub fn get_object(input: &GetObjectInput, output: GetObjectOutput) -> Response<R
     response
 }
 
-/// The answer of HeadObject: what GetObject would say, without the bytes.
+/// The response of HeadObject, which is that of GetObject without the body.
 #[must_use]
 pub fn head_object(input: &GetObjectInput, output: &HeadObjectOutput) -> Response<ResponseBody> {
     head(input, &output.head, output.range.as_ref())
@@ -41,7 +41,7 @@ fn head(
 ) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::OK);
     let headers = response.headers_mut();
-    // A usual response has a dozen, with those that the pipeline and the server add.
+    // A typical response has a dozen headers, including those that the pipeline and the server add.
     headers.reserve(12);
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     headers.put(ETAG, &object.etag.quoted());
@@ -80,7 +80,7 @@ fn head(
         headers.put(header::MP_PARTS_COUNT, &parts.to_string());
     }
     let len = range.map_or(object.object_len, |range| range.end - range.start);
-    // No stored checksum covers a range that leaves bytes out. A part may have its own.
+    // No stored checksum covers a partial range, but a part may have its own.
     let is_part = matches!(input.select, Select::Part(_));
     if input.checksum_mode == ChecksumMode::Enabled && (len == object.object_len || is_part) {
         headers.put_object_checksum(object.checksum.as_ref());
@@ -141,7 +141,8 @@ fn content(headers: &mut HeaderMap, stored: &ContentHeaders, overrides: &Respons
     headers.put_if(header::WEBSITE_REDIRECT_LOCATION, redirect);
 }
 
-/// What can't be written as a header is counted in `x-amz-missing-meta`, as AWS does.
+/// Adds the user metadata. Entries that can't be written as headers are counted in
+/// `x-amz-missing-meta`, as at AWS.
 fn metadata(headers: &mut HeaderMap, object: &ObjectHead) {
     let mut missing = 0_u32;
     for (name, value) in object.attributes.metadata.iter() {

@@ -1,4 +1,4 @@
-//! Answers: status, headers and body, whole.
+//! Tests of complete responses: status, headers and body.
 
 use bytes::Bytes;
 use futures::StreamExt;

@@ -1,12 +1,13 @@
-//! From a request's head to the operation it asks for: an allow-list, never a fallback.
+//! Determines a request's operation from an allow-list. There is no fallback operation.
 //!
-//! All sub-resource words of the query must be exactly those of one entry of the table. So
-//! `DELETE /b?acl` is not DeleteBucket with something to ignore, it is DeleteBucketAcl, which S3
-//! does not have: 501. So is a name that is none of S3's, where it could be an operation that AWS
-//! adds next year: on all that writes, and on reads where it has no value. `names.rs` has the exceptions.
+//! The sub-resource names (*words*) in the query must be exactly those of one table entry. For
+//! example, `DELETE /b?acl` is not treated as DeleteBucket with an extra parameter. It would be
+//! DeleteBucketAcl, which S3 does not have, so it gets 501. An unknown name also gets 501 if it
+//! could be a future AWS operation. That applies to all writes, and to reads if the name has no
+//! value. `names.rs` lists the exceptions.
 //!
-//! It looks at method, path, query and whether `x-amz-copy-source` is there, and is cheap: it runs
-//! before the signature is checked.
+//! Routing uses only the method, the path, the query and the presence of `x-amz-copy-source`. It
+//! must be cheap, because it runs before the signature is verified.
 
 mod names;
 mod past;
@@ -25,23 +26,23 @@ use super::query::Query;
 
 pub use table::{ELSEWHERE, Entry, Level, OPERATIONS, Verb, WORDS};
 
-/// What a request asks for, before its headers and body are looked at.
+/// A request's operation and target, determined before its headers and body are parsed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     /// The operation.
     pub kind: OperationKind,
-    /// What it is about.
+    /// The addressed resource.
     pub target: Target,
     /// The query.
     pub query: Query,
 }
 
 impl Route {
-    /// Finds the operation.
+    /// Determines the operation of a request.
     ///
     /// # Errors
-    /// `NotImplemented` for whatever is not built, `MethodNotAllowed` for a method that S3 does not
-    /// have there, and what is wrong with the path.
+    /// `NotImplemented` for an unsupported operation, `MethodNotAllowed` for a method that S3 does
+    /// not have on this resource, or the error for an invalid path.
     pub fn of(head: &Parts, addressing: &Addressing) -> Result<Self, S3Error> {
         let target = Target::of(head, addressing)?;
         let query = Query::parse(head.uri.query().unwrap_or_default())?;
@@ -52,7 +53,7 @@ impl Route {
         if let Some(name) = names::not_understood(head, verb, level, &query) {
             return Err(not_implemented(name));
         }
-        // The operation that an SDK believes it asks for.
+        // SDKs name the intended operation in `x-id`, which must agree with the route.
         if let Some(asked) = query.get("x-id")?.filter(|asked| *asked != kind.name()) {
             return Err(not_implemented(asked));
         }
@@ -72,8 +73,9 @@ impl Route {
     }
 }
 
-/// Whether it makes, deletes or lists a bucket by its method alone: with the bucket in the host's name
-/// these would be requests for an object. ListObjectsV2 says in its query what it is.
+/// Returns whether the operation creates, deletes or lists a bucket by its method alone. If the
+/// bucket were in the host name, the same request would address an object. ListObjectsV2 is
+/// excluded, because its query identifies it.
 #[must_use]
 pub const fn is_bare_bucket(kind: OperationKind) -> bool {
     matches!(
@@ -101,7 +103,8 @@ fn verb(method: &Method) -> Option<Verb> {
     }
 }
 
-/// In a header, or hoisted into the query by a presigner.
+/// Returns whether the request has a copy source, in a header or hoisted into the query by a
+/// presigner.
 fn names_a_copy(head: &Parts, query: &Query) -> bool {
     head.headers.contains_key(header::COPY_SOURCE)
         || query
@@ -124,7 +127,7 @@ fn find(
     let asks_for = |entry: &&Entry| {
         entry.verb == verb
             && entry.level == level
-            // Only writes of an object look at a copy's source: elsewhere it means nothing.
+            // A copy source matters only for a PUT of an object, and is ignored elsewhere.
             && (entry.copies == copies || verb != Verb::Put || level != Level::Object)
             && entry.words.iter().all(|word| query.has(word))
             && words.iter().all(|word| entry.words.contains(word) || entry.optional.contains(word))
@@ -146,8 +149,8 @@ fn find(
     Err(not_implemented(&asked))
 }
 
-/// In any case: `?ACL` is no entry's word and so 501, where ignoring it would do something else than
-/// was meant.
+/// Returns whether `name` is a sub-resource, ignoring case. `?ACL` then matches no entry and gets
+/// 501, whereas ignoring it would run an unintended operation.
 fn is_word(name: &str) -> bool {
     WORDS.iter().any(|word| word.eq_ignore_ascii_case(name))
 }

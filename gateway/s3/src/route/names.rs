@@ -1,4 +1,4 @@
-//! Names in a query that choose no operation.
+//! Validates the query parameters that do not select an operation.
 
 use http::request::Parts;
 
@@ -8,7 +8,7 @@ use crate::head::is_hoisted;
 use crate::header;
 use crate::sigv4::is_signed;
 
-/// What narrows or shapes an answer, in lower case and in order.
+/// Parameters that filter or shape a response, in lower case and sorted.
 const PARAMETERS: &[&str] = &[
     "annotation-prefix",
     "annotationname",
@@ -40,10 +40,11 @@ const REPEATED_BY_VERSION_2: [&str; 2] = ["content-md5", "content-type"];
 /// The parameters of a request that is signed by Signature Version 2.
 const OF_VERSION_2: [&str; 3] = ["awsaccesskeyid", "expires", "signature"];
 
-/// A condition or one of our options is never an application's own parameter.
+/// Prefixes of conditions and of Holdfast's options, which are never an application's own
+/// parameters.
 const RESERVED_PREFIXES: [&str; 2] = ["if-", "x-holdfast-"];
 
-/// The first name that may ask for something which is not understood, and so must not be ignored.
+/// Returns the first parameter that may request something unsupported, and so must not be ignored.
 pub(super) fn not_understood<'q>(
     head: &Parts,
     verb: Verb,
@@ -57,11 +58,12 @@ pub(super) fn not_understood<'q>(
     let is_version_4_link = query.has("X-Amz-Signature") && !is_version_2;
     let understood = |name: &str, value: &str| {
         let lower = name.to_ascii_lowercase();
-        // If it were ignored, the client would take the present for the past.
+        // If this were ignored, the client would mistake the current state for a past one.
         if lower == header::AS_OF.as_str() {
             return false;
         }
-        // A promise such as `x-holdfast-commit` is a header: in the query of a write it would not be kept.
+        // Options such as `x-holdfast-commit` work only as headers. In the query of a write, their
+        // guarantee would be silently lost.
         (lower.starts_with("x-") && (is_read || !lower.starts_with("x-holdfast-")))
             || lower.starts_with("response-")
             || is_word(name)
@@ -69,12 +71,14 @@ pub(super) fn not_understood<'q>(
             || OF_VERSION_2.contains(&lower.as_str())
             || (is_version_2 && REPEATED_BY_VERSION_2.contains(&lower.as_str()))
             || (is_presigned && is_hoisted(&lower))
-            // Operations are chosen by names without a value; pages add others to get past caches.
+            // Operations are selected by names without a value. Web pages add names with values to
+            // bypass caches.
             || (is_read && !value.is_empty())
-            // `icons.woff2?5f2c9be0` or `font.eot?iefix`: no operation's name has a digit, and SDKs sign their requests.
+            // Cache busters such as `icons.woff2?5f2c9be0` or `font.eot?iefix`. No operation's name
+            // has a digit, and SDKs sign their requests.
             || (is_read && level == Level::Object && (name.is_empty() || name.bytes().any(|b| b.is_ascii_digit()) || !is_signed(head)))
             || (matches!(name, "region" | "expires-seconds") && (query.has("x-holdfast-pin") || query.has("x-holdfast-pin-delete")))
-            // MinIO's ListenBucketNotification, which is refused by its name after routing.
+            // MinIO's ListenBucketNotification, which gets a specific error after routing.
             || (is_read && lower == "suffix" && query.has("events"))
             // An application's own parameter in an upload link. Version 2 would not sign it.
             || (is_version_4_link && is_upload && !value.is_empty() && !RESERVED_PREFIXES.iter().any(|it| lower.starts_with(it)))

@@ -1,7 +1,8 @@
 //! The operations that can run on a past state of a bucket.
 //!
-//! A request names that state by an alias or by `x-holdfast-as-of`. Most operations look only at the name of the real
-//! bucket and would act on its present state, so every operation that is not listed here is refused.
+//! A request selects that state by an alias or by `x-holdfast-as-of`. Most operations use only the
+//! name of the real bucket and would act on its current state, so every operation that is not
+//! listed here is refused.
 
 use holdfast_model::point::Point;
 use http::HeaderMap;
@@ -14,7 +15,7 @@ use crate::name::BucketName;
 use crate::op::OperationKind;
 
 impl OperationKind {
-    /// Whether the operation honours [`BucketName::point`].
+    /// Returns whether the operation honours [`BucketName::point`].
     const fn can_read_past(self) -> bool {
         matches!(
             self,

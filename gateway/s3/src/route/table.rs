@@ -1,15 +1,16 @@
-//! Every operation of S3 and how a request asks for it: the allow-list, and the compatibility table.
+//! The table of all S3 operations and the requests that select them. It serves as the allow-list
+//! and as the source of the compatibility table.
 //!
-//! A request names an operation by its method, what it is about (service, bucket, object) and the
-//! *sub-resource words* in its query, all of them. `docs/s3-compat.md` has a row for each entry here;
-//! a test compares the two.
+//! A request selects an operation by its method, its level (service, bucket or object) and the
+//! complete set of sub-resource names (*words*) in its query. `docs/s3-compat.md` has a row for
+//! each entry here, and a test compares the two.
 
 use Level::{Bucket, Object, Service};
 use Verb::{Delete, Get, Head, Post, Put};
 
 use crate::op::OperationKind;
 
-/// What an operation is about.
+/// The kind of resource that an operation addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Level {
     /// The service.
@@ -40,17 +41,18 @@ pub enum Verb {
 pub struct Entry {
     /// AWS's name.
     pub name: &'static str,
-    /// Its method.
+    /// The HTTP method.
     pub verb: Verb,
-    /// What it is about.
+    /// The kind of resource addressed.
     pub level: Level,
-    /// The words that its query has, no more and no fewer.
+    /// The sub-resource names that the query must have.
     pub words: &'static [&'static str],
-    /// Words that it may also have.
+    /// Further sub-resource names that the query may have. No others are allowed.
     pub optional: &'static [&'static str],
-    /// Whether `x-amz-copy-source` must be there. Elsewhere it must not.
+    /// Whether the operation requires `x-amz-copy-source`. For a PUT of an object, `false` requires
+    /// its absence.
     pub copies: bool,
-    /// What answers it, if `operations.rs` lists it; `None`: 501.
+    /// The implementation, if `operations.rs` lists one. Otherwise the request gets 501.
     pub built: Option<OperationKind>,
 }
 
@@ -379,13 +381,15 @@ pub const OPERATIONS: &[Entry] = &[
         &["metadataJournalTable"],
     ),
     entry("UpdateObjectEncryption", Put, Object, &["encryption"]),
-    // Holdfast's own. AbortGroup is no DELETE, which a server that ignores the word would take for DeleteBucket.
+    // Holdfast's extensions. AbortGroup is not a DELETE, because a server that ignores the
+    // sub-resource would run DeleteBucket.
     entry("CreateGroup", Post, Bucket, &["x-holdfast-group"]),
     entry("GetGroup", Get, Bucket, &["x-holdfast-group"]),
     entry("CommitGroup", Post, Bucket, &["x-holdfast-group-commit"]),
     entry("AbortGroup", Post, Bucket, &["x-holdfast-group-abort"]),
     entry("GetObjects", Post, Bucket, &["x-holdfast-get-objects"]),
-    // No PUT or DELETE either: those would be taken for CreateBucket and DeleteBucket.
+    // These are not PUT or DELETE either, which such a server would run as CreateBucket and
+    // DeleteBucket.
     entry("CreateSnapshot", Post, Bucket, &["x-holdfast-snapshot"]),
     entry("ListSnapshots", Get, Bucket, &["x-holdfast-snapshots"]),
     entry(
@@ -403,12 +407,13 @@ pub const OPERATIONS: &[Entry] = &[
 /// `annotationName` names one of an object's annotations.
 const ANNOTATION: &[&str] = &["annotation", "annotationName"];
 
-/// Operations that AWS serves at endpoints of their own (S3 Express control, Object Lambda): no
-/// request to an S3 endpoint asks for them.
+/// Operations that AWS serves at separate endpoints (S3 Express control, Object Lambda), so they
+/// are never sent to an S3 endpoint.
 pub const ELSEWHERE: &[&str] = &["ListDirectoryBuckets", "WriteGetObjectResponse"];
 
-/// The words that choose an operation. One that is here and in no built entry is 501 wherever it
-/// stands; a word that is not here is a parameter, and ignored where it means nothing, as at AWS.
+/// The sub-resource names that select an operation. A name that is listed here but in no
+/// implemented entry always gets 501. Any other name is an ordinary parameter, which `names.rs`
+/// either accepts or rejects.
 pub const WORDS: &[&str] = &[
     "abac",
     "accelerate",

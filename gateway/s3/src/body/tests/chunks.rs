@@ -1,4 +1,5 @@
-//! `aws-chunked`: read however it is cut, and refused whatever is changed in it.
+//! Tests that `aws-chunked` bodies decode however the input is split, and are rejected after any
+//! change.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -102,7 +103,8 @@ async fn chunks_that_are_changed_dropped_moved_or_added_are_refused() {
         let lens: Vec<usize> = wire.iter().map(|chunk| chunk.len()).collect();
         assert_eq!(upload(wire).verdict().await, expected, "{lens:?}");
     }
-    // A whole, rightly signed, shorter body is not the one that the head announced.
+    // A complete and correctly signed body is still rejected if it is shorter than the declared
+    // length.
     let shorter = signed_chunks(&parts[..3]).concat();
     let shorter = Upload::chunked(PayloadMode::SignedChunks, data.len(), shorter);
     assert_eq!(shorter.verdict().await, "400 IncompleteBody");
@@ -116,7 +118,7 @@ async fn a_body_that_is_cut_anywhere_is_incomplete() {
     let unsigned = unsigned_trailer_upload(&data, 5000);
     let plain = Upload::plain(&data);
     for upload in [signed, signed_trailer, unsigned, plain] {
-        // The last line ends may be left out, as some clients do.
+        // The final line ends are optional, because some clients omit them.
         let needed = upload.wire.trim_ascii_end().len();
         for cut in (0..needed)
             .step_by(97)
@@ -130,7 +132,7 @@ async fn a_body_that_is_cut_anywhere_is_incomplete() {
             let codes = [
                 "IncompleteBody",
                 "MalformedTrailerError",
-                // Cut in the middle of a trailer's value.
+                // Truncated in the middle of a trailer's value.
                 "InvalidRequest",
                 "SignatureDoesNotMatch",
             ];
@@ -223,7 +225,7 @@ async fn a_trailer_is_announced_sent_signed_and_right() {
         Upload { wire, ..upload }
     };
     assert_eq!(unsigned_wrong.verdict().await, "400 BadDigest");
-    // The value is right, but is not what was signed.
+    // The checksum is correct, but differs from the value that was signed.
     let swapped = signed_trailer_upload(&[&data], &crc32c_line(b"other"));
     let swapped = Upload {
         wire: replaced(&swapped.wire, &crc32c_line(b"other"), &crc32c_line(&data)),
@@ -319,7 +321,7 @@ async fn a_chunk_of_a_gibibyte_is_not_buffered() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// Whatever comes, it is the right bytes or an error, never a panic, never other bytes.
+    /// A damaged body yields the original bytes or an error, and never a panic or other bytes.
     #[test]
     fn a_damaged_body_is_never_taken_for_another(
         len in 0..30_000_usize,
@@ -350,7 +352,7 @@ proptest! {
         }
     }
 
-    /// Any bytes at all: an error or nothing, never a panic, never more than was announced.
+    /// Random input never causes a panic or yields more than the declared length.
     #[test]
     fn noise_is_no_body(
         pieces in vec(vec(any::<u8>(), 0..20), 0..20),

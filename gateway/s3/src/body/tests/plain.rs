@@ -1,4 +1,4 @@
-//! Bodies without framing, and what the head claims of any body.
+//! Tests of bodies without framing, and of the digests that headers declare for any body.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
